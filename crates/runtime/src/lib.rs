@@ -47,6 +47,10 @@ mod shared_state;
 mod task;
 
 pub use body::SandboxBody;
+pub use capabilities::http::{
+    stream::EgressStream,
+    target_connector::{TargetConnector, TargetError},
+};
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};
 pub use engine::EngineKind;
 pub use error::{OpenError, SandboxError, StartError};

@@ -7,6 +7,7 @@ use std::{
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
 };
 
+use model::{egress::Egress, upstream::UpstreamTls};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wasmtime::{
     Engine, Module,
@@ -14,7 +15,12 @@ use wasmtime::{
 };
 
 use crate::{
-    capabilities::{self, host_context::HostContext, host_state::HostState, http::cluster::ClusterSockets},
+    capabilities::{
+        self,
+        host_context::HostContext,
+        host_state::HostState,
+        http::{cluster::ClusterSockets, target_connector::TargetConnector},
+    },
     code_store::{self, FileIdentity, Verified},
     engine::{self, EngineKind},
     epoch_ticker::EpochTicker,
@@ -151,6 +157,11 @@ impl Runtime {
     pub fn is_blocked(&self, socket: std::net::SocketAddr) -> bool {
         let (policy, address) = (self.cluster.policy_for_port(socket.port()), socket.ip().to_canonical());
         policy.blocks(address, crate::capabilities::http::http_context::is_local_address) || policy.may_block(address)
+    }
+
+    /// The connector of an upstream that may reach what `egress` allows. Must be called within a tokio runtime.
+    pub fn target_connector(&self, egress: Egress, tls: UpstreamTls) -> TargetConnector {
+        TargetConnector::new(egress, tls, Arc::clone(&self.shared.host_context.http))
     }
 
     /// Sets the client for calls to other components. Only the first call has an effect.

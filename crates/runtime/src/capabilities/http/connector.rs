@@ -152,7 +152,7 @@ impl ConnectorInner {
         let tcp = connect_any(&judged).await?;
         // Nagle's algorithm would delay small requests and responses.
         tcp.set_nodelay(true).map_err(ConnectError::Connect)?;
-        let permits = [own, of_node];
+        let permits = Some([own, of_node]);
         if destination.scheme == model::egress::Scheme::Https {
             let name = server_name(&destination)?;
             let connector = TlsConnector::from(self.tls().await?);

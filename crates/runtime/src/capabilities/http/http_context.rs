@@ -68,7 +68,7 @@ impl HttpContext {
     }
 }
 
-fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {
+pub(super) fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();

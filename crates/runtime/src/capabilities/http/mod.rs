@@ -16,7 +16,8 @@ mod links;
 pub(super) mod resolver;
 pub(super) mod response_progress;
 pub(crate) mod spin;
-mod stream;
+pub(crate) mod stream;
+pub(crate) mod target_connector;
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -14,10 +14,11 @@ use hyper_util::{
 use tokio::{net::TcpStream, sync::OwnedSemaphorePermit};
 use tokio_rustls::client::TlsStream;
 
-pub(crate) struct EgressStream {
+/// A connection that the egress rules have allowed.
+pub struct EgressStream {
     transport: Transport,
-    /// Released when the connection closes.
-    _permits: [OwnedSemaphorePermit; 2],
+    /// Released when the connection closes. Upstreams have their own limits.
+    _permits: Option<[OwnedSemaphorePermit; 2]>,
 }
 
 enum Transport {
@@ -26,11 +27,19 @@ enum Transport {
 }
 
 impl EgressStream {
-    pub(super) fn plain(stream: TcpStream, permits: [OwnedSemaphorePermit; 2]) -> Self {
+    /// The underlying socket.
+    pub fn tcp(&self) -> &TcpStream {
+        match &self.transport {
+            Transport::Plain(stream) => stream.inner(),
+            Transport::Tls(stream) => stream.inner().get_ref().0,
+        }
+    }
+
+    pub(super) fn plain(stream: TcpStream, permits: Option<[OwnedSemaphorePermit; 2]>) -> Self {
         Self { transport: Transport::Plain(TokioIo::new(stream)), _permits: permits }
     }
 
-    pub(super) fn tls(stream: TlsStream<TcpStream>, permits: [OwnedSemaphorePermit; 2]) -> Self {
+    pub(super) fn tls(stream: TlsStream<TcpStream>, permits: Option<[OwnedSemaphorePermit; 2]>) -> Self {
         Self { transport: Transport::Tls(Box::new(TokioIo::new(stream))), _permits: permits }
     }
 }
