@@ -54,6 +54,8 @@ pub enum CallErrorKind {
     Gone,
     /// The other node is unreachable, or the connection to it broke: 502. Several failures in a row eject the node.
     Unreachable,
+    /// An upstream has no response of a target: 502, 504 or 508, with the code. It never counts against a node.
+    BadGateway,
 }
 
 impl CallErrorKind {
@@ -65,6 +67,7 @@ impl CallErrorKind {
             Self::Overloaded | Self::Returned => "the node is overloaded",
             Self::Gone => "the instance went away",
             Self::Unreachable => "the node of the instance cannot be reached",
+            Self::BadGateway => "the upstream failed",
         }
     }
 }

@@ -37,6 +37,14 @@ fn is_forwarding(name: &str) -> bool {
     name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
 }
 
+/// Whether common servers take a header as a statement of their proxy, although this gateway never sets it.
+pub(crate) fn is_proxy_claim(name: &str) -> bool {
+    let is_address =
+        matches!(name, "client-ip" | "x-client-ip" | "true-client-ip" | "x-cluster-client-ip" | "x-forwarded" | "forwarded-for");
+    is_address
+        || matches!(name, "front-end-https" | "x-url-scheme" | "x-original-url" | "x-rewrite-url" | "x-sendfile-type" | "x-accel-mapping")
+}
+
 /// Whether a header is reserved for gateways. Clients and guests must not set it.
 pub(crate) fn is_internal_header(name: &str) -> bool {
     name.starts_with("x-shoal-")
@@ -76,7 +84,9 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 /// Removes request trailers that a component might treat as headers.
 pub(crate) fn strip_request_trailers(trailers: &mut HeaderMap) {
     let framing = |name: &str| matches!(name, "host" | "content-length" | "authorization" | "x-request-id");
-    remove_headers(trailers, |name| is_hop_by_hop(name) || is_forwarding(name) || is_internal_header(name) || framing(name));
+    remove_headers(trailers, |name| {
+        is_hop_by_hop(name) || is_forwarding(name) || is_internal_header(name) || framing(name) || name.contains('_')
+    });
 }
 
 /// Removes response trailers that are hop-by-hop, describe the length, or belong to the gateway.

@@ -97,6 +97,8 @@ pub(crate) enum Unauthorized {
     Origin,
     #[error("this request has lost its permission while it ran")]
     Withdrawn,
+    #[error("the form is ambiguous, or its field `_method` names a method that needs other credentials")]
+    MethodOverride,
 }
 
 /// Why a WebSocket is not opened.
@@ -240,7 +242,7 @@ impl Refusal {
                 CallErrorKind::Failed => Code::E0510,
                 CallErrorKind::Timeout => Code::E0505,
                 // The code of the backend service is more exact and reveals nothing about the guest.
-                CallErrorKind::Overloaded | CallErrorKind::Returned => error.code,
+                CallErrorKind::Overloaded | CallErrorKind::Returned | CallErrorKind::BadGateway => error.code,
                 CallErrorKind::Gone => Code::E0503,
                 CallErrorKind::Unreachable => Code::E0515,
             },
@@ -285,7 +287,9 @@ impl Refusal {
                 CallErrorKind::Failed => StatusCode::INTERNAL_SERVER_ERROR,
                 CallErrorKind::Timeout => StatusCode::GATEWAY_TIMEOUT,
                 CallErrorKind::Overloaded | CallErrorKind::Returned | CallErrorKind::Gone => StatusCode::SERVICE_UNAVAILABLE,
-                CallErrorKind::Unreachable => StatusCode::BAD_GATEWAY,
+                CallErrorKind::BadGateway if error.code == Code::E0524 => StatusCode::GATEWAY_TIMEOUT,
+                CallErrorKind::BadGateway if error.code == Code::E0526 => StatusCode::LOOP_DETECTED,
+                CallErrorKind::Unreachable | CallErrorKind::BadGateway => StatusCode::BAD_GATEWAY,
             },
         }
     }
@@ -298,7 +302,14 @@ impl Refusal {
             StatusCode::NOT_FOUND => "destination_not_found",
             StatusCode::GATEWAY_TIMEOUT => "http_response_timeout",
             StatusCode::INTERNAL_SERVER_ERROR => "http_response_incomplete",
-            StatusCode::BAD_GATEWAY => "connection_terminated",
+            StatusCode::LOOP_DETECTED => "proxy_loop_detected",
+            StatusCode::BAD_GATEWAY => match self.code() {
+                Code::E0521 => "destination_unavailable",
+                Code::E0522 => "tls_protocol_error",
+                Code::E0523 => "http_protocol_error",
+                Code::E0525 => "destination_ip_prohibited",
+                _ => "connection_terminated",
+            },
             StatusCode::SERVICE_UNAVAILABLE => match self.reason() {
                 Some(
                     RefusalReason::QueueFull
@@ -323,7 +334,8 @@ impl Refusal {
             Self::Draining => RefusalReason::Draining,
             Self::Timeout { .. } => RefusalReason::Timeout,
             Self::Failed(error) => match error.kind {
-                CallErrorKind::Failed => RefusalReason::Failed,
+                CallErrorKind::BadGateway if error.code == Code::E0524 => RefusalReason::Timeout,
+                CallErrorKind::Failed | CallErrorKind::BadGateway => RefusalReason::Failed,
                 CallErrorKind::Timeout => RefusalReason::Timeout,
                 CallErrorKind::Overloaded if error.code == Code::E0311 => RefusalReason::InstanceMemory,
                 CallErrorKind::Overloaded if error.code == Code::E0315 => RefusalReason::NodeMemory,
@@ -370,6 +382,7 @@ impl Refusal {
     pub(crate) fn message(&self) -> String {
         match self {
             Self::Failed(CallError { kind: CallErrorKind::Overloaded, code, .. }) => format!("overloaded: {}", code.title()),
+            Self::Failed(CallError { kind: kind @ CallErrorKind::BadGateway, code, .. }) => format!("{}: {}", kind.message(), code.title()),
             Self::Failed(error) => error.kind.message().to_owned(),
             other => other.to_string(),
         }

@@ -179,7 +179,9 @@ where
             }
             Poll::Ready(Some(Err(error))) => {
                 *this.permit = None;
-                if let Some(OnFailure(report)) = this.on_failure.take().filter(|_| error.code().is_of_guest()) {
+                if let Some(OnFailure(report)) =
+                    this.on_failure.take().filter(|_| error.code().is_of_guest() || error.code().is_of_upstream())
+                {
                     report(BodyFailure::Trap(error.code()));
                 }
                 *this.failed = Some(error);

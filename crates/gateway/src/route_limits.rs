@@ -10,13 +10,20 @@ use std::{
 };
 
 use futures_util::future::{Either, Ready, ready};
-use http::Response;
+use http::{HeaderName, Response};
 use http_body::Body as _;
 use pin_project_lite::pin_project;
 use tokio::time::{Instant, Sleep};
 use tower::Service;
 
 use crate::{exchange::Exchange, refusal::Refusal, request::RoutedRequest};
+
+/// The timeout of the route in milliseconds, on a request with a body to an upstream. The proxy counts it from the last
+/// progress of the upload, which only the proxy sees.
+pub const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-shoal-timeout");
+
+/// How much longer than its timeout such a request may take in all.
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 #[derive(Debug, Clone)]
 pub(crate) struct LimitBody<S> {
@@ -75,13 +82,17 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, routed: RoutedRequest) -> Self::Future {
+    fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
         let rule = &routed.route.rule;
         let after = rule.timeout;
         let max_bytes = rule.max_body_bytes;
         let idle = rule.idle_timeout;
         let has_body = !routed.request.body().is_end_stream();
         let exchange = has_body.then(|| routed.exchange.clone());
+        if has_body && rule.is_upstream {
+            routed.request.headers_mut().insert(TIMEOUT_HEADER, (after.as_millis() as u64).into());
+            routed.deadline += UPLOAD_TIME_MAX;
+        }
         let deadline = routed.deadline;
         DeadlineFuture { call: self.inner.call(routed), deadline, sleep: None, after, exchange, max_bytes, idle }
     }

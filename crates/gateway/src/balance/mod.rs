@@ -35,7 +35,7 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
-    headers::{is_internal_header, remove_headers},
+    headers::{is_internal_header, is_proxy_claim, remove_headers},
     limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
@@ -76,7 +76,7 @@ where
             None => component.try_admit(endpoints, scope(&routed.request), now),
         };
         match permit {
-            Some(permit) if permit.endpoint().is_local() => {
+            Some(permit) if is_only_attempt(&routed, &permit) => {
                 let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
                 BalanceFuture::Local { call, permit: Some(permit), idle }
             }
@@ -86,8 +86,17 @@ where
     }
 }
 
+/// A local instance needs no retry, unless it is an upstream whose targets only other nodes may reach.
+fn is_only_attempt(routed: &RoutedRequest, permit: &Permit) -> bool {
+    let has_other_nodes = || routed.backend.endpoints.remotes().capacity() > 0 && matches!(scope(&routed.request), EndpointScope::Any);
+    permit.endpoint().is_local() && !(routed.route.rule.is_upstream && has_other_nodes())
+}
+
 fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
-    let RoutedRequest { request, exchange, route, deadline, .. } = routed;
+    let RoutedRequest { mut request, exchange, route, deadline, .. } = routed;
+    if route.rule.is_upstream && !exchange.connection.peer_trusted {
+        remove_headers(request.headers_mut(), is_proxy_claim);
+    }
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());
     AdmittedRequest { request, exchange, route, target, deadline, waited, may_return: false }
@@ -99,7 +108,7 @@ where
     S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal> + Clone,
 {
     let permit = wait_for_permit(&mut routed).await?;
-    if !permit.endpoint().is_local() {
+    if !is_only_attempt(&routed, &permit) {
         return Box::pin(send_with_retries(inner, routed, permit)).await;
     }
     let idle = routed.route.rule.idle_timeout;
@@ -115,7 +124,6 @@ where
 {
     let ended = RequestBody::empty(routed.exchange.clone());
     let body = std::mem::replace(routed.request.body_mut(), ended);
-    let is_repeatable = body.is_end_stream() && is_idempotent(routed.request.method());
     let body = (!body.is_end_stream()).then(|| ReplayBody::new(body));
     let mut attempts = Attempts::default();
     let mut tried = Vec::new();
@@ -141,6 +149,11 @@ where
                 return answered;
             }
         };
+        let is_upstream = routed.route.rule.is_upstream;
+        // The hop has timed out before the report of a slow target arrived.
+        if is_upstream && error.kind == CallErrorKind::Unreachable && Instant::now() >= routed.deadline {
+            return Err(Refusal::Timeout { after: routed.route.rule.timeout });
+        }
         // An instance worked on it, which is no waiting. A refused request may have waited on the other node.
         if error.retry != Retry::Unread && error.kind != CallErrorKind::Overloaded && !endpoint.is_cut_off() {
             routed.waiting_since += sent_at.elapsed();
@@ -149,6 +162,7 @@ where
         record_failure(&routed, &endpoint, &error, is_client_fault);
         let is_replayable = !is_client_fault && body.as_ref().is_none_or(ReplayBody::is_replayable);
         let may_wait = routed.waiting_since.elapsed() < routed.backend.queue_wait();
+        let is_repeatable = body.is_none() && is_idempotent(routed.request.method(), is_upstream);
         let failed = FailedRequest { is_repeatable, is_replayable, may_wait, is_new_endpoint, was_probe };
         if !attempts.should_retry(error.kind, error.retry, failed) {
             return Err(Refusal::Failed(error));
@@ -162,7 +176,8 @@ where
         // Each has refused, the last one for its full queue. If endpoints have left meanwhile, a new revision may be about
         // to take over.
         let endpoints = &routed.backend.endpoints;
-        if error.kind == CallErrorKind::Overloaded && !was_probe && endpoints.len() >= endpoints_before && endpoints.all_tried(&tried) {
+        let is_full = error.kind == CallErrorKind::Overloaded && !was_probe && endpoints.len() >= endpoints_before;
+        if (is_full || error.kind == CallErrorKind::BadGateway) && endpoints.all_tried(&tried) {
             return Err(Refusal::Failed(error));
         }
         tracing::debug!(request.id = %routed.exchange.id, error = %error, "retrying the request");

@@ -50,6 +50,8 @@ fn is_free(kind: CallErrorKind, request: FailedRequest) -> bool {
         CallErrorKind::Unreachable | CallErrorKind::Gone => request.may_wait || request.is_new_endpoint,
         CallErrorKind::Returned => request.may_wait,
         CallErrorKind::Overloaded => request.was_probe,
+        // Another node may reach a target.
+        CallErrorKind::BadGateway => request.is_new_endpoint,
         CallErrorKind::Failed | CallErrorKind::Timeout => false,
     }
 }
@@ -60,9 +62,9 @@ fn count(attempts: &mut usize) -> bool {
     *attempts < ATTEMPTS_MAX
 }
 
-/// Whether `method` is idempotent (RFC 9110, section 9.2.2).
-pub(crate) fn is_idempotent(method: &Method) -> bool {
-    matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS | Method::PUT | Method::DELETE)
+/// Whether `method` is idempotent (RFC 9110, section 9.2.2). An existing service is trusted with that only for reads.
+pub(crate) fn is_idempotent(method: &Method, is_upstream: bool) -> bool {
+    matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) || (!is_upstream && matches!(*method, Method::PUT | Method::DELETE))
 }
 
 #[cfg(test)]
@@ -102,7 +104,8 @@ mod tests {
     #[test]
     fn lists_idempotent_methods() {
         let methods = ["GET", "HEAD", "OPTIONS", "PUT", "DELETE", "POST", "PATCH", "MKCOL"];
-        let idempotent = methods.into_iter().filter(|name| is_idempotent(&name.parse().expect("a method")));
-        assert_eq!(idempotent.collect::<Vec<_>>(), ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"]);
+        let idempotent = |is_upstream| methods.into_iter().filter(move |name| is_idempotent(&name.parse().expect("a method"), is_upstream));
+        assert_eq!(idempotent(true).collect::<Vec<_>>(), ["GET", "HEAD", "OPTIONS"]);
+        assert_eq!(idempotent(false).collect::<Vec<_>>(), ["GET", "HEAD", "OPTIONS", "PUT", "DELETE"]);
     }
 }

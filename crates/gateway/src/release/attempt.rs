@@ -150,6 +150,11 @@ impl Attempt {
             Err(Refusal::Failed(error)) if error.kind == CallErrorKind::Timeout && error.code != Code::E0512 => {
                 self.if_awaited(Outcome::TimedOut)
             }
+            Err(Refusal::Failed(error)) if error.code == Code::E0524 => self.if_awaited(Outcome::TimedOut),
+            // A client can forge the signs of a loop. A real loop counts at its first pass, as a 508 of the target.
+            Err(Refusal::Failed(error)) if error.code.is_of_upstream() && error.code != Code::E0526 => {
+                Outcome::Failed(describe(error.code))
+            }
             Err(Refusal::Timeout { .. }) => self.if_awaited(Outcome::TimedOut),
             Err(_) => Outcome::Unserved,
         }

@@ -20,12 +20,14 @@ use std::{
 use futures_util::future::Either;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
+use model::Code;
 use tokio::time::{Instant, timeout_at};
 use tower::{Service, ServiceExt as _};
 
 use self::attempt::{Attempt, Control, Outcome, Reply};
 use crate::{
     body::RequestBody,
+    error::{CallError, CallErrorKind, Retry},
     limits::RECHECK_WAIT_MIN,
     refusal::Refusal,
     request::{Choice, Destination, MessageBody, RoutedRequest},
@@ -74,7 +76,8 @@ where
     let reply = timeout_at(routed.deadline, inner.clone().oneshot(routed)).await;
     let reply = reply.unwrap_or_else(|_| Err(Refusal::Timeout { after: route.rule.timeout }));
     let outcome = attempt.take_reply(&reply);
-    let Some(mut copy) = copy else { return attempt.finish_with(reply) };
+    let is_upstream = route.rule.is_upstream;
+    let Some(mut copy) = copy.filter(|copy| !is_upstream || may_follow_upstream(&reply, copy)) else { return attempt.finish_with(reply) };
     copy.waiting_since = Instant::now();
     if outcome == Outcome::TimedOut && !attempt.is_message {
         if choice.falls_back && copy.route.is_same_as(&route) {
@@ -91,6 +94,7 @@ where
         let reply = inner.clone().oneshot(copy).await;
         // The first call may have used up a one-time code. Then the new revision rejects the request too by now.
         let is_rejected = !attempt.is_message
+            && !is_upstream
             && matches!(outcome, Outcome::Failed(_))
             && reply.as_ref().is_ok_and(|response| response.status().is_client_error());
         let limit = RECHECK_WAIT_MIN.min(again.deadline.saturating_duration_since(Instant::now()));
@@ -108,6 +112,17 @@ where
         return Ok(found);
     }
     reply
+}
+
+/// Whether the other revision may get a request after this `reply` of an upstream. No target gets what a target has
+/// answered, and no revision gets what a target may still be working on.
+fn may_follow_upstream<B>(reply: &Reply<B>, copy: &RoutedRequest) -> bool {
+    match reply {
+        Err(Refusal::Timeout { .. }) => false,
+        Err(Refusal::Failed(error)) if error.kind == CallErrorKind::Timeout || error.code == Code::E0524 => false,
+        Ok(_) | Err(Refusal::Failed(CallError { retry: Retry::No, .. })) => !copy.route.rule.is_upstream,
+        Err(_) => true,
+    }
 }
 
 /// The client has its 504. That counts only if the old revision succeeds in half of the time, and the `new` one then still does not: the first
