@@ -8,13 +8,17 @@ use std::{
 };
 
 use api::{
-    node::{Phase, Report, ReportedEvent, ReportedEventKind},
+    node::{FailedTarget, Phase, Report, ReportedEvent, ReportedEventKind},
     time::Time,
 };
 use model::id::{ComponentId, Digest};
 use tokio::sync::watch;
 
-use crate::{assignment::state::AssignmentState, clock::now, limits::EVENTS_KEPT_MAX};
+use crate::{
+    assignment::state::{AssignmentState, ProgramKey},
+    clock::now,
+    limits::{EVENTS_KEPT_MAX, NOT_PRELOADED_REPORTED_MAX},
+};
 
 /// Running compilations and recent events.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ struct Inner {
     last_sequence: u64,
     /// Components whose requests all fail.
     failing: BTreeSet<ComponentId>,
+    failed_targets: Vec<FailedTarget>,
+    not_preloaded: BTreeMap<ProgramKey, String>,
 }
 
 /// A running compilation; it ends when this is dropped.
@@ -71,6 +77,25 @@ impl EventBuffer {
         }
     }
 
+    /// Sets the targets of upstreams that fail from this node.
+    pub fn set_failed_targets(&self, targets: Vec<FailedTarget>) {
+        let before = std::mem::replace(&mut self.lock().failed_targets, targets.clone());
+        if before != targets {
+            self.changed.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Sets or clears the reason why a program is not preloaded.
+    pub fn set_not_preloaded(&self, key: &ProgramKey, reason: Option<String>) {
+        let before = match reason.clone() {
+            Some(reason) => self.lock().not_preloaded.insert(key.clone(), reason),
+            None => self.lock().not_preloaded.remove(key),
+        };
+        if before != reason {
+            self.changed.send_modify(|version| *version += 1);
+        }
+    }
+
     /// Records that the artifact `digest` of `bytes` is being compiled.
     pub fn begin_compilation(&self, digest: Digest, bytes: Option<u64>) -> Compilation<'_> {
         self.lock().compiling.insert(digest, (Time(now()), bytes));
@@ -93,6 +118,12 @@ impl EventBuffer {
         }
         report.events = inner.events.iter().cloned().collect();
         report.failing.clone_from(&inner.failing);
+        report.failed_targets.clone_from(&inner.failed_targets);
+        let reasons = inner
+            .not_preloaded
+            .iter()
+            .filter_map(|(key, reason)| Some((state.placements_of_program(key).into_iter().max()?, reason.clone())));
+        report.not_preloaded = reasons.take(NOT_PRELOADED_REPORTED_MAX).collect();
     }
 
     /// Drops the events that a report has delivered.

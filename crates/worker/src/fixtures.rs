@@ -141,6 +141,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         provided: None,
         is_task: false,
         spin: None,
+        upstream: None,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,
@@ -177,5 +178,7 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         policy: Default::default(),
         api_keys: None,
         site: None,
+        upstream: false,
+        targets: Vec::new(),
     }
 }

@@ -27,6 +27,7 @@ mod telemetry;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod upstream;
 mod worker_identity;
 mod worker_metrics;
 
@@ -71,7 +72,7 @@ use assignment::{
 };
 use event_buffer::EventBuffer;
 pub use limits::{CRASH_LOOP_ENDS_AFTER, INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
-use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, LAST_SPANS_MAX, WORKER_DRAIN_MAX};
+use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, WORKER_DRAIN_MAX};
 use logs::{LogConfig, LogStore};
 use mesh::{client::MeshClient, endpoint_watcher::EndpointWatcher, handlers::MeshApi, server::MeshServer};
 use programs::{Programs, engine::Engine, prepare::Jobs};
@@ -88,7 +89,8 @@ use telemetry::{
     component_metrics::ComponentMetrics,
     housekeeping::Housekeeping,
     load::LoadReporter,
-    metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics, SpanMetrics},
+    metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics},
+    span_exporter::Tracing,
     spans::Spans,
     traffic_history::TrafficHistory,
     usage::{UsageReader, UsageSources},
@@ -118,6 +120,7 @@ async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), Ru
     let _capacity = AbortOnDropHandle::new(tokio::spawn(memory_capacity::follow(config.memory.clone(), runtime.clone())));
     let mut registry = Registry::with_prefix("shoal");
     registry.register_collector(Box::new(SandboxMetrics { runtime: runtime.clone() }));
+    registry.register_collector(Box::new(engine.upstreams().clone()));
     serve(config, Arc::new(engine), logs, registry, stop).await?;
     if timeout(FINISH_WAIT_MAX, runtime.shutdown()).await.is_err() {
         tracing::warn!(waited.ms = FINISH_WAIT_MAX.as_millis(), "guests that still run after their responses are stopped");
@@ -508,31 +511,6 @@ fn register_metrics<E: Engine>(
     registry.register_collector(Box::new(ProcessMetrics { logs: logs.clone(), identity: standing.clone() }));
     registry.register_collector(Box::new(ComponentMetrics { engine: engine.clone(), logs: logs.clone() }));
     Arc::new(WorkerMetrics::register(registry))
-}
-
-/// The span exporter.
-struct Tracing {
-    spans: Spans,
-    exporter: AbortOnDropHandle<()>,
-    stop: CancellationToken,
-}
-
-impl Tracing {
-    fn start(settings: &TraceSettings, node: &str, registry: &mut Registry) -> Self {
-        let (spans, exporter) = Spans::new(settings, node);
-        registry.register_collector(Box::new(SpanMetrics { counts: spans.counts().clone() }));
-        let stop = CancellationToken::new();
-        Self { spans, exporter: AbortOnDropHandle::new(tokio::spawn(exporter.run(stop.clone()))), stop }
-    }
-
-    /// Sends the remaining spans, for a limited time.
-    async fn end(tracing: Option<Self>) {
-        let Some(Self { exporter, stop, .. }) = tracing else { return };
-        stop.cancel();
-        if timeout(LAST_SPANS_MAX, exporter).await.is_err() {
-            tracing::warn!(waited.ms = LAST_SPANS_MAX.as_millis(), "dropped the last spans");
-        }
-    }
 }
 
 struct Listeners {

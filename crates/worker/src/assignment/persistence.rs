@@ -142,9 +142,9 @@ impl Journaled for AssignmentState {
 }
 
 fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
-    let AppAssignment { programs, routes, prepare, serving, release } = part.clone();
+    let AppAssignment { programs, routes, prepare, serving, release, upstreams } = part.clone();
     let programs = programs.iter().map(|program| AssignedProgram::clone(program)).collect();
-    let mut assigned = AssignedApp { programs, routes, prepare, serving, release, ..AssignedApp::empty(app.clone()) };
+    let mut assigned = AssignedApp { programs, routes, prepare, serving, release, upstreams, ..AssignedApp::empty(app.clone()) };
     assigned.guard();
     assigned
 }

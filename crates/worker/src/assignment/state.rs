@@ -68,6 +68,8 @@ pub struct AppAssignment {
     /// The revision that has the traffic.
     pub serving: Option<RevisionNumber>,
     pub release: Option<AssignedRelease>,
+    /// The components that are upstreams, by revision.
+    pub upstreams: Vec<(model::id::Name, RevisionNumber)>,
 }
 
 impl AppAssignment {
@@ -195,10 +197,10 @@ impl AssignmentState {
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
         for mut assigned in offered.apps {
             assigned.unguard();
-            let AssignedApp { app, programs, routes, prepare, serving, release, secrets: _, guarded: _ } = assigned;
+            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, secrets: _, guarded: _ } = assigned;
             self.replace_app(
                 &app,
-                AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving, release },
+                AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving, release, upstreams },
             );
         }
         self.forget_stopped();
@@ -406,6 +408,8 @@ impl AssignmentState {
             pace: Default::default(),
             leaving: false,
             precompiling: false,
+            failed_targets: Vec::new(),
+            not_preloaded: Default::default(),
             failing: Default::default(),
         })
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::node::AssignedProgram;
+use api::node::{AssignedProgram, FailedTarget};
 use model::{
     Code,
     health::HttpCheck,
@@ -40,7 +40,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Starts a probe sandbox of `program`.
     fn probe(&self, program: &Arc<Self::Program>) -> impl Future<Output = Result<(), JobError>> + Send;
 
-    /// Sends a health check to the instance `ordinal` of `program`.
+    /// Sends a health check to the instance `ordinal` of `program`. For an upstream it reads the results of the proxy's checks.
     fn check(&self, program: &Arc<Self::Program>, ordinal: u32, check: &HttpCheck) -> impl Future<Output = CheckOutcome> + Send;
 
     /// Runs one attempt of a task of a Job. Dropping the future ends the guest.
@@ -54,6 +54,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether no guest may reach `socket`, because it is one of the cluster itself. It may block.
     fn is_blocked(&self, _: std::net::SocketAddr) -> bool {
         false
+    }
+
+    /// Waits until the failing targets of upstreams change, and returns them.
+    fn next_failed_targets(&self) -> impl Future<Output = Vec<FailedTarget>> + Send {
+        std::future::pending()
     }
 
     /// Sends calls of guests to other components to `links`.

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use api::node::{AssignedProgram, Wanted};
-use model::health::HttpCheck;
+use model::{health::HttpCheck, quantity::Millis};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -55,7 +55,7 @@ struct HealthTracker {
 
 impl HealthTracker {
     /// Takes the next result; returns the health if it changed.
-    fn record(&mut self, outcome: CheckOutcome, path: &str) -> Option<&Health> {
+    fn record(&mut self, outcome: CheckOutcome, subject: &str) -> Option<&Health> {
         let next = match outcome {
             CheckOutcome::Skipped => return None,
             CheckOutcome::Passed => {
@@ -68,7 +68,7 @@ impl HealthTracker {
                 if self.health == Health::Healthy && self.failures < self.unhealthy_after {
                     return None;
                 }
-                Health::Unhealthy { message: format!("waits for the health check GET {path}, {how}") }
+                Health::Unhealthy { message: format!("waits for {subject} {how}") }
             }
         };
         let changed = self.health != next;
@@ -109,21 +109,24 @@ impl<A: HealthProber> HealthChecks<A> {
 
     /// Whether `program` is checked now or is to be.
     pub fn applies_to(&self, program: &AssignedProgram) -> bool {
-        program.health.is_some() || (!self.checked.is_empty() && self.checked.contains_key(&ProgramKey::of(program)))
+        program.health.is_some()
+            || program.upstream.is_some()
+            || (!self.checked.is_empty() && self.checked.contains_key(&ProgramKey::of(program)))
     }
 
     /// Checks `program` as it is assigned now, beginning with the health `first` when it is new. Returns the state of
     /// its started placements.
     pub fn track(&mut self, program: &AssignedProgram, first: Health) -> PlacementState {
         let running = program.placements.iter().find(|placement| placement.wanted == Wanted::Run);
-        let Some((health, placement)) = program.health.as_ref().zip(running) else {
+        let is_upstream = program.upstream.is_some();
+        let poll = is_upstream.then(upstream_poll);
+        let Some((check, placement)) = poll.as_ref().or(program.health.as_ref().map(|health| &health.http)).zip(running) else {
             if self.applies_to(program) {
                 self.checked.remove(&ProgramKey::of(program));
             }
             return PlacementState::Ready;
         };
         let key = ProgramKey::of(program);
-        let check = &health.http;
         let ordinal = placement.ordinal;
         let known = self.checked.get(&key);
         if let Some(known) = known.filter(|known| known.check == *check && known.ordinal == ordinal) {
@@ -135,7 +138,8 @@ impl<A: HealthProber> HealthChecks<A> {
         let task = self.begun;
         let check = check.clone();
         let state = health.placement_state();
-        let checker = HealthChecker { programs: self.programs.clone(), key: key.clone(), task, check: check.clone(), ordinal, tracker };
+        let checker =
+            HealthChecker { programs: self.programs.clone(), key: key.clone(), task, check: check.clone(), ordinal, tracker, is_upstream };
         let handle = AbortOnDropHandle::new(tokio::spawn(checker.run(self.changes.0.clone())));
         self.checked.insert(key, CheckedProgram { task, check, ordinal, health, _handle: handle });
         state
@@ -160,6 +164,11 @@ impl<A: HealthProber> HealthChecks<A> {
     }
 }
 
+/// How the agent asks a proxy, which checks its targets itself, whether one of them is up.
+fn upstream_poll() -> HttpCheck {
+    HttpCheck { path: "/".to_owned(), interval: Millis(100), timeout: Millis(100), unhealthy_after: 1 }
+}
+
 struct HealthChecker<A> {
     programs: Arc<A>,
     key: ProgramKey,
@@ -167,14 +176,17 @@ struct HealthChecker<A> {
     check: HttpCheck,
     ordinal: u32,
     tracker: HealthTracker,
+    is_upstream: bool,
 }
 
 impl<A: HealthProber> HealthChecker<A> {
-    /// Checks until it is dropped.
+    /// Checks until it is dropped. An upstream stays ready once it is: its proxy then answers with the error of the targets,
+    /// and serves again as soon as a target does.
     async fn run(mut self, changes: mpsc::Sender<HealthChange>) {
-        loop {
+        let subject = if self.is_upstream { "a target:".to_owned() } else { format!("the health check GET {},", self.check.path) };
+        while !(self.is_upstream && self.tracker.health == Health::Healthy) {
             let outcome = self.programs.send_check(&self.key, self.ordinal, &self.check).await;
-            if let Some(health) = self.tracker.record(outcome, &self.check.path) {
+            if let Some(health) = self.tracker.record(outcome, &subject) {
                 let ProgramKey { component, revision } = &self.key;
                 match health {
                     Health::Unhealthy { message } => {
@@ -228,7 +240,7 @@ mod tests {
     #[test]
     fn message_has_latest_failure() {
         let mut tracker = HealthTracker { unhealthy_after: 1, failures: 0, health: Health::Healthy };
-        let mut failed = |how: &str| tracker.record(CheckOutcome::Failed { how: how.to_owned() }, "/health").cloned();
+        let mut failed = |how: &str| tracker.record(CheckOutcome::Failed { how: how.to_owned() }, "the health check GET /health,").cloned();
         let message = "waits for the health check GET /health, which answered 503".to_owned();
         assert_eq!(failed("which answered 503"), Some(Health::Unhealthy { message }));
         assert_eq!(failed("which answered 503"), None);

@@ -36,6 +36,11 @@ use crate::{
 pub trait RequestHandler: Send + Sync + Sized + 'static {
     type Body: Body<Data = Bytes, Error = CallError> + Send + 'static;
 
+    /// The name of the span of a request.
+    fn span_name(&self) -> &'static str {
+        "sandbox"
+    }
+
     /// Handles `request` in the instance `ordinal` and counts its resources in `usage`.
     fn handle_request(
         self: Arc<Self>,
@@ -95,11 +100,14 @@ impl<E: Engine<Program: RequestHandler>> InstanceService<E> {
             let message = format!("{}.{ordinal} of {} is not on this node any more", key.component, key.revision);
             return Box::pin(ready(Err(CallError { kind: CallErrorKind::Gone, code: Code::E0503, message, retry: Retry::Unread })));
         };
-        let span = self.spans.as_ref().and_then(|spans| spans.sandbox(request.trace, target, ordinal));
+        let mut span = self.spans.as_ref().and_then(|spans| spans.sandbox(request.trace, target, ordinal));
         let usage = span.as_ref().map(|span| span.usage().clone());
         match found {
             // Without an async block, which would store the response future twice and the request beside it.
             ProgramLookup::Loaded(program) => {
+                if let Some(span) = &mut span {
+                    span.set_name(program.span_name());
+                }
                 Box::pin(program.handle_request(request, ordinal, usage).map(|answered| with_span(answered, span)))
             }
             ProgramLookup::Unloaded(slot) => {

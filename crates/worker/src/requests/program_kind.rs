@@ -1,4 +1,4 @@
-//! The two kinds of programs behind the instance service: a guest in sandboxes, and a site, which needs none.
+//! The kinds of programs behind the instance service: a guest in sandboxes, a site, and the proxy of an upstream.
 
 use std::{
     future::ready,
@@ -17,17 +17,23 @@ use pin_project_lite::pin_project;
 use runtime::{Program, RequestUsage};
 use site::{Server, Site, SiteRequest};
 
-use crate::requests::instance_service::RequestHandler;
+use crate::{
+    requests::instance_service::RequestHandler,
+    upstream::{proxy::Proxy, response::UpstreamBody},
+};
 
 /// An opened artifact.
 pub enum AnyCode {
     Guest(runtime::Code),
     Site(Site),
+    /// It has no artifact.
+    Upstream,
 }
 
 pub enum AnyProgram {
     Guest(Arc<Program>),
     Site(Server),
+    Upstream(Arc<Proxy>),
 }
 
 pin_project! {
@@ -35,6 +41,7 @@ pin_project! {
     pub enum AnyBody {
         Guest { #[pin] inner: <Program as RequestHandler>::Body },
         Site { #[pin] inner: Full<Bytes> },
+        Upstream { #[pin] inner: Box<UpstreamBody> },
     }
 }
 
@@ -46,6 +53,10 @@ impl AnyProgram {
 
 impl RequestHandler for AnyProgram {
     type Body = AnyBody;
+
+    fn span_name(&self) -> &'static str {
+        if matches!(self, Self::Upstream(_)) { "upstream" } else { "sandbox" }
+    }
 
     fn handle_request(
         self: Arc<Self>,
@@ -62,7 +73,13 @@ impl RequestHandler for AnyProgram {
                 let (method, uri, headers) = (request.request.method(), request.request.uri(), request.request.headers());
                 let unslashed = headers.get(DIRECTORY_HEADER).and_then(|name| name.to_str().ok());
                 let response = server.answer(SiteRequest { method, uri, headers, unslashed });
-                Either::Right(ready(Ok(response.map(|body| AnyBody::Site { inner: Full::new(body) }))))
+                Either::Right(Either::Left(ready(Ok(response.map(|body| AnyBody::Site { inner: Full::new(body) })))))
+            }
+            // Future and body are boxed, so that requests to guests do not carry their size.
+            Self::Upstream(proxy) => {
+                let answered = proxy.clone().handle(request).boxed();
+                let wrap = |body| AnyBody::Upstream { inner: Box::new(body) };
+                Either::Right(Either::Right(answered.map(move |answered| answered.map(|response| response.map(wrap)))))
             }
         }
     }
@@ -76,6 +93,7 @@ impl Body for AnyBody {
         match self.project() {
             AnyBodyProjection::Guest { inner } => inner.poll_frame(cx),
             AnyBodyProjection::Site { inner } => inner.poll_frame(cx).map_err(|never| match never {}),
+            AnyBodyProjection::Upstream { inner } => inner.poll_frame(cx),
         }
     }
 
@@ -83,6 +101,7 @@ impl Body for AnyBody {
         match self {
             Self::Guest { inner } => inner.is_end_stream(),
             Self::Site { inner } => inner.is_end_stream(),
+            Self::Upstream { inner } => inner.is_end_stream(),
         }
     }
 
@@ -90,6 +109,7 @@ impl Body for AnyBody {
         match self {
             Self::Guest { inner } => inner.size_hint(),
             Self::Site { inner } => inner.size_hint(),
+            Self::Upstream { inner } => inner.size_hint(),
         }
     }
 }

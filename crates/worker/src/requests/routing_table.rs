@@ -96,9 +96,16 @@ impl GatewayFeed {
             }
         }
         for component in self.linked.keys_from(&ProgramKey::first_of(app).component).take_while(|component| component.app == *app) {
+            let link = |revision| {
+                if part.upstreams.contains(&(component.component.clone(), revision)) {
+                    builder.upstream_link(component, revision);
+                } else {
+                    builder.link(component, revision);
+                }
+            };
             match &part.release {
-                Some(release) => [release.rule.old, release.rule.new].into_iter().for_each(|revision| builder.link(component, revision)),
-                None => part.serving.into_iter().for_each(|revision| builder.link(component, revision)),
+                Some(release) => [release.rule.old, release.rule.new].into_iter().for_each(link),
+                None => part.serving.into_iter().for_each(link),
             }
         }
     }

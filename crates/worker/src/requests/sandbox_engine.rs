@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::{
-    node::AssignedProgram,
+    node::{AssignedProgram, FailedTarget},
     store_client::{QueueLinkClient, StoreClient},
     time::Time,
     v1::{LogLine, LogStream},
@@ -26,6 +26,7 @@ use model::{
     health::HttpCheck,
     id::{AppId, ComponentId, Digest, Name, RevisionNumber},
     problem::chain,
+    upstream::UPSTREAM_DIGEST,
 };
 use runtime::{
     ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, ProgramConfig,
@@ -44,6 +45,7 @@ use crate::{
         site_files::SiteFiles,
     },
     requests::program_kind::{AnyCode, AnyProgram},
+    upstream::registry::Upstreams,
 };
 
 pub struct SandboxEngine {
@@ -55,6 +57,7 @@ pub struct SandboxEngine {
     codes_max: usize,
     files: GuestFiles,
     sites: SiteFiles,
+    upstreams: Upstreams,
     stores: OnceLock<StoreClient>,
 }
 
@@ -100,6 +103,7 @@ impl gateway::Room for SandboxRoom {
 impl SandboxEngine {
     /// Starts the runtime. Guests log to `logs`.
     pub fn start(settings: &Settings, directories: &Directories, logs: Arc<LogStore>) -> Result<Self, StartError> {
+        let upstreams = Upstreams::new(logs.clone());
         let runtime = Arc::new(Runtime::start(settings, Arc::new(GuestLogSink { logs }))?);
         let codes_max = usize::try_from(settings.codes).unwrap_or(usize::MAX);
         let code = CodeStore::new(directories.code());
@@ -109,6 +113,7 @@ impl SandboxEngine {
             code,
             files,
             sites: SiteFiles::new(directories.sites()),
+            upstreams,
             codes_max,
             components: Mutex::default(),
             bookings: Mutex::default(),
@@ -119,6 +124,10 @@ impl SandboxEngine {
     /// The runtime, for its metrics and its shutdown.
     pub fn runtime(&self) -> &Arc<Runtime> {
         &self.runtime
+    }
+
+    pub fn upstreams(&self) -> &Upstreams {
+        &self.upstreams
     }
 
     /// The counters of a component. They live as long as it has a program on this node, loaded or not.
@@ -180,7 +189,7 @@ impl Engine for SandboxEngine {
     }
 
     fn has_code(&self, digest: Digest) -> bool {
-        self.code.path(&digest).is_some() || self.sites.has(digest)
+        digest == UPSTREAM_DIGEST || self.code.path(&digest).is_some() || self.sites.has(digest)
     }
 
     async fn open(&self, digest: Digest, again: bool) -> Result<AnyCode, JobError> {
@@ -189,6 +198,7 @@ impl Engine for SandboxEngine {
             Some(path) => {
                 if again { runtime.open_cached(&path) } else { runtime.open(&path) }.map(AnyCode::Guest).map_err(|error| open_error(&error))
             }
+            None if digest == UPSTREAM_DIGEST => Ok(AnyCode::Upstream),
             None if sites.has(digest) => sites.open(digest, again).map(AnyCode::Site),
             None => Err(JobError::new(RetryPolicy::Recompile, Code::E0302, format!("the code of artifact {digest} is gone"))),
         };
@@ -204,6 +214,10 @@ impl Engine for SandboxEngine {
 
     fn is_blocked(&self, socket: std::net::SocketAddr) -> bool {
         self.runtime.is_blocked(socket)
+    }
+
+    async fn next_failed_targets(&self) -> Vec<FailedTarget> {
+        self.upstreams.next_failed_targets().await
     }
 
     fn set_links(&self, links: Arc<dyn runtime::LinkClient>) {
@@ -232,6 +246,11 @@ impl Engine for SandboxEngine {
             }
             AnyCode::Guest(code) => code,
             AnyCode::Site(site) => return Ok(self.site_program(site.clone(), assigned, fallback)),
+            AnyCode::Upstream => {
+                let missing = || JobError::new(RetryPolicy::Never, Code::E0206, "the component has neither an artifact nor an upstream");
+                let upstream = assigned.upstream.as_ref().ok_or_else(missing)?;
+                return Ok(Arc::new(AnyProgram::Upstream(self.upstreams.start(assigned, upstream, &self.runtime))));
+            }
         };
         let with = |own: &BTreeMap<String, String>| {
             let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));
@@ -295,7 +314,10 @@ impl Engine for SandboxEngine {
     }
 
     fn is_busy(&self, program: &Arc<AnyProgram>) -> bool {
-        Arc::strong_count(program) > 1 || program.guest().is_some_and(|program| Arc::strong_count(program) > 1)
+        // A proxy keeps checking its targets, and has no code to unload.
+        matches!(**program, AnyProgram::Upstream(_))
+            || Arc::strong_count(program) > 1
+            || program.guest().is_some_and(|program| Arc::strong_count(program) > 1)
     }
 
     fn set_bookings(&self, state: &AssignmentState, apps: &[AppId]) {
@@ -363,6 +385,10 @@ impl Engine for SandboxEngine {
         };
         let program = match &**program {
             AnyProgram::Guest(program) => program,
+            AnyProgram::Upstream(proxy) if proxy.is_up() => return CheckOutcome::Passed,
+            AnyProgram::Upstream(proxy) => {
+                return proxy.outage().map_or(CheckOutcome::Skipped, |error| CheckOutcome::Failed { how: error.message });
+            }
             AnyProgram::Site(server) => {
                 let request =
                     site::SiteRequest { method: request.method(), uri: request.uri(), headers: request.headers(), unslashed: None };

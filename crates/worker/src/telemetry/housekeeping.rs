@@ -1,4 +1,4 @@
-//! Periodic tasks: removes log counters of deleted components, reports trapping guests and failing components, and
+//! Periodic tasks: removes log counters of deleted components, reports trapping guests, failing components and failing targets, and
 //! records the traffic.
 
 use std::{
@@ -49,7 +49,13 @@ impl<E: Engine> Housekeeping<E> {
         let mut traps = TrapEvents::default();
         let mut failing = FailingComponents::default();
         loop {
-            let now = ticks.tick().await;
+            let now = tokio::select! {
+                now = ticks.tick() => now,
+                targets = self.engine.next_failed_targets() => {
+                    self.events.set_failed_targets(targets);
+                    continue;
+                }
+            };
             kept_for = self.forget_removed_components(kept_for);
             for (component, count) in traps.update(&self.engine.counters(), now) {
                 let message = trap_message(&component, count);

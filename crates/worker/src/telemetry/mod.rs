@@ -11,6 +11,7 @@ pub(crate) mod metrics;
 pub(crate) mod node_health;
 pub(crate) mod recent_counts;
 pub(crate) mod sandbox_load;
+pub(crate) mod span_exporter;
 pub(crate) mod spans;
 pub(crate) mod traffic_history;
 pub(crate) mod usage;

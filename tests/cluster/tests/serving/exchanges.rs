@@ -1,7 +1,7 @@
 //! The entry node never changes a request's result: one table of exchanges runs directly, through a hop, through a link,
 //! and through both.
 
-mod client;
+pub mod client;
 
 use client::{
     Client,

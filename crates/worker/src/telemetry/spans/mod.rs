@@ -113,6 +113,12 @@ impl Spans {
 }
 
 impl SandboxSpan {
+    pub fn set_name(&mut self, name: &'static str) {
+        if let Some(span) = &mut self.span {
+            span.name = name;
+        }
+    }
+
     /// Marks the span as failed with `code`.
     pub fn failed(&mut self, code: Code) {
         if let Some(span) = &mut self.span {

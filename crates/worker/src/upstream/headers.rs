@@ -1,0 +1,87 @@
+//! The heads of requests to servers, and of their responses. The gateway has already removed hop-by-hop and forged
+//! headers from the request, and removes them from the response.
+
+use gateway::DIRECTORY_HEADER;
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri,
+    header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, VIA},
+    uri::{Authority, Scheme},
+};
+use http_body::Body as _;
+use model::{Code, upstream::Protocol};
+use runtime::TargetError;
+
+use super::{limits::PASSES_MAX, servers::Target, upload::Upload};
+
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+
+/// CGI turns it into the variable `HTTP_PROXY`, which redirects the outgoing requests of the server.
+const PROXY: HeaderName = HeaderName::from_static("proxy");
+
+const OWN_VIA: &str = "1.1 shoal";
+
+pub fn is_loop(headers: &HeaderMap) -> bool {
+    let proxies = headers.get_all(VIA).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    proxies.filter(|proxy| proxy.trim_ascii() == OWN_VIA.as_bytes()).count() >= PASSES_MAX
+}
+
+/// Makes the changes that are the same for every target.
+pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: bool) {
+    let (is_empty, has_length) = (request.body().is_end_stream(), request.body().size_hint().exact().is_some());
+    request.extensions_mut().clear();
+    let headers = request.headers_mut();
+    // The gateway answers `Expect` when the upload is first read.
+    for name in [EXPECT, PROXY, DIRECTORY_HEADER] {
+        headers.remove(name);
+    }
+    if let Some(host) = headers.get(HOST).cloned() {
+        headers.entry(X_FORWARDED_HOST).or_insert(host);
+    }
+    headers.append(VIA, HeaderValue::from_static(OWN_VIA));
+    match headers.get_mut(CONTENT_LENGTH) {
+        // With a wrong length the server would read the next request as this body.
+        Some(length) if is_empty => *length = HeaderValue::from_static("0"),
+        // hyper would drop such a body of a GET.
+        None if !is_empty && !has_length && protocol == Protocol::Http1 => {
+            headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        _ => {}
+    }
+    if is_tunnel {
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+    }
+}
+
+/// Sets the host of `request` to `host`, or without one to the host of `target`.
+pub fn address(request: &mut Request<Upload>, target: &Target, host: Option<&HeaderValue>, protocol: Protocol) {
+    let host = host.unwrap_or(&target.authority);
+    if protocol == Protocol::Http1 {
+        request.headers_mut().insert(HOST, host.clone());
+        return;
+    }
+    request.headers_mut().remove(HOST);
+    let mut parts = request.uri().clone().into_parts();
+    parts.scheme = Some(if target.url.is_https() { Scheme::HTTPS } else { Scheme::HTTP });
+    parts.authority = [host, &target.authority].into_iter().find_map(|host| Authority::try_from(host.as_bytes()).ok());
+    if let Ok(uri) = Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+}
+
+/// Rejects a response that a client could frame differently than the proxy.
+pub fn check_response<B>(response: &Response<B>, is_tunnel: bool) -> Result<(), TargetError> {
+    let mut lengths = response.headers().get_all(CONTENT_LENGTH).iter();
+    let mut encodings = response.headers().get_all(TRANSFER_ENCODING).iter();
+    let is_number = |value: &HeaderValue| (1..20).contains(&value.len()) && value.as_bytes().iter().all(u8::is_ascii_digit);
+    let problem = match (lengths.next(), encodings.next()) {
+        _ if response.status() == StatusCode::SWITCHING_PROTOCOLS && !is_tunnel => "status 101 without a request to upgrade",
+        (Some(_), Some(_)) => "both Content-Length and Transfer-Encoding",
+        (Some(length), None) if !is_number(length) || lengths.next().is_some() => "Content-Length is not one number",
+        (None, Some(encoding)) if !encoding.as_bytes().eq_ignore_ascii_case(b"chunked") || encodings.next().is_some() => {
+            "Transfer-Encoding is not `chunked`"
+        }
+        _ => return Ok(()),
+    };
+    Err(TargetError::new(Code::E0523, format!("invalid response: {problem}")))
+}

@@ -1,0 +1,60 @@
+//! The limits of the proxy, each with its reason.
+
+use std::time::Duration;
+
+/// For TCP and TLS together. It allows for a lost packet, and leaves time for another target.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The proxy times out this much before the gateway, so that its error arrives first, also through a hop.
+pub const TIMEOUT_LEAD: Duration = Duration::from_millis(100);
+
+/// Attempts of a request that may have reached a server. The request itself may be what makes servers crash.
+pub const SENDS_MAX: usize = 3;
+
+/// Idle connections per server. More are rarely needed again before they expire.
+pub const IDLE_CONNECTIONS_MAX: usize = 128;
+
+/// Below the 60 s after which many firewalls and servers drop a connection.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// For a request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
+pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
+
+/// Detects a lost server behind a silent stream or WebSocket.
+pub const TCP_KEEPALIVE: Duration = Duration::from_secs(60);
+
+/// The buffer of a connection in each direction.
+pub const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+/// The HTTP/2 flow control window of a response.
+pub const WINDOW_BYTES: u32 = 256 << 10;
+
+/// A response head, as large as the gateway allows a request head.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;
+
+/// Fields of a response head.
+pub const HEADERS_MAX: usize = 256;
+
+/// Ends an endless series of interim responses. It is above what hyper reads of a body together with the head.
+pub const BYTES_BEFORE_RESPONSE_MAX: usize = 16 * BUFFER_BYTES_MAX;
+
+/// How often a request may pass an upstream. A server may call its own public URL with the headers that it received.
+pub const PASSES_MAX: usize = 8;
+
+/// The interval of checks without `health`, and the longest interval for a failing server.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Consecutive failures that count against a server, as in the default of `unhealthyAfter`.
+pub const FAILURES_MAX: u32 = 3;
+
+/// How long a server is avoided that fails requests and passes checks; `fail_timeout` of nginx.
+pub const AVOID_FOR: Duration = Duration::from_secs(10);
+
+/// A port forwarder without a server behind it accepts a connection, and closes it within this time.
+pub const CLOSE_WAIT: Duration = Duration::from_millis(50);
+
+/// The system resolver does not report how long an answer is valid.
+pub const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Limits the reports that a flapping target causes.
+pub const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);

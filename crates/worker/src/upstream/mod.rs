@@ -1,0 +1,15 @@
+//! The reverse proxy behind a component with `upstream`. Start with `proxy.rs`, which sends a request and decides about
+//! retries. A target is a URL of the manifest, and has one server for each of its addresses; `monitor.rs` resolves and
+//! checks them. Must never connect except through [`runtime::TargetConnector`], which enforces the egress rules.
+
+mod connection;
+mod headers;
+mod health;
+mod limits;
+mod monitor;
+pub(crate) mod proxy;
+pub(crate) mod registry;
+pub(crate) mod response;
+mod servers;
+mod socket;
+mod upload;

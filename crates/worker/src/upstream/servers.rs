@@ -1,0 +1,233 @@
+//! The servers of an upstream: their health, their idle connections, and the choice among them.
+
+use std::{
+    collections::VecDeque,
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use api::{
+    time::Time,
+    v1::{LogLine, LogStream},
+};
+use arc_swap::{ArcSwap, ArcSwapOption};
+use http::HeaderValue;
+use logs::LogStore;
+use model::{
+    Code,
+    health::HttpCheck,
+    id::{ComponentId, RevisionNumber},
+    upstream::{Protocol, UpstreamTarget},
+};
+use runtime::{TargetConnector, TargetError};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    connection::{Connection, closed_early},
+    health::{Availability, ServerHealth},
+    limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY},
+};
+use crate::clock;
+
+/// What the targets of one upstream share.
+pub struct UpstreamContext {
+    pub component: ComponentId,
+    pub revision: RevisionNumber,
+    pub protocol: Protocol,
+    pub check: Option<HttpCheck>,
+    pub connector: TargetConnector,
+    pub logs: Arc<LogStore>,
+    /// Notified when the error of a target changes.
+    pub changed: Arc<Notify>,
+}
+
+pub struct Target {
+    pub context: Arc<UpstreamContext>,
+    pub url: UpstreamTarget,
+    pub authority: HeaderValue,
+    /// Why it has no servers.
+    pub lookup_error: ArcSwapOption<TargetError>,
+    /// Set after its first lookup and check.
+    pub checked: CancellationToken,
+    pub counters: TargetCounters,
+}
+
+#[derive(Default)]
+pub struct TargetCounters {
+    pub requests: AtomicU64,
+    pub failures: AtomicU64,
+    pub connections: AtomicU64,
+    pub failed_checks: AtomicU64,
+}
+
+/// One address of a target.
+pub struct Server {
+    pub target: Arc<Target>,
+    pub address: IpAddr,
+    in_flight: AtomicUsize,
+    health: Mutex<ServerHealth>,
+    /// Each with the end of its last response, the newest last.
+    idle: Mutex<VecDeque<(Connection, Instant)>>,
+}
+
+/// The servers of all targets. Each has been checked at least once.
+#[derive(Default)]
+pub struct ServerSet {
+    servers: ArcSwap<Vec<Arc<Server>>>,
+    turn: AtomicUsize,
+}
+
+/// Counts a request as in flight at a server.
+pub struct Lease(pub Arc<Server>);
+
+impl UpstreamContext {
+    /// Writes to the log of the component, within its rate limit.
+    pub fn log(&self, request_id: Option<&str>, text: String) {
+        self.logs.push_line(LogLine {
+            at: Time(clock::now()),
+            component: self.component.clone(),
+            revision: self.revision,
+            node: String::new(),
+            stream: LogStream::Host,
+            request_id: request_id.map(str::to_owned),
+            text,
+        });
+    }
+}
+
+impl Target {
+    pub fn new(url: UpstreamTarget, context: Arc<UpstreamContext>) -> Self {
+        let authority = HeaderValue::try_from(url.authority()).expect("the host of an egress rule is ASCII");
+        Self {
+            context,
+            url,
+            authority,
+            lookup_error: ArcSwapOption::empty(),
+            checked: CancellationToken::new(),
+            counters: TargetCounters::default(),
+        }
+    }
+}
+
+impl ServerSet {
+    /// The least busy of the most available servers. Equal servers take turns.
+    pub fn pick(&self, tried: &[Arc<Server>]) -> Option<Lease> {
+        let servers = self.servers.load();
+        let (before, after) = servers.split_at(self.turn.fetch_add(1, Relaxed).checked_rem(servers.len())?);
+        let untried = after.iter().chain(before).filter(|server| !tried.iter().any(|other| Arc::ptr_eq(other, server)));
+        let ranked = untried.map(|server| (server.health().availability, server));
+        let usable = ranked.filter(|(availability, _)| *availability != Availability::Down);
+        let (_, server) = usable.min_by_key(|(availability, server)| (*availability, server.in_flight.load(Relaxed)))?;
+        server.in_flight.fetch_add(1, Relaxed);
+        Some(Lease(server.clone()))
+    }
+
+    pub fn of_target(&self, target: &Arc<Target>) -> Vec<Arc<Server>> {
+        self.servers.load().iter().filter(|server| Arc::ptr_eq(&server.target, target)).cloned().collect()
+    }
+
+    /// Replaces the servers of `target`. Requests in flight continue.
+    pub fn replace(&self, target: &Arc<Target>, servers: &[Arc<Server>]) {
+        self.servers
+            .rcu(|all| all.iter().filter(|server| !Arc::ptr_eq(&server.target, target)).chain(servers).cloned().collect::<Vec<_>>());
+        target.context.changed.notify_one();
+    }
+
+    /// Whether at least one server of `target` is up.
+    pub fn is_up(&self, target: &Arc<Target>) -> bool {
+        self.of_target(target).iter().any(|server| server.health().availability == Availability::Up)
+    }
+
+    /// The error of the lookup of `target`, or of its first server that is not up.
+    pub fn error(&self, target: &Arc<Target>) -> Option<TargetError> {
+        let of_lookup = target.lookup_error.load_full().map(Arc::unwrap_or_clone);
+        of_lookup.or_else(|| self.of_target(target).iter().find_map(|server| server.health().error.clone()))
+    }
+}
+
+impl Server {
+    pub fn new(target: Arc<Target>, address: IpAddr) -> Self {
+        Self { target, address, in_flight: AtomicUsize::new(0), health: Mutex::default(), idle: Mutex::default() }
+    }
+
+    pub async fn connect(&self, protocol: Protocol) -> Result<Connection, TargetError> {
+        let connect = async {
+            let stream = self.target.context.connector.connect(&self.target.url, self.address, protocol).await?;
+            Connection::handshake(stream, protocol).await.map_err(|_| closed_early())
+        };
+        let connected =
+            timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|_| Err(TargetError::new(Code::E0521, "the connection timed out")));
+        connected.inspect_err(|error| self.update_health(|health| health.connect_failed(error.clone())))
+    }
+
+    /// The newest idle connection. A request that cannot be repeated gets no connection that the server may be closing.
+    pub fn take_idle(&self, is_repeatable: bool) -> Option<Connection> {
+        let mut idle = self.idle();
+        let newest = idle.iter().rposition(|(connection, _)| connection.is_ready())?;
+        let (connection, since) = idle.remove(newest)?;
+        drop(idle);
+        (is_repeatable || (since.elapsed() < IDLE_TIMEOUT_WITHOUT_RETRY && connection.socket.is_quiet())).then_some(connection)
+    }
+
+    pub fn keep_idle(&self, connection: Connection) {
+        if connection.is_closed() {
+            return;
+        }
+        let mut idle = self.idle();
+        if idle.len() == IDLE_CONNECTIONS_MAX {
+            idle.pop_front();
+        }
+        idle.push_back((connection, Instant::now()));
+    }
+
+    /// Closes expired connections, and all idle connections of a server that is down.
+    pub fn prune_idle(&self) {
+        let is_down = self.health().availability == Availability::Down;
+        self.idle().retain(|(connection, since)| !is_down && !connection.is_closed() && since.elapsed() < IDLE_TIMEOUT);
+    }
+
+    /// Applies `change`, and logs and reports its effect.
+    pub fn update_health(&self, change: impl FnOnce(&mut ServerHealth)) {
+        let mut health = self.health();
+        let before = health.error.clone();
+        change(&mut health);
+        if health.error != before {
+            let state = health.error.as_ref().map_or_else(|| "has recovered".to_owned(), |error| format!("is failing: {error}"));
+            drop(health);
+            self.target.context.log(None, format!("target {} {state}", self.name()));
+            self.target.context.changed.notify_one();
+        }
+    }
+
+    /// Counts and logs a failed attempt.
+    pub fn record_failure(&self, request_id: &str, error: &TargetError) {
+        self.target.counters.failures.fetch_add(1, Relaxed);
+        self.target.context.log(Some(request_id), format!("target {}: {error}", self.name()));
+    }
+
+    pub fn health(&self) -> MutexGuard<'_, ServerHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn name(&self) -> String {
+        let url = &self.target.url;
+        if url.host() == self.address.to_string() { url.to_string() } else { format!("{url} at {}", self.address) }
+    }
+
+    fn idle(&self) -> MutexGuard<'_, VecDeque<(Connection, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.0.in_flight.fetch_sub(1, Relaxed);
+    }
+}

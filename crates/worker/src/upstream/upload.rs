@@ -1,0 +1,98 @@
+//! The body of a request to a server, and its progress, from which the timeout counts.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use gateway::{BodyError, RequestBody};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use tokio::time::Instant;
+
+/// Empty by default.
+#[derive(Default)]
+pub struct Upload(Option<Box<Source>>);
+
+struct Source {
+    body: RequestBody,
+    peeked: Option<Result<Frame<Bytes>, BodyError>>,
+    progress: Progress,
+}
+
+#[derive(Clone)]
+pub struct Progress(Arc<Mutex<UploadState>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UploadState {
+    /// Since then, the server has had to read or to respond.
+    AwaitsServer(Instant),
+    AwaitsClient,
+    /// The client has left or exceeded a limit.
+    Broken,
+}
+
+impl Upload {
+    pub fn new(body: RequestBody) -> Self {
+        if body.is_end_stream() {
+            return Self::default();
+        }
+        let progress = Progress(Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))));
+        Self(Some(Box::new(Source { body, peeked: None, progress })))
+    }
+
+    pub fn progress(&self) -> Option<Progress> {
+        self.0.as_ref().map(|source| source.progress.clone())
+    }
+
+    /// Waits until it is known whether the body is empty.
+    pub async fn peek(&mut self) {
+        let Some(source) = &mut self.0 else { return };
+        loop {
+            source.peeked = source.body.frame().await;
+            if !matches!(&source.peeked, Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty)) {
+                break;
+            }
+        }
+        self.0.take_if(|source| source.peeked.is_none());
+    }
+}
+
+impl Progress {
+    pub fn state(&self) -> UploadState {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_broken(&self) -> bool {
+        self.state() == UploadState::Broken
+    }
+}
+
+impl Body for Upload {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Some(source) = &mut self.0 else { return Poll::Ready(None) };
+        let polled = match source.peeked.take() {
+            Some(frame) => Poll::Ready(Some(frame)),
+            None => Pin::new(&mut source.body).poll_frame(cx),
+        };
+        *source.progress.0.lock().unwrap_or_else(PoisonError::into_inner) = match &polled {
+            Poll::Pending => UploadState::AwaitsClient,
+            Poll::Ready(Some(Err(_))) => UploadState::Broken,
+            Poll::Ready(_) => UploadState::AwaitsServer(Instant::now()),
+        };
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|source| source.peeked.is_none() && source.body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().filter(|source| source.peeked.is_none()).map(|source| source.body.size_hint()).unwrap_or_default()
+    }
+}
