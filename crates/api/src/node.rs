@@ -397,6 +397,9 @@ pub struct AssignedProgram {
     /// The health check of an idle consumer, which it must pass before it gets a message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_health: Option<Health>,
+    /// The `Host` of the health checks of an upstream, whose servers may accept only the hosts that clients use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_host: Option<String>,
     /// The artifacts of the component in the last revisions before this one. A site still serves their fingerprinted files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Digest>,

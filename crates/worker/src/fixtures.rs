@@ -146,6 +146,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         secrets: Vec::new(),
         health: None,
         idle_health: None,
+        health_host: None,
         earlier: Vec::new(),
         placements: vec![AssignedPlacement {
             placement: PlacementId(placement),

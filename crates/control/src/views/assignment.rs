@@ -170,6 +170,12 @@ pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
     })
 }
 
+/// The first exact host of an upstream whose targets receive the `Host` of clients.
+fn health_host(component: &Component) -> Option<String> {
+    component.upstream.as_ref().filter(|upstream| upstream.host_header == model::upstream::HostHeader::Client)?;
+    component.routes.iter().find(|route| !route.host.contains('*') && route.policy().redirect.is_none()).map(|route| route.host.clone())
+}
+
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
 fn may_finish_streams(state: &State, record: &AppRecord, placement: &Placement) -> bool {
     let component = &placement.instance.component.component;
@@ -312,6 +318,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),
         idle_health: None,
+        health_host: health_host(spec),
         earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
     })

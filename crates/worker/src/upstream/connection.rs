@@ -15,6 +15,7 @@ use runtime::{EgressStream, TargetError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
+    budget::ConnectionPermit,
     limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, WINDOW_BYTES},
     socket::Socket,
     upload::Upload,
@@ -25,6 +26,8 @@ pub struct Connection {
     sender: Sender,
     pub socket: Socket,
     tasks: DropGuard,
+    /// A check needs none.
+    _permit: Option<ConnectionPermit>,
 }
 
 enum Sender {
@@ -82,7 +85,11 @@ impl Connection {
                 Sender::Http2(sender)
             }
         };
-        Ok(Self { sender, socket, tasks: guard })
+        Ok(Self { sender, socket, tasks: guard, _permit: None })
+    }
+
+    pub fn with_permit(self, permit: ConnectionPermit) -> Self {
+        Self { _permit: Some(permit), ..self }
     }
 
     /// False while it still sends the upload of a request that was answered early.

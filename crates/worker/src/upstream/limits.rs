@@ -11,6 +11,12 @@ pub const TIMEOUT_LEAD: Duration = Duration::from_millis(100);
 /// Attempts of a request that may have reached a server. The request itself may be what makes servers crash.
 pub const SENDS_MAX: usize = 3;
 
+/// Connections of all upstreams of a node. Each has a client connection too, so together they take at most half of the
+/// open files of the process.
+pub fn node_connections_max(files_max: u64) -> usize {
+    (files_max / 4).min(16_384) as usize
+}
+
 /// Idle connections per server. More are rarely needed again before they expire.
 pub const IDLE_CONNECTIONS_MAX: usize = 128;
 

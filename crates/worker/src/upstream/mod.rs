@@ -2,6 +2,7 @@
 //! retries. A target is a URL of the manifest, and has one server for each of its addresses; `monitor.rs` resolves and
 //! checks them. Must never connect except through [`runtime::TargetConnector`], which enforces the egress rules.
 
+mod budget;
 mod connection;
 mod headers;
 mod health;

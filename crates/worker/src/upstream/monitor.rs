@@ -129,7 +129,7 @@ async fn probe(server: &Server) -> Result<(), TargetError> {
 async fn send_check(target: &Target, mut connection: Connection, check: &HttpCheck) -> Result<(), String> {
     let request = Request::get(&check.path).header(USER_AGENT, "shoal-health-check").body(Upload::default());
     let mut request = request.map_err(|_| "has an invalid path".to_owned())?;
-    headers::address(&mut request, target, None, target.context.protocol);
+    headers::address(&mut request, target, target.context.check_host.as_ref(), target.context.protocol);
     let deadline = Instant::now() + check.timeout.duration();
     let sent = timeout_at(deadline, connection.send(request)).await.map_err(|_| format!("had no response within {}", check.timeout))?;
     let response = sent.map_err(|failed| format!("failed: {}", failed.error.message))?;
@@ -137,7 +137,8 @@ async fn send_check(target: &Target, mut connection: Connection, check: &HttpChe
     // A server logs an error when its response is not read.
     let mut body = Limited::new(response.into_body(), BUFFER_BYTES_MAX);
     while matches!(timeout_at(deadline, body.frame()).await, Ok(Some(Ok(_)))) {}
-    if status.is_success() { Ok(()) } else { Err(format!("answered {}", status.as_u16())) }
+    // Many servers redirect a request without TLS or without a session.
+    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(format!("answered {}", status.as_u16())) }
 }
 
 #[cfg(test)]
@@ -145,10 +146,10 @@ mod tests {
     use logs::{LogConfig, LogRate, LogStore};
     use model::{egress::Egress, id::RevisionNumber, upstream::Protocol};
     use runtime::{LogRecord, LogSink, Runtime, Settings};
-    use tokio::net::TcpListener;
+    use tokio::{net::TcpListener, sync::Semaphore};
 
     use super::*;
-    use crate::upstream::servers::UpstreamContext;
+    use crate::upstream::{budget::ConnectionBudget, servers::UpstreamContext};
 
     struct NoGuests;
 
@@ -164,6 +165,8 @@ mod tests {
             revision: RevisionNumber(1),
             protocol: Protocol::Http1,
             check: None,
+            check_host: None,
+            budget: ConnectionBudget::new(Arc::new(Semaphore::new(0))),
             connector: runtime.target_connector(egress, Default::default()),
             logs: Arc::new(LogStore::start(LogConfig::new(directory.to_owned(), "node".to_owned(), LogRate::standard())).unwrap()),
             changed: Arc::default(),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use gateway::{CallError, LocalRequest, Retry, TIMEOUT_HEADER, TunnelRequest};
+use gateway::{CallError, CallErrorKind, LocalRequest, Retry, TIMEOUT_HEADER, TunnelRequest};
 use http::{
     HeaderValue, Method, Request, Response,
     header::{CONTENT_LENGTH, HOST},
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    budget::ConnectionPermit,
     connection::{Connection, Delivery, SendError},
     headers,
     health::ServerHealth,
@@ -52,6 +53,11 @@ struct Call {
     started_at: Instant,
     timeout: Duration,
     upload: Option<Progress>,
+}
+
+enum ConnectionSlot {
+    Idle(Connection),
+    New(ConnectionPermit),
 }
 
 impl Proxy {
@@ -120,10 +126,12 @@ impl Proxy {
             // A server that has closed one idle connection is probably closing all of them.
             let idle = if last_error.is_none() && !call.is_tunnel { server.take_idle(is_repeatable) } else { None };
             let is_reused = idle.is_some();
+            let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.context.budget.try_acquire().map(ConnectionSlot::New));
+            let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(sends))) };
             let copy = is_repeatable.then(|| copy_head(&request));
             let sent = tokio::select! {
                 biased;
-                sent = call.attempt(server, idle, request) => sent,
+                sent = call.attempt(server, slot, request) => sent,
                 error = call.timed_out() => Err(SendError { error, delivery: Delivery::Received }),
             };
             let SendError { error, delivery } = match sent {
@@ -158,8 +166,13 @@ impl Proxy {
             self.context.log(Some(&*call.id), format!("no target is available: {}", error.message));
             error
         });
-        // Another node may reach a target.
-        Err(call_error(error, if sends == 0 { Retry::Unread } else { Retry::No }))
+        Err(call_error(error, retry_elsewhere(sends)))
+    }
+
+    fn overloaded(&self, call: &Call, retry: Retry) -> CallError {
+        let message = "the upstream has used up its share of this node's connections to targets".to_owned();
+        self.context.log(Some(&*call.id), message.clone());
+        CallError { kind: CallErrorKind::Overloaded, code: Code::E0504, message, retry }
     }
 
     /// Without a server it waits for the first checks: a program that replaces another gets requests at once.
@@ -184,18 +197,18 @@ impl Call {
     async fn attempt(
         &self,
         server: &Server,
-        idle: Option<Connection>,
+        slot: ConnectionSlot,
         mut request: Request<Upload>,
     ) -> Result<(Response<Incoming>, Connection), SendError> {
         let counters = &server.target.counters;
         counters.requests.fetch_add(1, Relaxed);
-        let mut connection = match idle {
-            Some(connection) => connection,
+        let mut connection = match slot {
+            ConnectionSlot::Idle(connection) => connection,
             // Boxed, because the state of a TLS handshake is large.
-            None => match Box::pin(server.connect(self.protocol)).await {
+            ConnectionSlot::New(permit) => match Box::pin(server.connect(self.protocol)).await {
                 Ok(connection) => {
                     counters.connections.fetch_add(1, Relaxed);
-                    connection
+                    connection.with_permit(permit)
                 }
                 Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
@@ -218,6 +231,11 @@ impl Call {
             };
         }
     }
+}
+
+/// Another node may get a request that this node has not sent.
+fn retry_elsewhere(sends: usize) -> Retry {
+    if sends == 0 { Retry::Unread } else { Retry::No }
 }
 
 fn is_read(method: &Method) -> bool {

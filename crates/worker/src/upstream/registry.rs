@@ -21,10 +21,12 @@ use prometheus_client::{
     metrics::MetricType,
 };
 use runtime::Runtime;
-use tokio::sync::Notify;
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::{Notify, Semaphore};
 
 use super::{
-    limits::REPORT_INTERVAL_MIN,
+    budget::ConnectionBudget,
+    limits::{REPORT_INTERVAL_MIN, node_connections_max},
     proxy::Proxy,
     servers::{ServerSet, Target, TargetCounters, UpstreamContext},
 };
@@ -46,12 +48,14 @@ const COUNTERS: [CounterSpec; 4] = [
 pub struct Upstreams {
     proxies: Arc<Mutex<Proxies>>,
     changed: Arc<Notify>,
+    connections: Arc<Semaphore>,
     logs: Arc<LogStore>,
 }
 
 impl Upstreams {
     pub fn new(logs: Arc<LogStore>) -> Self {
-        Self { proxies: Arc::default(), changed: Arc::default(), logs }
+        let connections = Arc::new(Semaphore::new(node_connections_max(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))));
+        Self { proxies: Arc::default(), connections, changed: Arc::default(), logs }
     }
 
     /// Starts the proxy of `assigned`, which checks its targets until it is dropped.
@@ -61,6 +65,8 @@ impl Upstreams {
             revision: assigned.revision,
             protocol: upstream.protocol,
             check: assigned.health.as_ref().map(|health| health.http.clone()),
+            check_host: assigned.health_host.as_ref().and_then(|host| host.parse().ok()),
+            budget: ConnectionBudget::new(self.connections.clone()),
             connector: runtime.target_connector(assigned.egress.clone(), upstream.tls.clone()),
             logs: self.logs.clone(),
             changed: self.changed.clone(),

@@ -30,6 +30,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    budget::ConnectionBudget,
     connection::{Connection, closed_early},
     health::{Availability, ServerHealth},
     limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY},
@@ -42,6 +43,9 @@ pub struct UpstreamContext {
     pub revision: RevisionNumber,
     pub protocol: Protocol,
     pub check: Option<HttpCheck>,
+    /// The `Host` of checks, in place of the host of the target.
+    pub check_host: Option<HeaderValue>,
+    pub budget: ConnectionBudget,
     pub connector: TargetConnector,
     pub logs: Arc<LogStore>,
     /// Notified when the error of a target changes.

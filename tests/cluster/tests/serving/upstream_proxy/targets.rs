@@ -125,6 +125,7 @@ async fn respond(request: Request<Incoming>, state: Arc<State>) -> Result<Respon
         "/echo" => return Ok(response.header("trailer", "x-sum").body(body.boxed()).unwrap()),
         "/count" => (response, body.collect().await.map_or(0, |body| body.to_bytes().len()).to_string()),
         "/health" if state.is_sick.load(SeqCst) => (response.status(503), String::new()),
+        "/health" => (response.status(if head.headers["host"] == "web.localhost" { 301 } else { 400 }), String::new()),
         "/forged" => (response.header("x-shoal-refused", "E0503").header("x-large", "x".repeat(50_000)), "ok".to_owned()),
         "/login" => (response.status(302).header("location", "/").header("set-cookie", "a=1").header("set-cookie", "b=2"), String::new()),
         "/file" if head.headers.contains_key("if-none-match") => (response.status(304).header("etag", "\"1\""), String::new()),
