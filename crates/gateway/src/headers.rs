@@ -83,10 +83,10 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
 
 /// Removes request trailers that a component might treat as headers.
 pub(crate) fn strip_request_trailers(trailers: &mut HeaderMap) {
-    let framing = |name: &str| matches!(name, "host" | "content-length" | "authorization" | "x-request-id");
-    remove_headers(trailers, |name| {
-        is_hop_by_hop(name) || is_forwarding(name) || is_internal_header(name) || framing(name) || name.contains('_')
-    });
+    let framing = |name: &str| matches!(name, "host" | "content-length" | "content-type" | "authorization" | "x-request-id" | "proxy");
+    let is_override = |name: &str| matches!(name, "x-http-method-override" | "x-http-method" | "x-method-override");
+    let is_of_proxy = |name: &str| is_hop_by_hop(name) || is_forwarding(name) || is_proxy_claim(name) || is_internal_header(name);
+    remove_headers(trailers, |name| is_of_proxy(name) || framing(name) || is_override(name) || name.contains('_'));
 }
 
 /// Removes response trailers that are hop-by-hop, describe the length, or belong to the gateway.

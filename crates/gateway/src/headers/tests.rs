@@ -114,6 +114,7 @@ fn removes_forged_proxy_status() {
 #[test]
 fn removes_forbidden_request_trailers() {
     let mut given = headers("x-sum: 1\nx-shoal-attempt: 1\nx-forwarded-for: 1.1.1.1\nhost: b\nauthorization: Basic x\ncontent-length: 5");
+    given.extend(headers("x-http-method-override: DELETE\nclient-ip: 1.1.1.1\nx_forwarded_for: 1.1.1.1\ncontent-type: a/b\nproxy: c"));
     strip_request_trailers(&mut given);
     assert_eq!(lines(&given), "x-sum: 1");
 }
