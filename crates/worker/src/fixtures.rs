@@ -142,6 +142,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         is_task: false,
         spin: None,
         upstream: None,
+        has_known_targets: false,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

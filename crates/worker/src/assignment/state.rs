@@ -426,6 +426,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         placements: Vec::new(),
         health: None,
         idle_health: None,
+        has_known_targets: false,
         earlier: Vec::new(),
         provided: None,
         ..program.clone()

@@ -117,7 +117,7 @@ impl<A: HealthProber> HealthChecks<A> {
     /// Checks `program` as it is assigned now, beginning with the health `first` when it is new. Returns the state of
     /// its started placements.
     pub fn track(&mut self, program: &AssignedProgram, first: Health) -> PlacementState {
-        let running = program.placements.iter().find(|placement| placement.wanted == Wanted::Run);
+        let running = program.placements.iter().find(|placement| placement.wanted == Wanted::Run).filter(|_| !program.has_known_targets);
         let is_upstream = program.upstream.is_some();
         let poll = is_upstream.then(upstream_poll);
         let Some((check, placement)) = poll.as_ref().or(program.health.as_ref().map(|health| &health.http)).zip(running) else {
@@ -164,9 +164,14 @@ impl<A: HealthProber> HealthChecks<A> {
     }
 }
 
-/// How the agent asks a proxy, which checks its targets itself, whether one of them is up.
-fn upstream_poll() -> HttpCheck {
-    HttpCheck { path: "/".to_owned(), interval: Millis(100), timeout: Millis(100), unhealthy_after: 1 }
+/// Names `check` in a message, between "waits for" and how it failed.
+pub fn check_subject(check: &HttpCheck) -> String {
+    if check.path.is_empty() { "a target:".to_owned() } else { format!("the health check GET {},", check.path) }
+}
+
+/// Asks a proxy, which checks its targets itself, whether one of them is up. It sends no request, so it has no path.
+pub fn upstream_poll() -> HttpCheck {
+    HttpCheck { path: String::new(), interval: Millis(100), timeout: Millis(100), unhealthy_after: 1 }
 }
 
 struct HealthChecker<A> {
@@ -183,7 +188,7 @@ impl<A: HealthProber> HealthChecker<A> {
     /// Checks until it is dropped. An upstream stays ready once it is: its proxy then answers with the error of the targets,
     /// and serves again as soon as a target does.
     async fn run(mut self, changes: mpsc::Sender<HealthChange>) {
-        let subject = if self.is_upstream { "a target:".to_owned() } else { format!("the health check GET {},", self.check.path) };
+        let subject = check_subject(&self.check);
         while !(self.is_upstream && self.tracker.health == Health::Healthy) {
             let outcome = self.programs.send_check(&self.key, self.ordinal, &self.check).await;
             if let Some(health) = self.tracker.record(outcome, &subject) {

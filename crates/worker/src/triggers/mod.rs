@@ -23,7 +23,7 @@ use crate::{
         state::{AgentStatus, AssignmentState, ProgramKey},
     },
     limits::{GIVE_BACK_MAX, TRIGGERS_PAUSE, WORKER_DRAIN_MAX},
-    programs::health::HealthProber,
+    programs::health::{HealthProber, upstream_poll},
     supervisor_link::SupervisorLink,
     triggers::consumer::{Capacity, ConsumerContext, IdleCheck},
 };
@@ -125,7 +125,9 @@ fn consuming_programs<'a>(
         let placements = state.placements_of_program(&key).into_iter().filter_map(|id| state.placements().get(&id));
         let mut ready = placements.filter(|local| local.state == PlacementState::Ready);
         let ordinal = ready.next()?.ordinal;
-        let idle_check = program.idle_health.as_ref().map(|health| IdleCheck::new(health.http.clone(), ordinal));
+        // An upstream stays ready without a target, and its messages would use up their attempts.
+        let check = program.upstream.is_some().then(upstream_poll).or_else(|| Some(program.idle_health.as_ref()?.http.clone()));
+        let idle_check = check.map(|check| IdleCheck::new(check, ordinal));
         Some((key, (program, Capacity { slots: (1 + ready.count()) * slots, idle_check })))
     });
     with_capacity.collect()

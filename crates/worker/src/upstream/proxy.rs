@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::select_all;
 use gateway::{CallError, CallErrorKind, LocalRequest, Retry, TIMEOUT_HEADER, TunnelRequest};
 use http::{
     HeaderValue, Method, Request, Response,
@@ -177,13 +178,21 @@ impl Proxy {
 
     /// Without a server it waits for the first checks: a program that replaces another gets requests at once.
     async fn pick(&self, tried: &[Arc<Server>]) -> Option<Lease> {
-        for target in &self.targets {
+        loop {
             if let Some(lease) = self.servers.pick(tried) {
                 return Some(lease);
             }
-            target.checked.cancelled().await;
+            let mut checks = Vec::new();
+            for target in &self.targets {
+                if !target.checked.is_cancelled() {
+                    checks.push(Box::pin(target.checked.cancelled()));
+                }
+            }
+            if checks.is_empty() {
+                return self.servers.pick(tried);
+            }
+            let _ = select_all(checks).await;
         }
-        self.servers.pick(tried)
     }
 }
 

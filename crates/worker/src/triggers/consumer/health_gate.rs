@@ -10,7 +10,10 @@ use tokio::{
 
 use crate::{
     assignment::state::ProgramKey,
-    programs::{engine::CheckOutcome, health::HealthProber},
+    programs::{
+        engine::CheckOutcome,
+        health::{HealthProber, check_subject},
+    },
 };
 
 /// The health check of a component that is idle or was.
@@ -71,10 +74,11 @@ impl<P: HealthProber> HealthGate<P> {
             let how = match self.prober.send_check(&self.key, idle.ordinal, &idle.check).await {
                 CheckOutcome::Passed => break,
                 CheckOutcome::Failed { how } => how,
+                CheckOutcome::Skipped if idle.check.path.is_empty() => "the first checks have not ended".to_owned(),
                 CheckOutcome::Skipped => "which found no free sandbox".to_owned(),
             };
             if !matches!(&*last, LastCheck::Failed(_, before) if *before == how) {
-                report(format!("the health check GET {}, {how}", idle.check.path));
+                report(format!("{} {how}", check_subject(&idle.check)));
             }
             *last = LastCheck::Failed(idle.clone(), how);
             sleep(idle.check.interval.duration()).await;
