@@ -378,6 +378,10 @@ impl Engine for SandboxEngine {
     }
 
     async fn check(&self, program: &Arc<AnyProgram>, ordinal: u32, check: &HttpCheck) -> CheckOutcome {
+        if let AnyProgram::Upstream(proxy) = &**program {
+            let failed = || proxy.outage().map_or(CheckOutcome::Skipped, |error| CheckOutcome::Failed { how: error.message });
+            return if proxy.is_up() { CheckOutcome::Passed } else { failed() };
+        }
         let timeout = check.timeout.duration();
         let request = Request::get(&check.path).header(HOST, "localhost").header(USER_AGENT, "shoal-health-check");
         let Ok(request) = request.body(Empty::<Bytes>::new()) else {
@@ -385,10 +389,7 @@ impl Engine for SandboxEngine {
         };
         let program = match &**program {
             AnyProgram::Guest(program) => program,
-            AnyProgram::Upstream(proxy) if proxy.is_up() => return CheckOutcome::Passed,
-            AnyProgram::Upstream(proxy) => {
-                return proxy.outage().map_or(CheckOutcome::Skipped, |error| CheckOutcome::Failed { how: error.message });
-            }
+            AnyProgram::Upstream(_) => unreachable!("an upstream is answered above"),
             AnyProgram::Site(server) => {
                 let request =
                     site::SiteRequest { method: request.method(), uri: request.uri(), headers: request.headers(), unslashed: None };
