@@ -1,4 +1,4 @@
-//! What a cluster does in place of a proxy: files, route policies, WebSockets and certificates, each figure beside its goal. Must never
+//! What a cluster does in place of a proxy: files, route policies, WebSockets, certificates and upstreams, each figure beside its goal. Must never
 //! hide a goal that is missed or a part that did not run.
 
 mod certificate;
@@ -7,6 +7,7 @@ mod issuer;
 mod part;
 mod policies;
 mod sockets;
+mod upstreams;
 
 use anyhow::{Result, bail};
 
@@ -16,7 +17,7 @@ pub use part::Run;
 
 type Part = fn(&Run<'_>) -> Result<Vec<Figure>>;
 
-pub const PARTS: [(&str, Part); 7] = [
+pub const PARTS: [(&str, Part); 10] = [
     ("files", files::measure),
     ("policies", policies::cost),
     ("limit", policies::limit),
@@ -24,6 +25,9 @@ pub const PARTS: [(&str, Part); 7] = [
     ("chat", sockets::chat),
     ("broadcast", sockets::broadcast),
     ("certificate", certificate::measure),
+    ("upstream", upstreams::cost),
+    ("failover", upstreams::failover),
+    ("tunnels", upstreams::tunnels),
 ];
 
 /// Measures the parts `only`, or all. A part that fails does not keep the others from running.

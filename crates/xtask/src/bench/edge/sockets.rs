@@ -103,7 +103,7 @@ fn echo(socket: &mut Socket) -> Result<()> {
     Ok(socket.send("anybody there").and_then(|()| socket.wait_for("anybody there"))?)
 }
 
-fn open_all(count: usize, open: impl Fn(usize) -> Result<Socket> + Sync) -> Result<Vec<Socket>> {
+pub fn open_all(count: usize, open: impl Fn(usize) -> Result<Socket> + Sync) -> Result<Vec<Socket>> {
     let open = &open;
     thread::scope(|scope| {
         let share = |first: usize| scope.spawn(move || (first..count).step_by(OPENERS).map(open).collect::<Result<Vec<_>>>());
@@ -116,7 +116,7 @@ fn open_all(count: usize, open: impl Fn(usize) -> Result<Socket> + Sync) -> Resu
 }
 
 /// Raises the limit of open files, which children inherit, for so many sockets.
-fn allow_files(sockets: usize) -> Result<()> {
+pub fn allow_files(sockets: usize) -> Result<()> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` lives through both calls.
     let is_raised = unsafe {
