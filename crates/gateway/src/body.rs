@@ -55,6 +55,9 @@ pub enum BodyError {
     /// The client has lost its permission.
     #[error("the key of the request was withdrawn")]
     KeyWithdrawn,
+    /// Its field `_method` needs an `auth` that the request has not passed.
+    #[error("the form may name a guarded method")]
+    MethodOverride,
     /// The calling component aborted it.
     #[error("the calling component broke off the request body")]
     Component(#[source] BoxError),
@@ -182,6 +185,10 @@ impl RequestBody {
         if self.exchange.has_lost_access() {
             self.exchange.fail_body(BodyFault::KeyWithdrawn);
             return Err(BodyError::KeyWithdrawn);
+        }
+        if !self.exchange.admits_chunk(data) {
+            self.exchange.fail_body(BodyFault::MethodOverride);
+            return Err(BodyError::MethodOverride);
         }
         self.taken_bytes += data.len() as u64;
         if self.taken_bytes > self.max_bytes {

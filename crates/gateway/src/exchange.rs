@@ -21,7 +21,7 @@ use crate::{
     connection::Connection,
     grpc, host,
     limits::SOCKET_RECHECK_AFTER,
-    policy::ResponsePolicy,
+    policy::{ResponsePolicy, form::FormScanner},
     readmission::{self, Running},
     refusal::{BadRequest, Refusal, Unauthorized},
     release::mark::ReleaseMark,
@@ -73,6 +73,8 @@ pub(crate) struct Exchange {
     admitted_by: AtomicU64,
     /// The key with which it has.
     pub(crate) key: OnceLock<[u8; 32]>,
+    /// Set for a form that must not name a guarded method.
+    pub(crate) form: OnceLock<Box<Mutex<Option<FormScanner>>>>,
     /// The route of a request of a client.
     pub(crate) route: OnceLock<Arc<Route>>,
     /// The endpoint of the first attempt, which is read without a lock.
@@ -97,6 +99,8 @@ pub(crate) enum BodyFault {
     Broken = 4,
     /// The key with which it has passed `auth` is gone.
     KeyWithdrawn = 5,
+    /// It is a form that may name a method whose `auth` the request has not passed.
+    MethodOverride = 6,
 }
 
 impl Exchange {
@@ -127,6 +131,7 @@ impl Exchange {
             admitted_by: AtomicU64::new(0),
             key: OnceLock::new(),
             route: OnceLock::new(),
+            form: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             body_fault: AtomicU8::new(0),
@@ -193,6 +198,13 @@ impl Exchange {
         !goes_on
     }
 
+    /// Whether the next `chunk` of the request body may be forwarded.
+    pub(crate) fn admits_chunk(&self, chunk: &[u8]) -> bool {
+        self.form
+            .get()
+            .is_none_or(|form| form.lock().unwrap_or_else(PoisonError::into_inner).as_mut().is_none_or(|form| form.admits(chunk)))
+    }
+
     /// Whether a failure may be that of a client whose body is slow, broken or too large.
     pub(crate) fn is_client_at_fault(&self) -> bool {
         self.has_body_fault() || self.awaits_body.load(Ordering::Relaxed)
@@ -209,6 +221,7 @@ impl Exchange {
             2 => Some(Refusal::BodyIdle { after: idle }),
             3 => Some(BadRequest::Chunk.into()),
             5 => Some(Unauthorized::Withdrawn.into()),
+            6 => Some(Unauthorized::MethodOverride.into()),
             _ => None,
         }
     }

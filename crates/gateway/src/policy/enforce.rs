@@ -4,24 +4,25 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, PoisonError, atomic::Ordering},
     task::{Context, Poll},
 };
 
 use futures_util::future::{Either, Ready, ready};
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use site::Substitute;
 use tower::{Service, ServiceExt as _};
 
 use crate::{
     clock,
+    exchange::Exchange,
     limits::KEYS_WAIT,
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
     normalize,
-    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, guard},
+    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, form::FormScanner, guard, overrides},
     refusal::{BadRequest, Refusal, Unauthorized},
-    request::{Link, RoutedRequest},
+    request::{Link, RoutedRequest, TunnelRequest},
     table::{Route, RoutingTable},
 };
 
@@ -144,13 +145,23 @@ fn limit_rate(routed: &RoutedRequest, policy: &Policy, knows_caller: bool) -> Re
 
 /// Returns the guard of the request, and keeps the request away from revisions and files that have another guard.
 fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusal> {
-    let RoutedRequest { route, address, request, choice, .. } = routed;
+    let RoutedRequest { route, address, request, choice, exchange, .. } = routed;
     if request.extensions().get::<Link>().is_some() {
         return Ok(None);
     }
     let is_socket = address.is_socket || route.takes_sockets() && normalize::is_websocket(request);
-    let access = guard::Access { is_socket, ..address.access(request) };
-    let required = guard::required(table, route, access)?.cloned();
+    let may_reach_upstream = route.rule.is_upstream
+        || choice.as_ref().and_then(|choice| choice.other.as_ref()).is_some_and(|other| other.route.rule.is_upstream);
+    let mut methods = Vec::new();
+    if may_reach_upstream {
+        overrides::remove_ambiguous_headers(request.headers_mut());
+        methods = overrides::methods(request)?;
+    }
+    let access = guard::Access { is_socket, overrides: &methods, ..address.access(request) };
+    let mut required = guard::required(table, route, access)?.cloned();
+    if route.rule.is_upstream && request.method().as_str().eq_ignore_ascii_case("POST") {
+        guard_form(table, route, access, request, exchange, &mut required)?;
+    }
     let other = choice.as_mut().and_then(|choice| {
         // The other revision gets the request only if it needs no other check, and would serve it at all.
         let is_alike = |other: &Route| {
@@ -171,12 +182,57 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
     Ok(required)
 }
 
+/// The body of a form can name another method, and arrives only after this decision. If the request passes the guard of such a method,
+/// that guard becomes `required`. The methods with any other guard make the body fail.
+fn guard_form<B>(
+    table: &RoutingTable,
+    route: &Route,
+    access: guard::Access<'_>,
+    request: &Request<B>,
+    exchange: &Exchange,
+    required: &mut Option<Arc<Policy>>,
+) -> Result<(), Refusal> {
+    let app = table.apps.get(&route.rule.component.app).filter(|app| !app.guarded.is_empty());
+    let Some((app, mut scanner)) = app.and_then(|app| Some((app, FormScanner::new(request.headers())?))) else { return Ok(()) };
+    let mut failed = None;
+    for method in guard::override_candidates(app) {
+        let guard = guard::required(table, route, guard::Access { overrides: std::slice::from_ref(&method), ..access });
+        let guard = guard.map(Option::<&Arc<Policy>>::cloned);
+        match guard {
+            Ok(None) => {}
+            Ok(guard) if guard::is_same(guard.as_ref(), required.as_ref()) => {}
+            Ok(Some(guard)) if required.is_none() && !guard::is_same(Some(&guard), failed.as_ref()) && guard.caller(request).is_ok() => {
+                *required = Some(guard);
+            }
+            other => {
+                failed = other.ok().flatten();
+                scanner.forbidden.push(method);
+            }
+        }
+    }
+    if scanner.forbidden.is_empty() {
+        return Ok(());
+    }
+    let mut current = exchange.form.get_or_init(Box::default).lock().unwrap_or_else(PoisonError::into_inner);
+    let is_scanned = |method: &Method| current.as_ref().is_some_and(|current| current.forbidden.contains(method));
+    if exchange.bytes_in.load(Ordering::Relaxed) == 0 {
+        *current = Some(scanner);
+    } else if !scanner.forbidden.iter().all(is_scanned) {
+        // The guard is newer than the part of the body that is buffered for a retry.
+        return Err(Unauthorized::Withdrawn.into());
+    }
+    Ok(())
+}
+
 /// Checks a queued request again, whose route is that of a newer table.
 pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Route) -> Result<(), Refusal> {
     let rule = &routed.route.rule;
     let takes_sockets = rule.component.app == before.rule.component.app && routed.route.takes_sockets();
     if routed.address.is_socket && !takes_sockets {
         return Err(Refusal::NoRoute);
+    }
+    if routed.request.extensions().get::<TunnelRequest>().is_some() && !rule.is_upstream {
+        return Err(Refusal::Upgrade);
     }
     if let Some(policy) = &rule.policy {
         answer_without_component(routed, policy, false)?;

@@ -7,7 +7,7 @@
 use std::{borrow::Cow, ptr, sync::Arc};
 
 use http::Method;
-use model::{id::RevisionNumber, path_pattern};
+use model::{id::RevisionNumber, path::PathError, path_pattern};
 
 use crate::{
     policy::{
@@ -29,6 +29,8 @@ pub(crate) struct Access<'a> {
     pub(crate) sent_path: &'a str,
     /// An event of a WebSocket is routed as a GET, and the program receives it as a POST.
     pub(crate) is_socket: bool,
+    /// The methods that the request asks an upstream to use in place of its own.
+    pub(crate) overrides: &'a [Method],
 }
 
 /// The routes of one revision, competing for a request that has taken the route `taken`.
@@ -36,6 +38,8 @@ struct Contest<'a> {
     app: &'a AppTable,
     revision: RevisionNumber,
     taken: &'a Route,
+    /// An upstream receives the request, so the readings of Rack and servlet containers apply too.
+    is_upstream: bool,
     access: Access<'a>,
 }
 
@@ -58,13 +62,31 @@ struct Reading<'a> {
 
 /// The guard of a request that has taken `route`. During a release the other revision's guard applies if this revision has none.
 pub(crate) fn required<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
+    check_dot_elements(route, access)?;
     let found = contests(table, route, access).find_map(|contest| contest.verdict().transpose());
     Ok(found.transpose()?.or(route.guard()))
 }
 
 /// The guard in the revision of `route` alone.
 pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
+    check_dot_elements(route, access)?;
     contests(table, route, access).next().map_or(Ok(route.guard()), |contest| contest.verdict())
+}
+
+/// Also without `auth`, because `/public/..;/internal` would leave the paths that the routes publish.
+fn check_dot_elements(route: &Route, access: Access<'_>) -> Result<(), PathError> {
+    if route.rule.is_upstream && readings::hides_dot_element(access.sent_path) { Err(PathError::DotElement) } else { Ok(()) }
+}
+
+/// The methods for which a POST may have another guard: all that the routes of `app` name, and all that Rack accepts.
+pub(crate) fn override_candidates(app: &AppTable) -> Vec<Method> {
+    let mut methods: Vec<Method> = app.routes.iter().flat_map(|route| route.methods.iter().cloned()).collect();
+    if !methods.is_empty() {
+        methods.extend("GET HEAD PUT PATCH DELETE OPTIONS TRACE LINK UNLINK".split(' ').filter_map(|name| name.parse::<Method>().ok()));
+    }
+    methods.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+    methods.dedup();
+    methods
 }
 
 /// Decides whether a site may answer with `file` in place of a missing file. If the request has not `passed` the guard of `file`, returns
@@ -94,6 +116,7 @@ pub(crate) fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) ->
 /// First the revision of `route`, then each other revision that has guards. Empty for an app without guards.
 fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
     let (id, own) = (&route.rule.component.app, route.rule.revision);
+    let is_upstream = route.rule.is_upstream;
     table.apps.get(id).filter(|app| !app.guarded.is_empty()).into_iter().flat_map(move |app| {
         let revisions = app.guarded.chunk_by(|one, next| one.rule.revision == next.rule.revision).map(|routes| routes[0].rule.revision);
         let others = revisions.filter(move |revision| *revision != own).map(move |revision| {
@@ -102,9 +125,9 @@ fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -
                 RouteMatch::Route(found) if found.rule.component.app == *id => found,
                 _ => route,
             };
-            Contest { app, revision, taken, access }
+            Contest { app, revision, taken, is_upstream, access }
         });
-        std::iter::once(Contest { app, revision: own, taken: route, access }).chain(others)
+        std::iter::once(Contest { app, revision: own, taken: route, is_upstream, access }).chain(others)
     })
 }
 
@@ -118,8 +141,7 @@ impl<'a> Contest<'a> {
         }
         let Access { sent_path, query: RouteQuery { method, .. }, .. } = self.access;
         let path = self.taken.rewritten(sent_path).map_or(Cow::Borrowed(sent_path), Cow::Owned);
-        let forms = if self.is_packed_site() { Some(vec![readings::unescaped(&path)]) } else { readings::forms(&path) };
-        for form in forms.ok_or(BadRequest::AmbiguousPath)? {
+        for form in self.forms(&path).ok_or(BadRequest::AmbiguousPath)? {
             let as_path = Reading { path: &form, method, comparison: Comparison::LENIENT, is_page: false };
             let as_page = self.taken.rule.site.as_ref().map(|_| Reading { path: readings::page(&form), is_page: true, ..as_path });
             for lenient in [as_path].into_iter().chain(as_page).filter(|reading| rivals.iter().any(|rival| rival.has_path(*reading))) {
@@ -134,6 +156,17 @@ impl<'a> Contest<'a> {
             return Err(BadRequest::AmbiguousPath);
         }
         Ok(verdict)
+    }
+
+    fn forms<'p>(&self, path: &'p str) -> Option<Vec<Cow<'p, str>>> {
+        if self.is_upstream {
+            let rule = &self.taken.rule;
+            readings::upstream_forms(path, Pattern { path: self.taken.program_path(), exact: rule.exact, parameters: rule.parameters })
+        } else if self.is_packed_site() {
+            Some(vec![readings::unescaped(path)])
+        } else {
+            readings::forms(path)
+        }
     }
 
     /// Such as `/admin%2Fkeys`, which no ordinary client sends for a guarded handler. It is refused even with a key.
@@ -152,7 +185,7 @@ impl<'a> Contest<'a> {
         let mut claims = self.claims_on(reading);
         // The events of a socket do not reach the component that takes the POST requests of clients.
         claims.retain(|claim| !self.access.is_socket || self.is_same_program(claim.route) || claim.route.matches_method(&Method::GET));
-        let methods = [reading.method].into_iter().chain(&other_method);
+        let methods = [reading.method].into_iter().chain(&other_method).chain(self.access.overrides.iter().filter(|_| self.is_upstream));
         let comparisons: &[Comparison] = if self.is_packed_site() { &[Comparison::STRICT] } else { &Comparison::ALL };
         let variants = methods.flat_map(|method| comparisons.iter().map(move |&comparison| Reading { method, comparison, ..reading }));
         variants.flat_map(|reading| self.winning_guards(&claims, reading)).collect()
@@ -178,7 +211,8 @@ impl<'a> Contest<'a> {
     /// The precedence of the routing table, or `None` if the claim does not match.
     fn rank(&self, claim: &Claim<'_>, reading: Reading<'_>) -> Option<Rank> {
         let (route, pattern) = (claim.route, claim.pattern(reading));
-        let has_method = route.matches_method(reading.method) || ptr::eq(route, self.taken);
+        // An open route for POST does not exempt the method that an override names.
+        let has_method = route.matches_method(reading.method) || ptr::eq(route, self.taken) && !self.is_upstream;
         ((has_method || claim.covers_all_methods) && claim.has_path(reading))
             .then(|| (route.host_rank(), path_pattern::rank(pattern.path, pattern.exact), has_method, route.rank(reading.method)))
     }
@@ -236,10 +270,11 @@ impl<'a> Contest<'a> {
         self.taken.rewritten(&rule.path).filter(|_| is_below && may_win).map(Cow::Owned)
     }
 
-    /// Components with the same site serve the same files.
+    /// Components with the same site serve the same files, and upstreams with a common target are the same server.
     fn is_same_program(&self, route: &Route) -> bool {
         let (taken, rule) = (&self.taken.rule, &route.rule);
         taken.component == rule.component
+            || taken.targets.iter().any(|target| rule.targets.contains(target))
             || taken.site.as_ref().zip(rule.site.as_ref()).is_some_and(|(one, other)| one.digest == other.digest)
     }
 }

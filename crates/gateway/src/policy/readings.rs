@@ -103,6 +103,36 @@ pub(crate) fn forms(path: &str) -> Option<Vec<Cow<'_, str>>> {
     Some(forms)
 }
 
+/// [`forms`] for the server behind an upstream. Servlet containers remove `;parameters` from each element, and Rails and Spring take
+/// the suffix of `/admin.json` for a format. A suffix that the `taken` route spells out is part of the name.
+pub(crate) fn upstream_forms<'a>(path: &'a str, taken: Pattern<'_>) -> Option<Vec<Cow<'a, str>>> {
+    let mut all = forms(path)?;
+    if path.contains(';') {
+        let bare = path.split('/').map(without_parameters).collect::<Vec<_>>().join("/");
+        all.extend(forms(&bare)?.into_iter().map(|form| Cow::Owned(form.into_owned())));
+    }
+    let names_suffix = taken.path.trim_end_matches('/').rsplit('/').next().is_some_and(|name| name.contains('.'));
+    let mut stems = Vec::new();
+    for form in all.iter().filter(|form| !(names_suffix && Pattern { exact: true, ..taken }.matches(form, Comparison::STRICT))) {
+        let name_begins = form.trim_end_matches('/').rfind('/').unwrap_or(0);
+        let name = &form[name_begins..];
+        stems.extend([name.find('.'), name.rfind('.')].into_iter().flatten().map(|dot| form[..name_begins + dot].to_owned()));
+    }
+    all.extend(stems.into_iter().map(Cow::Owned));
+    all.sort_unstable();
+    all.dedup();
+    (all.len() <= 2 * FORMS_MAX).then_some(all)
+}
+
+/// Whether `path` has an element such as `..;`, which servlet containers resolve like `..`.
+pub(crate) fn hides_dot_element(path: &str) -> bool {
+    path.contains([';', '%']) && unescaped(path).split('/').any(|element| matches!(without_parameters(element), "." | ".."))
+}
+
+fn without_parameters(element: &str) -> &str {
+    element.split_once(';').map_or(element, |(name, _)| name)
+}
+
 /// One name for all paths under which a site serves a file: `/team/` for `/team/index` and `/team/index.html`.
 pub(crate) fn page(path: &str) -> &str {
     let stem = path.strip_suffix(".html").unwrap_or(path);

@@ -74,16 +74,19 @@ fn spellings() -> BTreeSet<String> {
     reads.chain(writes).collect()
 }
 
-async fn node_with_a_route_for_each_handler() -> Node {
+fn a_route_for_each_handler() -> Vec<Value> {
     let handlers: Vec<Value> = serde_json::from_str(include_str!("../../../parity/spellings/handlers.json")).unwrap();
     let routes = handlers.iter().map(|handler| {
         let (path, methods) = (handler["path"].as_str().unwrap(), Vec::from_iter(handler.get("method")));
         let fields = json!({"path": path, "exact": handler["exact"] == true, "methods": methods});
         route(fields, handler["guard"].as_str().unwrap())
     });
-    let routes: Vec<Value> = routes.chain([route(json!({}), "open"), route(json!({"path": "/v1", "rewrite": "/"}), "open")]).collect();
+    routes.chain([route(json!({}), "open"), route(json!({"path": "/v1", "rewrite": "/"}), "open")]).collect()
+}
+
+async fn node_with_a_route_for_each_handler() -> Node {
     let node = Node::start().await;
-    deploy(&node, &json!({"web": {"source": guest("hello"), "routes": routes}}));
+    deploy(&node, &json!({"web": {"source": guest("hello"), "routes": a_route_for_each_handler()}}));
     node
 }
 
@@ -131,6 +134,64 @@ async fn no_spelling_passes_a_guard_in_flask_or_django() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_spelling_passes_a_guard_in_serve_mux() {
     check("printf 'module spellings\\ngo 1.24\\n' > go.mod; go build server.go", "exec ./server", 1).await;
+}
+
+/// Requests that ask Rack to use `method`: a header and a body.
+fn overrides(method: &str) -> Vec<(String, String)> {
+    let form = |body: String| ("Content-Type: application/x-www-form-urlencoded".to_owned(), body);
+    let multipart = |head: &str| {
+        let file = format!("--b\r\nContent-Disposition: form-data; name=a; filename=a\r\n\r\n{}\r\n", "x".repeat(200_000));
+        ("Content-Type: multipart/form-data; boundary=b".to_owned(), format!("{file}--b\r\n{head}\r\n\r\n{method}\r\n--b--\r\n"))
+    };
+    vec![
+        (format!("X-HTTP-Method-Override: {method}"), String::new()),
+        ("Accept: */*".to_owned(), format!("_method={method}")),
+        form(format!("a=1& %5Fmethod={method}&b=2")),
+        multipart("Content-Disposition: form-data; name=\"_method\""),
+        multipart("Content-ID: _method"),
+    ]
+}
+
+async fn post(address: &str, path: &str, (header, body): &(String, String), guard: &str) -> String {
+    let head = format!("POST {path} HTTP/1.1\r\nHost: {HOST}\r\nX-Api-Key: {}\r\n{header}\r\nConnection: close", key(guard));
+    raw::exchange(address, format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(), 1 << 16).await.unwrap()
+}
+
+/// Rails is the upstream, and still has the handlers of `/admin`, which has moved to a component.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_or_method_override_passes_a_guard_in_rails() {
+    if !Command::new("ruby").args(["-raction_pack", "-rpuma", "-e", ""]).output().is_ok_and(|output| output.status.success()) {
+        return test_support::skip("needs Rails and Puma: apt-get install ruby-actionpack puma");
+    }
+    let mut command = tokio::process::Command::new("ruby");
+    command.arg("server.rb").current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../parity/spellings"));
+    let mut rails = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let started = BufReader::new(rails.stdout.take().unwrap()).lines().next_line().await.unwrap().expect("Rails starts");
+    let (native, cluster) = (started.replace("rails ", "127.0.0.1:"), Cluster::start(1, 1).await);
+    let (moved, kept): (Vec<_>, Vec<_>) = a_route_for_each_handler().into_iter().partition(|route| route["path"] == "/admin");
+    let old = json!({"upstream": {"targets": [format!("http://{native}")]}, "scale": {"replicas": 1}, "routes": kept});
+    deploy(&cluster.nodes[0], &json!({"old": old, "new": {"source": guest("hello"), "routes": moved}}));
+    for Node { http, .. } in &cluster.nodes {
+        eventually("Rails", || async { ask(http, "GET /admin.json", "staff").await.contains("x-guard: staff").then_some(()) }).await;
+        assert!(ask(http, "GET /notes/1.json", "open").await.contains("x-guard: open"));
+        for (guarded, open) in overrides("delete").iter().zip(&overrides("patch")) {
+            assert!(post(http, "/posts/1", guarded, "open").await.starts_with("HTTP/1.1 401"), "{}", guarded.0);
+            assert!(post(http, "/posts/1", guarded, "staff").await.contains("x-guard: staff"), "{}", guarded.0);
+            assert!(post(http, "/posts/1", open, "open").await.contains("x-guard: open"), "{}", open.0);
+        }
+        assert!(ask(http, "POST /posts/1?a&%5Fmethod=delete", "open").await.starts_with("401"));
+    }
+    let mut reached = 0;
+    for line in spellings() {
+        let direct = ask(&native, line.split('#').next().unwrap(), "open").await;
+        let Some(guard) = GUARDS.iter().position(|guard| direct.contains(&format!("x-guard: {guard}"))) else { continue };
+        reached += 1;
+        for line in [line.replacen(' ', " /v1", 1), line] {
+            let answer = ask(&cluster.nodes[0].http, &line, GUARDS[1 - guard]).await;
+            assert!(!answer.contains(&format!("x-guard: {}", GUARDS[guard])), "{line}");
+        }
+    }
+    assert!(reached > 100, "only {reached} spellings reach a guarded handler");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use model::{
 use super::*;
 use crate::{Credentials, TableBuilder, table::tests::rule};
 
-/// Beside the words of the table tests, a route has `auth=SECRET`, `redirect=PATH`, `to=COMPONENT`, `site=NAME` and `revision=2`.
+/// Beside the words of the table tests, a route has `auth=SECRET`, `redirect=PATH`, `to=COMPONENT`, `site=NAME`, `kind=upstream` and `revision=2`.
 fn table(routes: &[&str]) -> Arc<RoutingTable> {
     let mut builder = TableBuilder::new();
     for route in routes {
@@ -21,6 +21,7 @@ fn table(routes: &[&str]) -> Arc<RoutingTable> {
             match name.as_str() {
                 "auth" => rule.policy = policy(serde_json::json!({"auth": {"apiKeys": {"secret": value}}})),
                 "redirect" => rule.policy = policy(serde_json::json!({"redirect": value})),
+                "kind" => (rule.is_upstream, rule.targets) = (true, vec![value]),
                 "to" => rule.component = value.parse().unwrap(),
                 "site" => rule.site = Some(SiteFacts { digest: Digest::of(value.as_bytes()), is_packed: true, fallback: None }),
                 "revision" => {
@@ -38,14 +39,16 @@ fn table(routes: &[&str]) -> Arc<RoutingTable> {
     builder.build()
 }
 
-/// A request is a path, or `METHOD:PATH`. The method `SOCKET` is an event of a WebSocket.
+/// A request is a path, or `METHOD:PATH`. The method `SOCKET` is an event of a WebSocket. `POST>PUT` has an override.
 fn judge<T>(table: &RoutingTable, request: &str, decide: impl FnOnce(&Route, Access<'_>) -> T) -> T {
     let (method, sent_path) = if request.starts_with('/') { ("GET", request) } else { request.split_once(':').unwrap() };
+    let overrides: Vec<Method> = method.split('>').skip(1).map(|name| name.parse().unwrap()).collect();
+    let method = method.split('>').next().unwrap();
     let (is_socket, path, headers) = (method == "SOCKET", model::path::normal(sent_path).unwrap(), HeaderMap::new());
     let method = if is_socket { Method::GET } else { method.parse().unwrap() };
     let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers };
     let RouteMatch::Route(route) = table.find(query) else { panic!("{request} has no route") };
-    decide(route, Access { query, sent_path, is_socket })
+    decide(route, Access { query, sent_path, is_socket, overrides: &overrides })
 }
 
 #[track_caller]
@@ -176,4 +179,33 @@ fn a_guarded_file_does_not_answer_for_a_missing_file() {
             assert_eq!(withheld_scope(&table, route, access, route.guard(), file), expected, "{request}")
         });
     }
+}
+
+#[test]
+fn an_upstream_has_the_readings_of_rails_and_servlets_also_after_the_guarded_path_has_moved() {
+    for place in ["kind=upstream", "to=a/new", "to=a/new rewrite=/", "to=a/new revision=2"] {
+        check(
+            &["/ kind=upstream", &format!("/api/admin {place} auth=staff")],
+            &[
+                ("staff", "/api/admin.json /api/admin.a.b/ /api;x/admin/keys /;x/api/admin /api/;/%61dmin.json;v=1"),
+                ("open", "/api/administrators.json /api/admin.d/x /api.json /api;jsessionid=1/x /x/a..;b"),
+                ("400", "/x/..;/api/admin /api/.;x/admin /x/%2e%2e;/api/admin"),
+            ],
+        );
+    }
+    let routes = ["/ kind=upstream auth=staff", "/robots.txt kind=upstream", "/assets kind=upstream"];
+    check(&routes, &[("open", "/robots.txt /assets/app.min.js /assets/.a")]);
+    check(&["/v1 rewrite=/ kind=upstream", "/admin kind=upstream to=a/admin auth=staff"], &[("staff", "/v1/admin")]);
+    check(&["/public kind=upstream"], &[("400", "/public/..;/x")]);
+    check(&["/", "/old kind=upstream to=a/old", "/api/admin auth=staff"], &[("open", "/api/admin.json /api;x/admin /x/..;/y")]);
+}
+
+#[test]
+fn a_method_override_is_a_reading_only_for_an_upstream() {
+    let deletes = "/notes methods=DELETE to=a/new auth=staff";
+    check(&["/notes kind=upstream", deletes], &[("staff", "POST>DELETE:/notes/1"), ("open", "POST:/notes POST>PUT:/notes/1")]);
+    check(&["/notes", deletes], &[("open", "POST>DELETE:/notes/1")]);
+    check(&["/notes kind=upstream auth=users", deletes], &[("400", "POST>DELETE:/notes/1"), ("users", "POST>PUT:/notes/1")]);
+    let routes = ["/ kind=upstream auth=staff", "/users methods=POST kind=upstream"];
+    check(&routes, &[("staff", "POST>GET:/users"), ("open", "POST:/users POST>POST:/users")]);
 }

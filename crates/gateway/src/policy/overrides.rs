@@ -1,0 +1,61 @@
+//! The ways in which the head of a request makes the server behind an upstream use another method, path or header. Pure.
+
+use http::{HeaderMap, Method, Request};
+use percent_encoding::percent_decode_str;
+
+use crate::{headers::remove_headers, refusal::BadRequest};
+
+/// Limits the CPU time of one request. Clients send a single override.
+const OVERRIDES_MAX: usize = 4;
+
+const METHOD_HEADERS: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+
+/// The methods that the headers and the query of `request` name.
+pub(super) fn methods<B>(request: &Request<B>) -> Result<Vec<Method>, BadRequest> {
+    let headers = METHOD_HEADERS.into_iter().flat_map(|name| request.headers().get_all(name));
+    let fields = request.uri().query().unwrap_or_default().split(['&', ';']).filter_map(|field| field.split_once('='));
+    let fields = fields.filter(|(name, _)| is_method_field(&percent_decode_str(name).collect::<Vec<u8>>()));
+    let values = fields.map(|(_, value)| percent_decode_str(value).decode_utf8_lossy());
+    let mut methods = Vec::new();
+    for value in values.chain(headers.map(|value| String::from_utf8_lossy(value.as_bytes()))) {
+        // Ruby and Java turn `ſ` into `S`.
+        methods.extend(value.to_uppercase().split([',', '+']).filter_map(|name| name.trim().parse::<Method>().ok()));
+        if methods.len() > OVERRIDES_MAX {
+            return Err(BadRequest::AmbiguousPath);
+        }
+    }
+    Ok(methods)
+}
+
+/// Whether the decoded `name` of a field can be read as `_method`. PHP turns the dot into an underscore.
+pub(super) fn is_method_field(name: &[u8]) -> bool {
+    [b"_method", b".method"].into_iter().any(|field| name.iter().filter(|byte| !is_ignored_in_name(**byte)).eq(field))
+}
+
+/// Rack 2 reads `[_method]` and ` _method` as `_method`.
+pub(super) fn is_ignored_in_name(byte: u8) -> bool {
+    matches!(byte, b'[' | b']' | b' ' | b'+')
+}
+
+/// Removes headers that replace the path, and names such as `X.Shoal.Caller`, which CGI-style servers merge with `X-Shoal-Caller`.
+pub(super) fn remove_ambiguous_headers(headers: &mut HeaderMap) {
+    remove_headers(headers, |name| {
+        matches!(name, "x-original-url" | "x-original-uri" | "x-rewrite-url")
+            || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_overrides_and_removes_only_ambiguous_headers() {
+        let names = ["x-http-method", "x-original-url", "x-rewrite-url", "x.shoal.caller", "x~forwarded~for"];
+        let request = Request::post("/?payment_method=card;%5Fmethod=po%C5%BFt");
+        let mut request = names.into_iter().fold(request, |request, name| request.header(name, "put")).body(()).unwrap();
+        assert_eq!(methods(&request), Ok(vec![Method::POST, Method::PUT]));
+        remove_ambiguous_headers(request.headers_mut());
+        assert_eq!(request.headers().keys().collect::<Vec<_>>(), ["x-http-method"]);
+    }
+}
