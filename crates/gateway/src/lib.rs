@@ -76,7 +76,8 @@ pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use policy::{Policy, auth::Credentials, issuer_keys::IssuerKeys};
-pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody};
+pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelRequest, TunnelTarget};
+pub use route_limits::TIMEOUT_HEADER;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};
 pub use target::{EndpointLocation, Target};
 pub use telemetry::{

@@ -114,7 +114,7 @@ pub const COMPRESS_STEP_BYTES: usize = 64 * 1024;
 /// Responses that are compressed at once, with about 300 KiB each. Further ones are sent as they are.
 pub const ENCODERS_MAX: usize = 256;
 
-/// WebSockets of one node, apart from its other connections.
+/// WebSockets of one node, apart from its other connections. Tunnels have a separate limit of the same size.
 pub const SOCKETS_MAX: usize = 50_000;
 
 /// Bytes of one message in either direction: it is held in memory as a whole.
@@ -146,6 +146,18 @@ pub const SOCKET_RECHECK_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a client has to take its last messages and to answer the close frame.
 pub const SOCKET_CLOSE_WAIT: Duration = Duration::from_secs(2);
+
+/// Bytes that a tunnel reads at once: one TLS record.
+pub const TUNNEL_CHUNK_BYTES: usize = 16 * 1024;
+
+/// How long one direction of a tunnel stays open after the other has ended. A WebSocket has only its last messages left by then.
+pub const TUNNEL_HALF_CLOSED_MAX: Duration = Duration::from_secs(30);
+
+/// A tunnel whose receiver has not taken a chunk in this time counts as stalled.
+pub const TUNNEL_STALLED_AFTER: Duration = Duration::from_secs(1);
+
+/// The share of [`Limits::buffer_bytes_max`] for each stalled tunnel: the window of its hop and a send buffer.
+pub const TUNNEL_STALLED_BYTES: usize = 128 * 1024;
 
 /// For each open socket, the time over which a drain spreads their ends: other nodes get a thousand handshakes a second.
 pub const SOCKET_DRAIN_SPREAD: Duration = Duration::from_millis(1);

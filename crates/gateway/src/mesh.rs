@@ -4,6 +4,8 @@
 //!
 //! There is no routing, no header rewriting and no access log here: the first gateway has done all that.
 
+mod tunnel;
+
 use std::{
     fmt,
     future::{Future, poll_fn},
@@ -31,6 +33,8 @@ use tokio::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tower::ServiceExt as _;
 
+use self::tunnel::ForwardedHandshake;
+pub use self::tunnel::{decode_handshake_response, encode_handshake};
 pub use crate::body::forwarded::{CallId, UploadSignal};
 use crate::{
     backend::BackendService,
@@ -121,6 +125,7 @@ pub fn error_from_response(status: StatusCode, headers: &HeaderMap) -> Option<Ca
     };
     let code = value.to_str().ok().and_then(Code::parse).unwrap_or(Code::E0510);
     let kind = match (status, code) {
+        (_, code) if code.is_of_upstream() => CallErrorKind::BadGateway,
         (StatusCode::GATEWAY_TIMEOUT, _) => CallErrorKind::Timeout,
         (StatusCode::TOO_MANY_REQUESTS, _) => CallErrorKind::Returned,
         (StatusCode::SERVICE_UNAVAILABLE, Code::E0503 | Code::E0512) => CallErrorKind::Gone,
@@ -307,9 +312,10 @@ async fn handle<S: BackendService>(
     backend: S,
     connection: &Arc<Connection>,
     call: CallHeader,
-    request: Request<Option<UploadReader>>,
+    mut request: Request<Option<UploadReader>>,
 ) -> Result<ClientResponse<S::Out>, MeshError> {
     let gateway = &connection.gateway;
+    let mut handshake = ForwardedHandshake::take(&mut request, gateway).map_err(MeshError::Refused)?;
     let method = request.method().clone();
     let arrived = Instant::now();
     let deadline = arrived + call.timeout;
@@ -328,6 +334,9 @@ async fn handle<S: BackendService>(
         let is_unread = error.retry == Retry::Unread && exchange.bytes_in.load(Ordering::Relaxed) == 0;
         if is_unread { MeshError::Refused(error.code) } else { MeshError::Failed(error) }
     })?;
+    if let Some(handshake) = handshake.take_if(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        return Ok(handshake.open(response, gateway)?.map(|()| ResponseBody::Own { inner: Full::default() }));
+    }
     strip_hop_by_hop(response.headers_mut());
     // A guest could otherwise cause retries.
     remove_headers(response.headers_mut(), is_internal_header);
@@ -344,6 +353,9 @@ async fn handle<S: BackendService>(
             () = aborted(gateway, &endpoint) => {}
             () = sleep_until(deadline) => {}
         }
+    }
+    if let Some(handshake) = handshake {
+        handshake.decline(&mut response);
     }
     Ok(response)
 }

@@ -58,7 +58,7 @@ impl HostAndPath {
 
     /// What decides the guard of `request`.
     pub(crate) fn access<'a, B>(&'a self, request: &'a Request<B>) -> Access<'a> {
-        Access { query: self.query(request), sent_path: request.uri().path(), is_socket: self.is_socket }
+        Access { query: self.query(request), sent_path: request.uri().path(), is_socket: self.is_socket, overrides: &[] }
     }
 
     /// What routes match of `request`.
@@ -187,6 +187,16 @@ pub(crate) enum SocketPhase {
 /// A number below 100 that keeps all events of a WebSocket on one revision of a canary. An extension of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SocketDraw(pub(crate) u8);
+
+/// Marks a request as the WebSocket handshake for an upstream. An extension of the request. The backend service adds `Upgrade` and
+/// `Connection`, and returns a 101 with the extensions `hyper::upgrade::OnUpgrade` and [`TunnelTarget`]. All other extensions of
+/// that response are kept until the tunnel ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TunnelRequest;
+
+/// The target that has accepted a [`TunnelRequest`], as in [`crate::RouteRule::targets`]. An extension of the response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TunnelTarget(pub String);
 
 /// Keeps a request from other nodes. An extension of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

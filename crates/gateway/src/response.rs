@@ -378,6 +378,8 @@ impl Recorder {
             (200, Some(Code::E0510)) if self.exchange.is_grpc => Some(true),
             (status, None) => Some(status >= 500),
             (500 | 504, Some(_)) => Some(true),
+            // A client can feign a loop with `Via`.
+            (_, Some(code)) if code.is_of_upstream() && code != Code::E0526 => Some(true),
             (400.., Some(_)) => None,
             (_, Some(code)) => Some(code.is_of_guest()),
         }

@@ -85,8 +85,13 @@ where
             let _ = exchange.release.set(Box::new(std::mem::take(&mut choice.mark)));
         }
         // The redirect comes first: a WebSocket is redirected, and refused over TLS.
-        let upgrade =
-            || if route.takes_sockets() && normalize::is_websocket(&request) { Ok(()) } else { normalize::check_upgrade(&request) };
+        let upgrade = || {
+            if (route.takes_sockets() || route.rule.is_upstream) && normalize::is_websocket(&request) {
+                Ok(())
+            } else {
+                normalize::check_upgrade(&request)
+            }
+        };
         if let Err(refusal) = require_https(&route, &request, &exchange).and_then(|()| upgrade()) {
             return Either::Left(ready(Err(refusal)));
         }
@@ -125,13 +130,14 @@ pub(crate) fn find_for_socket<B>(
     app: &AppId,
     address: &HostAndPath,
     head: &Request<B>,
+    serves: impl Fn(&Route) -> bool,
     admits: impl Fn(&Route) -> bool,
 ) -> Option<Arc<Route>> {
     let second = live.table.releases.get(app).and_then(|release| choice::find_in(live, release, address, head));
     let routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
     // Before the switch it may be a socket that only the new revision admits.
     let is_split = live.table.releases.get(app).is_some_and(|release| release.rule.split != Split::Watch);
-    routes.filter(|route| route.takes_sockets() && route.rule.component.app == *app).min_by_key(|route| is_split && !admits(route))
+    routes.filter(|route| serves(route) && route.rule.component.app == *app).min_by_key(|route| is_split && !admits(route))
 }
 
 /// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it.

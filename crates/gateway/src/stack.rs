@@ -17,7 +17,7 @@ use crate::{
     response::{HandleErrors, RecordAccess, RecordedBody},
     route::FindRoute,
     route_limits::{Deadline, LimitBody},
-    websocket::handshake::Handshake,
+    websocket::{handshake::Handshake, tunnel::OpenTunnel},
 };
 
 /// All layers around `backend`.
@@ -37,6 +37,8 @@ pub(crate) fn stack<S: BackendService>(
         .layer_fn(|inner| Enforce { inner })
         // Below the policies, which hold for a WebSocket and each of its messages.
         .layer_fn(|inner| Handshake { inner })
+        // Above the deadline, the release and the queue, which hold only for the handshake of a tunnel.
+        .layer_fn(|inner| OpenTunnel { inner })
         // Above the queue, so that a request with a body that is too large is refused before it waits.
         .layer_fn(|inner| LimitBody { inner })
         // Above the queue, because the timeout includes the time in the queue.

@@ -69,6 +69,10 @@ pub struct RouteRule {
     pub policy: Option<Arc<Policy>>,
     /// Set if the component may be a site, and its app has `auth`.
     pub site: Option<SiteFacts>,
+    /// The component is an upstream in this revision.
+    pub is_upstream: bool,
+    /// The targets of an upstream. A tunnel ends when its target is no longer listed.
+    pub targets: Vec<String>,
 }
 
 /// The local instances of one component at one revision, and its queue settings.
@@ -209,7 +213,7 @@ pub struct Route {
     pub rule: RouteRule,
     /// Index of its [`Instances`] among those of its app.
     pub(crate) target: usize,
-    methods: Vec<Method>,
+    pub(crate) methods: Vec<Method>,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
 }
 

@@ -116,8 +116,8 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
         return Ok(());
     }
-    let is_socket = url.starts_with("ws://") || url.starts_with("wss://");
-    check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket }, answer)?;
+    let is_socket = !route.rule.is_upstream && (url.starts_with("ws://") || url.starts_with("wss://"));
+    check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket, overrides: &[] }, answer)?;
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if is_socket && !route.takes_sockets() {
         answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());

@@ -77,6 +77,8 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         https: Https::Both,
         policy: None,
         site: None,
+        is_upstream: false,
+        targets: Vec::new(),
     };
     builder.route(rule).expect("a valid route");
     builder.build()

@@ -294,7 +294,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for GuardedIo<T> {
         if this.linger.is_none() {
             let shut = Pin::new(&mut this.inner).poll_shutdown(cx);
             ready!(this.write_timer.time_out(cx, shut))?;
-            if !this.has_unread_input() {
+            if !this.has_unread_input() || this.connection.is_tunnel() {
                 return Poll::Ready(Ok(()));
             }
         }

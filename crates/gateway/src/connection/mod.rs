@@ -43,6 +43,8 @@ pub(crate) struct Connection {
     next_head: Mutex<PendingHead>,
     /// HTTP/1 has given way to a WebSocket.
     upgraded: AtomicBool,
+    /// The WebSocket is a tunnel, which still reads after it has stopped writing.
+    is_tunnel: AtomicBool,
     /// Requests whose response body has not ended.
     active_requests: AtomicU32,
     /// When the last request ended, in milliseconds since `opened`.
@@ -80,6 +82,7 @@ impl Connection {
             is_h1: OnceLock::new(),
             next_head: Mutex::default(),
             upgraded: false.into(),
+            is_tunnel: false.into(),
             active_requests: 0.into(),
             idle_since_ms: 0.into(),
             opened: Instant::now(),
@@ -120,6 +123,15 @@ impl Connection {
     /// From now on its bytes are no heads. Only for the gateway's own 101.
     pub(crate) fn upgrade(&self) {
         self.upgraded.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn upgrade_to_tunnel(&self) {
+        self.is_tunnel.store(true, Ordering::Relaxed);
+        self.upgrade();
+    }
+
+    pub(crate) fn is_tunnel(&self) -> bool {
+        self.is_tunnel.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_upgraded(&self) -> bool {

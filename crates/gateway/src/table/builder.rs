@@ -87,6 +87,15 @@ impl TableBuilder {
 
     /// Allows other components of this node to call `component` at `revision`.
     pub fn link(&mut self, component: &ComponentId, revision: RevisionNumber) {
+        self.add_link(component, revision, false);
+    }
+
+    /// The same for a component that is an upstream at `revision`.
+    pub fn upstream_link(&mut self, component: &ComponentId, revision: RevisionNumber) {
+        self.add_link(component, revision, true);
+    }
+
+    fn add_link(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) {
         let rule = RouteRule {
             component: component.clone(),
             revision,
@@ -104,6 +113,8 @@ impl TableBuilder {
             https: Https::Both,
             policy: None,
             site: None,
+            is_upstream,
+            targets: Vec::new(),
         };
         let target = self.target(component, revision);
         let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };

@@ -13,6 +13,8 @@ pub(crate) fn rule(component: &str, route: &str) -> RouteRule {
         https: model::app::Https::Both,
         policy: None,
         site: None,
+        is_upstream: false,
+        targets: Vec::new(),
         component: component.parse().expect("a valid id"),
         revision: RevisionNumber(1),
         host: host.to_owned(),

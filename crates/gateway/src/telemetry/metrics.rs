@@ -26,7 +26,7 @@ use crate::{
     policy::rate_limit::RateLimiter,
     refusal::RefusalReason,
     telemetry::component_metrics::{BUCKETS_S, ComponentStats},
-    websocket::channels::Sockets,
+    websocket::{channels::Sockets, tunnel_counts::TunnelEnd},
 };
 
 /// Error codes of responses that the gateway makes itself.
@@ -267,6 +267,7 @@ impl Metrics {
             .encode_descriptor("gateway_rate_limit_clients", help, None, MetricType::Gauge)?
             .encode_gauge(&(self.inner.rates.usage().0 as i64))?;
         self.encode_sockets(encoder)?;
+        self.encode_tunnels(encoder)?;
         match self.inner.certificates.get() {
             Some(certificates) => self.encode_tls(&certificates.borrow().clone(), encoder),
             None => Ok(()),
@@ -291,6 +292,25 @@ impl Metrics {
         let mut closed = encoder.encode_descriptor("gateway_websockets_closed", help, None, MetricType::Counter)?;
         for (code, count) in counts.closed.lock().unwrap_or_else(PoisonError::into_inner).clone() {
             closed.encode_family(&[("code", code.to_string())])?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+        Ok(())
+    }
+
+    fn encode_tunnels(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let tunnels = &self.inner.sockets.tunnels;
+        encoder
+            .encode_descriptor("gateway_tunnels_open", "WebSockets to upstreams that this node relays", None, MetricType::Gauge)?
+            .encode_gauge(&(tunnels.open() as i64))?;
+        let mut bytes = encoder.encode_descriptor("gateway_tunnel_bytes", "Bytes relayed in tunnels", None, MetricType::Counter)?;
+        for (direction, counter) in [("in", &tunnels.bytes_in), ("out", &tunnels.bytes_out)] {
+            bytes
+                .encode_family(&[("direction", direction)])?
+                .encode_counter::<NoLabelSet, _, f64>(&counter.load(Ordering::Relaxed), None)?;
+        }
+        let mut closed = encoder.encode_descriptor("gateway_tunnels_closed", "Tunnels that have ended", None, MetricType::Counter)?;
+        for end in TunnelEnd::ALL {
+            let count = tunnels.closed[end as usize].load(Ordering::Relaxed);
+            closed.encode_family(&[("reason", end.label())])?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
         Ok(())
     }

@@ -14,7 +14,10 @@ use data_encoding::BASE64;
 use model::id::AppId;
 use serde::{Deserialize, Serialize};
 
-use super::outbox::{Outbox, Payload};
+use super::{
+    outbox::{Outbox, Payload},
+    tunnel_counts::TunnelCounts,
+};
 use crate::limits::{CHANNEL_NAME_BYTES_MAX, Limits, SOCKET_CHANNELS_MAX, SOCKETS_MAX};
 
 /// A message for all sockets of an app that have subscribed to a channel.
@@ -48,6 +51,7 @@ pub(crate) struct Sockets {
     /// Of the large messages of all clients.
     pub(crate) received_bytes: Arc<AtomicUsize>,
     pub(crate) counts: SocketCounts,
+    pub(crate) tunnels: TunnelCounts,
 }
 
 /// For the metrics.

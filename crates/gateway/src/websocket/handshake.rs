@@ -15,11 +15,11 @@ use futures_util::future::{Either, Ready, ready};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 use http_body::Body;
 use model::id::AppId;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tower::Service;
 
 use super::{
     channels::Subscriber,
+    relay::{accept_value, add_upgrade_headers},
     reply::{Close, Reply, detached},
 };
 use crate::{
@@ -38,9 +38,6 @@ const EVENT: HeaderName = HeaderName::from_static("x-shoal-event");
 const CONNECTION: HeaderName = HeaderName::from_static("x-shoal-connection");
 const STATE: HeaderName = HeaderName::from_static("x-shoal-state");
 const CLOSE_CODE: HeaderName = HeaderName::from_static("x-shoal-close-code");
-
-/// RFC 6455, section 1.3.
-const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Starts the session of an accepted socket. An extension of a request whose connection can be upgraded.
 #[derive(Clone)]
@@ -160,7 +157,7 @@ impl Pending {
         // The body of a response becomes a message as it is.
         let is_of_handshake = |name: &str| matches!(name, "sec-websocket-key" | "sec-websocket-version" | "sec-websocket-extensions");
         remove_headers(request.headers_mut(), |name| is_of_handshake(name) || name.starts_with("content-") || name == "accept-encoding");
-        let head = copy_head(request);
+        let head = copy_head(request, Method::POST);
         request.headers_mut().extend([(EVENT, HeaderValue::from_static("open")), (CONNECTION, id.clone())]);
         let socket = Accepted { head, address: routed.address.clone(), id, subscriber, state: None, close: None, message_bytes_max };
         Ok(Self { socket, start, accept, is_foreign, exchange })
@@ -186,16 +183,12 @@ impl Pending {
             reply.apply(&mut socket.subscriber, &mut socket.state)
         });
         socket.close = applied.err();
-        // A browser that has offered subprotocols fails unless one is chosen, and the component need not know that of `auth`.
-        if let Some(Ok(bearer)) = offered_protocols(socket.head.headers()).find(|name| name.starts_with(BEARER_PROTOCOL)).map(str::parse) {
-            headers.entry(header::SEC_WEBSOCKET_PROTOCOL).or_insert(bearer);
-        }
+        choose_bearer_protocol(socket.head.headers(), &mut headers);
         start(socket);
         let Some(accept) = accept else { return Err(Refusal::answer(StatusCode::OK, headers, "")) };
         exchange.connection.upgrade();
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
-        headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-        headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        add_upgrade_headers(&mut headers);
         Err(Refusal::answer(StatusCode::SWITCHING_PROTOCOLS, headers, ""))
     }
 }
@@ -203,9 +196,7 @@ impl Pending {
 /// Returns `Sec-WebSocket-Accept` for HTTP/1.1.
 fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
     let (request, headers) = (&routed.request, routed.request.headers());
-    if headers.get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
-        return Err(SocketRefusal::Version);
-    }
+    check_version(headers)?;
     // Browsers send the cookies of this host with the socket of any page, and apply no CORS to it.
     let cors = routed.route.cors();
     let is_allowed = |origin: &HeaderValue| is_same_host(origin, &routed.address.host) || cors.is_some_and(|cors| cors.allows(origin));
@@ -215,10 +206,25 @@ fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
     if request.version() == Version::HTTP_2 {
         return Ok(None);
     }
+    check_key(request).map(|key| Some(accept_value(key)))
+}
+
+pub(super) fn check_version(headers: &HeaderMap) -> Result<(), SocketRefusal> {
+    if headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13") { Ok(()) } else { Err(SocketRefusal::Version) }
+}
+
+/// Returns the key of a GET without a body.
+pub(super) fn check_key(request: &Request<RequestBody>) -> Result<&HeaderValue, SocketRefusal> {
     let is_key = |key: &&HeaderValue| BASE64.decode(key.as_bytes()).is_ok_and(|nonce| nonce.len() == 16);
-    let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(is_key);
-    let key = key.filter(|_| request.method() == Method::GET && request.body().is_end_stream()).ok_or(SocketRefusal::Handshake)?;
-    Ok(BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX].concat()).as_ref()).parse().ok())
+    let key = request.headers().get(header::SEC_WEBSOCKET_KEY).filter(is_key);
+    key.filter(|_| request.method() == Method::GET && request.body().is_end_stream()).ok_or(SocketRefusal::Handshake)
+}
+
+/// A browser that has offered subprotocols fails unless one is chosen, and the component need not know the subprotocol of `auth`.
+pub(super) fn choose_bearer_protocol(request: &HeaderMap, response: &mut HeaderMap) {
+    if let Some(Ok(bearer)) = offered_protocols(request).find(|name| name.starts_with(BEARER_PROTOCOL)).map(str::parse) {
+        response.entry(header::SEC_WEBSOCKET_PROTOCOL).or_insert(bearer);
+    }
 }
 
 /// Whether `route` still admits the page of an open socket, with the credentials that its `head` has kept.
@@ -243,9 +249,9 @@ fn is_same_host(origin: &HeaderValue, own: &str) -> bool {
 }
 
 /// The head of `request` in memory of its own: the original shares the read buffer of the connection.
-fn copy_head<B>(request: &Request<B>) -> Request<()> {
+pub(super) fn copy_head<B>(request: &Request<B>, method: Method) -> Request<()> {
     let mut head = Request::new(());
-    *head.method_mut() = Method::POST;
+    *head.method_mut() = method;
     *head.uri_mut() = request.uri().to_string().parse::<Uri>().unwrap_or_else(|_| request.uri().clone());
     *head.headers_mut() = request.headers().iter().map(|(name, value)| (name.clone(), detached(value))).collect();
     if let Some(draw) = request.extensions().get::<SocketDraw>() {

@@ -17,7 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use model::Code;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 use tokio_websockets::CloseCode;
 use tower::{Service, ServiceExt as _};
@@ -25,6 +25,7 @@ use tower::{Service, ServiceExt as _};
 use super::{
     handshake::{Accepted, Event, Upgrader, is_origin_allowed},
     outbox::Payload,
+    relay::drain,
     reply::{Close, Reply},
     wire::{ABNORMAL, Wire},
 };
@@ -34,15 +35,12 @@ use crate::{
     error::BoxError,
     error_response::ErrorCode,
     exchange::Exchange,
-    limits::{
-        SOCKET_CLOSE_WAIT, SOCKET_DRAIN_SPREAD, SOCKET_MESSAGE_BYTES_MAX, SOCKET_PING_EVERY, SOCKET_READ_AHEAD_AFTER, SOCKET_RECHECK_AFTER,
-    },
+    limits::{SOCKET_CLOSE_WAIT, SOCKET_MESSAGE_BYTES_MAX, SOCKET_PING_EVERY, SOCKET_READ_AHEAD_AFTER, SOCKET_RECHECK_AFTER},
     policy::{guard, issuer_keys::KeySet},
     random,
     refusal::Refusal,
     request::{ReceivedRequest, SocketDraw, SocketPhase},
     route,
-    state::GatewayState,
     table::Route,
     telemetry::request_id::RequestId,
 };
@@ -64,7 +62,7 @@ where
 
 /// Lets the layers accept a socket on a request with `extensions`, if hyper can upgrade it. Its events go through `stack`.
 pub(crate) fn offer(extensions: &mut Extensions, connection: &Arc<Connection>, stack: &impl Stack) {
-    let Some(upgrade) = extensions.remove::<OnUpgrade>() else { return };
+    let Some(upgrade) = extensions.get::<OnUpgrade>().cloned() else { return };
     let (connection, stack) = (connection.clone(), stack.clone());
     let start = move |socket: Accepted| {
         let gateway = connection.gateway.clone();
@@ -175,7 +173,7 @@ impl<T: Stack> Session<T> {
         let admits = |route: &Route| {
             is_origin_allowed(route, address, head.headers()) && route.rule.policy.as_ref().is_none_or(|policy| policy.caller(head).is_ok())
         };
-        let route = route::find_for_socket(&live, &subscriber.app, address, head, admits)
+        let route = route::find_for_socket(&live, &subscriber.app, address, head, Route::takes_sockets, admits)
             .ok_or_else(|| close_for(Code::E0501, StatusCode::NOT_FOUND))?;
         if !is_origin_allowed(&route, address, head.headers()) {
             return Err(close_for(Code::E0520, StatusCode::FORBIDDEN));
@@ -232,11 +230,4 @@ fn close_for(code: Code, status: StatusCode) -> Close {
         _ => CloseCode::INTERNAL_SERVER_ERROR,
     };
     Close::new(close, format!("{code} {}", code.title()))
-}
-
-/// Ready at a random moment of the drain, so that the clients do not all connect to other nodes at once.
-async fn drain(gateway: &GatewayState) {
-    gateway.begin_drain.cancelled().await;
-    let spread = (SOCKET_DRAIN_SPREAD * gateway.sockets.count() as u32).min(gateway.limits.drain_max / 3);
-    sleep(Duration::from_millis(random::below(spread.as_millis() as usize + 1) as u64)).await;
 }

@@ -353,6 +353,8 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         https: Https::Both,
         policy: None,
         site: None,
+        is_upstream: false,
+        targets: Vec::new(),
     }
 }
 

@@ -5,13 +5,16 @@
 //! probes the port would treat the node as ready. A socket filter therefore drops every packet until the socket is
 //! opened, and clients retry or time out.
 
-use std::{io, net::TcpListener};
+use std::{io, net::TcpListener, time::Duration};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use socket2::{SockFilter, SockRef};
+use socket2::{SockFilter, SockRef, TcpKeepalive};
 
 /// `BPF_RET | BPF_K`: ends the filter and accepts so many bytes of the packet.
 const BPF_RETURN: u16 = 0x06;
+
+/// Accepted connections inherit it. Nothing else detects a lost client of an idle tunnel.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10));
 
 /// Drops all packets to `listener`, in every process that has it, until it is opened.
 ///
@@ -54,9 +57,12 @@ impl ListenerGate {
         listeners.into_iter().map(TcpListener::try_clone).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Removes the filters, where there are any.
+    /// Enables TCP keepalive, and removes the filters where there are any.
     pub(crate) fn open(self) {
         for listener in self.0 {
+            if let Err(error) = SockRef::from(&listener).set_tcp_keepalive(&KEEPALIVE) {
+                tracing::warn!(error = %error, "cannot enable TCP keepalive for clients");
+            }
             match SockRef::from(&listener).detach_filter() {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::error!(error = %error, "cannot remove the socket filter; clients may not reach the gateway");

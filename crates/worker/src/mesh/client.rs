@@ -17,7 +17,10 @@ use tokio::time::Instant;
 use transport::{Channel, ChannelConfig, ChannelError, Delivery, Dialer, ExpectedPeer, FlowControl, NodeIdentity, Role};
 
 use crate::{
-    limits::{BROADCAST_SENT_MAX, HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX},
+    limits::{
+        BROADCAST_SENT_MAX, HOP_FRAME_BYTES, HOP_IDLE_MAX, HOP_PING_EVERY, HOP_PING_MAX, HOP_SMALL_WINDOW_BYTES, MESH_KEEP_ALIVE_EVERY,
+        MESH_KEEP_ALIVE_MAX,
+    },
     mesh::{
         pool::{NodePool, WindowBudget},
         remote_body::RemoteBody,
@@ -115,8 +118,13 @@ impl MeshClient {
         let Some(hop) = self.0.nodes.load().get(&node).cloned() else {
             return Err(unreachable(format!("{node} left the cluster"), Retry::Unread));
         };
-        let window = self.0.windows.take(&target, request.headers());
-        let stream = hop.pool.stream(window, |window_bytes| hop.channel(node, &self.0.dialer, window_bytes));
+        let is_tunnel = mesh::encode_handshake(&mut request);
+        let stream = if is_tunnel {
+            Some(hop.pool.tunnel_stream(|| hop.tunnel_channel(node, &self.0.dialer)))
+        } else {
+            let window = self.0.windows.take(&target, request.headers());
+            hop.pool.stream(window, |window_bytes| hop.channel(node, &self.0.dialer, window_bytes))
+        };
         let stream = Arc::new(stream.ok_or_else(|| all_connections_full(node))?);
         request.headers_mut().insert(mesh::CALL_HEADER, call);
         exclude_from_hpack(request.headers_mut());
@@ -133,9 +141,13 @@ impl MeshClient {
         });
         Ok(async move {
             let left = deadline.saturating_duration_since(Instant::now());
-            let response = stream.connection().request(request, left).await.map_err(|error| call_error(&error))?;
+            let mut response = stream.connection().request(request, left).await.map_err(|error| call_error(&error))?;
             if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
                 return Err(failure);
+            }
+            if is_tunnel {
+                mesh::decode_handshake_response(&mut response);
+                response.extensions_mut().insert(stream.clone());
             }
             Ok(RemoteBody::wrap(response, stream, upload))
         })
@@ -153,18 +165,33 @@ fn exclude_from_hpack(headers: &mut HeaderMap) {
 
 impl Node {
     fn channel(&self, node: NodeId, dialer: &Dialer, stream_window: u32) -> Channel {
+        Channel::new(self.config(node, dialer, stream_window))
+    }
+
+    /// A tunnel cannot be retried on another node, so it waits longer for a silent node than a request does.
+    fn tunnel_channel(&self, node: NodeId, dialer: &Dialer) -> Channel {
+        Channel::new(ChannelConfig {
+            ping_every: MESH_KEEP_ALIVE_EVERY,
+            ping_max: MESH_KEEP_ALIVE_MAX,
+            ping_while_idle: true,
+            idle_max: None,
+            ..self.config(node, dialer, HOP_SMALL_WINDOW_BYTES)
+        })
+    }
+
+    fn config(&self, node: NodeId, dialer: &Dialer, stream_window: u32) -> ChannelConfig {
         let cluster = dialer.credentials.current().identity().cluster;
         let expected = ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Worker });
         // Enough for all streams: with less, a few unread responses would block the others.
         let connection_window = mesh::STREAMS_MAX * stream_window;
-        Channel::new(ChannelConfig {
+        ChannelConfig {
             ping_every: HOP_PING_EVERY,
             ping_max: HOP_PING_MAX,
             ping_while_idle: false,
             idle_max: Some(HOP_IDLE_MAX),
             flow_control: Some(FlowControl { stream_window, connection_window, frame_max: HOP_FRAME_BYTES }),
             ..ChannelConfig::new(dialer.clone(), self.address.as_str(), expected)
-        })
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use gateway::Target;
@@ -29,6 +29,8 @@ pub struct NodePool<C> {
 struct Connections<C> {
     large: Option<Arc<C>>,
     small: Vec<Arc<C>>,
+    /// Only their tunnels keep these connections open.
+    tunnels: Vec<Weak<C>>,
 }
 
 /// Room for one request on a connection. Keeps the connection open, also when its node leaves the cluster.
@@ -57,7 +59,7 @@ pub struct LargeWindow {
 
 impl<C> Default for NodePool<C> {
     fn default() -> Self {
-        Self { connections: Mutex::new(Connections { large: None, small: Vec::new() }) }
+        Self { connections: Mutex::new(Connections { large: None, small: Vec::new(), tunnels: Vec::new() }) }
     }
 }
 
@@ -79,6 +81,20 @@ impl<C> NodePool<C> {
             return None;
         };
         Some(Stream { connection, _window: window })
+    }
+
+    /// Room for a tunnel, on a connection that carries no requests. The gateway limits the number of tunnels.
+    pub fn tunnel_stream(&self, open: impl FnOnce() -> C) -> Stream<C> {
+        let mut connections = lock(&self.connections);
+        connections.tunnels.retain(|connection| connection.strong_count() > 0);
+        let free =
+            connections.tunnels.iter().filter(|connection| connection.strong_count() < HOP_STREAMS_MAX as usize).find_map(Weak::upgrade);
+        let connection = free.unwrap_or_else(|| {
+            let connection = Arc::new(open());
+            connections.tunnels.push(Arc::downgrade(&connection));
+            connection
+        });
+        Stream { connection, _window: None }
     }
 }
 

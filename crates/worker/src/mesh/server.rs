@@ -203,6 +203,8 @@ impl<S: BackendService> MeshServer<S> {
             .keep_alive_timeout(MESH_KEEP_ALIVE_MAX)
             // The first gateway adds the date for its clients, and a link has none.
             .auto_date_header(false)
+            // Tunnels to upstreams.
+            .enable_connect_protocol()
             // Each request may have one signal in flight.
             .max_concurrent_streams(2 * mesh::STREAMS_MAX)
             .initial_stream_window_size(mesh::STREAM_WINDOW_BYTES)

@@ -160,6 +160,8 @@ fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentia
         https: route.https,
         policy: if route.policy.is_empty() { None } else { policy() },
         site: route.site.clone(),
+        is_upstream: route.upstream,
+        targets: route.targets.clone(),
     }
 }
 

@@ -1,0 +1,179 @@
+//! The layer for WebSockets to an upstream. The handshake is an ordinary request, which ends with the target's 101. The tunnel then
+//! belongs to the gateways and to no instance: it stays open while its route lists its target and admits its caller.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::{Duration, SystemTime},
+};
+
+use data_encoding::BASE64;
+use futures_util::future::{Either, ready};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use hyper::{ext::Protocol, upgrade::OnUpgrade};
+use model::id::ComponentId;
+use tokio::time::{Instant, sleep};
+use tower::Service;
+
+use super::{
+    handshake::{Upgrader, check_key, check_version, choose_bearer_protocol, copy_head},
+    relay::{self, TargetSocket},
+    tunnel_counts::{TunnelEnd, TunnelSlot},
+};
+use crate::{
+    connection::Connection,
+    limits::SOCKET_RECHECK_AFTER,
+    normalize,
+    policy::{Policy, guard},
+    random,
+    refusal::{Refusal, SocketRefusal},
+    request::{HostAndPath, RoutedRequest, TunnelRequest},
+    route,
+    table::Route,
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct OpenTunnel<S> {
+    pub(crate) inner: S,
+}
+
+type Opening<B> = Pin<Box<dyn Future<Output = Result<Response<B>, Refusal>> + Send>>;
+
+/// A valid handshake whose target has not answered yet.
+struct Pending {
+    client: OnUpgrade,
+    slot: TunnelSlot,
+    tunnel: Tunnel,
+}
+
+/// What the entry node needs to check a tunnel again.
+struct Tunnel {
+    connection: Arc<Connection>,
+    component: ComponentId,
+    address: HostAndPath,
+    head: Request<()>,
+}
+
+impl<S, B> Service<RoutedRequest> for OpenTunnel<S>
+where
+    S: Service<RoutedRequest, Response = Response<B>, Error = Refusal, Future: Send + 'static>,
+    B: Send + 'static,
+{
+    type Response = Response<B>;
+    type Error = Refusal;
+    type Future = Either<S::Future, Opening<B>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
+        if !routed.route.rule.is_upstream || !normalize::is_websocket(&routed.request) {
+            return Either::Left(self.inner.call(routed));
+        }
+        let opening: Opening<B> = match Pending::new(&mut routed) {
+            Ok(pending) => {
+                let response = self.inner.call(routed);
+                Box::pin(async move { pending.open(response.await?) })
+            }
+            Err(refusal) => Box::pin(ready(Err(refusal.into()))),
+        };
+        Either::Right(opening)
+    }
+}
+
+impl Pending {
+    fn new(routed: &mut RoutedRequest) -> Result<Self, SocketRefusal> {
+        let (request, connection) = (&mut routed.request, routed.exchange.connection.clone());
+        check_version(request.headers())?;
+        if request.version() == Version::HTTP_2 {
+            // RFC 8441 has no key, and the target speaks HTTP/1.1.
+            let nonce: [u8; 16] = std::array::from_fn(|_| random::below(256) as u8);
+            let key = HeaderValue::try_from(BASE64.encode(&nonce)).expect("base64 is ASCII");
+            request.headers_mut().insert(header::SEC_WEBSOCKET_KEY, key);
+        }
+        check_key(request)?;
+        let extensions = request.extensions_mut();
+        let client = extensions.remove::<OnUpgrade>().ok_or(SocketRefusal::Handshake)?;
+        let slot = connection.gateway.sockets.tunnels.add().ok_or(SocketRefusal::Full)?;
+        extensions.remove::<Upgrader>();
+        extensions.remove::<Protocol>();
+        extensions.insert(TunnelRequest);
+        if let Some(choice) = &mut routed.choice {
+            // A guest would take the handshake for an ordinary GET.
+            choice.other.take_if(|other| !other.route.rule.is_upstream);
+        }
+        let (component, address) = (routed.route.rule.component.clone(), routed.address.clone());
+        Ok(Self { client, slot, tunnel: Tunnel { connection, component, address, head: copy_head(request, Method::GET) } })
+    }
+
+    fn open<B>(self, response: Response<B>) -> Result<Response<B>, Refusal> {
+        let Self { client, slot, tunnel } = self;
+        let connection = tunnel.connection.clone();
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            // Over HTTP/2, any success would tell the client that the socket is open.
+            let is_misleading = response.status().is_success() && !connection.is_h1();
+            return if is_misleading { Err(Refusal::Upgrade) } else { Ok(response) };
+        }
+        let key = tunnel.head.headers().get(header::SEC_WEBSOCKET_KEY);
+        let (target, mut headers) = TargetSocket::accept(response, key).map_err(Refusal::Failed)?;
+        choose_bearer_protocol(tunnel.head.headers(), &mut headers);
+        // An HTTP/2 connection is not idle while it carries a socket.
+        connection.request_started();
+        connection.gateway.tasks.spawn(async move {
+            let name = target.name.clone();
+            let end = relay::run(&tunnel.connection.gateway, slot, client, target, tunnel.revoked(&name)).await;
+            tracing::debug!(component = %tunnel.component, upstream.target = name, reason = end.label(), "a tunnel ended");
+            tunnel.connection.request_finished(Instant::now());
+        });
+        if !connection.is_h1() {
+            headers.remove(header::SEC_WEBSOCKET_ACCEPT);
+            return Err(Refusal::answer(StatusCode::OK, headers, ""));
+        }
+        connection.upgrade_to_tunnel();
+        relay::add_upgrade_headers(&mut headers);
+        Err(Refusal::answer(StatusCode::SWITCHING_PROTOCOLS, headers, ""))
+    }
+}
+
+impl Tunnel {
+    /// Ready when the handshake would no longer be admitted to `target`.
+    async fn revoked(&self, target: &str) -> TunnelEnd {
+        let mut tables = self.connection.gateway.publisher.changes();
+        loop {
+            // A rollout publishes many tables, and each would wake every tunnel.
+            sleep(SOCKET_RECHECK_AFTER).await;
+            tables.mark_unchanged();
+            let guard = match self.guard(target) {
+                Ok(guard) => guard,
+                Err(end) => return end,
+            };
+            let mut keys = guard.as_ref().and_then(|guard| Some(guard.auth.as_ref()?.jwt()?.keys.changes()));
+            let expires = match guard.map(|guard| guard.caller(&self.head)) {
+                Some(Ok(caller)) => caller.expires,
+                Some(Err(Refusal::NoKeys)) => continue,
+                Some(Err(_)) => return TunnelEnd::Auth,
+                None => None,
+            };
+            let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+            let left = expires.map_or(Duration::MAX, |expires| Duration::from_secs(expires).saturating_sub(now));
+            tokio::select! {
+                Ok(()) = tables.changed() => {}
+                Some(()) = async { keys.as_mut()?.changed().await.ok() } => {}
+                () = sleep(left.min(Duration::from_secs(86_400))) => {}
+            }
+        }
+    }
+
+    fn guard(&self, target: &str) -> Result<Option<Arc<Policy>>, TunnelEnd> {
+        let live = self.connection.gateway.publisher.live();
+        let has_target = |route: &Route| route.rule.targets.iter().any(|listed| listed == target);
+        let admits = |route: &Route| route.guard().is_none_or(|guard| guard.caller(&self.head).is_ok());
+        let route = route::find_for_socket(&live, &self.component.app, &self.address, &self.head, has_target, admits);
+        let route = route.ok_or(TunnelEnd::Route)?;
+        let guard = guard::required(&live.table, &route, self.address.access(&self.head)).map_err(|_| TunnelEnd::Auth)?;
+        Ok(guard.cloned())
+    }
+}
