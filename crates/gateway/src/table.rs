@@ -227,6 +227,8 @@ struct HostRoutes {
     patterns: Vec<Vec<Arc<Route>>>,
     /// The routes that match on headers.
     with_headers: Vec<Arc<Route>>,
+    /// The routes with `auth`.
+    guarded: Vec<Arc<Route>>,
     /// Path elements of the longest prefix that it has had: no lookup goes deeper.
     depth_max: usize,
 }
@@ -306,6 +308,11 @@ impl RoutingTable {
     /// The routes of the most specific host pattern that matches `host` and has any.
     pub(crate) fn routes_of<'t>(&'t self, host: &str) -> impl Iterator<Item = &'t Arc<Route>> + use<'t> {
         self.hosts(host).find(|routes| !routes.is_empty()).into_iter().flat_map(HostRoutes::routes)
+    }
+
+    /// The routes with `auth` that have `host`, exactly or by a wildcard.
+    pub(crate) fn guarded_routes<'t, 'h>(&'t self, host: &'h str) -> impl Iterator<Item = &'t Arc<Route>> + use<'t, 'h> {
+        self.hosts(host).flat_map(|routes| &routes.guarded)
     }
 
     /// The route of requests from other components to `component`.

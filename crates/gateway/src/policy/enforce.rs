@@ -192,10 +192,13 @@ fn guard_form<B>(
     exchange: &Exchange,
     required: &mut Option<Arc<Policy>>,
 ) -> Result<(), Refusal> {
-    let app = table.apps.get(&route.rule.component.app).filter(|app| !app.guarded.is_empty());
-    let Some((app, mut scanner)) = app.and_then(|app| Some((app, FormScanner::new(request.headers())?))) else { return Ok(()) };
+    let candidates = guard::override_candidates(table, route, access);
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    let Some(mut scanner) = FormScanner::new(request.headers()) else { return Ok(()) };
     let mut failed = None;
-    for method in guard::override_candidates(app) {
+    for method in candidates {
         let guard = guard::required(table, route, guard::Access { overrides: std::slice::from_ref(&method), ..access });
         let guard = guard.map(Option::<&Arc<Policy>>::cloned);
         match guard {

@@ -5,7 +5,10 @@ use http::{HeaderMap, Method, header};
 use memchr::memmem;
 use percent_encoding::percent_decode;
 
-use super::overrides::{is_ignored_in_name, is_method_field};
+use super::{
+    json_form::JsonScanner,
+    overrides::{is_ignored_in_name, is_method_field},
+};
 use crate::headers::elements;
 
 /// Bytes of the headers of one part.
@@ -14,9 +17,14 @@ const PART_HEAD_BYTES_MAX: usize = 8 * 1024;
 /// Longer than any method, and than any spelling of `_method`.
 const WORD_BYTES_MAX: usize = 64;
 
+/// Prefixes of the character sets in which `_method` has only its ASCII encoding.
+const CHARSETS: [&str; 9] = ["utf-8", "utf8", "us-ascii", "iso-8859-", "windows-125", "windows-31j", "shift_jis", "euc-", "gb"];
+
 #[derive(Debug)]
 pub(crate) struct FormScanner {
     pub(super) forbidden: Vec<Method>,
+    /// A `Content-Type` can name JSON for one server and a form for another.
+    json: Option<JsonScanner>,
     state: State,
     /// `--` and the boundary; empty for a URL-encoded form.
     delimiter: Vec<u8>,
@@ -33,29 +41,36 @@ enum State {
     Method,
     OtherValue,
     Refused,
+    OnlyJson,
 }
 
 impl FormScanner {
-    /// `None` if a POST with `headers` is not a form. Rack takes a body without a type for a form.
+    /// `None` if a POST with `headers` is neither a form nor JSON. Rack takes a body without a type for a form.
     pub(super) fn new(headers: &HeaderMap) -> Option<Self> {
         let types: Vec<_> = headers.get_all(header::CONTENT_TYPE).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
         let is_dropped = elements(headers, header::CONNECTION).any(|name| name.eq_ignore_ascii_case("content-type"));
         let content_type = if is_dropped { String::new() } else { types.join(",") };
         let lower = content_type.to_ascii_lowercase();
         let has_type = lower.starts_with(|first: char| first.is_ascii_alphabetic());
-        if has_type && types.len() == 1 && !lower.contains("form-urlencoded") && !lower.contains("multipart/") {
+        let is_form = !has_type || types.len() != 1 || lower.contains("form-urlencoded") || lower.contains("multipart/");
+        let json = (is_dropped || lower.contains("/json") || lower.contains("+json")).then(JsonScanner::default);
+        if !is_form && json.is_none() {
             return None;
         }
         let (state, delimiter) = match delimiter(&content_type).filter(|_| !headers.contains_key(header::CONTENT_ENCODING)) {
+            _ if !is_form => (State::OnlyJson, Vec::new()),
             Some(delimiter) => (if delimiter.is_empty() { State::Name } else { State::OtherValue }, delimiter.into_bytes()),
             None => (State::Refused, Vec::new()),
         };
-        Some(Self { forbidden: Vec::new(), state, delimiter, text: Vec::new(), escape: Vec::new() })
+        Some(Self { forbidden: Vec::new(), json, state, delimiter, text: Vec::new(), escape: Vec::new() })
     }
 
     /// Whether the next `chunk` of the body may be forwarded.
     pub(crate) fn admits(&mut self, mut chunk: &[u8]) -> bool {
-        while self.state != State::Refused {
+        if self.json.as_mut().is_some_and(|json| !json.admits(chunk, &self.forbidden)) {
+            self.enter(State::Refused);
+        }
+        while !matches!(self.state, State::Refused | State::OnlyJson) {
             if self.state == State::OtherValue {
                 chunk = self.skip_value(chunk);
             }
@@ -63,7 +78,7 @@ impl FormScanner {
             chunk = rest;
             if self.delimiter.is_empty() { self.read_encoded(byte) } else { self.read_multipart(byte) }
         }
-        false
+        self.state == State::OnlyJson
     }
 
     fn enter(&mut self, state: State) {
@@ -146,14 +161,15 @@ fn delimiter(content_type: &str) -> Option<String> {
     let mut words = content_type.split(';').map(str::trim_ascii);
     let is_multipart = words.next()?.to_ascii_lowercase().starts_with("multipart/");
     let mut boundary = None;
-    for parameter in words.filter(|word| !word.is_empty()) {
+    // Some webhooks send a second media type in place of a parameter.
+    for parameter in words.filter(|word| !matches!(*word, "" | "text/html")) {
         let (name, value) = parameter.split_once('=')?;
         let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
         let lower = value.to_ascii_lowercase();
         let is_plain = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"'()+_-./:=<>@*".contains(&byte));
         let is_known = match name.to_ascii_lowercase().as_str() {
             "boundary" => boundary.replace(value).is_none(),
-            "charset" => ["utf-8", "utf8", "us-ascii", "iso-8859-", "windows-125"].iter().any(|known| lower.starts_with(known)),
+            "charset" => CHARSETS.iter().any(|known| lower.starts_with(known)),
             other => matches!(other, "type" | "start" | "start-info"),
         };
         if !is_plain || !is_known || lower.contains("boundary=") || lower.contains("charset=") {
@@ -205,8 +221,25 @@ mod tests {
             check(FORM, body, false);
             check("", body, false);
         }
+        check(FORM, "_method%00x=delete", false);
         for name in ["name=\"_method\"", "NAME=_method", "name=\"_m\\ethod\"", "name*=utf-8''%5Fmethod", "\r\nContent-ID: _method"] {
             check(MULTIPART, &multipart(name, "delete"), false);
+        }
+    }
+
+    #[test]
+    fn refuses_only_a_forbidden_method_at_the_top_level_of_json() {
+        for (body, expected) in [
+            (r#"{"_method":"delete"}"#, false),
+            (r#" {"a": [{"b": "\"{\\"}], "_method": "put", "\u005fmethod" : "\u0044ELETE"}"#, false),
+            (r#"{"_method": "put", "a": "delete"}"#, true),
+            (r#"{"_method": null, "delete": {"_method": "delete"}}"#, true),
+            (r#"{"a": "_method", "delete": "\"_method\":\"delete\""}"#, true),
+            (r#"["_method", "delete", {"_method": "delete"}]]"#, true),
+        ] {
+            for content_type in ["application/json", "application/ld+json; profile=a", "multipart/mixed; boundary=/json"] {
+                check(content_type, body, expected);
+            }
         }
     }
 
@@ -223,6 +256,7 @@ mod tests {
     fn admits_other_fields_methods_and_types() {
         for body in ["a=b", "_method=patch&a=delete", "_method=&a", "payment_method=delete", "a[_method]=delete", "a=_method=delete"] {
             check(&format!("{FORM}; charset=UTF-8"), body, true);
+            check(&format!("{FORM}; text/html; charset=GBK"), body, true);
         }
         for (name, value) in [("name=\"_method\"", "put"), ("name=\"payment_method\"", "delete"), ("name=b; filename*=utf-8''a", "1")] {
             check(MULTIPART, &multipart(name, value), true);

@@ -2,7 +2,8 @@
 //!
 //! The rule: a request that the program would hand to a guarded handler is authenticated or refused. The routes of the app compete
 //! for each reading of the method and the path. If a guarded route wins a reading, its `auth` applies, and a request whose readings
-//! reach different guards is refused. Readings never change which route serves the request.
+//! reach different guards is refused. Readings never change which route serves the request. For an upstream, the guards of other
+//! apps on the host compete too, because the server keeps the handlers of a path that has moved.
 
 use std::{borrow::Cow, ptr, sync::Arc};
 
@@ -36,6 +37,8 @@ pub(crate) struct Access<'a> {
 /// The routes of one revision, competing for a request that has taken the route `taken`.
 struct Contest<'a> {
     app: &'a AppTable,
+    /// See [`guards_of_other_apps`].
+    foreign: Vec<&'a Arc<Route>>,
     revision: RevisionNumber,
     taken: &'a Route,
     /// An upstream receives the request, so the readings of Rack and servlet containers apply too.
@@ -78,9 +81,10 @@ fn check_dot_elements(route: &Route, access: Access<'_>) -> Result<(), PathError
     if route.rule.is_upstream && readings::hides_dot_element(access.sent_path) { Err(PathError::DotElement) } else { Ok(()) }
 }
 
-/// The methods for which a POST may have another guard: all that the routes of `app` name, and all that Rack accepts.
-pub(crate) fn override_candidates(app: &AppTable) -> Vec<Method> {
-    let mut methods: Vec<Method> = app.routes.iter().flat_map(|route| route.methods.iter().cloned()).collect();
+/// The methods for which a POST may have another guard: all that the competing routes name, and all that Rack accepts.
+pub(crate) fn override_candidates(table: &RoutingTable, route: &Route, access: Access<'_>) -> Vec<Method> {
+    let Some(Contest { app, foreign, .. }) = contests(table, route, access).next() else { return Vec::new() };
+    let mut methods: Vec<Method> = app.routes.iter().chain(foreign).flat_map(|route| route.methods.iter().cloned()).collect();
     if !methods.is_empty() {
         methods.extend("GET HEAD PUT PATCH DELETE OPTIONS TRACE LINK UNLINK".split(' ').filter_map(|name| name.parse::<Method>().ok()));
     }
@@ -113,11 +117,24 @@ pub(crate) fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) ->
     one.map(|policy| &policy.spec.auth) == other.map(|policy| &policy.spec.auth)
 }
 
-/// First the revision of `route`, then each other revision that has guards. Empty for an app without guards.
+/// The guarded routes that other apps have on `host`, if `route` leads to an upstream. As within an app, the guard of a revision that
+/// does not serve applies only where there is no other guard.
+fn guards_of_other_apps<'a>(table: &'a RoutingTable, route: &Route, host: &str) -> Vec<&'a Arc<Route>> {
+    if !route.rule.is_upstream {
+        return Vec::new();
+    }
+    let releases = table.releases.values().filter(|_| route.guard().is_none()).map(|release| &release.second);
+    let guarded = releases.chain([table]).flat_map(|table| table.guarded_routes(host));
+    guarded.filter(|other| other.rule.component.app != route.rule.component.app).collect()
+}
+
+/// First the revision of `route`, then each other revision that has guards. Empty if no guard competes.
 fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
     let (id, own) = (&route.rule.component.app, route.rule.revision);
     let is_upstream = route.rule.is_upstream;
-    table.apps.get(id).filter(|app| !app.guarded.is_empty()).into_iter().flat_map(move |app| {
+    let foreign = guards_of_other_apps(table, route, access.query.host);
+    let app = table.apps.get(id).filter(|app| !app.guarded.is_empty() || !foreign.is_empty());
+    app.map(|app| (app, foreign)).into_iter().flat_map(move |(app, foreign)| {
         let revisions = app.guarded.chunk_by(|one, next| one.rule.revision == next.rule.revision).map(|routes| routes[0].rule.revision);
         let others = revisions.filter(move |revision| *revision != own).map(move |revision| {
             let second = table.releases.get(id).filter(|release| release.second_revision() == revision);
@@ -125,16 +142,16 @@ fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -
                 RouteMatch::Route(found) if found.rule.component.app == *id => found,
                 _ => route,
             };
-            Contest { app, revision, taken, is_upstream, access }
+            Contest { app, foreign: Vec::new(), revision, taken, is_upstream, access }
         });
-        std::iter::once(Contest { app, revision: own, taken: route, is_upstream, access }).chain(others)
+        std::iter::once(Contest { app, foreign, revision: own, taken: route, is_upstream, access }).chain(others)
     })
 }
 
 impl<'a> Contest<'a> {
     fn verdict(&self) -> Verdict<'a> {
         let mut verdict = self.taken.guard();
-        let rivals = self.app.guarded.iter().filter(|route| !is_same(route.guard(), verdict));
+        let rivals = self.app.guarded.iter().filter(|route| !is_same(route.guard(), verdict)).chain(self.foreign.iter().copied());
         let rivals: Vec<Claim<'a>> = rivals.flat_map(|route| self.claims(route)).flatten().collect();
         if rivals.is_empty() {
             return Ok(verdict);
@@ -146,7 +163,7 @@ impl<'a> Contest<'a> {
             let as_page = self.taken.rule.site.as_ref().map(|_| Reading { path: readings::page(&form), is_page: true, ..as_path });
             for lenient in [as_path].into_iter().chain(as_page).filter(|reading| rivals.iter().any(|rival| rival.has_path(*reading))) {
                 for guard in self.guards_of_variants(lenient) {
-                    if !is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) {
+                    if !is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) || self.is_of_other_namespace(guard) {
                         return Err(BadRequest::AmbiguousPath);
                     }
                 }
@@ -156,6 +173,12 @@ impl<'a> Contest<'a> {
             return Err(BadRequest::AmbiguousPath);
         }
         Ok(verdict)
+    }
+
+    /// The keys of another namespace must not name a caller to this app.
+    fn is_of_other_namespace(&self, guard: &Arc<Policy>) -> bool {
+        let mut owners = self.foreign.iter().filter(|route| route.guard().is_some_and(|own| Arc::ptr_eq(own, guard)));
+        owners.any(|route| route.rule.component.app.namespace != self.taken.rule.component.app.namespace)
     }
 
     fn forms<'p>(&self, path: &'p str) -> Option<Vec<Cow<'p, str>>> {
@@ -219,14 +242,15 @@ impl<'a> Contest<'a> {
 
     fn claims_on(&self, reading: Reading<'_>) -> Vec<Claim<'a>> {
         let own = Claim { route: self.taken, path: self.taken.program_path().into(), covers_all_methods: false };
-        let others = self.app.routes.iter().filter(|route| !reading.is_page || self.is_same_program(route));
+        let others =
+            self.app.routes.iter().chain(self.foreign.iter().copied()).filter(|route| !reading.is_page || self.is_same_program(route));
         others.flat_map(|route| self.claims(route)).flatten().chain([own]).filter(|claim| claim.has_path(reading)).collect()
     }
 
     /// A guard claims the path that clients request. A route to the same program claims the path that the program receives.
     fn claims(&self, route: &'a Route) -> [Option<Claim<'a>>; 2] {
         let RouteQuery { host, headers, .. } = self.access.query;
-        if route.rule.revision != self.revision
+        if route.rule.revision != self.revision && route.rule.component.app == self.taken.rule.component.app
             || ptr::eq(route, self.taken)
             || !route.matches_host(host)
             || !route.matches_headers(headers)

@@ -10,6 +10,7 @@ pub(crate) mod enforce;
 pub(crate) mod form;
 pub(crate) mod guard;
 pub(crate) mod issuer_keys;
+mod json_form;
 pub(crate) mod jwt;
 mod overrides;
 pub(crate) mod rate_limit;

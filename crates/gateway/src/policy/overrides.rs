@@ -27,9 +27,11 @@ pub(super) fn methods<B>(request: &Request<B>) -> Result<Vec<Method>, BadRequest
     Ok(methods)
 }
 
-/// Whether the decoded `name` of a field can be read as `_method`. PHP turns the dot into an underscore.
+/// Whether the decoded `name` of a field can be read as `_method`. PHP turns the dot into an underscore, and ends a name at a zero byte.
 pub(super) fn is_method_field(name: &[u8]) -> bool {
-    [b"_method", b".method"].into_iter().any(|field| name.iter().filter(|byte| !is_ignored_in_name(**byte)).eq(field))
+    [b"_method", b".method"]
+        .into_iter()
+        .any(|field| name.iter().take_while(|byte| **byte != 0).filter(|byte| !is_ignored_in_name(**byte)).eq(field))
 }
 
 /// Rack 2 reads `[_method]` and ` _method` as `_method`.

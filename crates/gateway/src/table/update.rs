@@ -85,6 +85,7 @@ impl RoutingTable {
 
 impl HostRoutes {
     fn add(&mut self, route: &Arc<Route>) {
+        self.guarded.extend(route.guard().map(|_| route.clone()));
         self.with_headers.extend((!route.headers.is_empty()).then(|| route.clone()));
         self.change_path(route, |routes| {
             let place = routes.partition_point(|known| known.rule.component.app <= route.rule.component.app);
@@ -93,6 +94,7 @@ impl HostRoutes {
     }
 
     fn remove(&mut self, route: &Arc<Route>) {
+        self.guarded.retain(|known| !Arc::ptr_eq(known, route));
         self.with_headers.retain(|known| !Arc::ptr_eq(known, route));
         self.change_path(route, |routes| routes.retain(|known| !Arc::ptr_eq(known, route)));
     }

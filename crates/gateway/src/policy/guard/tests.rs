@@ -183,7 +183,7 @@ fn a_guarded_file_does_not_answer_for_a_missing_file() {
 
 #[test]
 fn an_upstream_has_the_readings_of_rails_and_servlets_also_after_the_guarded_path_has_moved() {
-    for place in ["kind=upstream", "to=a/new", "to=a/new rewrite=/", "to=a/new revision=2"] {
+    for place in ["kind=upstream", "to=a/new", "to=a/new rewrite=/", "to=a/new revision=2", "to=b/new", "to=b/new revision=2"] {
         check(
             &["/ kind=upstream", &format!("/api/admin {place} auth=staff")],
             &[
@@ -198,6 +198,19 @@ fn an_upstream_has_the_readings_of_rails_and_servlets_also_after_the_guarded_pat
     check(&["/v1 rewrite=/ kind=upstream", "/admin kind=upstream to=a/admin auth=staff"], &[("staff", "/v1/admin")]);
     check(&["/public kind=upstream"], &[("400", "/public/..;/x")]);
     check(&["/", "/old kind=upstream to=a/old", "/api/admin auth=staff"], &[("open", "/api/admin.json /api;x/admin /x/..;/y")]);
+}
+
+#[test]
+fn guards_of_other_apps_on_the_host_apply_to_an_upstream() {
+    let (old, spellings) = ("/ kind=upstream", "/ADMIN /admin.json /admin;x");
+    check(&[old, "/admin to=b/new auth=staff", "/admin/help kind=upstream"], &[("staff", spellings), ("open", "/ /admin/help/a.css")]);
+    check(&[old, "/ methods=DELETE to=b/new auth=staff"], &[("staff", "POST>DELETE:/x"), ("open", "POST:/x POST>PUT:/x")]);
+    check(&["/ kind=upstream auth=staff", "/admin to=team/b/new auth=staff"], &[("400", spellings), ("staff", "/x")]);
+    check(&["/ kind=upstream auth=users", "/admin to=b/new revision=2 auth=staff"], &[("users", "/admin")]);
+    check(&["/old kind=upstream", "/ to=b/new auth=staff"], &[("open", "/old /old/a.css;v=1")]);
+    for guard in ["other.test/admin to=b/new auth=staff", "*.test/admin to=b/new auth=staff"] {
+        check(&[old, guard], &[("open", spellings)]);
+    }
 }
 
 #[test]
