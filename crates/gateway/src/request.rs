@@ -134,6 +134,8 @@ pub(crate) struct Choice {
     pub(crate) falls_back: bool,
     /// It gets it after a 404.
     pub(crate) tries_missing: bool,
+    /// It is a WebSocket that the old revision gets only because the new revision would refuse it.
+    pub(crate) is_unsupported_socket: bool,
     /// `None` if the answer is not counted.
     pub(crate) counter: Option<Arc<Counter>>,
     pub(crate) outstanding: Option<Outstanding>,

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     body::RequestBody,
     live_table::LiveTable,
+    normalize,
     policy::client_value,
     random,
     refusal::Refusal,
@@ -132,6 +133,10 @@ impl Candidates<'_> {
             // After the switch, the old revision is no way around a new `auth`.
             None if is_watched && self.replaces_auth() => true,
             None if is_hidden || !is_new_ready || self.rule.falls_back && counter.avoids(self.path()) => false,
+            None if is_old_ready && (self.rule.falls_back || !is_watched) && self.is_unsupported_socket() => {
+                choice.is_unsupported_socket = true;
+                false
+            }
             None => self.split(&counter, is_old_ready, &mut choice),
         };
         let is_other_usable = if is_new { is_old_ready } else { is_new_ready };
@@ -207,6 +212,13 @@ impl Candidates<'_> {
 
     fn takes_sockets_alike(&self) -> bool {
         self.old.as_ref().zip(self.new.as_ref()).is_none_or(|(old, new)| old.route.takes_sockets() == new.route.takes_sockets())
+    }
+
+    /// Whether it is a WebSocket for an upstream that the new revision replaces by a guest without `websocket`.
+    fn is_unsupported_socket(&self) -> bool {
+        self.old.as_ref().is_some_and(|old| old.route.rule.is_upstream)
+            && self.new.as_ref().is_some_and(|new| !new.route.rule.is_upstream && !new.route.takes_sockets())
+            && normalize::is_websocket(self.request)
     }
 
     /// Whether both revisions take the same requests, of the same callers.

@@ -13,7 +13,11 @@ use data_encoding::BASE64;
 use futures_util::future::{Either, ready};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
-use model::id::ComponentId;
+use model::{
+    Code,
+    gate::{Answer, FailedRequest},
+    id::ComponentId,
+};
 use tokio::time::{Instant, sleep};
 use tower::Service;
 
@@ -24,11 +28,12 @@ use super::{
 };
 use crate::{
     connection::Connection,
-    limits::SOCKET_RECHECK_AFTER,
+    limits::{FAILED_PATH_BYTES_MAX, SOCKET_RECHECK_AFTER},
     normalize,
     policy::{Policy, guard},
     random,
     refusal::{Refusal, SocketRefusal},
+    release::{counts::Counter, stall::PathKeys},
     request::{HostAndPath, RoutedRequest, TunnelRequest},
     route,
     table::Route,
@@ -46,6 +51,8 @@ struct Pending {
     client: OnUpgrade,
     slot: TunnelSlot,
     tunnel: Tunnel,
+    /// Counts against the new revision of a release if the target accepts the socket.
+    regression: Option<(Arc<Counter>, FailedRequest)>,
 }
 
 /// What the entry node needs to check a tunnel again.
@@ -106,11 +113,12 @@ impl Pending {
             choice.other.take_if(|other| !other.route.rule.is_upstream);
         }
         let (component, address) = (routed.route.rule.component.clone(), routed.address.clone());
-        Ok(Self { client, slot, tunnel: Tunnel { connection, component, address, head: copy_head(request, Method::GET) } })
+        let tunnel = Tunnel { connection, component, address, head: copy_head(request, Method::GET) };
+        Ok(Self { client, slot, tunnel, regression: regression(routed) })
     }
 
     fn open<B>(self, response: Response<B>) -> Result<Response<B>, Refusal> {
-        let Self { client, slot, tunnel } = self;
+        let Self { client, slot, tunnel, regression } = self;
         let connection = tunnel.connection.clone();
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             // Over HTTP/2, any success would tell the client that the socket is open.
@@ -119,6 +127,9 @@ impl Pending {
         }
         let key = tunnel.head.headers().get(header::SEC_WEBSOCKET_KEY);
         let (target, mut headers) = TargetSocket::accept(response, key).map_err(Refusal::Failed)?;
+        if let Some((counter, failure)) = regression {
+            counter.record(PathKeys::of(&Method::GET, tunnel.head.uri().path()), Answer::Confirmed { failure, has_hung: false });
+        }
         choose_bearer_protocol(tunnel.head.headers(), &mut headers);
         // An HTTP/2 connection is not idle while it carries a socket.
         connection.request_started();
@@ -136,6 +147,14 @@ impl Pending {
         relay::add_upgrade_headers(&mut headers);
         Err(Refusal::answer(StatusCode::SWITCHING_PROTOCOLS, headers, ""))
     }
+}
+
+fn regression(routed: &RoutedRequest) -> Option<(Arc<Counter>, FailedRequest)> {
+    let counter = routed.choice.as_ref().filter(|choice| choice.is_unsupported_socket)?.counter.clone()?;
+    let mut request = format!("GET {}", routed.request.uri().path());
+    request.truncate(request.floor_char_boundary(FAILED_PATH_BYTES_MAX));
+    let result = format!("{} the route lacks `websocket: true`", Code::E0508);
+    Some((counter, FailedRequest { id: routed.exchange.id.text().to_string(), request, result }))
 }
 
 impl Tunnel {

@@ -150,14 +150,17 @@ async fn start_cluster(target: &str) -> Cluster {
     set_key(&cluster.nodes[0], KEY);
     deploy(&cluster.nodes[0], target, 1);
     for node in &cluster.nodes {
-        eventually("the route", || async { handshake(node, "/private", "h2c", KEY).await.0.starts_with("HTTP/1.1 200").then_some(()) }).await;
+        eventually("the route", || async { handshake(node, "/private", "h2c", KEY).await.0.starts_with("HTTP/1.1 200").then_some(()) })
+            .await;
     }
     cluster
 }
 
 async fn until_metric(node: &Node, line: &str) {
-    eventually(line, || async { raw::get(&node.metrics, "localhost", "/metrics").await.ok()?.body.lines().any(|own| own == line).then_some(()) })
-        .await;
+    eventually(line, || async {
+        raw::get(&node.metrics, "localhost", "/metrics").await.ok()?.body.lines().any(|own| own == line).then_some(())
+    })
+    .await;
 }
 
 async fn check_http_2(node: &Node) {
@@ -241,4 +244,28 @@ async fn a_tunnel_outlives_instances_and_ends_with_its_key_its_target_or_its_nod
     let last = [open(entry, "/").await, open(host, "/").await];
     host.terminate();
     expect_closed(last, 1012).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_canary_that_would_refuse_the_sockets_of_an_upstream_is_rolled_back() {
+    let ((target, _), node) = (start_target().await, Node::start().await);
+    for fields in [format!("upstream: {{targets: ['{target}']}}"), format!("source: {}", guest("hello").display())] {
+        let spec = format!(
+            "rollout: {{strategy: canary, steps: [{{weight: 50}}]}}, components: {{web: {{{fields}, routes: [{{host: {HOST}}}]}}}}"
+        );
+        node.apply_with_permissions(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\nspec: {{{spec}}}\n"))
+            .expect(0);
+    }
+    // A handshake that the upstream declines says nothing about the guest.
+    for _ in 0..20 {
+        assert!(handshake(&node, "/denied", "websocket", KEY).await.0.starts_with("HTTP/1.1 403"));
+    }
+    eventually("the canary", || async { raw::get(&node.http, HOST, "/").await.ok().filter(|answer| answer.body.starts_with("Hello")) })
+        .await;
+    let mut sockets = Vec::new();
+    for _ in 0..50 {
+        sockets.push(open(&node, "/").await);
+    }
+    node.until_says("rollout history app/shop", "rolled back").await;
+    expect_open(&mut sockets).await;
 }
