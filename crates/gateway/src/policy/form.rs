@@ -140,7 +140,8 @@ impl FormScanner {
             _ => !byte.is_ascii_control() || matches!(byte, b'\r' | b'\t'),
         };
         self.text.push(byte);
-        if !is_expected || self.text.len() > PART_HEAD_BYTES_MAX {
+        // A parser that has skipped the previous delimiter would start a part at a delimiter in this head.
+        if !is_expected || self.text.ends_with(&self.delimiter) || self.text.len() > PART_HEAD_BYTES_MAX {
             self.enter(State::Refused);
         } else if !is_last && self.text.ends_with(b"\r\n\r\n") {
             self.enter(if may_name_method(&self.text) { State::Method } else { State::OtherValue });
@@ -250,6 +251,7 @@ mod tests {
         }
         check(MULTIPART, &multipart("name=a", "b").replace('\r', ""), false);
         check(MULTIPART, &multipart("name=a", "b").repeat(2), false);
+        check(MULTIPART, "x--FormBoundary7\r\nA\r\n--FormBoundary7\r\n\r\nContent-ID: _method\r\n\r\ndelete", false);
     }
 
     #[test]
