@@ -262,8 +262,29 @@ impl<'a> Contest<'a> {
             None => route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()),
         };
         let requested = route.guard().and_then(|_| self.rewritten_path(route)).map(|path| Claim { route, path, covers_all_methods: true });
-        let received = Claim { route, path: route.program_path().into(), covers_all_methods: false };
-        [requested, (claims_program_path && self.is_same_program(route)).then_some(received)]
+        let received = match self.is_same_program(route) {
+            true => claims_program_path.then_some(Cow::Borrowed(route.program_path())),
+            false => self.path_before_move(route),
+        };
+        [requested, received.map(|path| Claim { route, path, covers_all_methods: false })]
+    }
+
+    /// The path that the upstream would receive without the guarded `route` of another program, if a rewrite can also lead there.
+    fn path_before_move(&self, route: &'a Route) -> Option<Cow<'a, str>> {
+        if !self.is_upstream || route.guard().is_none() {
+            return None;
+        }
+        let path = route.rule.path.as_str();
+        let enclosing = self.app.routes.iter().filter(|outer| {
+            let rule = &outer.rule;
+            (rule.rewrite.is_some() || self.taken.rule.rewrite.is_some())
+                && rule.revision == self.revision
+                && self.is_same_program(outer)
+                && outer.matches_host(self.access.query.host)
+                && Pattern { path: &rule.path, exact: rule.exact, parameters: rule.parameters }.matches(path, Comparison::STRICT)
+        });
+        let outer = enclosing.max_by_key(|outer| outer.path_rank())?;
+        Some(outer.rewritten(path).map_or(Cow::Borrowed(path), Cow::Owned))
     }
 
     /// Whether the guarded `route` also applies where a rewrite makes the taken route lead to the same handlers.

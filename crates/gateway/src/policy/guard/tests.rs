@@ -201,6 +201,15 @@ fn an_upstream_has_the_readings_of_rails_and_servlets_also_after_the_guarded_pat
 }
 
 #[test]
+fn a_moved_path_keeps_its_guard_under_the_rewrites_of_an_upstream() {
+    let (root, alias, moved) = ("/ kind=upstream", "/v1 rewrite=/ kind=upstream", "/admin to=a/new auth=staff");
+    check(&[root, alias, moved], &[("staff", "/v1/admin /v1//admin /v1/admin.json"), ("open", "/v1/x")]);
+    check(&[root, alias, "/v1/admin to=b/new auth=staff"], &[("staff", "/admin"), ("open", "/x")]);
+    // This upstream has never served `/admin` of the host.
+    check(&[alias, moved], &[("open", "/v1/admin")]);
+}
+
+#[test]
 fn guards_of_other_apps_on_the_host_apply_to_an_upstream() {
     let (old, spellings) = ("/ kind=upstream", "/ADMIN /admin.json /admin;x");
     check(&[old, "/admin to=b/new auth=staff", "/admin/help kind=upstream"], &[("staff", spellings), ("open", "/ /admin/help/a.css")]);
