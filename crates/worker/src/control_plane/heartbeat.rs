@@ -146,6 +146,10 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
             }
         });
         last_accepted = first_success(attempts, pace).await;
+        if let (None, ControlPlaneTransport::Socket(_, fallback)) = (&last_accepted, control.transport()) {
+            // No other server is better. The local control plane still has artifacts and answers local reads.
+            fallback.end();
+        }
         let OwnServer { connection, standing } = own.borrow().clone();
         if let Some(server) = last_accepted.as_ref().filter(|_| standing.is_lost(Instant::now(), pace)) {
             match (control.transport(), connection) {
