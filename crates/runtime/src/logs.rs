@@ -1,7 +1,10 @@
 //! Splits guest output into log lines and adds lines of the host about the guest.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -84,6 +87,7 @@ struct LogContext {
     /// Changes when the sandbox is reused.
     request_id: Mutex<Option<Arc<str>>>,
     usage: OnceLock<Arc<RequestUsage>>,
+    has_failed_call: AtomicBool,
     task_output: Option<Arc<dyn TaskOutput>>,
 }
 
@@ -93,7 +97,22 @@ impl SandboxLog {
     }
 
     pub(crate) fn with_output(source: &Arc<ProgramLog>, request_id: Option<Arc<str>>, task_output: Option<Arc<dyn TaskOutput>>) -> Self {
-        Self(Arc::new(LogContext { task_output, source: Arc::clone(source), request_id: Mutex::new(request_id), usage: OnceLock::new() }))
+        Self(Arc::new(LogContext {
+            task_output,
+            source: Arc::clone(source),
+            request_id: Mutex::new(request_id),
+            usage: OnceLock::new(),
+            has_failed_call: AtomicBool::new(false),
+        }))
+    }
+
+    pub(crate) fn record_failed_call(&self) {
+        self.0.has_failed_call.store(true, Relaxed);
+    }
+
+    /// Whether an outgoing HTTP request of the sandbox got no response, or a 5xx.
+    pub(crate) fn has_failed_call(&self) -> bool {
+        self.0.has_failed_call.load(Relaxed)
     }
 
     /// Sets where resource usage is recorded.

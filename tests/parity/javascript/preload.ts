@@ -34,6 +34,7 @@ const topLevels: Record<string, () => unknown> = {
     await once(socket, "connect");
     socket.destroy();
   },
+  outage: () => fetch(`http://${process.env.CLOSED}/`).catch(() => "default"),
   nanoid: () => nanoid(),
   key: publicKey,
   connection: () => open().unref(),

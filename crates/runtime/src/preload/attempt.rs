@@ -38,7 +38,7 @@ pub(super) async fn run(program: Arc<Program>, preload: Arc<Preload>, ordinal: u
     if program.shared.ending.is_cancelled() {
         return;
     }
-    program.reuse.keep_one_warm(result.is_err());
+    program.reuse.keep_one_warm(result.as_ref().is_err_and(|obstacle| *obstacle != Obstacle::FailedCall));
     match result {
         Ok((image, took)) => {
             program.metrics.count(&program.metrics.preloads);
@@ -62,6 +62,10 @@ async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32
     let prepared = program.shared.ending.run_until_cancelled(run_top_level(program, preload, ordinal, &meter)).await;
     let prepared = prepared.ok_or(SandboxError::Ended { reason: "the node stopped it" })??;
     let took = begin.elapsed();
+    // The program may have fallen back to a default, which an image or a warm sandbox would keep after the outage.
+    if log.has_failed_call() {
+        return Err(Obstacle::FailedCall);
+    }
     let _turn = if prepared.memory.is_ok() { Some(program.shared.images.build_turn.lock().await) } else { None };
     let (program, preload) = (Arc::clone(program), Arc::clone(preload));
     let build = move || {

@@ -12,6 +12,8 @@ pub(crate) enum Obstacle {
     OpenHandle,
     #[error("the top level leaves work running; await it, or start it on first use")]
     RunningTask,
+    #[error("the top level made an HTTP request that failed; check the service that it calls, or call it on first use")]
+    FailedCall,
     #[error("the top level uses more than {} MiB of memory; load large data on first use", IMAGE_BYTES_MAX >> 20)]
     TooLarge,
     #[error("the component does not implement preloading correctly; build it again with `shoal componentize --preload`")]

@@ -147,10 +147,15 @@ async fn check_preloading(node: &Node, project: &Path) {
     const SANDBOXES: usize = 3;
     shoal(project, "componentize preload.ts --to preload.wasm --preload").expect(0);
     let peer = start_peer().await;
+    // Bound, but not listening.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let closed = socket.local_addr().unwrap().to_string();
     for (name, obstacle) in [
         ("timers", None),
         ("network", None),
         ("refresh", Some("uses the network and leaves a timer (preload.ts:".to_owned())),
+        ("outage", Some("made an HTTP request that failed".to_owned())),
         ("nanoid", Some("draws secure random bytes (node_modules/nanoid/index.js:".to_owned())),
         ("key", Some("draws secure random bytes (preload.ts:".to_owned())),
         ("connection", Some(format!("keeps a connection to {peer} (preload.ts:"))),
@@ -161,8 +166,8 @@ async fn check_preloading(node: &Node, project: &Path) {
             "source": "./preload.wasm",
             "reuse": {"mode": "concurrent", "maxRequests": 1},
             "files": [{"from": "./public", "to": "/app/public"}],
-            "env": {"TOP_LEVEL": name, "PEER": peer},
-            "egress": {"allow": [format!("http://{peer}"), format!("tcp://{peer}")]},
+            "env": {"TOP_LEVEL": name, "PEER": peer, "CLOSED": closed},
+            "egress": {"allow": [format!("http://{closed}"), format!("http://{peer}"), format!("tcp://{peer}")]},
             "routes": [{"host": host}],
         });
         let app = json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": name}, "spec": {"components": {"web": web}}});

@@ -177,6 +177,18 @@ impl HttpState {
 pub(super) type OutboundResponse = Box<dyn Future<Output = Result<(Response<WasiBody>, SendCompletion), Error>> + Send>;
 pub(super) type SendCompletion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
+/// Records whether `call` fails in a way that may be temporary.
+fn note_failure(
+    log: SandboxLog,
+    call: impl Future<Output = Result<(Response<WasiBody>, SendCompletion), Error>> + Send + 'static,
+) -> OutboundResponse {
+    Box::new(futures_util::FutureExt::inspect(call, move |result| {
+        if result.as_ref().ok().is_none_or(|(response, _)| response.status().is_server_error()) {
+            log.record_failed_call();
+        }
+    }))
+}
+
 /// Headers that guests must not set. wasmtime's default filter creates the names again for every header of every
 /// request.
 static FORBIDDEN_HEADERS: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
@@ -203,7 +215,7 @@ impl WasiHttpHooks for OutboundHttp {
                 propagate_trace(trace, request.headers_mut());
             }
             let queued = self.queued_requests.add(&mut request);
-            return Box::new(data_links::call(link, request, Arc::clone(&self.counts().in_flight), queued));
+            return note_failure(self.log.clone(), data_links::call(link, request, Arc::clone(&self.counts().in_flight), queued));
         }
         egress.count_call();
         let refused = match self.check_request(&request) {
@@ -216,7 +228,10 @@ impl WasiHttpHooks for OutboundHttp {
                 }
                 let waiting = self.queued_requests.add(&mut request);
                 let target = (destination, link);
-                return Box::new(send(egress, Arc::clone(self.counts()), self.log.clone(), target, (request, waiting), options));
+                return note_failure(
+                    self.log.clone(),
+                    send(egress, Arc::clone(self.counts()), self.log.clone(), target, (request, waiting), options),
+                );
             }
             Err(error) => error,
         };
