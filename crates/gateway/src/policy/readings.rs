@@ -111,6 +111,8 @@ pub(crate) fn upstream_forms<'a>(path: &'a str, taken: Pattern<'_>) -> Option<Ve
         let bare = path.split('/').map(without_parameters).collect::<Vec<_>>().join("/");
         all.extend(forms(&bare)?.into_iter().map(|form| Cow::Owned(form.into_owned())));
     }
+    let without_scripts: Vec<String> = all.iter().filter_map(|form| without_script(form)).collect();
+    all.extend(without_scripts.into_iter().map(Cow::Owned));
     let names_suffix = taken.path.trim_end_matches('/').rsplit('/').next().is_some_and(|name| name.contains('.'));
     let mut stems = Vec::new();
     for form in all.iter().filter(|form| !(names_suffix && Pattern { exact: true, ..taken }.matches(form, Comparison::STRICT))) {
@@ -127,6 +129,13 @@ pub(crate) fn upstream_forms<'a>(path: &'a str, taken: Pattern<'_>) -> Option<Ve
 /// Whether `path` has an element such as `..;`, which servlet containers resolve like `..`.
 pub(crate) fn hides_dot_element(path: &str) -> bool {
     path.contains([';', '%']) && unescaped(path).split('/').any(|element| matches!(without_parameters(element), "." | ".."))
+}
+
+/// PHP frameworks route `/index.php/admin` like `/admin`.
+fn without_script(path: &str) -> Option<String> {
+    let suffix = path.as_bytes().windows(5).position(|window| window.eq_ignore_ascii_case(b".php/"))?;
+    let directory = &path[..path[..suffix].rfind('/')?];
+    Some(format!("{directory}{}", &path[suffix + 4..]))
 }
 
 fn without_parameters(element: &str) -> &str {

@@ -211,8 +211,11 @@ fn a_moved_path_keeps_its_guard_under_the_rewrites_of_an_upstream() {
 
 #[test]
 fn guards_of_other_apps_on_the_host_apply_to_an_upstream() {
-    let (old, spellings) = ("/ kind=upstream", "/ADMIN /admin.json /admin;x");
-    check(&[old, "/admin to=b/new auth=staff", "/admin/help kind=upstream"], &[("staff", spellings), ("open", "/ /admin/help/a.css")]);
+    let (old, spellings) = ("/ kind=upstream", "/ADMIN /admin.json /admin;x /index.php/admin");
+    check(
+        &[old, "/admin to=b/new auth=staff", "/admin/help kind=upstream"],
+        &[("staff", spellings), ("open", "/ /admin/help/a.css /index.php/shop")],
+    );
     check(&[old, "/ methods=DELETE to=b/new auth=staff"], &[("staff", "POST>DELETE:/x"), ("open", "POST:/x POST>PUT:/x")]);
     check(&["/ kind=upstream auth=staff", "/admin to=team/b/new auth=staff"], &[("400", spellings), ("staff", "/x")]);
     check(&["/ kind=upstream auth=users", "/admin to=b/new revision=2 auth=staff"], &[("users", "/admin")]);
