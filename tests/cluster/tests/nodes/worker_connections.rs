@@ -64,7 +64,8 @@ async fn workers_spread_leave_a_stopped_server_and_return_without_a_failed_call(
     let stopped = others.remove((0..3).find(|server| ![leader, storage_leader].contains(server)).expect("a third server"));
 
     signal(stopped, Signal::STOP);
-    until_workers(&others, |workers| workers.iter().sum::<u64>() == 3).await;
+    // The worker of the stopped server moves too.
+    until_workers(&others, |workers| workers.iter().sum::<u64>() == 4).await;
     signal(stopped, Signal::CONT);
 
     let is_spread = AtomicBool::new(false);
