@@ -78,7 +78,7 @@ impl<'a> Project<'a> {
     }
 
     pub fn measure_requests(&self, section: &mut Section, native: &Native, rounds: usize, seconds: u64) -> Result<()> {
-        compare(section, "processor time of a request, µs", request_costs(&self.server, HOST, native, rounds, seconds)?);
+        compare(section, "CPU time of a request, µs", request_costs(&self.server, HOST, native, rounds, seconds)?);
         Ok(())
     }
 
