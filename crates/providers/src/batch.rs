@@ -97,8 +97,13 @@ impl Database {
             };
             answers.extend(outcome.map(|outcome| (*position, outcome.into_result())));
         }
+        let owns_any = !locked.rows.is_empty();
         let (statements, changed) = locked.store(batch.session, &fresh);
-        call.commit(statements).await?;
+        let committed = call.commit(statements).await;
+        // A transaction on the data of another cluster writes nothing, so its outcome is known even if the commit times out.
+        if owns_any {
+            committed?;
+        }
         changed.into_iter().for_each(|part| self.monitor.announce(part));
         Ok(answers)
     }
