@@ -34,7 +34,7 @@ use crate::{
         ARTIFACT_FETCH_MAX, MISSING_ARTIFACTS_PAUSE, MISSING_ARTIFACTS_RETRY, REPLICATED_CACHED_FOR, REPLICATED_CACHED_MAX, TRANSFER_MAX,
     },
     peers::{Lane, Peers},
-    replica::Replica,
+    raft::replica::Replica,
     retention,
 };
 

@@ -15,7 +15,7 @@ use state::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use crate::{api_error::ApiError, batch::WriteQueue, clock, limits::AUDIT_CURSOR_EVERY, metrics::Metrics, replica::Replica};
+use crate::{api_error::ApiError, batch::WriteQueue, clock, limits::AUDIT_CURSOR_EVERY, metrics::Metrics, raft::replica::Replica};
 
 /// Records that `caller` is about to do `action` to `object`, given as kind and name. The entry exists even if the action fails.
 ///

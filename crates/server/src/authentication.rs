@@ -32,7 +32,7 @@ use crate::{
     context::ServerContext,
     limits::{IDEMPOTENCY_KEY_BYTES_MAX, TOKEN_CHECK_EVERY},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// Name in the history for the local owner when the client sends none.

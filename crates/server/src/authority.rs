@@ -29,7 +29,7 @@ use crate::{
     clock,
     context::ServerContext,
     limits::{MEMBERSHIP_CHECK_PAUSE, TICK},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// The authority digest that tokens contain and clients pin.

@@ -27,7 +27,7 @@ use crate::{
     limits::{BATCH_BYTES_MAX, BATCH_WAIT_MAX, BATCH_WAIT_WRITES_MIN, READ_BARRIER_MAX, WRITES_PER_BATCH_MAX},
     load::LoadForwarder,
     metrics::Metrics,
-    replica::Replica,
+    raft::replica::Replica,
     streams::computing,
 };
 

@@ -17,23 +17,19 @@ use transport::{ClusterKey, LiveCredentials};
 
 use crate::{
     artifact_replication::ArtifactReplicator,
-    assignments::AssignmentStreams,
     batch::{BatchWriter, WriteQueue},
     clock,
-    divergence::DivergenceDetector,
-    downloads::Downloads,
-    endpoints::EndpointStreams,
     listener::token_slots::TokenSlots,
     load::LoadForwarder,
-    members::MembershipController,
     metrics::Metrics,
     peers::Peers,
-    remote_workers::RemoteWorkerCount,
-    replica::Replica,
-    report_fanout::ReportFanout,
+    raft::{divergence::DivergenceDetector, members::MembershipController, replica::Replica},
     settings::Settings,
     stores::service::StoreService,
-    worker_client::WorkerClient,
+    workers::{
+        assignments::AssignmentStreams, downloads::Downloads, endpoints::EndpointStreams, remote_workers::RemoteWorkerCount,
+        report_fanout::ReportFanout, worker_client::WorkerClient,
+    },
 };
 
 pub(crate) struct ServerContext {

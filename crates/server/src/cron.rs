@@ -25,7 +25,7 @@ use crate::{
     leading::while_leading,
     limits::{CRON_BATCH_MAX, CRON_IDLE_EVERY, CRON_PAUSE, CRON_SILENCE_MAX},
     streams::app_scan_pause,
-    worker_client::WorkerNode,
+    workers::worker_client::WorkerNode,
 };
 
 /// A run and one of its attempts.

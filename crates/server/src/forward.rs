@@ -29,7 +29,7 @@ use crate::{
     deadline::{Handler, remaining_time},
     limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX, READ_BARRIER_MAX},
     listener::request_source::RequestSource,
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// Runs `next` here or forwards the request to the leader.

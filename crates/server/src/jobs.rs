@@ -24,7 +24,7 @@ use crate::{
     leading::while_leading,
     limits::{CRON_IDLE_EVERY, JOB_PAUSE, JOB_PROGRESS_EVERY, JOB_STEPS_MAX},
     streams::app_scan_pause,
-    worker_client::WorkerNode,
+    workers::worker_client::WorkerNode,
 };
 
 /// The questions to one worker; they end when this is dropped.

@@ -22,7 +22,7 @@ use crate::{
     limits::{LOAD_DECISION_EVERY, LOAD_DECISION_PAUSE_FACTOR, STATUS_BATCH_WAIT, TICK},
     load::LoadForwarder,
     metrics::Metrics,
-    replica::Replica,
+    raft::replica::Replica,
     stores::member::StorageMember,
     streams::{computing, pause_after, reading_nodes_pause},
 };

@@ -2,7 +2,7 @@
 
 use consensus::Leadership;
 
-use crate::replica::Replica;
+use crate::raft::replica::Replica;
 
 /// Starts `lead` anew in every term of this server, and drops it when the term ends. Runs until the process stops.
 pub(crate) async fn while_leading<F: Future<Output = ()>>(replica: &Replica, lead: impl Fn() -> F) {

@@ -9,23 +9,17 @@ mod acme;
 mod api_error;
 mod artifact_replication;
 mod artifacts;
-mod assignments;
 mod audit;
 mod authentication;
 mod authority;
 mod batch;
-mod broadcast;
 mod certificates;
 mod clock;
-mod consensus_network;
 mod context;
 mod credentials;
 mod cron;
 mod dashboard;
 mod deadline;
-mod divergence;
-mod downloads;
-mod endpoints;
 mod error;
 mod extract;
 mod forward;
@@ -37,28 +31,19 @@ mod limits;
 mod listener;
 mod liveness;
 mod load;
-mod log_merge;
-mod log_watermark;
-mod members;
 mod metrics;
 mod peers;
-mod quorum_contact;
-mod recall;
-mod remote_workers;
+mod raft;
 mod renewal;
-mod replica;
-mod report_fanout;
 mod retention;
 mod routes;
 mod settings;
 mod sockets;
-mod startup_probe;
 mod stores;
 mod streams;
 mod warnings;
 mod watch;
-mod worker_client;
-mod worker_selection;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -84,24 +69,23 @@ use transport::{Dialer, LiveCredentials, SystemClock};
 use crate::{
     artifact_replication::ArtifactReplicator,
     artifacts::ArtifactStore,
-    assignments::AssignmentStreams,
     batch::WriteQueue,
-    consensus_network::{Group, PeerNetwork},
     context::{ServerContext, Sources},
     credentials::ServerCredentials,
-    divergence::DivergenceDetector,
-    endpoints::EndpointStreams,
     leader::LeaderLoop,
     limits::{CONNECT_MAX, DRAIN_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WRITES_WAITING_MAX},
     listener::{allowed_hosts::AllowedHosts, token_slots::TokenSlots},
     load::LoadForwarder,
-    members::MembershipController,
     metrics::Metrics,
     peers::Peers,
-    replica::Replica,
-    report_fanout::ReportFanout,
+    raft::{
+        consensus_network::{Group, PeerNetwork},
+        divergence::DivergenceDetector,
+        members::MembershipController,
+        replica::Replica,
+    },
     stores::{databases::Databases, lifecycle::StorageSettings, member::StorageMember, service::StoreService},
-    worker_client::WorkerClient,
+    workers::{assignments::AssignmentStreams, endpoints::EndpointStreams, report_fanout::ReportFanout, worker_client::WorkerClient},
 };
 pub use crate::{
     error::RunError,
@@ -238,14 +222,14 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(acme::run(context.clone()));
     tasks.spawn(cron::run(context.clone()));
     tasks.spawn(jobs::run(context.clone()));
-    tasks.spawn(recall::run(context.clone()));
-    tasks.spawn(log_watermark::run(replica.clone(), data.clone()));
+    tasks.spawn(workers::recall::run(context.clone()));
+    tasks.spawn(raft::log_watermark::run(replica.clone(), data.clone()));
     let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
     tasks.spawn(stores::ledger::run(context.stores.member.clone()));
     tasks.spawn(stores::events::run(context.stores.member.clone()));
     tasks.spawn(stores::upkeep::run(context.stores.member.clone()));
-    let probe = startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
+    let probe = raft::startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
     tasks.spawn(async move {
         probe.await;
         // This task ends after one run; the end of a task stops the control plane.
@@ -298,9 +282,9 @@ async fn start(
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),
         loads: Arc::new(LoadForwarder::new(replica.clone(), live.clone(), peers.clone(), metrics.clone())),
         report_fanout: Arc::new(ReportFanout::new(replica.clone(), peers.clone())),
-        remote_workers: remote_workers::RemoteWorkerCount::default(),
+        remote_workers: workers::remote_workers::RemoteWorkerCount::default(),
         assignments: Arc::new(AssignmentStreams::new(replica.clone(), sources)),
-        downloads: downloads::Downloads::default(),
+        downloads: workers::downloads::Downloads::default(),
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
         rates: Default::default(),
@@ -337,7 +321,7 @@ async fn open_log(settings: &Settings, peers: Arc<Peers>) -> Result<(Option<Inde
     let settings = settings.clone();
     let opened = tokio::task::spawn_blocking(move || {
         let unreadable = |source| RunError::Io { attempt: "check for a diverged state".to_owned(), source };
-        let diverged_at = divergence::rewind_diverged_log(&settings).map_err(unreadable)?;
+        let diverged_at = raft::divergence::rewind_diverged_log(&settings).map_err(unreadable)?;
         let consensus = Consensus::open(config, ReplicatedState::default(), network)?;
         let timeline = model::history::TimelineId(u64::from_le_bytes(transport::random()));
         Ok::<_, RunError>((diverged_at, consensus.with_rewrite(move |state, command| state.0.on_timeline(timeline, command))))

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::{
     clock::ClockWatch,
     limits::{LEADER_HEARD_MAX, LIVENESS_CHECK_EVERY},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// Runs until the process stops.

@@ -25,7 +25,7 @@ use crate::{
     limits::{LOADS_EMPTY_AFTER, LOADS_EVERY, LOADS_SENT_MAX, LOADS_TO_FOLLOWER_EVERY},
     metrics::Metrics,
     peers::{Lane, Peers},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 pub(crate) struct LoadForwarder {

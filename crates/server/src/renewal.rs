@@ -20,7 +20,7 @@ use crate::{
     clock::{self, ClockWatch},
     context::ServerContext,
     limits::{INTRODUCTION_RETRY, MEMBERS_FILE, RENEWAL_CHECK_EVERY, TICK},
-    replica::Replica,
+    raft::replica::Replica,
     settings::Settings,
 };
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::{artifacts::ArtifactStore, limits::ARTIFACT_SWEEP_EVERY, replica::Replica};
+use crate::{artifacts::ArtifactStore, limits::ARTIFACT_SWEEP_EVERY, raft::replica::Replica};
 
 pub(crate) async fn run(replica: Replica, artifacts: Arc<ArtifactStore>) {
     let mut ticks = interval(ARTIFACT_SWEEP_EVERY);

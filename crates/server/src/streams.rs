@@ -29,7 +29,7 @@ use crate::{
         RECOMPUTE_PAUSE_MAX, STREAM_RECHECK_EVERY, WORKER_KEEP_ALIVE,
     },
     listener::token_slots::NDJSON,
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// The next output of a stream.

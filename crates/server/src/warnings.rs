@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use crate::{
     artifacts::ArtifactStore,
     limits::{HOSTS_CHECKED_MAX, WARNINGS_MAX},
-    worker_client::WorkerClient,
+    workers::worker_client::WorkerClient,
 };
 
 /// The warnings of each app; `before` and `after` are the states around the apply.

@@ -22,13 +22,13 @@ use crate::{
     artifact_replication::content_length,
     artifacts::{UploadError, limits::UPLOAD_MAX},
     context::ServerContext,
-    downloads::PIECE_BYTES,
     extract::IdPath,
     forward::forwarded_request,
     limits::REJECTED_UPLOAD_DRAIN_MAX,
     listener::request_source::RequestSource,
     peers::Lane,
-    replica::Replica,
+    raft::replica::Replica,
+    workers::downloads::PIECE_BYTES,
 };
 
 pub(crate) async fn head(State(context): State<Arc<ServerContext>>, IdPath(digest): IdPath<Digest>) -> Result<Response, ApiError> {

@@ -20,7 +20,7 @@ use crate::{
     api_error::ApiError,
     context::ServerContext,
     extract::{Json, JsonResponse},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 /// `POST` [`LogPosition`] to the leader, by a server; answers whether the history of the cluster contains it.

@@ -26,7 +26,7 @@ use crate::{
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
     limits::{RUN_OUTPUT_BYTES, RUN_OUTPUT_PAUSE, RUN_OUTPUT_WAIT},
-    worker_client::WorkerNode,
+    workers::worker_client::WorkerNode,
 };
 
 pub(crate) async fn read(

@@ -16,8 +16,10 @@ use crate::{
     context::ServerContext,
     extract::Query,
     limits::{FOLLOWED_NODES_CHECK_EVERY, WORKERS_ASKED_MAX},
-    log_merge,
-    worker_selection::{Scope, SelectedWorkers},
+    workers::{
+        log_merge,
+        worker_selection::{Scope, SelectedWorkers},
+    },
 };
 
 pub(crate) async fn logs(

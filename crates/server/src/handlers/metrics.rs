@@ -11,7 +11,7 @@ use consensus::{Health, ReplicationProgress};
 use control::views::gauges::{NODE_STATES, failed_runs, instance_counts, node_state};
 use storage::{Contents as _, Summary};
 
-use crate::{clock, context::ServerContext, quorum_contact, stores::databases::Surveyed};
+use crate::{clock, context::ServerContext, raft::quorum_contact, stores::databases::Surveyed};
 
 pub(crate) async fn read(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> Response {
     api::metrics_format::negotiate(&headers, page(&context).await).into_response()

@@ -31,9 +31,10 @@ use crate::{
     extract::{Json, JsonResponse, Query},
     handlers::{history, peer, stale_streams::raise_indexes},
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
-    liveness, quorum_contact,
-    remote_workers::ClusterSize,
+    liveness,
+    raft::quorum_contact,
     warnings,
+    workers::remote_workers::ClusterSize,
 };
 
 /// The node of the calling worker, from its certificate or the local socket.

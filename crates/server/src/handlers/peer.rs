@@ -25,11 +25,10 @@ use crate::{
     api_error::ApiError,
     audit, authority, certificates, clock,
     context::ServerContext,
-    divergence,
     extract::{Json, JsonResponse},
     limits::{ANONYMOUS_JSON_BYTES_MAX, CONSENSUS_BYTES_MAX},
+    raft::{divergence, replica::Replica},
     renewal,
-    replica::Replica,
 };
 
 /// The caller on the peer port.

@@ -23,8 +23,10 @@ use crate::{
     limits::WORKER_ANSWER_MAX,
     listener::request_source::RequestSource,
     peers::Lane,
-    worker_client::WorkerNode,
-    worker_selection::{Scope, SelectedWorkers},
+    workers::{
+        worker_client::WorkerNode,
+        worker_selection::{Scope, SelectedWorkers},
+    },
 };
 
 /// Requests the process usage of another server. Releases that answer with all nodes include their own.

@@ -22,8 +22,10 @@ use crate::{
     context::ServerContext,
     extract::{JsonResponse, Query},
     limits::TRAFFIC_ANSWER_MAX,
-    worker_client::WorkerNode,
-    worker_selection::{Scope, SelectedWorkers},
+    workers::{
+        worker_client::WorkerNode,
+        worker_selection::{Scope, SelectedWorkers},
+    },
 };
 
 pub(crate) async fn traffic(

@@ -30,8 +30,10 @@ use crate::{
     context::ServerContext,
     extract::{JsonResponse, Query},
     limits::{ABSENT_NAMED_MAX, HOST_LOOKUP_MAX, RECENT_REQUESTS_WAIT_MAX, STORAGE_BARRIER_MAX, WORKER_ANSWER_MAX},
-    worker_client::WorkerNode,
-    worker_selection::{Scope, SelectedWorkers},
+    workers::{
+        worker_client::WorkerNode,
+        worker_selection::{Scope, SelectedWorkers},
+    },
 };
 
 pub(crate) async fn why(

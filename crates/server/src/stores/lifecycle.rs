@@ -18,8 +18,8 @@ use super::{
     member::{StorageConsensus, StorageMember},
 };
 use crate::{
-    consensus_network::{Group, PeerNetwork},
     limits::{STORAGE_FOUNDING_CHECK_EVERY, STORAGE_FREE_BYTES_MIN, STORAGE_REOPEN_PAUSE, STORAGE_SNAPSHOT_ENTRIES},
+    raft::consensus_network::{Group, PeerNetwork},
 };
 
 #[derive(Debug, Clone)]

@@ -34,7 +34,7 @@ use crate::{
     clock,
     limits::{STORAGE_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_REMOVAL_HOLD},
     peers::Peers,
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 pub(crate) type StorageConsensus = Consensus<ReplicatedStorage>;

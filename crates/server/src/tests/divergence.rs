@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tower::ServiceExt;
 
 use super::fixture::{self, ControlPlane, join, within, write};
-use crate::{FOUNDER, RunError, context::ServerContext, divergence::ConsensusUpdates, routes, wait_for_log_failure};
+use crate::{FOUNDER, RunError, context::ServerContext, raft::divergence::ConsensusUpdates, routes, wait_for_log_failure};
 
 /// The state in a snapshot of the control plane.
 async fn saved_state(plane: &ControlPlane) -> State {

@@ -10,7 +10,7 @@ use state::{
 use transport::{KeyDigest, MemberList, MemberStatus, NodeIdentity, Role, VerifiedPeer};
 
 use super::fixture::{self, create_join_token, join, write};
-use crate::{limits::MEMBERS_FILE, members::PublishedMembers, renewal};
+use crate::{limits::MEMBERS_FILE, raft::members::PublishedMembers, renewal};
 
 /// A server that was down applies both entries at once.
 #[tokio::test(flavor = "multi_thread")]

@@ -37,7 +37,7 @@ use crate::server;
 use supervisor::{LogFormat, LogOptions, NodeAttributes, NodeKind, Profile, ReadyInfo, RetentionOptions, RunningNode, ServerOptions};
 
 /// Excludes warnings about a multi-server group, which this node never has, and about other files in the log directory.
-const DEFAULT_LOG_FILTER: &str = "warn,server::startup_probe=error,chunked_wal::wal=error";
+const DEFAULT_LOG_FILTER: &str = "warn,server::raft::startup_probe=error,chunked_wal::wal=error";
 
 #[derive(Debug, Args)]
 #[command(

@@ -27,7 +27,7 @@ use crate::{
     limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PAUSE, MEMBERSHIP_PAUSE_FACTOR},
     metrics::Metrics,
     peers::Peers,
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 pub(crate) struct MembershipController {

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 
 use bootstrap::founding::latency_check::{Profile, format_millis, measure_disk_writes, measure_round_trip, profile_problem};
 
-use crate::{limits::STARTUP_PROBE_DELAY, replica::Replica};
+use crate::{limits::STARTUP_PROBE_DELAY, raft::replica::Replica};
 
 pub(crate) async fn run(replica: Replica, data: PathBuf, profile: Profile) {
     tokio::select! {

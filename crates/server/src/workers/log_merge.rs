@@ -29,8 +29,10 @@ use crate::{
     api_error::ApiError,
     limits::{ABSENT_NAMED_MAX, WORKER_ANSWER_MAX},
     listener::token_slots::NDJSON,
-    worker_client::{WorkerClient, WorkerNode},
-    worker_selection::SelectedWorkers,
+    workers::{
+        worker_client::{WorkerClient, WorkerNode},
+        worker_selection::SelectedWorkers,
+    },
 };
 
 type LineStream = futures_util::stream::BoxStream<'static, String>;

@@ -33,7 +33,7 @@ use crate::{
     limits::{STATE_HASH_RETRY, STATE_HASH_TRIES},
     metrics::Metrics,
     peers::Peers,
-    replica::Replica,
+    raft::replica::Replica,
     settings::Settings,
 };
 

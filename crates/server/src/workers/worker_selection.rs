@@ -17,7 +17,7 @@ use crate::{
     clock,
     context::ServerContext,
     limits::{ALL_WORKERS_MAX, GATEWAYS_ASKED_MAX, WORKERS_ASKED_AT_ONCE, WORKERS_ASKED_MAX, WORKERS_RESERVED},
-    worker_client::WorkerNode,
+    workers::worker_client::WorkerNode,
 };
 
 /// What a query is about.

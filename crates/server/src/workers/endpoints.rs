@@ -17,11 +17,11 @@ use tokio::{
 };
 
 use crate::{
-    broadcast::Broadcast,
     limits::{ENDPOINT_BYTES_KEPT_MIN, ENDPOINT_BYTES_KEPT_PER_ENTRY, ENDPOINTS_EVERY},
     metrics::Metrics,
-    replica::Replica,
+    raft::replica::Replica,
     streams::{self, catch_up_max, computing, json_line, pause_after, reading_nodes_pause},
+    workers::broadcast::Broadcast,
 };
 
 /// The endpoint table and its latest changes, serialized.

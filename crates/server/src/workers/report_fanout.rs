@@ -20,7 +20,7 @@ use model::{id::NodeId, problem::chain};
 use crate::{
     limits::{REPORT_SENDERS_MAX, REPORT_SENT_MAX, REPORTS_BYTES, REPORTS_EVERY},
     peers::{Lane, Peers},
-    replica::Replica,
+    raft::replica::Replica,
 };
 
 pub(crate) struct ReportFanout {

@@ -10,7 +10,7 @@ use crate::{
     context::ServerContext,
     leading::while_leading,
     limits::{RECALL_EVERY, RECALLS_AT_ONCE},
-    worker_client::WorkerNode,
+    workers::worker_client::WorkerNode,
 };
 
 /// Runs until the process stops.

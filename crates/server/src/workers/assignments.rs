@@ -18,11 +18,10 @@ use tokio::{
 };
 
 use crate::{
-    broadcast::Broadcast,
     limits::{RECOMPUTE_CHEAP, WORKER_KEEP_ALIVE},
-    remote_workers::CountedStream,
-    replica::Replica,
+    raft::replica::Replica,
     streams::{self, catch_up_max, json_line, pause_after},
+    workers::{broadcast::Broadcast, remote_workers::CountedStream},
 };
 
 pub(crate) struct AssignmentStreams<S> {

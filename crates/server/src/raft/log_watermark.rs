@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use bootstrap::founding::{log_watermark::WatermarkRecorder, membership_check::LogWatermark, node_facts::server_addresses};
 use tokio::time::Instant;
 
-use crate::{limits::WATERMARK_CHECK_EVERY, replica::Replica};
+use crate::{limits::WATERMARK_CHECK_EVERY, raft::replica::Replica};
 
 /// Saves the servers when they change and the index periodically, until the process stops.
 pub(crate) async fn run(replica: Replica, data: PathBuf) {
