@@ -45,7 +45,7 @@ pub struct GatewayWhy {
     pub answer: WhyAnswer,
     /// Whether this changes the response depends on the files of the site, which the control plane checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub withheld_fallback: Option<model::route::WithheldFallback>,
+    pub withheld_fallback: Option<model::routing::route::WithheldFallback>,
 }
 
 /// One attempt of a run of a cron trigger.

@@ -525,7 +525,7 @@ pub struct AssignedRoute {
     pub api_keys: Option<SecretVersionUse>,
     /// Set if the component may be a site, and its app has `auth`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub site: Option<model::route::SiteFacts>,
+    pub site: Option<model::routing::route::SiteFacts>,
     /// The component is an upstream in this revision.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upstream: bool,
@@ -539,7 +539,7 @@ pub const API_KEY_PREFIX: &str = "digest:";
 
 impl AssignedRoute {
     /// `route` of `component`, without its Secrets.
-    pub fn of(component: &ComponentId, revision: RevisionNumber, route: &model::route::Route) -> Self {
+    pub fn of(component: &ComponentId, revision: RevisionNumber, route: &model::routing::route::Route) -> Self {
         Self {
             component: component.clone(),
             revision,

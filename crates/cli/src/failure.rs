@@ -142,7 +142,7 @@ impl Failure {
     /// The text for stderr, without a final line end.
     pub fn render(&self, color: bool) -> String {
         let text = match &self.message {
-            FailureMessage::Problems(problems, texts) => model::render::render(problems, |file| texts.get(file).cloned(), color),
+            FailureMessage::Problems(problems, texts) => model::syntax::render::render(problems, |file| texts.get(file).cloned(), color),
             FailureMessage::Sentence { message, help } if help.is_empty() => format!("{}: {message}", paint(color, Style::Error, "error")),
             FailureMessage::Sentence { message, help } => format!("{}: {message}\n  = help: {help}", paint(color, Style::Error, "error")),
         };

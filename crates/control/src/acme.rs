@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::time::Time;
-pub use model::route::certificate_secret as secret_id;
+pub use model::routing::route::certificate_secret as secret_id;
 use model::{
     app::{Route, RouteTls},
     id::{AppId, Digest, Name, ObjectId, Timestamp},

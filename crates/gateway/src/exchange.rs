@@ -188,7 +188,7 @@ impl Exchange {
             return false;
         }
         let host = host::normalize(self.host_text()).unwrap_or_default();
-        let path = model::path::normal(self.uri.path()).unwrap_or_default();
+        let path = model::routing::path::normal(self.uri.path()).unwrap_or_default();
         let running = Running { host: &host, path: &path, sent_path: self.uri.path(), method: &self.method, route, key: self.key.get() };
         let goes_on = readmission::goes_on(&live.table, running);
         // The keys of an issuer change without a new table.

@@ -10,7 +10,7 @@ use http::{
     request::Parts,
     uri::{PathAndQuery, Scheme},
 };
-use model::path;
+use model::routing::path;
 use tower::Service;
 
 use crate::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use model::{Code, path::PathError};
+use model::{Code, routing::path::PathError};
 
 use crate::error::{CallError, CallErrorKind};
 

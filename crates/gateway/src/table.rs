@@ -19,10 +19,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
-    path_pattern as pattern,
     release::ReleaseRule,
     rollout::Split,
-    route::SiteFacts,
+    routing::{path_pattern as pattern, route::SiteFacts},
 };
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 

@@ -9,12 +9,11 @@ use model::{
     Code,
     app::Https,
     id::{ComponentId, RevisionNumber},
-    path,
     placement::RegionName,
     policy::{Jwt, RateLimit},
     release::ReleaseRule,
     rollout::Split,
-    route::WithheldFallback,
+    routing::{path, route::WithheldFallback},
 };
 use serde::{Deserialize, Serialize};
 

@@ -7,8 +7,7 @@ use model::{
     app::Component,
     id::{Digest, Name},
     problem::Problem,
-    route::Route,
-    route_overlap,
+    routing::{route::Route, route_overlap},
 };
 use site::{MountedFile, Server, Site, Substitute};
 

@@ -21,14 +21,14 @@ use crate::{
     quantity::{Bytes, CpuMillis, Millis},
     queue::{MessageTrigger, Triggers},
     rollout::RolloutSpec,
-    route_overlap,
+    routing::route_overlap,
     scale::Scale,
     upstream::{UPSTREAM_DIGEST, Upstream},
 };
 pub use crate::{
     kinds::{Build, Metadata, SecretReference},
     reuse::{Reuse, ReuseMode},
-    route::{Https, Route, RouteTls},
+    routing::route::{Https, Route, RouteTls},
 };
 
 /// An app: a named set of components, the unit of plan, rollout and rollback.

@@ -576,10 +576,10 @@ impl SecretUseV1 {
 
 impl RouteKeyV1 {
     /// The key of `route`.
-    pub fn of(route: &crate::route::Route) -> Self {
+    pub fn of(route: &crate::routing::route::Route) -> Self {
         Self {
             host: route.host.clone(),
-            path: if route.parameters { crate::path_pattern::shape(&route.path) } else { route.path.clone() },
+            path: if route.parameters { crate::routing::path_pattern::shape(&route.path) } else { route.path.clone() },
             exact: route.exact,
             methods: route.methods.clone(),
             headers: route.headers.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),

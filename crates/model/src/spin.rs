@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::{
     id::Name,
     kinds::shape::{Shape, record},
-    path_pattern,
+    routing::path_pattern,
 };
 
 record! {

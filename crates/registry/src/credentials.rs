@@ -49,7 +49,7 @@ pub(crate) async fn find(server: &str, repository: &str) -> Result<Option<Login>
 async fn find_in(path: &Path, server: &str, repository: &str, has_scopes: bool) -> Result<Option<Login>> {
     let unreadable =
         |why: String| failure(format!("cannot read the logins in {}: {why}", path.display()), "mend the file, or log in again");
-    let config: Value = match std::fs::read(path).map(model::text::decode) {
+    let config: Value = match std::fs::read(path).map(model::syntax::text::decode) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error.to_string())),
         Ok(text) => text.ok().and_then(|text| serde_json::from_str(&text).ok()).ok_or_else(|| unreadable("it is not JSON".to_owned()))?,

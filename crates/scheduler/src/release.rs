@@ -11,7 +11,7 @@ use model::{
     gate::{Evidence, Tally, Verdict},
     id::{Digest, Name, RevisionNumber, Timestamp},
     rollout::RolloutSpec,
-    route::certificate_secret,
+    routing::route::certificate_secret,
 };
 use state::{
     AppFeature, AppRecord, Placement, Release, State,

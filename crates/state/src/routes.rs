@@ -1,6 +1,6 @@
 //! The routes of a revision, and when two routes collide.
 
-pub use model::route_collision::{collide, path_of};
+pub use model::routing::route_collision::{collide, path_of};
 use model::{frozen::RouteKeyV1, id::ComponentId};
 
 use crate::record::Revision;

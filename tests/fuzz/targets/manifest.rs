@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use model::{
     manifest::{self, Document, File},
     object::Secret,
-    render,
+    syntax::render,
 };
 
 fuzz_target!(|text: &str| {

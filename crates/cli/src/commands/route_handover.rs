@@ -10,7 +10,7 @@ use model::{
     frozen::RouteKeyV1,
     problem::Problem,
     rollout::RolloutSpec,
-    route_collision::{HANDOVER_ANNOTATION, collide},
+    routing::route_collision::{HANDOVER_ANNOTATION, collide},
     scale::Scale,
 };
 use serde::Deserialize as _;

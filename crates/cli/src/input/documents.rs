@@ -20,7 +20,7 @@ use model::{
     manifest::{self, Document, File, Parsed, Places},
     object::{Limits, Namespace, ValueSource},
     problem::{Problem, Problems},
-    text,
+    syntax::text,
 };
 
 use self::{

@@ -73,7 +73,8 @@ pub fn read_text(from: &str, directory: &Path, bytes_max: usize) -> Result<Strin
             return Err(file_error(&path, format!("has {}; the limit for a value is {}", bytes(metadata.len()), bytes(bytes_max as u64))));
         }
         let bytes = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
-        model::text::decode(bytes).map_err(|error| FileError { message: format!("{}: {error}", path.display()), help: "save it as UTF-8" })
+        model::syntax::text::decode(bytes)
+            .map_err(|error| FileError { message: format!("{}: {error}", path.display()), help: "save it as UTF-8" })
     };
     read().map_err(|FileError { message, help }| (message, help))
 }

@@ -19,7 +19,7 @@ use model::{
     app::{Component, Source},
     id::{AppId, Digest, Name},
     problem::Problem,
-    route::Route,
+    routing::route::Route,
 };
 
 use super::{
@@ -142,7 +142,7 @@ fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl F
         None => Some(format!("{}.html", route.path.trim_end_matches('/'))).filter(|page| has_file(page))?,
     };
     let probe = Route { path: alias, exact: true, ..route.clone() };
-    model::route_overlap::answering(component.routes.iter(), &probe)?.is_open().then(|| {
+    model::routing::route_overlap::answering(component.routes.iter(), &probe)?.is_open().then(|| {
         let message =
             format!("the page `{}` of component `{name}` needs `auth`, and would be served without it as `{}`", route.path, probe.path);
         let help = format!("add a route with the same `auth` for   path: {}", probe.path);

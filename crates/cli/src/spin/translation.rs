@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use model::{Code, id::Name, kinds::Kind, path_pattern, problem::Problem, spin::without_wildcard};
+use model::{Code, id::Name, kinds::Kind, problem::Problem, routing::path_pattern, spin::without_wildcard};
 use serde_json::{Map, Value, json};
 
 use super::{

@@ -17,7 +17,7 @@ use model::{
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
     rollout::Split,
-    route::SiteFacts,
+    routing::route::SiteFacts,
 };
 use scheduler::spares::Spares;
 use state::{

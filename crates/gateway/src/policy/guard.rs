@@ -8,7 +8,10 @@
 use std::{borrow::Cow, ptr, sync::Arc};
 
 use http::Method;
-use model::{id::RevisionNumber, path::PathError, path_pattern};
+use model::{
+    id::RevisionNumber,
+    routing::{path::PathError, path_pattern},
+};
 
 use crate::{
     policy::{

@@ -6,8 +6,8 @@ use http::{HeaderName, HeaderValue, Method, uri::PathAndQuery};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
-    path,
     release::ReleaseRule,
+    routing::path,
 };
 
 use super::{AppTable, Instances, Route, RouteRule, RoutingTable, TableError};

@@ -172,7 +172,7 @@ fn rewrites_replace_the_matched_part() {
 fn rewrites_keep_the_rest_of_the_path_as_sent() {
     let table = table(&[("a/root", "r/ rewrite=/all"), ("a/strip", "h/strip rewrite=/"), ("a/deep", "h/v1/x rewrite=/api/")]);
     let check = |host: &str, sent: &str, expected: &str| {
-        let path = model::path::normal(sent).expect("a path");
+        let path = model::routing::path::normal(sent).expect("a path");
         let RouteMatch::Route(route) = table.find(RouteQuery { host, path: &path, method: &Method::GET, headers: &HeaderMap::new() })
         else {
             panic!("no route for {sent}")

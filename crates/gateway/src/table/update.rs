@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, sync::Arc};
 
-use model::{id::AppId, path_pattern as pattern};
+use model::{id::AppId, routing::path_pattern as pattern};
 use rpds::RedBlackTreeMapSync;
 
 use super::{AppTable, HostRoutes, Route, RoutingTable, TableRelease, issuer_of};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use http::HeaderValue;
-use model::path_pattern;
+use model::routing::path_pattern;
 
 use super::{Route, RouteQuery, RoutingTable};
 

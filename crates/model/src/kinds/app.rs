@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT,
-    route::ROUTE, spin::SPIN, upstream::UPSTREAM,
+    routing::route::ROUTE, spin::SPIN, upstream::UPSTREAM,
 };
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };

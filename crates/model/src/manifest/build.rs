@@ -28,7 +28,7 @@ use crate::{
     queue::{QUEUE_SPEC, Queue},
     reuse::{REUSE, Reuse},
     rollout::{ROLLOUT, RolloutSpec, Strategy},
-    route::Route,
+    routing::route::Route,
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
 };

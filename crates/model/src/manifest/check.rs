@@ -26,7 +26,7 @@ use crate::{
     problem::Problem,
     quantity::Millis,
     reuse::Reuse,
-    route::Route,
+    routing::route::Route,
     scale::{Concurrency, Scale},
 };
 

@@ -25,8 +25,10 @@ use crate::{
     problem::{Problem, Span},
     queue::Queue,
     store::Store,
-    text::{FALSE_SPACE_HELP, false_space},
-    tree::{self, Node, Value},
+    syntax::{
+        text::{FALSE_SPACE_HELP, false_space},
+        tree::{self, Node, Value},
+    },
 };
 
 /// One object a manifest asks for.

@@ -2,8 +2,8 @@
 
 use crate::{
     limits,
-    path::{PathError, normal},
     policy::is_token,
+    routing::path::{PathError, normal},
 };
 
 /// Whether a route can take `method`, which is in upper case; otherwise what to write.

@@ -52,8 +52,7 @@ use crate::{
     app::App,
     limits,
     problem::{Problem, Problems},
-    tree::Node,
-    yaml,
+    syntax::{tree::Node, yaml},
 };
 
 /// A manifest file as the caller has it.

@@ -4,7 +4,7 @@ use super::wording::near;
 use crate::{
     Code,
     problem::Problem,
-    tree::{self, Node},
+    syntax::tree::{self, Node},
 };
 
 /// Lays the documents of `over` on those of `base`.

@@ -6,7 +6,7 @@ use super::field_path::join;
 use crate::{
     kinds::Kind,
     problem::{Problem, Span},
-    tree::{Node, Place, Value},
+    syntax::tree::{Node, Place, Value},
 };
 
 /// The places of all fields of one document.

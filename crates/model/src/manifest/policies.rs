@@ -6,7 +6,7 @@ use crate::{
     policy::{Auth, Cors, Jwt, RateLimit, RequestValue, Url, is_token},
     problem::Problem,
     quantity::Millis,
-    route::{Route, RouteTls},
+    routing::route::{Route, RouteTls},
 };
 
 /// The field below the route, what is wrong with it, and the remedy.

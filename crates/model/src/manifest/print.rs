@@ -24,7 +24,7 @@ use crate::{
     rollout::ROLLOUT,
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
-    yaml,
+    syntax::yaml,
 };
 
 /// `app` as YAML that can be applied again. A source that is resolved stands as its digest.

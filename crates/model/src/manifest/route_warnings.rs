@@ -3,11 +3,13 @@
 use crate::{
     Code,
     app::{App, Component},
-    path_pattern,
     policy::{RequestValue, Url},
     problem::Problem,
-    route::Route,
-    route_overlap::{answering, shared_requests},
+    routing::{
+        path_pattern,
+        route::Route,
+        route_overlap::{answering, shared_requests},
+    },
 };
 
 /// Browsers give up after 20 redirects.

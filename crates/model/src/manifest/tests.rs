@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::render::render;
+use crate::syntax::render::render;
 
 fn vars(given: &[(&str, &str)]) -> BTreeMap<String, String> {
     given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -28,9 +28,9 @@ fn shown(document: &Document) -> String {
         Document::Config(config) => config_to_yaml(config),
         Document::Secret(secret) => format!("{secret:#?}\n"),
         Document::Namespace(namespace) => namespace_to_yaml(namespace),
-        Document::Cluster(cluster) => crate::yaml::write(&super::cluster_to_value(cluster)),
-        Document::Store(store) => crate::yaml::write(&super::store_to_value(store)),
-        Document::Queue(queue) => crate::yaml::write(&super::queue_to_value(queue)),
+        Document::Cluster(cluster) => crate::syntax::yaml::write(&super::cluster_to_value(cluster)),
+        Document::Store(store) => crate::syntax::yaml::write(&super::store_to_value(store)),
+        Document::Queue(queue) => crate::syntax::yaml::write(&super::queue_to_value(queue)),
     }
 }
 

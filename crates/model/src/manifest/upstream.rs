@@ -14,7 +14,7 @@ use crate::{
     object::Limits,
     problem::Problem,
     quantity::Bytes,
-    tree::{Node, Value},
+    syntax::tree::{Node, Value},
     upstream::{TARGETS_MAX, Upstream, UpstreamTarget, UpstreamTls},
 };
 

@@ -6,7 +6,7 @@ use super::{field_path::join, wording::near};
 use crate::{
     Code, limits,
     problem::{Problem, Span},
-    tree::{Node, Place, Style, Value},
+    syntax::tree::{Node, Place, Style, Value},
 };
 
 const OPEN: &str = "${var.";

@@ -22,10 +22,12 @@ use crate::{
     problem::Problem,
     quantity::{Bytes, CpuMillis, Millis},
     remote,
-    text::{FALSE_SPACE_HELP, false_space},
-    tree::{Entry, Node, Place, Resolved, Scalar, Style, Value},
+    syntax::{
+        text::{FALSE_SPACE_HELP, false_space},
+        tree::{Entry, Node, Place, Resolved, Scalar, Style, Value},
+        yaml,
+    },
     upstream::UpstreamTarget,
-    yaml,
 };
 
 /// The walk over one document. Values come out as JSON with the user's keys: durations in milliseconds, sizes in bytes, processors in thousandths.
@@ -211,7 +213,7 @@ impl Walk {
     }
 
     fn integer(&mut self, text: &str, min: u64, max: u64, node: &Node, path: &str) -> Option<Json> {
-        if crate::tree::resolve(text) != Resolved::Integer {
+        if crate::syntax::tree::resolve(text) != Resolved::Integer {
             return self.wrong_type(Shape::Integer { min, max }, node, path);
         }
         match text.strip_prefix('+').unwrap_or(text).parse::<u64>() {
@@ -334,7 +336,7 @@ impl Walk {
                 _ => String::new(),
             },
             (Shape::Integer { .. }, Value::Scalar(Scalar { text, style: Style::Quoted }))
-                if crate::tree::resolve(text) == Resolved::Integer =>
+                if crate::syntax::tree::resolve(text) == Resolved::Integer =>
             {
                 format!("remove the quotes: {key}: {text}")
             }

@@ -1,6 +1,6 @@
 //! How problems speak about a manifest: what a path is called, what was found, what was probably meant. Owns these words; must never find a problem itself.
 
-use crate::tree::{Node, Resolved, Style, Value};
+use crate::syntax::tree::{Node, Resolved, Style, Value};
 
 /// What the user calls the thing at `path`: ``component `web` ``, ``` `scale.replicas` of component `web` ```.
 pub(super) fn object(path: &str) -> String {

@@ -3,7 +3,7 @@
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use control::views::{state_view::StateView, why::WhySubject};
 use inspect::sites::{SiteIndex, WITHHELD_HELP};
-use model::{Code, app::Component, id::ComponentId, problem::Problem, route::WithheldFallback};
+use model::{Code, app::Component, id::ComponentId, problem::Problem, routing::route::WithheldFallback};
 
 use crate::{context::ServerContext, limits::WORKER_ANSWER_MAX};
 

@@ -167,7 +167,7 @@ fn has_extension(path: &Path) -> bool {
 }
 
 fn text_of(path: &Path) -> Option<String> {
-    model::text::decode(std::fs::read(path).ok()?).ok()
+    model::syntax::text::decode(std::fs::read(path).ok()?).ok()
 }
 
 fn is_generated(directory: &Path) -> bool {

@@ -39,7 +39,7 @@ impl SpinApps {
             let mut dotenv = BTreeMap::new();
             let path = Path::new(name).with_file_name(".env");
             let bytes = std::fs::read(&path).ok().filter(|_| !converted.variables.is_empty());
-            if let Some(text) = bytes.and_then(|bytes| model::text::decode(bytes).ok()) {
+            if let Some(text) = bytes.and_then(|bytes| model::syntax::text::decode(bytes).ok()) {
                 var_file::parse(&text, &mut dotenv, &|name| std::env::var(name).ok()).map_err(|fault| {
                     Failure::new(Exit::Error, format!("{}:{}: {}", path.display(), fault.line, fault.message), fault.help)
                 })?;

@@ -1,7 +1,7 @@
 //! While a renamed app hands over its routes, its successor changes only in a request that also names the old app. Otherwise the old app
 //! would give its routes to code that no release has checked, or to no app at all.
 
-use model::{Code, id::AppId, problem::Problem, route_collision::HANDOVER_ANNOTATION};
+use model::{Code, id::AppId, problem::Problem, routing::route_collision::HANDOVER_ANNOTATION};
 use serde_json::Value;
 use state::{AppRecord, Rollout, State};
 

@@ -5,7 +5,7 @@ use model::{
     id::{Digest, Index},
     release::ReleaseRule,
     rollout::{RolloutSpec, Split},
-    route::SiteFacts,
+    routing::route::SiteFacts,
 };
 
 use super::*;
@@ -44,7 +44,7 @@ fn judge<T>(table: &RoutingTable, request: &str, decide: impl FnOnce(&Route, Acc
     let (method, sent_path) = if request.starts_with('/') { ("GET", request) } else { request.split_once(':').unwrap() };
     let overrides: Vec<Method> = method.split('>').skip(1).map(|name| name.parse().unwrap()).collect();
     let method = method.split('>').next().unwrap();
-    let (is_socket, path, headers) = (method == "SOCKET", model::path::normal(sent_path).unwrap(), HeaderMap::new());
+    let (is_socket, path, headers) = (method == "SOCKET", model::routing::path::normal(sent_path).unwrap(), HeaderMap::new());
     let method = if is_socket { Method::GET } else { method.parse().unwrap() };
     let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers };
     let RouteMatch::Route(route) = table.find(query) else { panic!("{request} has no route") };

@@ -5,7 +5,7 @@ use crate::{
     frozen::freeze,
     manifest::objects::{config_from_canonical, namespace_from_canonical, secret_from_canonical},
     object::{Namespace, NamespaceSpec, ValueSource},
-    route::Https,
+    routing::route::Https,
 };
 
 fn document(kind: &str, spec: &str) -> String {

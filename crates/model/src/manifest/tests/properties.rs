@@ -14,7 +14,7 @@ use crate::{
     quantity::{Bytes, Millis, Percent},
     reuse::{Reuse, ReuseMode},
     rollout::{self, Gate, RolloutSpec, Step},
-    route::{Https, Route, RouteTls},
+    routing::route::{Https, Route, RouteTls},
     scale::{AutoScale, Concurrency, Scale},
 };
 
@@ -75,7 +75,7 @@ fn route(index: usize) -> impl Strategy<Value = Route> {
             headers,
             rewrite,
             timeout: Millis(timeout),
-            tls: tls.then(|| RouteTls::Secret(crate::route::TlsSecret { secret: "web".parse().expect("a name") })),
+            tls: tls.then(|| RouteTls::Secret(crate::routing::route::TlsSecret { secret: "web".parse().expect("a name") })),
             auth: None,
             rate_limit: None,
             cors: None,

@@ -213,7 +213,7 @@ proptest! {
     fn printed_app_keeps_its_meaning_in_namespace(own in some_limits(), limits in some_limits()) {
         let mut app = completed(&app("{}", "{}"), &Limits::default()).expect("it fits");
         app.spec.components.values_mut().for_each(|component| component.resources = own.resources());
-        let text = crate::yaml::write(&to_value(&app, &limits));
+        let text = crate::syntax::yaml::write(&to_value(&app, &limits));
         prop_assert_eq!(completed(&text, &limits), Ok(app), "{}", text);
     }
 

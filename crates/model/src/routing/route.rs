@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{Digest, Name, ObjectId},
     kinds::shape::{Shape, record, record_of},
-    path_pattern,
     policy::{AUTH, Auth, CORS, Cors, RATE_LIMIT, RateLimit, RoutePolicy},
     quantity::{Bytes, Millis},
+    routing::path_pattern,
 };
 
 record! {

@@ -2,7 +2,7 @@
 //!
 //! A *probe* is a route that stands for those of its requests which match nothing narrower.
 
-use crate::{path_pattern, route::Route};
+use crate::routing::{path_pattern, route::Route};
 
 /// The one of `routes` that answers `probe`.
 pub fn answering<'a>(routes: impl Iterator<Item = &'a Route>, probe: &Route) -> Option<&'a Route> {

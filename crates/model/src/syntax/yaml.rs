@@ -8,8 +8,10 @@ use serde_saphyr::granit_parser::{self, ErrorKind, Event, Marker, Parser, Scalar
 use crate::{
     Code, limits,
     problem::Problem,
-    text,
-    tree::{Entry, Node, Place, Scalar, Style, Value},
+    syntax::{
+        text,
+        tree::{Entry, Node, Place, Scalar, Style, Value},
+    },
 };
 
 /// What a text holds: one tree per document that is not empty, and everything wrong with its form.

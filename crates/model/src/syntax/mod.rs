@@ -1,0 +1,6 @@
+//! Manifest files as text: encodings, YAML parsing, and error rendering.
+
+pub mod render;
+pub mod text;
+pub(crate) mod tree;
+pub(crate) mod yaml;
