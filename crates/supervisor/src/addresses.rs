@@ -10,8 +10,7 @@ use api::peer::Introduction;
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use tokio::net::TcpStream;
 
-use super::{enrollment::Enrollment, node::Node};
-use crate::limits::ADDRESS_CHECK_EVERY;
+use crate::{limits::ADDRESS_CHECK_EVERY, membership::enrollment::Enrollment, node::Node};
 
 /// Addresses of the documentation ranges (RFC 5737, RFC 3849): they follow the default route and belong to no machine.
 const DOCUMENTATION_ADDRESSES: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
@@ -175,7 +174,7 @@ fn advertised_address(bound: SocketAddr, advertised: Option<&str>, sources: &[Ip
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::enrollment::EnrollmentOrigin;
+    use crate::membership::enrollment::EnrollmentOrigin;
 
     #[test]
     fn advertised_address_is_dialable() {

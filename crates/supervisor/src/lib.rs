@@ -12,31 +12,21 @@ mod code_directory;
 mod compile;
 mod compile_memory;
 mod compile_pool;
-mod contradiction;
 mod control_plane_process;
 mod crash_loop;
 mod data_directory;
-mod discovery;
-mod enroll;
-mod enrollment;
 mod exit_watch;
-mod form;
-mod founder;
 mod health;
 mod heap;
-mod join;
-mod join_instructions;
 mod landlock_support;
 mod limits;
-mod membership_files;
+mod membership;
 mod node;
 mod offline;
 mod openat;
 mod options;
-mod other_cluster;
 mod readiness;
 mod ready_file;
-mod removal_watch;
 mod resolver_files;
 mod sandbox_process;
 mod secret_handoff;
@@ -73,9 +63,9 @@ pub use bootstrap::founding::{
     recovery::{OtherServer, SurvivingServer},
     restore::{RestoreOptions, Restored},
 };
-pub use enrollment::is_member;
 pub use landlock_support::LandlockSupport;
 pub use limits::FREE_BYTES_MIN;
+pub use membership::enrollment::is_member;
 pub use offline::{OfflineServer, restore};
 pub use options::{
     FormOptions, InternalCommand, JoinOptions, JoinTokens, LogFormat, LogOptions, NodeAttributes, NodeKind, ReadyInfo, RetentionOptions,

@@ -14,10 +14,10 @@ use runtime::code_store::CodeStore;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::{
+use crate::{
     code_directory::{CodeDirectory, CodeLimits},
     data_directory::{self, DataDirectory},
-    enrollment::Enrollment,
+    membership::enrollment::Enrollment,
     options::{NodeKind, ReadyInfo, ServerOptions},
     ready_file,
     sandbox_process::{self, UserId},

@@ -14,7 +14,7 @@ use model::problem::chain;
 
 use crate::{
     data_directory::{DataDirectory, check_space, first_unknown_entry},
-    enrollment::Enrollment,
+    membership::enrollment::Enrollment,
     start_error::{StartError, to_problem},
 };
 

@@ -11,12 +11,14 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout},
 };
 
-use super::{
+use crate::{
     child::{ChildEvent, ChildRole},
-    enrollment::EnrollmentOrigin,
     health::{HealthStatus, NodeHealth, StartPolicy},
-    join_instructions::{self, OutputTarget},
     limits::{DEGRADED_CHECK_EVERY, EXTEND_EVERY, EXTENSION, READY_CHECK_EVERY, READY_WAIT_MAX},
+    membership::{
+        enrollment::EnrollmentOrigin,
+        join_instructions::{self, OutputTarget},
+    },
     node::Node,
     options::ReadyInfo,
     ready_file,

@@ -15,14 +15,14 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use worker::listener_gate;
 
-use super::{
+use crate::{
     child::{self, ChildEvent, ChildExit, ChildRole, RestartBackoff},
-    compile_pool, discovery, enroll, exit_watch,
+    compile_pool, exit_watch,
     limits::{ACCEPT_CHECK_EVERY, ACCEPT_WAIT_MAX, LEAVE_WAIT_MAX},
+    membership::{discovery, enroll, removal_watch},
     node::Node,
     options::ReadyInfo,
     readiness::Readiness,
-    removal_watch,
     resolver_files::{ReplacementBackoff, ResolverFiles},
     start_error::StartError,
     systemd::notify,

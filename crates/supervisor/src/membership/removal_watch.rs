@@ -17,9 +17,9 @@ use bootstrap::founding::{
 use tokio::time::sleep;
 use transport::{Credentials, Role};
 
-use super::{
-    enrollment::Enrollment,
+use crate::{
     limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PER_NODE, NODES_COUNTED_MAX, SERVER_LIST_BYTES_MAX},
+    membership::enrollment::Enrollment,
     node::Node,
     openat,
 };
@@ -116,7 +116,7 @@ mod tests {
     use model::id::NodeId;
 
     use super::*;
-    use crate::enrollment::EnrollmentOrigin;
+    use crate::membership::enrollment::EnrollmentOrigin;
 
     #[test]
     fn known_servers_exclude_this_node() {

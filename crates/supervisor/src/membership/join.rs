@@ -19,11 +19,13 @@ use transport::{
     Protocol, Role, SystemClock,
 };
 
-use super::{
+use crate::{
     addresses::{self, introduction},
-    enrollment::{Enrollment, EnrollmentOrigin},
     limits::{FORMATION_REFUSALS_MAX, JOIN_WAIT_MAX, JOIN_WAIT_MIN},
-    membership_files::{chown_worker_identity, remove_founding_files, worker_key_digest},
+    membership::{
+        enrollment::{Enrollment, EnrollmentOrigin},
+        membership_files::{chown_worker_identity, remove_founding_files, worker_key_digest},
+    },
     node::Node,
     options::JoinOptions,
     start_error::StartError,

@@ -4,8 +4,8 @@
 use bootstrap::founding::{cluster::identity_dir, server_history::ServerHistory};
 use transport::{Credentials, FormationToken, JoinToken, Role};
 
-use super::{
-    enrollment::{Beginning, Enrollment},
+use crate::{
+    membership::enrollment::{Beginning, Enrollment},
     node::Node,
     start_error::StartError,
 };

@@ -11,11 +11,13 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use transport::{AuthorityDigest, FormationToken, SystemClock};
 
-use super::{
+use crate::{
     addresses,
-    enrollment::Enrollment,
-    founder,
-    join::{self, JoinParameters, OtherAuthority},
+    membership::{
+        enrollment::Enrollment,
+        founder,
+        join::{self, JoinParameters, OtherAuthority},
+    },
     node::Node,
     options::FormOptions,
     start_error::StartError,

@@ -14,13 +14,15 @@ use bootstrap::{
 use model::problem::chain;
 use transport::FormationToken;
 
-use super::{
-    contradiction,
-    enrollment::{Beginning, Enrollment},
-    form, founder, join,
-    membership_files::{archive_state, reject_bound, reject_other_kind},
+use crate::{
+    membership::{
+        contradiction,
+        enrollment::{Beginning, Enrollment},
+        form, founder, join,
+        membership_files::{archive_state, reject_bound, reject_other_kind},
+        other_cluster, removal_watch,
+    },
     node::Node,
-    other_cluster, removal_watch,
     start_error::StartError,
 };
 

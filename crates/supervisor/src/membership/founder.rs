@@ -9,10 +9,12 @@ use bootstrap::founding::{
 };
 use transport::{AuthorityDigest, Clock as _, Credentials, Role, SystemClock};
 
-use super::{
+use crate::{
     addresses::{self, introduction},
-    enrollment::{Enrollment, EnrollmentOrigin},
-    membership_files::{chown_worker_identity, reject_bound, worker_key_digest},
+    membership::{
+        enrollment::{Enrollment, EnrollmentOrigin},
+        membership_files::{chown_worker_identity, reject_bound, worker_key_digest},
+    },
     node::Node,
     start_error::StartError,
 };

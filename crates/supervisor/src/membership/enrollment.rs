@@ -8,7 +8,7 @@ use model::id::{Digest, NodeId};
 use serde::{Deserialize, Serialize};
 use transport::{ClusterId, TokenId};
 
-use super::{options::ServerOptions, start_error::StartError};
+use crate::{options::ServerOptions, start_error::StartError};
 
 /// The membership of a node, below its data directory.
 pub const FILE: &str = "node.json";

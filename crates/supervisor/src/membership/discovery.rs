@@ -12,11 +12,11 @@ use bootstrap::founding::{
 use tokio::time::{Instant, sleep};
 use transport::{Credentials, Role};
 
-use super::{
+use crate::{
     addresses,
     limits::{DISCOVERY_AFTER, DISCOVERY_EVERY, DISCOVERY_LOGGED_EVERY},
+    membership::removal_watch,
     node::Node,
-    removal_watch,
 };
 
 /// Searches whenever this node's control plane has no leader, and sends it the addresses. Never returns.

@@ -13,7 +13,7 @@ use api::{
 };
 use model::quantity::Millis;
 
-use super::{
+use crate::{
     addresses,
     limits::INVITATION_LIFE,
     node::Node,

@@ -7,7 +7,7 @@ use bootstrap::{formation::ClusterBinding, founding::cluster::identity_dir};
 use model::id::Digest;
 use transport::{KeyPair, Role};
 
-use super::{enrollment::FILE, node::Node, openat, start_error::StartError};
+use crate::{membership::enrollment::FILE, node::Node, openat, start_error::StartError};
 
 /// Rejects a server's directory for a worker and the other way round: a server that restarts as a worker would be a
 /// missing vote.

@@ -7,9 +7,11 @@ use bootstrap::{formation::with_port, founding::cluster::identity_dir};
 use model::problem::chain;
 use transport::{AuthorityPin, Credentials, HANDSHAKE_TIMEOUT, JoinToken, Protocol, Role, SystemClock};
 
-use super::{
-    enrollment::Enrollment,
-    membership_files::{archive_state, reject_other_kind},
+use crate::{
+    membership::{
+        enrollment::Enrollment,
+        membership_files::{archive_state, reject_other_kind},
+    },
     node::Node,
     options::JoinOptions,
     start_error::StartError,
