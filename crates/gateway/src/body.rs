@@ -21,10 +21,10 @@ use crate::{
     body::forwarded::UploadReader,
     error::BoxError,
     exchange::{BodyFault, Exchange},
-    expect_continue::ExpectContinueBody,
     headers::strip_request_trailers,
     idle_timeout::IdleTimeout,
     limits::{LINGER, LINGER_BYTES_MAX, REPLAY_BODY_BYTES_MAX, UNPAUSED_BODY_BYTES, UNPAUSED_REQUESTS, UPLOAD_PAUSE},
+    protocol::expect_continue::ExpectContinueBody,
     state::GatewayState,
 };
 

@@ -9,8 +9,8 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::{
     exchange::Exchange,
-    grpc,
     headers::PROXY_STATUS,
+    protocol::grpc,
     refusal::{Refusal, SocketRefusal, Unauthorized},
 };
 

@@ -19,9 +19,10 @@ use tokio::time::Instant;
 use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
-    grpc, host,
+    host,
     limits::SOCKET_RECHECK_AFTER,
     policy::{ResponsePolicy, form::FormScanner},
+    protocol::grpc,
     readmission::{self, Running},
     refusal::{BadRequest, Refusal, Unauthorized},
     release::mark::ReleaseMark,

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 use crate::{
-    forwarded_headers::{self, X_FORWARDED_FOR, X_FORWARDED_PROTO},
     limits::FORWARDED_HOPS_MAX,
+    protocol::forwarded_headers::{self, X_FORWARDED_FOR, X_FORWARDED_PROTO},
 };
 
 /// Identifies one request in headers, logs and traces.

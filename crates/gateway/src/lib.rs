@@ -17,12 +17,9 @@ mod connection;
 mod error;
 mod error_response;
 mod exchange;
-mod expect_continue;
 mod forward;
-mod forwarded_headers;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod grpc;
 mod headers;
 mod host;
 mod https_redirect;
@@ -34,6 +31,7 @@ pub mod mesh;
 mod normalize;
 mod policy;
 mod preflight;
+mod protocol;
 mod publisher;
 mod random;
 mod readiness;
@@ -50,7 +48,6 @@ mod state;
 pub mod table;
 mod target;
 mod telemetry;
-mod trailers_only;
 mod websocket;
 pub mod why;
 

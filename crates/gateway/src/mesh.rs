@@ -50,9 +50,9 @@ use crate::{
     connection::Connection,
     error::{BoxError, CallError, CallErrorKind, Retry},
     exchange::Exchange,
-    forwarded_headers,
     headers::{X_REQUEST_ID, is_internal_header, remove_headers, strip_hop_by_hop},
     limits::{self, RETURN_AFTER_MAX, RETURN_AFTER_MIN},
+    protocol::{forwarded_headers, trailers_only},
     refusal::Refusal,
     request::LocalRequest,
     response::{reject_informational, strip_forbidden_body},
@@ -60,7 +60,6 @@ use crate::{
     state::GatewayState,
     target::Target,
     telemetry::{request_id::RequestId, trace},
-    trailers_only,
     websocket::channels::decode_broadcasts,
 };
 

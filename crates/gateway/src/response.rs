@@ -24,18 +24,17 @@ use crate::{
     error::{BoxError, CallError, CallErrorKind, Retry},
     error_response,
     exchange::Exchange,
-    grpc,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
     limits::ACCESS_PATH_BYTES_MAX,
     policy::{
         ResponsePolicy, caching,
         compress::{self, GzipBody},
     },
+    protocol::{grpc, trailers_only},
     refusal::{Refusal, Unauthorized},
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
     telemetry::access::AccessRecord,
-    trailers_only,
 };
 
 #[derive(Debug, Clone)]

@@ -17,10 +17,10 @@ use pin_project_lite::pin_project;
 use crate::{
     balance::{endpoint::EndpointState, queue::Permit},
     error::{BoxError, CallError},
-    grpc,
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
     policy::compress::GzipBody,
+    protocol::grpc,
 };
 
 /// A response to the client, before it is recorded.

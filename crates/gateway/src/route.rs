@@ -17,10 +17,11 @@ use tower::Service;
 use crate::{
     acme_challenge,
     exchange::Exchange,
-    forwarded_headers,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize, preflight, readiness,
+    normalize, preflight,
+    protocol::forwarded_headers,
+    readiness,
     refusal::{BadRequest, Refusal},
     release::choice,
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},

@@ -24,7 +24,7 @@ use std::{
 use http::{HeaderMap, HeaderValue};
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{connection::head_scan::HeadFacts, forwarded_headers, state::GatewayState};
+use crate::{connection::head_scan::HeadFacts, protocol::forwarded_headers, state::GatewayState};
 
 /// The shared state of one connection.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::{
     error::CallErrorKind,
     exchange::Exchange,
-    grpc,
     limits::FAILED_PATH_BYTES_MAX,
+    protocol::grpc,
     refusal::Refusal,
     release::{
         counts::{Counter, Outstanding},

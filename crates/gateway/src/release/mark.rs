@@ -6,8 +6,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use model::gate::is_refusal;
 
 use crate::{
-    grpc,
     policy::{Policy, caching::Audience},
+    protocol::grpc,
     release::counts::Counter,
 };
 

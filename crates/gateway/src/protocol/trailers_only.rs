@@ -9,7 +9,7 @@ use http_body::Body;
 
 use crate::{
     error::BoxError,
-    grpc,
+    protocol::grpc,
     response_body::{ClientResponse, PeekedBody, ResponseBody},
 };
 
