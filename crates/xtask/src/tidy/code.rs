@@ -14,7 +14,7 @@ const LEFT_OVERS: [(&str, &str); 4] = [
 ];
 
 /// The only tests that may be ignored: they are slow, and `cargo xtask test --native-packages` runs them.
-const NATIVE_PACKAGE_TESTS: &str = "tests/cluster/tests/serving/native_packages";
+const NATIVE_PACKAGE_TESTS: &str = "tests/cluster/tests/serving/guests/native_packages";
 
 /// Pure crates: the time and all other input from outside are arguments.
 const PURE: [&str; 5] = ["crates/model/src/", "crates/state/src/", "crates/storage/src/", "crates/inspect/src/", "crates/scheduler/src/"];
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn only_tests_of_native_packages_may_be_ignored() {
         let count = |path: &str| super::check(&[File { path: path.into(), text: "//! Tests.\n#[ignore]\nfn slow() {}\n".into() }]).len();
-        assert_eq!(count("tests/cluster/tests/serving/native_packages.rs"), 0);
+        assert_eq!(count("tests/cluster/tests/serving/guests/native_packages.rs"), 0);
         assert_eq!(count("tests/cluster/tests/serving/walk.rs"), 1);
     }
 

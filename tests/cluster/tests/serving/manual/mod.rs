@@ -11,7 +11,7 @@ use std::{
 
 use cluster_tests::{guest, node::Node};
 
-use super::parity::cache_directory;
+use crate::guests::parity::cache_directory;
 use terminal::Terminal;
 
 /// These begin with `shoal new`.

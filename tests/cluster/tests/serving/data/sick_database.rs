@@ -14,9 +14,11 @@ use providers::Part;
 use serde_json::json;
 
 use crate::{
+    data::{
+        provider_model::{answer, open},
+        providers::{store_in, until_set},
+    },
     jobs::job,
-    provider_model::{answer, open},
-    providers::{store_in, until_set},
 };
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,7 +10,7 @@ use storage::{
     queue::{NewMessage, Settlement},
 };
 
-use crate::provider_model::{answer, open};
+use crate::data::provider_model::{answer, open};
 
 /// For all calls to one bucket and one topic. The smallest scan reads 20,000.
 const ROWS_MAX: u64 = 1_000;

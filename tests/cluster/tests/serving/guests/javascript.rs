@@ -21,9 +21,11 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::{
-    databases::{Server, port},
-    parity::{self, BUILD_SECRET, run, shoal},
+use crate::{
+    guests::{
+        databases::{Server, port},
+        parity::{self, BUILD_SECRET, run, shoal},
+    },
     timers::check_overdue_timer,
 };
 

@@ -9,9 +9,11 @@ use std::{
 
 use cluster_tests::{binary, eventually, free_address, node::Node, postgres::Postgres, raw};
 
-use super::{
-    databases::port,
-    parity::{self, BUILD_SECRET, run, shoal},
+use crate::{
+    guests::{
+        databases::port,
+        parity::{self, BUILD_SECRET, run, shoal},
+    },
     timers::check_overdue_timer,
 };
 

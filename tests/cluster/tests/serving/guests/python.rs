@@ -15,7 +15,7 @@ use cluster_tests::{
     raw,
 };
 
-use super::{
+use crate::guests::{
     databases::{Server, port},
     parity::{self, BUILD_SECRET, run, shoal},
 };
@@ -102,7 +102,7 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
 
 fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     let project = parity::directory_with(&[
-        ("job.py", include_str!("../../../parity/python/job.py")),
+        ("job.py", include_str!("../../../../parity/python/job.py")),
         ("requirements.txt", "greenlet"),
         ("private.env", BUILD_SECRET),
     ]);

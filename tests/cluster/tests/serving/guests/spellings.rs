@@ -10,7 +10,7 @@ use cluster_tests::{cluster::Cluster, eventually, guest, node::Node, raw};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::{parity, web_site};
+use crate::{guests::parity, web_site};
 
 const HOST: &str = "guarded.localhost";
 const GUARDS: [&str; 2] = ["staff", "root"];
@@ -75,7 +75,7 @@ fn spellings() -> BTreeSet<String> {
 }
 
 fn a_route_for_each_handler() -> Vec<Value> {
-    let handlers: Vec<Value> = serde_json::from_str(include_str!("../../../parity/spellings/handlers.json")).unwrap();
+    let handlers: Vec<Value> = serde_json::from_str(include_str!("../../../../parity/spellings/handlers.json")).unwrap();
     let routes = handlers.iter().map(|handler| {
         let (path, methods) = (handler["path"].as_str().unwrap(), Vec::from_iter(handler.get("method")));
         let fields = json!({"path": path, "exact": handler["exact"] == true, "methods": methods});

@@ -394,7 +394,7 @@ async fn a_star_in_cors_gives_a_foreign_page_no_cookie() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listening_socket_ends_with_its_signing_key() {
-    let issuer = crate::policies::Issuer::start().await;
+    let issuer = crate::edge::policies::Issuer::start().await;
     issuer.publish(Some(1));
     let node =
         puppet(&format!("{{host: {HOST}, websocket: true, auth: {{jwt: {{issuer: '{}', audience: a, cookie: id}}}}}}", issuer.url)).await;

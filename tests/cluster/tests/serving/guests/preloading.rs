@@ -4,7 +4,7 @@ use std::fs;
 
 use cluster_tests::{eventually, node::Node, raw};
 
-const GUEST: &str = include_str!("../../../../crates/runtime/tests/runtime/preloaded.wat");
+const GUEST: &str = include_str!("../../../../../crates/runtime/tests/runtime/preloaded.wat");
 
 fn deploy(node: &Node, name: &str, guest: &str) {
     let source = node.data().with_file_name(format!("{name}.wasm"));

@@ -19,7 +19,7 @@ use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
-use super::parity::{cache_directory, keep_code, node_with_code};
+use crate::guests::parity::{cache_directory, keep_code, node_with_code};
 
 /// Marks a project that was built and passed its test.
 const BUILT: &str = "built";

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{
+use crate::guests::{
     parity::{self, shoal},
     python::{PARITY, has_tools, preloading, the_same_sources_answer_alike},
 };

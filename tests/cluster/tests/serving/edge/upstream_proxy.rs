@@ -20,7 +20,7 @@ use serde_json::json;
 use targets::{Kind, Target};
 use tokio::time::timeout;
 
-use crate::exchanges::client::{
+use crate::edge::exchanges::client::{
     Client,
     Step::{self, Continue, Finish, Head, Read, ReadAll, Trailer, Write},
 };

@@ -11,7 +11,7 @@ use std::{
 use cluster_tests::{eventually, node::Node, raw};
 use serde_json::{Value, json};
 
-use crate::parity::{self, run, shoal};
+use crate::guests::parity::{self, run, shoal};
 
 const TOKENS: [&str; 2] = ["first-token-5e1f09", "second-token-b7c2d4"];
 
@@ -22,7 +22,7 @@ struct Project<'a> {
 }
 
 pub async fn check(node: &Node, requirements: &str) {
-    let program = include_str!("../../../../parity/python/preloaded.py");
+    let program = include_str!("../../../../../parity/python/preloaded.py");
     let directory =
         parity::directory_with(&[("app.py", program), ("requirements.txt", requirements), ("data/note", "note"), ("data/empty", "")]);
     shoal(directory.path(), "componentize app.py --preload").expect(0);

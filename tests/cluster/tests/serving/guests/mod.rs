@@ -1,0 +1,13 @@
+//! Guests in each language: toolchains, templates, and parity with native runs.
+
+pub(crate) mod databases;
+pub(crate) mod engines;
+pub(crate) mod go;
+pub(crate) mod javascript;
+pub(crate) mod languages;
+pub(crate) mod native_packages;
+pub(crate) mod parity;
+pub(crate) mod preloading;
+pub(crate) mod python;
+pub(crate) mod spellings;
+pub(crate) mod templates;
