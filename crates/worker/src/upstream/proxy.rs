@@ -121,6 +121,7 @@ impl Proxy {
         let is_repeatable = is_read(request.method()) && request.body().is_end_stream();
         let mut tried = Vec::new();
         let mut sends = 0;
+        let mut was_sent = false;
         let mut last_error = None;
         while let Some(lease) = self.pick(&tried).await {
             let server = &lease.0;
@@ -128,7 +129,7 @@ impl Proxy {
             let idle = if last_error.is_none() && !call.is_tunnel { server.take_idle(is_repeatable) } else { None };
             let is_reused = idle.is_some();
             let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.context.budget.try_acquire().map(ConnectionSlot::New));
-            let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(sends))) };
+            let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(was_sent))) };
             let copy = is_repeatable.then(|| copy_head(&request));
             let sent = tokio::select! {
                 biased;
@@ -143,7 +144,7 @@ impl Proxy {
                 Err(_) if call.upload.as_ref().is_some_and(Progress::is_broken) => return Err(broken_upload()),
                 Err(failed) => failed,
             };
-            let was_sent = !matches!(delivery, Delivery::NotSent(_));
+            was_sent = !matches!(delivery, Delivery::NotSent(_));
             sends += usize::from(was_sent);
             let next = match delivery {
                 Delivery::NotSent(request) => Some(*request),
@@ -167,7 +168,7 @@ impl Proxy {
             self.context.log(Some(&*call.id), format!("no target is available: {}", error.message));
             error
         });
-        Err(call_error(error, retry_elsewhere(sends)))
+        Err(call_error(error, retry_elsewhere(was_sent)))
     }
 
     fn overloaded(&self, call: &Call, retry: Retry) -> CallError {
@@ -242,9 +243,10 @@ impl Call {
     }
 }
 
-/// Another node may get a request that this node has not sent.
-fn retry_elsewhere(sends: usize) -> Retry {
-    if sends == 0 { Retry::Unread } else { Retry::No }
+/// Another node may take over an attempt that this node could not send. An earlier attempt was either not sent, or was a read that
+/// lost its connection, as when the node is cut off from its targets.
+fn retry_elsewhere(was_sent: bool) -> Retry {
+    if was_sent { Retry::No } else { Retry::Unread }
 }
 
 fn is_read(method: &Method) -> bool {

@@ -194,6 +194,34 @@ async fn a_request_is_repeated_only_if_it_is_a_read_that_lost_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_read_goes_to_another_node_if_its_own_node_can_no_longer_connect() {
+    let mut targets = [Target::start(Kind::Faulty).await, Target::start(Kind::Faulty).await];
+    let cluster = Cluster::start(1, 1).await;
+    let node = &cluster.nodes[0];
+    let mut web = upstream("web", &[&targets[0].address, &targets[1].address]);
+    web.1["scale"] = json!({"perNode": true});
+    web.1["health"] = json!({"http": {"path": "/", "interval": "60s", "timeout": "30s"}});
+    node.apply(&app(&[web])).expect(0);
+    for node in &cluster.nodes {
+        until_served(node, "web").await;
+        for target in &targets {
+            until_up(node, &target.address).await;
+        }
+    }
+    let stop_targets = async move {
+        eventually("the request", || async { targets.iter().any(|target| target.count("GET /hang") > 0).then_some(()) }).await;
+        targets.sort_by_key(|target| target.count("GET /hang"));
+        for target in targets {
+            target.stop().await;
+        }
+    };
+    let (answer, ()) = tokio::join!(send(node, "web", "GET /hang"), stop_targets);
+    assert_eq!(summary(&answer), "502 E0521");
+    let metrics = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;
+    assert!(metrics.lines().any(|line| line.starts_with("shoal_gateway_requests_sent_again") && !line.ends_with(" 0")), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failing_targets_are_taken_out_and_back_in() {
     let (first, second, cluster) = (Target::start(Kind::Http1).await, Target::start(Kind::Http1).await, Cluster::start(1, 1).await);
     let (node, mut web) = (&cluster.nodes[0], upstream("web", &[&first.address, &second.address]));
