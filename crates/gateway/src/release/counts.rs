@@ -10,7 +10,7 @@ use std::{
 };
 
 use model::{
-    gate::{Answer, Evidence, Tally, Verdict},
+    gate::{Answer, Evidence, FailedRequest, Tally, Verdict},
     id::{AppId, Index, Name, RevisionNumber},
     release::ReleaseReport,
     rollout::Gate,
@@ -218,6 +218,12 @@ impl Counter {
 
     pub(crate) fn record(&self, path: PathKeys, answer: Answer) {
         self.change(&mut self.lock().evidence, |evidence| evidence.record(&self.shared.gate, path.own, answer));
+    }
+
+    /// Records a failure that fails the release regardless of the error rate.
+    pub(crate) fn record_fault(&self, path: PathKeys, fault: String, failure: FailedRequest) {
+        self.lock().evidence.fault = Some(fault);
+        self.record(path, Answer::Confirmed { failure, has_hung: false });
     }
 
     fn change(&self, evidence: &mut Evidence, change: impl FnOnce(&mut Evidence)) {

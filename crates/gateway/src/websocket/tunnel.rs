@@ -13,11 +13,7 @@ use data_encoding::BASE64;
 use futures_util::future::{Either, ready};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
-use model::{
-    Code,
-    gate::{Answer, FailedRequest},
-    id::ComponentId,
-};
+use model::{Code, gate::FailedRequest, id::ComponentId};
 use tokio::time::{Instant, sleep};
 use tower::Service;
 
@@ -128,7 +124,9 @@ impl Pending {
         let key = tunnel.head.headers().get(header::SEC_WEBSOCKET_KEY);
         let (target, mut headers) = TargetSocket::accept(response, key).map_err(Refusal::Failed)?;
         if let Some((counter, failure)) = regression {
-            counter.record(PathKeys::of(&Method::GET, tunnel.head.uri().path()), Answer::Confirmed { failure, has_hung: false });
+            // Every WebSocket would fail, however small their share of the requests is.
+            let fault = format!("would refuse the WebSocket of {}: {}", failure.request, failure.result);
+            counter.record_fault(PathKeys::of(&Method::GET, tunnel.head.uri().path()), fault, failure);
         }
         choose_bearer_protocol(tunnel.head.headers(), &mut headers);
         // An HTTP/2 connection is not idle while it carries a socket.

@@ -262,10 +262,7 @@ async fn a_canary_that_would_refuse_the_sockets_of_an_upstream_is_rolled_back() 
     }
     eventually("the canary", || async { raw::get(&node.http, HOST, "/").await.ok().filter(|answer| answer.body.starts_with("Hello")) })
         .await;
-    let mut sockets = Vec::new();
-    for _ in 0..50 {
-        sockets.push(open(&node, "/").await);
-    }
+    let mut sockets = vec![open(&node, "/").await];
     node.until_says("rollout history app/shop", "rolled back").await;
     expect_open(&mut sockets).await;
 }
