@@ -30,8 +30,6 @@ pub struct Postgres {
     pub address: String,
     /// The self-signed certificate for `localhost`, in PEM.
     pub certificate: String,
-    /// Whether it flushes its log, from its next start on. A crash of its processes loses nothing either way.
-    pub is_durable: bool,
     programs: PathBuf,
     server: Option<Child>,
     directory: TempDir,
@@ -113,7 +111,7 @@ impl Postgres {
         for path in owned.iter().filter(|_| geteuid().is_root()) {
             std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("root may give a file away");
         }
-        let mut postgres = Self { address: free_address(), certificate, is_durable: false, programs, server: None, directory };
+        let mut postgres = Self { address: free_address(), certificate, programs, server: None, directory };
         let flags = ["-D", "data", "--no-sync", "--username=postgres", "--auth=scram-sha-256", "--pwfile=password"];
         CommandOutput::from(postgres.command("initdb").args(flags).output().expect("initdb runs")).expect(0);
         postgres.run().await;
@@ -125,7 +123,7 @@ impl Postgres {
     pub async fn run(&mut self) {
         let mut command = self.command("postgres");
         command.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-l", "--ssl_cert_file=../server.crt", "--ssl_key_file=../server.key"]);
-        command.args((!self.is_durable).then_some("-F"));
+        command.arg("-F");
         self.server = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("postgres runs"));
         let is_ready = || self.command("pg_isready").output().expect("pg_isready runs").status.success();
         eventually("the database to answer", || std::future::ready(is_ready().then_some(()))).await;
@@ -179,16 +177,6 @@ impl Postgres {
     pub fn sql(&self, statements: &str) -> String {
         let output = self.command("psql").args(["-XAtq", "-c", statements]).output().expect("psql runs");
         CommandOutput::from(output).expect(0).out.trim().to_owned()
-    }
-
-    /// How often a second `clients` connections run `script` of pgbench, over `seconds`.
-    pub fn transactions_per_second(&self, script: &str, clients: usize, seconds: u64) -> f64 {
-        let file = self.directory.path().join("script.sql");
-        fs::write(&file, script).and_then(|()| fs::set_permissions(&file, fs::Permissions::from_mode(0o644))).expect("it is written");
-        let flags =
-            ["--no-vacuum", "--protocol=prepared", "--file=script.sql", &format!("--client={clients}"), &format!("--time={seconds}")];
-        let said = CommandOutput::from(self.command("pgbench").args(flags).output().expect("pgbench runs")).expect(0).out;
-        said.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse().ok()).expect("pgbench prints its rate")
     }
 
     /// Without TLS.

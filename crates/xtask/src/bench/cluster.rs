@@ -1,4 +1,4 @@
-//! A cluster of three servers: failover time, writes per second, memory. Owns which figures are measured; the program `cluster-figures` measures them
+//! A cluster of three servers: failover time, lost writes and Stores. Owns which figures are measured; the program `cluster-figures` measures them
 //! with the clients of the cluster tests.
 
 use std::process::{Command, Stdio};
@@ -9,11 +9,10 @@ use serde_json::Value;
 use super::{background_load::BackgroundLoad, programs, report::Section, server::Bench};
 
 /// Every figure with its amount per round: kills, transfers, seconds.
-const FIGURES: [(&str, usize); 7] =
-    [("begin", 2), ("idle", 12), ("writes", 2), ("transfer", 20), ("failover", 40), ("group", 10), ("lost", 10)];
+const FIGURES: [(&str, usize); 4] = [("transfer", 20), ("failover", 40), ("group", 10), ("lost", 10)];
 
 /// The same for Stores.
-const STORE_FIGURES: [(&str, usize); 5] = [("store", 2), ("store-apply", 2), ("store-kill", 4), ("queue", 2), ("store-postgres", 2)];
+const STORE_FIGURES: [(&str, usize); 3] = [("store", 2), ("store-apply", 2), ("store-kill", 4)];
 
 /// Measures the figures of Stores.
 pub fn measure_stores(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {

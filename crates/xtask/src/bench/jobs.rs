@@ -1,11 +1,8 @@
-//! Jobs and schedules: tasks per second, the time to a task's first line, lateness, and a run through the loss of a worker and of the
-//! leader. Must never trust the count of a run: the tasks' own writes show that none is missing.
+//! A Job that runs through the loss of a worker and of the leader. The tasks' own writes show that no task is missing.
 
 use std::{
     collections::BTreeSet,
-    io::{BufRead, BufReader},
     path::{Path, PathBuf},
-    process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
@@ -14,9 +11,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{
-    background_load::BackgroundLoad,
     client,
-    report::{Section, median, percentile},
+    report::Section,
     server::{Bench, Server},
 };
 use crate::{
@@ -24,41 +20,13 @@ use crate::{
     process, signals,
 };
 
-/// Each instance also costs about five entries at the start and the end of a run, which a run of a few seconds would show as a rate.
-const EMPTY_TASKS: u32 = 300_000;
-const EMPTY_PARALLELISM: u32 = 8;
-
 const RECORDED_TASKS: u64 = 100_000;
 
 /// Each task waits for its write, and the Store commits those of many at once.
 const RECORDED_PARALLELISM: u32 = 48;
 
-/// Scheduled times that are measured, a minute apart: the succeeded runs that a Job keeps.
-const TIMES_MAX: usize = 3;
-
-/// How long a run or a schedule may show no progress.
+/// How long a run may show no progress.
 const STALL_MAX: Duration = Duration::from_secs(120);
-
-/// What was measured, the result, and the goal.
-type Row = [String; 3];
-
-pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
-    let others = BackgroundLoad::start()?;
-    let server = bench.start()?;
-    let mut rows = Vec::from(empty_tasks(bench, &server, rounds)?);
-    rows.push(first_output(bench, &server, rounds * 8)?);
-    rows.extend(lateness(bench, &server, rounds.min(TIMES_MAX))?);
-    drop(server);
-    rows.push(through_losses(bench)?);
-    let how = format!(
-        "The guest is `task`. One node, except for the last row: there each task writes its index to a Store on three servers, a worker \
-         process is killed after a quarter of the tasks and the leader's node after half; {}",
-        others.finish()?
-    );
-    let mut section = Section::new("Jobs and schedules", &how, &["", "measured", "goal"]);
-    rows.into_iter().for_each(|row| section.row(row.into()));
-    Ok(section)
-}
 
 /// Applies the Job `name` with the guest `task` and further `fields` of its `spec`.
 pub fn apply(bench: &Bench, server: &Server, name: &str, fields: &str) -> Result<()> {
@@ -74,75 +42,7 @@ fn write_manifest(bench: &Bench, directory: &Path, name: &str, fields: &str, bef
     Ok(path)
 }
 
-fn empty_tasks(bench: &Bench, server: &Server, rounds: usize) -> Result<[Row; 2]> {
-    apply(bench, server, "empty", &format!("suspend: true, completions: {EMPTY_TASKS}, parallelism: {EMPTY_PARALLELISM}"))?;
-    let log_index = || client::metric(&server.metrics, "shoal_log_index");
-    let (mut tasks, mut entries) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        let (before, begin) = (log_index()?, Instant::now());
-        process::output(bench.command(server).args(["job", "run", "empty"]))?;
-        let seconds = begin.elapsed().as_secs_f64();
-        tasks.push(f64::from(EMPTY_TASKS) / seconds);
-        entries.push((log_index()? - before) / seconds);
-    }
-    let what = format!("empty tasks a second, {EMPTY_PARALLELISM} at once, over a whole `job run` of {EMPTY_TASKS}");
-    Ok([
-        [what, format!("{:.0}", median(tasks.into_iter())), "≥ 5,000".into()],
-        ["entries of the Raft log a second meanwhile".into(), format!("{:.1}", median(entries.into_iter())), "≤ 5".into()],
-    ])
-}
-
-fn first_output(bench: &Bench, server: &Server, runs: usize) -> Result<Row> {
-    apply(bench, server, "greet", "args: [print, greeting]")?;
-    let mut millis = Vec::new();
-    for _ in 0..runs {
-        let begin = Instant::now();
-        let mut command = bench.command(server).args(["job", "run", "greet"]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let lines = BufReader::new(command.stdout.take().context("its output")?).lines().map_while(Result::ok);
-        let seen: Vec<_> = lines.filter(|line| line.contains("greeting")).map(|_| begin.elapsed()).collect();
-        ensure!(command.wait()?.success() && seen.len() == 1, "`job run` failed, or showed its task's line {} times", seen.len());
-        millis.push(seen[0].as_secs_f64() * 1e3);
-    }
-    Ok([format!("from starting `shoal job run` to the task's first line, {runs} runs"), spread(&mut millis), "≤ 50 ms".into()])
-}
-
-/// Both run every minute, so the seconds in the time of a line are its lateness.
-fn lateness(bench: &Bench, server: &Server, times: usize) -> Result<[Row; 2]> {
-    bench.apply_with(server, "nightly", "nightly", "triggers: {cron: {schedule: '* * * * *', path: /tick}}", false)?;
-    apply(bench, server, "minutely", "args: [print, /tick], schedule: {cron: '* * * * *'}")?;
-    let late_millis = |words: &[&str]| ticks(bench.command(server).args(words));
-    let (mut trigger, mut job) = (Vec::new(), Vec::new());
-    let begin = Instant::now();
-    while job.len() < times {
-        ensure!(begin.elapsed() < STALL_MAX * u32::try_from(times)?, "the schedule ran {} of {times} times", job.len());
-        // Looks in the middle of a minute, when it disturbs nothing.
-        let second = std::time::UNIX_EPOCH.elapsed()?.as_secs() % 60;
-        thread::sleep(Duration::from_secs(65 - second));
-        trigger = late_millis(&["logs", "nightly"])?;
-        job.extend(late_millis(&["job", "logs", "minutely"])?);
-    }
-    ensure!(trigger.len() >= times, "the trigger ran {} of {times} times", trigger.len());
-    let row = |what: &str, mut millis: Vec<f64>| {
-        [format!("from the scheduled time to the first line of {what}, {} times", millis.len()), spread(&mut millis), "≤ 50 ms".into()]
-    };
-    Ok([row("`triggers.cron`", trigger), row("a Job", job)])
-}
-
-/// Milliseconds after the full minute of the lines with `/tick` that `logs` prints.
-fn ticks(logs: &mut Command) -> Result<Vec<f64>> {
-    let output = process::output(logs.args(["-o", "json"]))?;
-    let late = |line: &str| {
-        let line: Value = serde_json::from_str(line).ok()?;
-        Some(line["at"].as_str()?.rsplit_once(':')?.1.trim_end_matches('Z').parse::<f64>().ok()? * 1e3)
-    };
-    output.lines().filter(|line| line.contains("/tick")).map(|line| late(line).with_context(|| format!("the time of {line}"))).collect()
-}
-
-fn spread(millis: &mut [f64]) -> String {
-    format!("p50 {:.0} ms, max {:.0} ms", percentile(millis, 50), percentile(millis, 100))
-}
-
-fn through_losses(bench: &Bench) -> Result<Row> {
+pub fn measure(bench: &Bench) -> Result<Section> {
     let directory = tempfile::tempdir()?;
     let mut cluster = Cluster::start(&bench.shoal, directory.path(), true)?;
     let store = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: results}\nspec: {buckets: {done: {}}}\n---\n";
@@ -167,8 +67,11 @@ fn through_losses(bench: &Bench) -> Result<Row> {
     let missing = (0..RECORDED_TASKS).filter(|index| !recorded.contains(index)).count();
     cluster.stop()?;
     ensure!(missing == 0, "{missing} tasks that count as succeeded wrote nothing");
-    let what = format!("{RECORDED_TASKS} tasks, {RECORDED_PARALLELISM} at once, through a killed worker and a killed leader");
-    Ok([what, format!("{missing} missing, {seconds:.0} s"), "0 missing".into()])
+    let how = "each task writes its index to a Store on three servers; a worker process is killed after a quarter of the tasks, and the \
+               leader's node after half";
+    let mut section = Section::new("A Job through failures", how, &["tasks", "parallelism", "missing", "seconds"]);
+    section.row(vec![RECORDED_TASKS.to_string(), RECORDED_PARALLELISM.to_string(), missing.to_string(), format!("{seconds:.0}")]);
+    Ok(section)
 }
 
 fn get(node: &Node, path: &str) -> Result<Value> {

@@ -7,21 +7,16 @@ mod change;
 mod chart;
 mod client;
 mod cluster;
-mod cold;
 pub mod drones;
 mod edge;
-mod endpoints;
 mod frameworks;
 mod headline;
 mod hollow;
 mod hostile;
-mod idle;
 mod javascript;
 mod jobs;
 mod language;
 mod lost;
-mod machines;
-mod many;
 mod memory;
 mod neighbors;
 mod nginx;
@@ -29,7 +24,6 @@ mod nodes;
 pub mod processes;
 mod programs;
 mod proxy;
-mod pull;
 mod python;
 mod recovery;
 mod releases;
@@ -50,53 +44,50 @@ use report::Section;
 use server::Bench;
 
 /// Usage of `bench`.
-const USAGE: &str =
-    "usage: cargo xtask bench [headline|requests|change|rollout|releases|recovery|neighbors|jobs|cold|idle|many|density|overload|javascript|python|frameworks|endpoints|step|lost|nodes|machines|hollow|pull|cluster|store|hostile|edge|calls|drones] [--rounds N] [--seconds N]
-                         [--workers N] [--nodes N] [--apps N] [--instances N] [--only PART] [--sockets N]
-                         [--binary BINARY] [--against BINARY] [--write]
-  headline   the ten figures that docs/benchmarks.md opens with, and their chart; the default (needs wrk, nginx and openssl)
-  change     what one more `apply` costs a worker and the leader, beside 100 and 2,000 apps on --workers (30)
-  requests   CPU per request of `hello` against `wasmtime serve` 48, interleaved (needs wrk)
-  rollout    from `shoal apply` of compiled code to its first 200
-  releases   what a release that fails or hangs costs at 1,000 requests a second
-  recovery   from `kill -9` of the worker to the next 200
-  neighbors  what `hello` notices of guests that burn processor time and take memory, and how a busy node divides its
-             processors by `resources.cpu` between services and Jobs (needs wrk)
-  jobs       tasks per second, the first line of a run, lateness of schedules, 100,000 tasks through a killed worker and leader
-  hostile    whether anything is left of attacking guests after --rounds rounds (10000 are meant)
-  cold       the first request after code was unloaded
-  idle       what 1,000 deployed apps of different artifacts cost while nobody asks for them
-  cluster    three servers: beginning, idle, writes, transfers, killed leaders (needs perf; 200 kills with --rounds 5)
-  store      writes, reads and killed leaders of a Store, beside etcd (needs etcd), messages through a Queue, and a Store in PostgreSQL
-             beside pgbench (needs postgresql and 7 GiB of disk)
-  many       10,000 apps over 100 artifacts: deploy, list, route
-  density    busy apps with default settings on nodes of 1 and 4 GiB (needs root)
-  javascript a service in TypeScript beside Node.js: an edit, a request, the memory of 100, or of fewer --apps (needs wrk)
-  python     a service with Flask beside gunicorn: an edit and a request (needs wrk)
-  frameworks programs under the manifests of `shoal init`, each beside its goal (needs wrk, npm, Python and Go). --only, which can be
-             repeated, selects rows: the first request of flask, django, fastapi, express and nestjs; burst, memory, burst-plain
-             and leaving with Flask; the CPU time of go and hono
-  overload   guests that ask for three times the memory of their node, beside one with a booking (needs root)
-  endpoints  from the first answer of a new instance until all gateways use it
-  step       3,000 requests a second all at once, on a component that grows with load (needs wrk)
-  lost       from the loss of a machine until its instances run elsewhere
-  nodes      three servers, --workers (40) and --apps (1000) under traffic: machines are killed and return
-  machines   `shoal node autoscale` from 3 to --workers (40) machines and back, under rising and falling load
-  hollow     three servers, three workers and --nodes (5000) that run no guests, with --apps (10000) and --instances (150000).
-             They join and deploy; --only, which can be repeated, selects among idle, apply, rollout, commands, node, quarter and
-             leader. SHOAL_SCENARIO_SECONDS (600) limits each
-  pull       50 MiB from a registry, beside skopeo (needs it and docker-registry)
-  edge       files beside nginx, route policies, --sockets (10000) WebSockets and certificates, each beside its goal (needs wrk and
-             openssl; nginx, pebble and curl for their parts). --only, which can be repeated, selects among files,
-             policies, limit, idle, chat, broadcast, certificate, upstream, failover and tunnels
-  calls      CPU per request on three nodes with a hop, a link, a Store or a Queue, from Rust and JavaScript, each beside its goal (needs
-             wrk; npm, wasmtime, nginx and etcd for their rows). --only, which can be repeated, selects rows: hello, hop,
-             link-local, link-remote, read, read-keyvalue, write, write-keyvalue and message, each also with -js; hello-reused, read-spread,
-             hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime, link-remote-wasmtime, link-remote-js-wasmtime, hop-nginx, read-etcd, write-etcd and idle
-  drones     reports a second through the drone tracker on three nodes
-  --binary   measure the program BINARY instead of building one, as SHOAL_BINARY does
-  --against  measure the program BINARY in the same run, such as an older one or one without a profile, and show the ratios
-  --write    replace the tables that docs/benchmarks.md has of these figures, with their date";
+const USAGE: &str = "usage: cargo xtask bench [BENCHMARK] [OPTIONS]
+
+Cost (most need wrk):
+  headline    the default: the ten figures at the top of docs/benchmarks.md, and their chart (needs nginx and openssl)
+  calls       CPU time per request on three nodes, with a hop, a link, a Store or a Queue (some rows need npm, wasmtime or nginx)
+              --only: hello, hop, link-local, link-remote, read, read-keyvalue, write, write-keyvalue, message, each also with -js;
+              hello-reused, read-spread, idle, hop-nginx, hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime,
+              link-remote-wasmtime, link-remote-js-wasmtime
+  change      CPU time of one more `apply` on a worker and on the leader, with 100 and 2,000 apps and --workers (30)
+  rollout     time from `shoal apply` of compiled code to its first response
+  drones      reports per second through the drone tracker on three nodes
+  javascript  a TypeScript service compared with Node.js: an edit, a request, and the memory of --apps (100) services
+  python      a Flask service compared with gunicorn: an edit and a request
+  frameworks  programs with the manifests that `shoal init` writes (needs npm, Python and Go)
+              --only: flask, django, fastapi, express, nestjs (first request); burst, memory, burst-plain, leaving (Flask);
+              go, hono (CPU time)
+
+Load:
+  edge        files, rate limits, --sockets (10000) WebSockets and upstreams (needs wrk and nginx)
+              --only: files, limit, idle, chat, broadcast, upstream, failover, tunnels
+  step        a sudden load of 3,000 requests per second on an autoscaled component (needs wrk)
+  neighbors   how guests that use much CPU time and memory affect `hello`, and how `resources.cpu` divides a node (needs wrk)
+  density     busy apps with default settings on nodes with 1 and 4 GiB (needs root)
+  overload    guests that request three times their node's memory, next to a guest with reserved memory (needs root)
+  hostile     resources that a worker leaks in --rounds rounds of hostile guests; a full run has 10000
+  hollow      --nodes (5000) simulated workers with --apps (10000) and --instances (150000)
+              --only: idle, apply, rollout, commands, node, quarter, leader; SHOAL_SCENARIO_SECONDS (600) limits each
+
+Faults:
+  releases    failed requests when a release fails or hangs, at 1,000 requests per second
+  recovery    time from `kill -9` of the worker process to the next response
+  lost        time from the loss of a machine until its instances run elsewhere
+  nodes       --workers (40) and --apps (1000) under traffic, while machines are killed and return
+  cluster     leadership transfers and killed leaders on three servers (200 kills with --rounds 5)
+  store       writes, reads and killed leaders of a Store, compared with etcd (needs etcd)
+  jobs        100,000 tasks while a worker and the leader are killed
+
+Options:
+  --rounds N        number of rounds (5)
+  --seconds N       duration of a round (5; 2 for edge)
+  --only PART       run only this part; can be repeated
+  --binary BINARY   measure BINARY instead of a new release build; SHOAL_BINARY does the same
+  --against BINARY  also measure BINARY, such as an older release, and show the ratios
+  --write           update the tables of this benchmark in docs/benchmarks.md";
 
 /// What a benchmark works with.
 struct Context<'a> {
@@ -116,13 +107,12 @@ enum Measure {
     Whole(fn(&Context<'_>) -> Result<Vec<Section>>),
 }
 
-/// Of `nodes` and `machines`.
+/// The default size of `nodes`.
 const WORKERS: usize = 40;
 
-const BENCHMARKS: [(&str, Measure); 30] = [
+const BENCHMARKS: &[(&str, Measure)] = &[
     ("headline", Single(|bench, options| headline::measure(bench, options.rounds, options.seconds))),
     ("change", Single(|bench, options| change::measure(bench, options.workers.unwrap_or(change::WORKERS), options.rounds))),
-    ("requests", Whole(|run| Ok(vec![requests::measure(run.bench, run.old, run.options.rounds, run.options.seconds)?]))),
     (
         "calls",
         Whole(|&Context { root, bench, old, options }| {
@@ -136,22 +126,16 @@ const BENCHMARKS: [(&str, Measure); 30] = [
     ("recovery", Single(|bench, options| recovery::measure(bench, options.rounds * 2))),
     ("neighbors", Single(|bench, options| neighbors::measure(bench, options.rounds, options.seconds))),
     ("neighbors", Single(|bench, options| shares::measure(bench, options.rounds, options.seconds))),
-    ("jobs", Single(|bench, options| jobs::measure(bench, options.rounds))),
-    ("cold", Single(|bench, options| cold::measure(bench, options.rounds * 40))),
-    ("idle", Single(|bench, _| idle::measure(bench, 1_000))),
-    ("many", Single(|bench, _| many::measure(bench, 10_000, 100))),
+    ("jobs", Single(|bench, _| jobs::measure(bench))),
     ("density", Single(|bench, options| memory::density(bench, options.seconds))),
     ("overload", Single(|bench, options| memory::overload(bench, options.seconds))),
     ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
-    ("endpoints", Single(|bench, options| endpoints::measure(bench, options.rounds * 20))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
     ("nodes", Single(|bench, options| nodes::measure(bench, options.workers.unwrap_or(WORKERS), options.apps))),
-    ("machines", Single(|bench, options| machines::measure(bench, options.workers.unwrap_or(WORKERS)))),
     ("hollow", Single(|bench, options| hollow::measure(bench, options.hollow, &options.only))),
-    ("pull", Single(|bench, options| pull::measure(bench, options.rounds * 3))),
     ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds))),
     ("cluster", Several(|bench, options| cluster::measure(bench, options.rounds))),
     ("store", Several(|bench, options| cluster::measure_stores(bench, options.rounds))),
@@ -265,13 +249,14 @@ fn parse(arguments: &[String]) -> Result<Options> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn accepts_every_benchmark_of_the_usage() {
-        let (_, rest) = USAGE.split_once('[').unwrap();
-        for name in rest.split_once(']').unwrap().0.split('|') {
-            assert!(parse(&[name.to_owned()]).is_ok_and(|options| options.selection == name), "{name}");
-        }
+    fn the_usage_lists_exactly_the_benchmarks() {
+        let first_words = USAGE.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        let listed: BTreeSet<&str> = first_words.filter(|word| word.starts_with(char::is_alphabetic)).collect();
+        assert_eq!(listed, BENCHMARKS.iter().map(|(name, _)| *name).collect::<BTreeSet<_>>());
     }
 }

@@ -3,8 +3,6 @@
 
 mod baselines;
 mod deployment;
-mod etcd;
-mod grpc;
 mod load;
 mod row;
 mod table;
@@ -17,7 +15,7 @@ use super::{background_load::BackgroundLoad, client, nginx, processes, report::S
 use crate::{clients::Request, guests};
 use deployment::Deployment;
 use load::Sample;
-use row::{Guests, Language, Program, Row, Work};
+use row::{Guests, Language, Program, Row};
 use table::Outcome;
 
 /// Time for a new server to finish what it does at its start.
@@ -100,7 +98,6 @@ fn missing_tool(row: Row, guests: &Guests) -> Option<String> {
         Program::Shoal => None,
         Program::Wasmtime => requests::find_wasmtime().err().map(|error| error.to_string()),
         Program::Nginx => (!nginx::is_installed()).then(|| nginx::NEEDS.to_owned()),
-        Program::Etcd => (!etcd::is_installed()).then(|| etcd::NEEDS.to_owned()),
     }
 }
 
@@ -123,7 +120,6 @@ fn measure_round(run: &Run<'_>, guests: &Guests, outcomes: &mut [Outcome], failu
             Program::Shoal => programs.iter().map(on_shoal).collect(),
             Program::Wasmtime => baselines::wasmtime(row, guests, run.seconds).map(|sample| vec![sample]),
             Program::Nginx => baselines::nginx(run.seconds).map(|sample| vec![sample]),
-            Program::Etcd => etcd::measure(matches!(row.work, Work::Write(_)), run.seconds).map(|sample| vec![sample]),
         };
         match samples {
             Ok(samples) => outcome.add(&samples),

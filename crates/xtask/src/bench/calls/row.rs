@@ -43,7 +43,6 @@ pub enum Program {
     Shoal,
     Wasmtime,
     Nginx,
-    Etcd,
 }
 
 /// The components.
@@ -93,7 +92,6 @@ impl Row {
             Program::Shoal => "",
             Program::Wasmtime => "-wasmtime",
             Program::Nginx => "-nginx",
-            Program::Etcd => "-etcd",
         };
         format!("{work}{}{program}", self.language.suffix())
     }
@@ -101,8 +99,6 @@ impl Row {
     pub fn title(&self) -> String {
         let work = match (self.work, self.program) {
             (_, Program::Nginx) => return "nginx as a proxy, without its upstream".to_owned(),
-            (Work::Write(_), Program::Etcd) => return "etcd, a write by gRPC, without a guest".to_owned(),
-            (_, Program::Etcd) => return "etcd, a linearizable read by gRPC, without a guest".to_owned(),
             (Work::Idle, _) => return "an idle node: one server with its worker, no app".to_owned(),
             (Work::Hello, Program::Wasmtime) => "`hello` on `wasmtime serve`",
             (Work::ReusedHello, Program::Wasmtime) => "`hello` on `wasmtime serve`, each sandbox for 1,000 requests",
@@ -124,14 +120,11 @@ impl Row {
 
     /// The row of another program that does the same.
     pub fn baseline(&self) -> Option<Self> {
-        let without_guest = |work, program| Some(Self { work, language: Language::Rust, program });
         match self.work {
             _ if self.program != Program::Shoal => None,
             Work::Hello | Work::ReusedHello | Work::RemoteLink => Some(Self { program: Program::Wasmtime, ..*self }),
-            Work::Hop => without_guest(Work::Hop, Program::Nginx),
-            Work::Read(_) => without_guest(Work::Read(Interface::Http), Program::Etcd),
-            Work::Write(_) => without_guest(Work::Write(Interface::Http), Program::Etcd),
-            Work::LocalLink | Work::SpreadRead | Work::Message | Work::Idle => None,
+            Work::Hop => Some(Self { work: Work::Hop, language: Language::Rust, program: Program::Nginx }),
+            Work::LocalLink | Work::Read(_) | Work::Write(_) | Work::SpreadRead | Work::Message | Work::Idle => None,
         }
     }
 

@@ -158,7 +158,7 @@ mod tests {
             outcome("hop-nginx", &[64.0]),
             outcome("link-local", &[190.0, 380.0]),
             outcome("read", &[300.1]),
-            outcome("read-etcd", &[]),
+            outcome("hello-wasmtime", &[]),
             outcome("read-js", &[900.0]),
             outcome("idle", &[4_000.0]),
         ];
@@ -171,7 +171,7 @@ mod tests {
             `link-local`|190.0|1.90||0.50|9||
             |90.0|0.90||0.50||≤ 1.5 × `hello`|yes
             `read`|300.1|3.00|||9|≤ 3 × `hello`|**no**
-            `read-etcd`|skipped, needs it||||||
+            `hello-wasmtime`|skipped, needs it||||||
             `read-js`|900.0||||9|≤ 3 × `hello`|not measured
             `idle`|0.40 % of a core|||||≤ 0.5 % of a core|yes
         "#]]

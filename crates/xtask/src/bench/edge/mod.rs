@@ -1,9 +1,7 @@
-//! What a cluster does in place of a proxy: files, route policies, WebSockets, certificates and upstreams, each figure beside its goal. Must never
+//! What a cluster does in place of a proxy: files, rate limits, WebSockets and upstreams, each figure beside its goal. Must never
 //! hide a goal that is missed or a part that did not run.
 
-mod certificate;
 mod files;
-mod issuer;
 mod part;
 mod policies;
 mod sockets;
@@ -17,14 +15,12 @@ pub use part::Run;
 
 type Part = fn(&Run<'_>) -> Result<Vec<Figure>>;
 
-pub const PARTS: [(&str, Part); 10] = [
+pub const PARTS: [(&str, Part); 8] = [
     ("files", files::measure),
-    ("policies", policies::cost),
     ("limit", policies::limit),
     ("idle", sockets::idle),
     ("chat", sockets::chat),
     ("broadcast", sockets::broadcast),
-    ("certificate", certificate::measure),
     ("upstream", upstreams::cost),
     ("failover", upstreams::failover),
     ("tunnels", upstreams::tunnels),
@@ -42,7 +38,7 @@ pub fn measure(run: &Run<'_>, only: &[String]) -> Result<Section> {
         }
     }
     let how = format!("`cargo xtask bench edge`; medians of {} rounds; {}", run.rounds, background.finish()?);
-    let mut section = Section::new("Files, policies, WebSockets and certificates", &how, &["what", "measured", "goal", "met"]);
+    let mut section = Section::new("Files, rate limits, WebSockets and upstreams", &how, &["what", "measured", "goal", "met"]);
     for Figure { what, measured, goal } in figures {
         let (goal, met) = goal.map_or(("", ""), |(goal, is_met)| (goal, if is_met { "yes" } else { "**no**" }));
         section.row(vec![what, measured, goal.to_owned(), met.to_owned()]);

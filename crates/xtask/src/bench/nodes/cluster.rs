@@ -8,12 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::machine::Machine;
 use crate::{
-    bench::{client, many::with_salt, server::Bench},
+    bench::{client, server::Bench},
     clients::Connection,
     process,
 };
@@ -32,9 +32,6 @@ pub const RECOVERY_MAX: Duration = Duration::from_secs(30);
 /// Shortest pause between two looks at the cluster.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-/// Interval of the load reports of an idle worker.
-const LOAD_EVERY: Duration = Duration::from_millis(250);
-
 pub struct Cluster<'a> {
     bench: &'a Bench,
     /// The servers first.
@@ -47,23 +44,17 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn start(bench: &'a Bench, workers: usize) -> Result<Self> {
-        Self::start_with(bench, workers, &[])
-    }
-
-    /// The same with `variables` in the environment of every node.
-    pub fn start_with(bench: &'a Bench, workers: usize, variables: &[(&str, &str)]) -> Result<Self> {
         let mut cluster = Self { bench, machines: Vec::new(), apps: BTreeMap::new(), directory: tempfile::tempdir()? };
-        (1..=SERVERS).try_for_each(|number| cluster.join("server", number, variables))?;
+        (1..=SERVERS).try_for_each(|number| cluster.join("server", number))?;
         let voters = |view: Value| Some(view["members"].as_array()?.iter().filter(|member| member["role"] == "voter").count());
         poll(SETUP_TIMEOUT, || (voters(cluster.get("/v1/cluster")?)? == SERVERS).then_some(())).context("not every server votes")?;
-        (1..=workers).try_for_each(|number| cluster.join("worker", number, variables))?;
+        (1..=workers).try_for_each(|number| cluster.join("worker", number))?;
         Ok(cluster)
     }
 
-    fn join(&mut self, role: &str, number: usize, variables: &[(&str, &str)]) -> Result<()> {
+    fn join(&mut self, role: &str, number: usize) -> Result<()> {
         let join = self.machines.first().map(|first| (first.address("peer"), first.ready["join"][role].as_str().unwrap_or_default()));
         let mut machine = Machine::new(&self.bench.shoal, self.directory.path(), format!("{role}-{number}"), role == "server", join)?;
-        machine.set_variables(variables);
         machine.start()?;
         machine.wait_until_ready()?;
         self.machines.push(machine);
@@ -150,7 +141,10 @@ impl<'a> Cluster<'a> {
     /// The workers that follow each server, without its own, such as `13, 14, 13`.
     pub fn workers_per_server(&self) -> Result<String> {
         let servers = self.living().filter(|machine| machine.is_server);
-        Ok(servers.map(|server| workers_of(server.address("metrics"))).collect::<Result<Vec<_>>>()?.join(", "))
+        Ok(servers
+            .map(|server| Ok(client::metric(server.address("metrics"), "shoal_remote_workers")?.to_string()))
+            .collect::<Result<Vec<_>>>()?
+            .join(", "))
     }
 
     fn api(&self) -> &str {
@@ -176,19 +170,6 @@ pub fn poll<T>(limit: Duration, mut probe: impl FnMut() -> Option<T>) -> Option<
     None
 }
 
-/// A program without the gauge shows its workers by the rate of their load reports.
-fn workers_of(metrics: &str) -> Result<String> {
-    const INTERVALS: u32 = 8;
-    if let Ok(workers) = client::metric(metrics, "shoal_remote_workers") {
-        return Ok(workers.to_string());
-    }
-    let before = client::metric(metrics, "shoal_load_reports_total")?;
-    sleep(LOAD_EVERY * INTERVALS);
-    let reports = client::metric(metrics, "shoal_load_reports_total")? - before;
-    ensure!(reports >= 0.0, "a control plane restarted");
-    Ok(format!("about {:.0}", (reports / f64::from(INTERVALS) - 1.0).max(0.0)))
-}
-
 fn has_replicas(list: &Value, apps: &BTreeMap<String, usize>, living: &BTreeMap<String, usize>) -> bool {
     let mut ready: BTreeMap<&str, usize> = BTreeMap::new();
     for instance in ready_instances(list) {
@@ -201,6 +182,15 @@ fn has_replicas(list: &Value, apps: &BTreeMap<String, usize>, living: &BTreeMap<
 
 fn ready_instances(list: &Value) -> impl Iterator<Item = &Value> {
     list["items"].as_array().into_iter().flatten().filter(|instance| instance["phase"] == "ready" && instance["wanted"] == "run")
+}
+
+/// The component with an additional custom section, which makes it another artifact.
+fn with_salt(wasm: &[u8], number: usize) -> Vec<u8> {
+    let (name, salt) = (b"salt", number.to_le_bytes());
+    // Section id, size of the rest, size of the name, name, content. All sizes are below 128 and thus one byte.
+    let size = u8::try_from(1 + name.len() + salt.len()).expect("a dozen bytes");
+    let head = [0, size, u8::try_from(name.len()).expect("four bytes")];
+    [wasm, &head, name, &salt].concat()
 }
 
 fn manifest(name: &str, replicas: usize) -> String {

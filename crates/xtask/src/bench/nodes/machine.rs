@@ -46,11 +46,6 @@ impl Machine {
         Ok(Self { name, is_server, directory, command, supervisor: None, ready: Value::Null })
     }
 
-    /// Adds to the environment of its next start.
-    pub fn set_variables(&mut self, variables: &[(&str, &str)]) {
-        self.command.envs(variables.iter().copied());
-    }
-
     /// Call it on the main thread: the node stops when the thread that started it ends.
     pub fn start(&mut self) -> Result<()> {
         // There is none before the first start.

@@ -3,7 +3,7 @@
 
 pub(super) mod cluster;
 mod machine;
-pub(super) mod traffic;
+mod traffic;
 
 use std::{
     thread::sleep,

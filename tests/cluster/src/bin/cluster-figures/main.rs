@@ -1,15 +1,12 @@
 //! Measures a cluster and prints each result as a table in one line of JSON, for `cargo xtask bench cluster`. Owns what is measured; must never tune
 //! the product for it: it starts the binary as a user does.
 
-mod begin;
 mod etcd;
 mod failover;
 mod hollow;
 mod lost;
-mod queue;
 mod store;
 mod transfer;
-mod writes;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -21,15 +18,9 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   group KILLS         the same with every process of the leader's node
   lost KILLS          100,000 acknowledged writes while the leader is killed: how many are not there
   transfer COUNT      planned transfers: the longest pause between two acknowledged writes
-  writes SECONDS      64 clients that write Configs of 256 bytes
-  idle SECONDS        memory of control planes that nobody has asked for so long
-  begin ROUNDS        three empty directories to a quorum that answers
   store SECONDS       64 clients that write and read keys of a Store, beside etcd
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
   store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
-  store-postgres SECONDS
-                      64 clients that write and read keys of a Store in PostgreSQL, beside pgbench
-  queue SECONDS       64 clients that publish messages, and a component that consumes them
   hollow NODES APPS INSTANCES [SCENARIO]...
                       a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
                       commands, node, quarter and leader. SHOAL_SCENARIO_SECONDS (180) limits each";
@@ -55,13 +46,8 @@ async fn main() -> ExitCode {
         "group" => failover::measure(failover::Target::Node, count).await,
         "lost" => lost::measure(count).await,
         "transfer" => transfer::measure(count).await,
-        "writes" => writes::measure(Duration::from_secs(count.into())).await,
-        "idle" => begin::idle(Duration::from_secs(count.into())).await,
-        "begin" => begin::measure(count).await,
         "store" => store::throughput(Duration::from_secs(count.into())).await,
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
-        "store-postgres" => store::in_postgres(Duration::from_secs(count.into())).await,
-        "queue" => queue::throughput(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
         "hollow" if let Some(options) = hollow::Options::parse(&arguments[1..]) => hollow::measure(options).await,
         _ => {

@@ -1,14 +1,10 @@
 //! Stores beside etcd: throughput, the effect on the control plane, and the gap after a killed leader. Three servers each, one after the other.
 
-use std::{
-    ops::Range,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use cluster_tests::{
     cluster::Cluster,
     node,
-    postgres::{Postgres, SECRET},
     session::Session,
     store::{self, KEYS, STORE},
 };
@@ -19,10 +15,8 @@ use tokio::{task::JoinSet, time::timeout};
 
 use crate::{
     Table,
-    begin::anonymous_mebibytes,
     etcd::{Etcd, EtcdClient},
     millis, percentile,
-    writes::cpu_micros,
 };
 
 const CLIENTS: usize = 64;
@@ -143,68 +137,11 @@ pub async fn throughput(span: Duration) -> Table {
     }
 }
 
-/// The statements of one write: the lock of its bucket, the version, and the key. `UPSERT` alone has neither an order for watches nor a limit.
-const COUNT: &str = "UPDATE direct_parts SET revision = revision + 1, bytes = bytes + 1;";
-const UPSERT: &str = "INSERT INTO direct_entries VALUES (1, int8send(:key::bigint), :version, NULL, convert_to(repeat('x', 256), 'UTF8')) \
-    ON CONFLICT (space, key) DO UPDATE SET version = excluded.version, expires_at = excluded.expires_at, value = excluded.value;";
-
-/// What the bucket holds beside the keys that are measured: five times what the servers could.
-const FILL_BYTES: usize = 5 << 30;
-const FILL_VALUE_BYTES: usize = 256 << 10;
-const FILL_CLIENTS: usize = 8;
-
-/// Writes the values `numbers`, which PostgreSQL cannot compress. Returns the RssAnon of the largest server afterwards, in MiB.
-async fn fill(cluster: &Cluster, numbers: Range<usize>) -> f64 {
-    let random: Vec<u8> = std::iter::repeat_with(transport::random::<32>).flatten().take(FILL_VALUE_BYTES / 4 * 3).collect();
-    let value = Value::from(data_encoding::BASE64.encode(&random));
-    let mut writers = JoinSet::new();
-    for (first, address) in cluster.apis().iter().cycle().take(FILL_CLIENTS).enumerate() {
-        let (mut session, value, numbers) = (Session::new(address), value.clone(), numbers.clone());
-        writers.spawn(async move {
-            for number in numbers.skip(first).step_by(FILL_CLIENTS) {
-                let answer = session.call(Method::PUT, &format!("{KEYS}/fill-{number}"), Some(value.clone()), "", CALL_TIMEOUT).await;
-                assert!(answer.as_ref().is_ok_and(|(status, _)| status.is_success()), "{answer:?}");
-            }
-        });
-    }
-    writers.join_all().await;
-    cluster.nodes.iter().map(anonymous_mebibytes).fold(0.0, f64::max)
-}
-
-pub async fn in_postgres(span: Duration) -> Table {
-    let mut postgres = Postgres::start().await.expect("PostgreSQL is installed");
-    postgres.crash();
-    postgres.is_durable = true;
-    postgres.run().await;
-    let cluster = Cluster::with_fast_elections(3).await;
-    cluster.nodes[0].add_to_stores_and_queues(postgres.provider());
-    cluster.nodes[0].apply(&format!("{SECRET}---\n{}", STORE.replace("notes: {}", "notes: {maxBytes: 8Gi}"))).expect(0);
-    let values = FILL_BYTES / FILL_VALUE_BYTES;
-    let (early_mib, full_mib) = (fill(&cluster, 0..values / 10).await, fill(&cluster, values / 10..values).await);
-    postgres.sql("CHECKPOINT");
-    let processes: Vec<Pid> = cluster.nodes.iter().filter_map(|node| node.child("control-plane")).collect();
-    let mut rows = throughput_rows("Store in PostgreSQL", &cluster.apis(), shoal_client, &processes, span).await;
-    cluster.stop().await;
-    postgres.sql("CREATE TABLE direct_entries (LIKE shoal.entries INCLUDING ALL); CREATE TABLE direct_parts AS SELECT * FROM shoal.parts");
-    for (what, statements) in
-        [("the same statements, directly", format!("BEGIN;\n{COUNT}\n{UPSERT}\nCOMMIT;")), ("only the upsert, directly", UPSERT.to_owned())]
-    {
-        let script = format!("\\set key random(1, {KEY_COUNT})\n\\set version random(1, 1000000000)\n{statements}\n");
-        let rate = postgres.transactions_per_second(&script, CLIENTS, span.as_secs());
-        rows.push([what, &format!("{rate:.0}"), "", "", "", ""].map(str::to_owned).to_vec());
-    }
-    Table {
-        title: "A Store in PostgreSQL, beside statements sent directly",
-        how: format!(
-            "three servers and a database that flushes its log on one machine; {CLIENTS} clients use {KEY_COUNT} keys of {VALUE_BYTES} bytes for {} s, through \
-             the API or by pgbench with a transaction for each write; processor time is that of the three servers, without the database. The bucket also \
-             holds {} GiB; the largest server had {early_mib:.0} MiB of RssAnon after a tenth of them, and {full_mib:.0} MiB after all",
-            span.as_secs(),
-            FILL_BYTES >> 30
-        ),
-        head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],
-        rows,
-    }
+fn cpu_micros(pid: Pid) -> f64 {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).expect("the process runs");
+    let fields: Vec<&str> = stat.rsplit_once(") ").expect("a process has a name").1.split(' ').collect();
+    let ticks: f64 = [11, 12].iter().filter_map(|field| fields.get(*field)?.parse::<f64>().ok()).sum();
+    ticks * 1e6 / ticks_per_second()
 }
 
 /// Applies a changed Config every 20 ms for `span`, and returns the milliseconds of each.
