@@ -2,28 +2,21 @@
 //! because it is compiled before them.
 
 mod bench;
-mod clients;
-mod cluster;
 mod conformance;
 mod demo;
-mod docker_registry;
 mod engines;
 mod fleet;
 mod fuzz;
 mod guests;
-mod local_workers;
 mod overload;
 mod package;
 mod pebble;
-mod postgres;
 mod process;
 mod rehearse;
 mod release;
-mod signals;
 mod simulate;
 mod test;
 mod tidy;
-mod websocket;
 
 use std::{path::Path, process::ExitCode};
 

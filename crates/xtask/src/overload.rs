@@ -6,8 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-
-use crate::clients::Connection;
+use harness::http::Connection;
 
 const FACTOR: u32 = 10;
 

@@ -3,16 +3,16 @@
 use std::{
     fs,
     net::TcpListener,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::daemon::Daemon;
 use serde_json::json;
 
-use crate::{process, signals};
+use crate::process;
 
 pub const NEEDS: &str = "needs pebble, openssl and curl: apt-get install pebble openssl curl";
 
@@ -31,7 +31,7 @@ pub struct Pebble {
     api: String,
     /// The API of the name server.
     names: String,
-    processes: Vec<Child>,
+    processes: Vec<Daemon>,
 }
 
 pub fn is_installed() -> bool {
@@ -107,18 +107,7 @@ impl Pebble {
     fn spawn(&mut self, command: &mut Command) -> Result<()> {
         let log = fs::File::options().create(true).append(true).open(self.directory.join("pebble.log"))?;
         command.current_dir(&self.directory).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
-        self.processes.push(command.spawn().context(NEEDS)?);
+        self.processes.push(Daemon::spawn(command).context(NEEDS)?);
         Ok(())
-    }
-}
-
-impl Drop for Pebble {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }

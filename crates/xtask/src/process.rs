@@ -1,13 +1,13 @@
-//! Runs other programs, and finds processes and paths. Must never decide what to run.
+//! Runs cargo and other programs, and finds the directories of the repository.
 
 use std::{
     ffi::OsString,
-    fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
+pub use harness::command::{output, run};
 
 /// The root of the repository.
 pub fn root() -> PathBuf {
@@ -49,45 +49,4 @@ pub fn cache_directory() -> Result<PathBuf> {
 /// The target directory of the workspace at `root`.
 pub fn target_directory(root: &Path) -> PathBuf {
     root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
-}
-
-/// Runs `command` with its output on this terminal.
-pub fn run(command: &mut Command) -> Result<()> {
-    let shown = show(command);
-    let status = command.status().with_context(|| format!("starting `{shown}`"))?;
-    ensure!(status.success(), "`{shown}` failed: {status}");
-    Ok(())
-}
-
-/// Runs `command` and returns its standard output; an error has the end of its standard error.
-pub fn output(command: &mut Command) -> Result<String> {
-    let shown = show(command);
-    let output = command.output().with_context(|| format!("starting `{shown}`"))?;
-    if !output.status.success() {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let last: Vec<&str> = stderr.trim().lines().rev().take(4).collect();
-        bail!("`{shown}` failed: {}", last.into_iter().rev().collect::<Vec<_>>().join("; "));
-    }
-    String::from_utf8(output.stdout).with_context(|| format!("`{shown}` wrote something that is not text"))
-}
-
-/// The program and its first arguments, for messages.
-fn show(command: &Command) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args().take(4));
-    let name = |word: &std::ffi::OsStr| word.to_string_lossy().into_owned();
-    words.map(name).collect::<Vec<_>>().join(" ")
-}
-
-/// The child of `parent` that was started as `shoal internal ROLE`.
-pub fn child(parent: u32, role: &str) -> Result<u32> {
-    for entry in fs::read_dir("/proc")? {
-        let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let found = stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(1)?.parse::<u32>().ok());
-        let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        if found == Some(parent) && String::from_utf8_lossy(&command).contains(&format!("internal\0{role}")) {
-            return Ok(pid);
-        }
-    }
-    bail!("process {parent} has no child `{role}`")
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::Path,
     process::{Child, Command, Stdio},
 };
 
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::{
     DEADLINE, eventually,
     node::{children_of, kill},
+    postgres::find_program,
     raw,
 };
 
@@ -170,13 +171,4 @@ fn kill_tree(parent: Pid) {
     let children = children_of(parent);
     kill(parent);
     children.into_iter().for_each(kill_tree);
-}
-
-fn find_program(name: &str, package: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|directory| directory.join(name)).find(|program| program.is_file());
-    if found.is_none() {
-        test_support::skip(format!("there is no {name}; on Debian: apt-get install {package}"));
-    }
-    found
 }

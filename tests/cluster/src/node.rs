@@ -4,10 +4,14 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Child, Command, Output, Stdio},
+    process::{Command, Output, Stdio},
     sync::Arc,
 };
 
+use harness::{
+    processes,
+    supervisor::{self, Supervisor},
+};
 use rustix::process::{Pid, Signal};
 use serde_json::Value;
 
@@ -15,7 +19,8 @@ use crate::{binary, eventually, polling, shared_code::SharedCode};
 
 /// A running node on ports that the kernel chose. Killed when dropped.
 pub struct Node {
-    supervisor: Child,
+    /// Dropped first, which kills the node.
+    supervisor: Supervisor,
     /// Must be dropped before the directory.
     _shared_code: Option<Arc<SharedCode>>,
     directory: tempfile::TempDir,
@@ -102,27 +107,17 @@ impl Node {
     }
 
     async fn launch(directory: tempfile::TempDir, mut command: Command, shared_code: Option<Arc<SharedCode>>) -> Self {
-        let ready_file = directory.path().join("ready.json");
-        let _ = fs::remove_file(&ready_file);
-        let log = fs::OpenOptions::new().create(true).append(true).open(directory.path().join("stderr.log")).expect("a log file");
-        let mut supervisor = command.stdout(Stdio::null()).stderr(log).spawn().expect("the node starts");
+        let mut supervisor = Supervisor::spawn(&mut command, directory.path()).expect("the node starts");
         let ready: Value = eventually("the ready file", || {
-            if let Ok(Some(status)) = supervisor.try_wait() {
-                let log = fs::read_to_string(directory.path().join("stderr.log")).unwrap_or_default();
-                panic!("the node ended with {status}:\n{log}");
-            }
-            let text = fs::read_to_string(&ready_file).ok();
+            let ready = supervisor.ready().unwrap_or_else(|error| panic!("{error}:\n{}", supervisor.log()));
             // A node that joins starts instances before it is ready.
             if let Some(shared_code) = &shared_code {
                 shared_code.supply();
             }
-            async move { serde_json::from_str(&text?).ok() }
+            std::future::ready(ready)
         })
         .await;
-        let address = |key: &str| {
-            let text = ready[key].as_str().unwrap_or_default();
-            text.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches("/metrics").to_owned()
-        };
+        let address = |listener: &str| supervisor::address(&ready, listener).to_owned();
         Self {
             http: address("http"),
             https: address("https"),
@@ -212,17 +207,17 @@ impl Node {
 
     /// The server's standard error.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.directory.path().join("stderr.log")).unwrap_or_default()
+        self.supervisor.log()
     }
 
     /// The process id of the supervisor.
     pub fn supervisor(&self) -> Pid {
-        Pid::from_child(&self.supervisor)
+        to_pid(self.supervisor.id())
     }
 
     /// Process id of the running child `shoal internal ROLE`.
     pub fn child(&self, role: &str) -> Option<Pid> {
-        children_of(self.supervisor()).into_iter().find(|pid| command_line(*pid).contains(&format!("internal\0{role}")))
+        processes::child(self.supervisor.id(), role).ok().map(to_pid)
     }
 
     /// All children of the supervisor.
@@ -232,17 +227,13 @@ impl Node {
 
     /// Kills the supervisor with SIGKILL and returns the directory for a restart.
     pub fn kill_supervisor(mut self) -> tempfile::TempDir {
-        self.supervisor.kill().expect("the supervisor is killed");
-        self.supervisor.wait().expect("the supervisor is reaped");
+        self.supervisor.kill_alone();
         self.take_directory()
     }
 
     /// Kills the supervisor and all children with SIGKILL at once, like a power loss, and returns the directory.
     pub fn cut_power(mut self) -> tempfile::TempDir {
-        let children = self.children();
-        self.supervisor.kill().expect("the supervisor is killed");
-        children.into_iter().for_each(kill);
-        self.supervisor.wait().expect("the supervisor is reaped");
+        self.supervisor.kill();
         self.take_directory()
     }
 
@@ -259,14 +250,7 @@ impl Node {
 
     /// Waits until the supervisor exits and returns the exit code.
     pub async fn wait_for_exit(&mut self) -> i32 {
-        let supervisor = &mut self.supervisor;
-        eventually("the exit of the supervisor", || {
-            let ended = supervisor.try_wait().expect("a child can be waited for");
-            async move { ended }
-        })
-        .await
-        .code()
-        .unwrap_or(-1)
+        eventually("the exit of the supervisor", || std::future::ready(self.supervisor.exit_status())).await.code().unwrap_or(-1)
     }
 
     fn take_directory(&mut self) -> tempfile::TempDir {
@@ -279,10 +263,6 @@ impl Drop for Node {
         if std::thread::panicking() {
             eprintln!("--- server log\n{}", self.log());
         }
-        let children = self.children();
-        let _ = self.supervisor.kill();
-        let _ = self.supervisor.wait();
-        children.into_iter().for_each(kill);
     }
 }
 
@@ -295,9 +275,8 @@ pub fn server_command(data: &Path, ready: &Path) -> Command {
 
 /// The command `shoal server` or `shoal worker` on free ports.
 pub fn node_command(kind: &str, data: &Path, ready: &Path) -> Command {
-    let mut command = Command::new(binary());
-    command.arg(kind).arg("--data-dir").arg(data).arg("--ready-file").arg(ready);
-    command.args(["--http", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]).stdin(Stdio::null());
+    let mut command = supervisor::node_command(Command::new(binary()), kind, data, ready);
+    command.args(["--http", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]);
     command
 }
 
@@ -308,26 +287,24 @@ pub fn kill(pid: Pid) {
 
 /// Whether the process runs; a zombie does not.
 pub fn is_running(pid: Pid) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with('Z'))
+    processes::is_running(to_id(pid))
 }
 
 /// All children of a process.
 pub fn children_of(parent: Pid) -> Vec<Pid> {
-    let parent = parent.as_raw_nonzero().to_string();
-    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
-    processes
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok())
-        .filter(|pid| {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-            stat.rsplit_once(") ").and_then(|(_, rest)| rest.split(' ').nth(1)).is_some_and(|found| found == parent)
-        })
-        .filter_map(Pid::from_raw)
-        .collect()
+    processes::children(to_id(parent)).into_iter().map(to_pid).collect()
 }
 
 /// The command line of a process, with a NUL after each argument.
 pub fn command_line(pid: Pid) -> String {
-    let bytes = fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
+    processes::command_line(to_id(pid))
+}
+
+/// The process id in the form that `harness` takes.
+pub fn to_id(pid: Pid) -> u32 {
+    pid.as_raw_nonzero().get().unsigned_abs()
+}
+
+fn to_pid(id: u32) -> Pid {
+    Pid::from_raw(id.cast_signed()).expect("a process id is positive")
 }

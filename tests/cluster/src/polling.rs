@@ -5,10 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::programs::test_build_directory;
+pub use harness::wait::DEADLINE;
 
-/// Deadline of every wait, long enough for a slow, busy machine.
-pub const DEADLINE: Duration = Duration::from_secs(60);
+use crate::programs::test_build_directory;
 
 /// Longest pause after a probe that ran a command. A state that lasts for a second is still seen.
 const COMMAND_PAUSE_MAX: Duration = Duration::from_millis(300);

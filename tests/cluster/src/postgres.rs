@@ -1,27 +1,16 @@
 //! A PostgreSQL of a test's own, and the two back ends of Stores and Queues.
 
-use std::{
-    fs,
-    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-};
+use std::{fs, path::PathBuf};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
-use tempfile::TempDir;
+pub use harness::postgres::PASSWORD;
+use rustix::process::Signal;
 
 use crate::{
     eventually, free_address,
-    node::{CommandOutput, Node, children_of},
+    node::{CommandOutput, Node},
 };
 
-/// PostgreSQL refuses to run as root.
-const NOBODY: u32 = 65_534;
-
-/// Of the superuser `postgres`, and of the user `shoal`, who may create a schema and nothing else.
-pub const PASSWORD: &str = "secret";
-
-/// The Secret that [`Postgres::provider`] names.
+/// The Secret that [`Postgres::provider`] names. The user `shoal` may create a schema and nothing else.
 pub const SECRET: &str =
     "apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {name: db}\nspec: {data: {username: shoal, password: secret}}\n";
 
@@ -30,9 +19,7 @@ pub struct Postgres {
     pub address: String,
     /// The self-signed certificate for `localhost`, in PEM.
     pub certificate: String,
-    programs: PathBuf,
-    server: Option<Child>,
-    directory: TempDir,
+    server: harness::postgres::Postgres,
 }
 
 /// Where the Stores and Queues of a test are kept.
@@ -86,9 +73,7 @@ impl Backend {
 
 /// Looks in `PATH`, and where Debian keeps the programs of PostgreSQL. Without it the test is skipped aloud.
 pub fn find_program(name: &str, package: &str) -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|version| version.path().join("bin"));
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = versions.chain(std::env::split_paths(&path)).map(|directory| directory.join(name)).find(|program| program.is_file());
+    let found = harness::command::find(name);
     if found.is_none() {
         test_support::skip(format!("there is no {name}; on Debian: apt-get install {package}"));
     }
@@ -98,22 +83,14 @@ pub fn find_program(name: &str, package: &str) -> Option<PathBuf> {
 impl Postgres {
     /// None where it is not installed.
     pub async fn start() -> Option<Self> {
-        let programs = find_program("initdb", "postgresql")?.with_file_name("");
+        find_program("initdb", "postgresql")?;
+        let address = free_address();
+        let server = harness::postgres::Postgres::create(&address).expect("a database is created");
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
-        let (certificate, directory) = (certified.cert.pem(), tempfile::tempdir().expect("a directory"));
-        let files = [("password", PASSWORD), ("server.crt", &certificate), ("server.key", &certified.signing_key.serialize_pem())];
-        let mut owned = vec![directory.path().to_owned()];
-        for (name, text) in files {
-            let path = directory.path().join(name);
-            fs::write(&path, text).and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o600))).expect("it is written");
-            owned.push(path);
-        }
-        for path in owned.iter().filter(|_| geteuid().is_root()) {
-            std::os::unix::fs::chown(path, Some(NOBODY), Some(NOBODY)).expect("root may give a file away");
-        }
-        let mut postgres = Self { address: free_address(), certificate, programs, server: None, directory };
-        let flags = ["-D", "data", "--no-sync", "--username=postgres", "--auth=scram-sha-256", "--pwfile=password"];
-        CommandOutput::from(postgres.command("initdb").args(flags).output().expect("initdb runs")).expect(0);
+        let certificate = certified.cert.pem();
+        server.write_private("server.crt", &certificate).expect("the certificate is written");
+        server.write_private("server.key", &certified.signing_key.serialize_pem()).expect("the key is written");
+        let mut postgres = Self { address, certificate, server };
         postgres.run().await;
         postgres.sql(&format!("CREATE USER shoal PASSWORD '{PASSWORD}'; GRANT CREATE ON DATABASE postgres TO shoal"));
         Some(postgres)
@@ -121,33 +98,26 @@ impl Postgres {
 
     /// Starts the server, and waits until it answers.
     pub async fn run(&mut self) {
-        let mut command = self.command("postgres");
-        command.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-l", "--ssl_cert_file=../server.crt", "--ssl_key_file=../server.key"]);
-        command.arg("-F");
-        self.server = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("postgres runs"));
-        let is_ready = || self.command("pg_isready").output().expect("pg_isready runs").status.success();
+        self.server.start_with(&["-l", "--ssl_cert_file=../server.crt", "--ssl_key_file=../server.key"]).expect("postgres runs");
+        let is_ready = || self.server.command("pg_isready").output().expect("pg_isready runs").status.success();
         eventually("the database to answer", || std::future::ready(is_ready().then_some(()))).await;
     }
 
     /// Ends it without a checkpoint, so that its next start replays the log.
     pub fn crash(&mut self) {
-        self.signal_all(Signal::CONT);
-        if let Some(mut server) = self.server.take() {
-            let _ = kill_process(Pid::from_child(&server), Signal::QUIT);
-            let _ = server.wait();
-        }
+        self.server.crash();
     }
 
     /// Makes a standby, which gets nothing that is written from now on.
     pub fn make_lagging_standby(&self) {
         let flags = ["-D", "standby", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"];
-        CommandOutput::from(self.command("pg_basebackup").args(flags).output().expect("pg_basebackup runs")).expect(0);
+        CommandOutput::from(self.server.command("pg_basebackup").args(flags).output().expect("pg_basebackup runs")).expect(0);
     }
 
     /// Crashes the server, and promotes that standby on its address.
     pub async fn fail_over(&mut self) {
         self.crash();
-        let [data, standby] = ["data", "standby"].map(|name| self.directory.path().join(name));
+        let [data, standby] = ["data", "standby"].map(|name| self.server.directory().join(name));
         fs::remove_dir_all(&data).and_then(|()| fs::rename(standby, data)).expect("the standby takes its place");
         self.run().await;
         assert_eq!(self.sql("SELECT pg_promote()"), "t");
@@ -161,21 +131,17 @@ impl Postgres {
 
     /// Where `server.crt` and `server.key` are.
     pub fn directory(&self) -> &std::path::Path {
-        self.directory.path()
+        self.server.directory()
     }
 
     /// With `STOP` its connections stay open and silent, as behind a broken network.
     pub fn signal_all(&self, signal: Signal) {
-        let Some(server) = self.server.as_ref().map(Pid::from_child) else { return };
-        let _ = kill_process(server, signal);
-        for child in children_of(server) {
-            let _ = kill_process(child, signal);
-        }
+        self.server.signal_all(signal.as_raw());
     }
 
     /// The rows of `statements`, run by the superuser.
     pub fn sql(&self, statements: &str) -> String {
-        let output = self.command("psql").args(["-XAtq", "-c", statements]).output().expect("psql runs");
+        let output = self.server.command("psql").args(["-XAtq", "-c", statements]).output().expect("psql runs");
         CommandOutput::from(output).expect(0).out.trim().to_owned()
     }
 
@@ -186,29 +152,6 @@ impl Postgres {
 
     /// The line of a manifest.
     pub fn provider(&self) -> String {
-        format!("provider: {{url: \"{}\", secret: db}}", self.url())
-    }
-
-    fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.join(program));
-        if geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
-        let port = self.address.rsplit(':').next().expect("an address has a port");
-        command.current_dir(self.directory.path());
-        command.envs([
-            ("PGHOST", "127.0.0.1"),
-            ("PGPORT", port),
-            ("PGUSER", "postgres"),
-            ("PGPASSWORD", PASSWORD),
-            ("PGSSLMODE", "disable"),
-        ]);
-        command
-    }
-}
-
-impl Drop for Postgres {
-    fn drop(&mut self) {
-        self.crash();
+        self.server.provider()
     }
 }

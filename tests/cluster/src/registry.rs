@@ -5,10 +5,7 @@ use std::{
     io::{BufRead as _, BufReader},
     net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
 };
-
-use crate::eventually;
 
 /// `ana`, with the password `secret`.
 const HTPASSWD: &str = "ana:$2y$04$EFf0GB9Z3ZuzNsaC8FHZ5eJUhjSAHR1Vxw.tGwvH5EmU2U6EEZna6";
@@ -17,13 +14,13 @@ const HTPASSWD: &str = "ana:$2y$04$EFf0GB9Z3ZuzNsaC8FHZ5eJUhjSAHR1Vxw.tGwvH5EmU2
 pub struct Registry {
     /// `127.0.0.1:PORT`.
     pub host: String,
+    _server: harness::registry::Registry,
     directory: tempfile::TempDir,
-    process: Child,
 }
 
 /// Whether `program` is installed; if not, says that the test is skipped.
 pub fn is_installed(program: &str) -> bool {
-    let is_there = std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|one| one.join(program).is_file()));
+    let is_there = harness::command::find(program).is_some();
     if !is_there {
         test_support::skip(format!("`{program}` is not installed"));
     }
@@ -35,24 +32,13 @@ impl Registry {
     pub async fn start() -> Option<Self> {
         is_installed("docker-registry").then_some(())?;
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (root, host) = (directory.path(), crate::free_address());
-        let config = serde_json::json!({
-            "version": "0.1",
-            "storage": {"filesystem": {"rootdirectory": root.join("data")}},
-            "http": {"addr": host},
-            "auth": {"htpasswd": {"realm": "test", "path": root.join("htpasswd")}},
-        });
-        fs::write(root.join("htpasswd"), HTPASSWD).and_then(|()| fs::write(root.join("config.yml"), config.to_string())).expect("written");
-        let mut command = Command::new("docker-registry");
-        let process = command.arg("serve").arg(root.join("config.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let registry = Self { process: process.expect("it starts"), host, directory };
-        eventually("the registry", || std::future::ready(TcpStream::connect(&registry.host).ok())).await;
-        Some(registry)
+        let server = harness::registry::Registry::start(directory.path(), Some(HTPASSWD)).expect("the registry starts");
+        Some(Self { host: server.host.clone(), _server: server, directory })
     }
 
     /// Where it stores the blob with the digest `hex`.
     pub fn blob_file(&self, hex: &str) -> PathBuf {
-        self.directory.path().join(format!("data/docker/registry/v2/blobs/sha256/{}/{hex}/data", &hex[..2]))
+        self.directory.path().join(format!("registry/docker/registry/v2/blobs/sha256/{}/{hex}/data", &hex[..2]))
     }
 
     /// A directory for `DOCKER_CONFIG`, with the login of `ana`.
@@ -67,12 +53,6 @@ impl Registry {
 pub fn write_login(directory: &Path, host: &str, password: &str) {
     let config = serde_json::json!({"auths": {host: {"auth": data_encoding::BASE64.encode(format!("ana:{password}").as_bytes())}}});
     fs::create_dir_all(directory).and_then(|()| fs::write(directory.join("config.json"), config.to_string())).expect("written");
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
-    }
 }
 
 /// Returns the address of a server that calls `answer` with it, the head of each request in lower case, and the connection.

@@ -1,14 +1,8 @@
-//! Clients that send requests through all gateways, each on its own connection, one request at a time. Owns a minimal HTTP client; must never retry,
-//! so that every failure counts.
+//! A blocking HTTP/1.1 client. It never retries, so every failure counts.
 
 use std::{
-    io::{BufRead, BufReader, Read, Write},
+    io::{self, BufRead, BufReader, Read, Write},
     net::{TcpStream, ToSocketAddrs},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
-    thread::JoinHandle,
     time::Duration,
 };
 
@@ -19,91 +13,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limit of the bytes of a body.
 const ANSWER_BYTES_MAX: u64 = 8 << 20;
-
-/// State shared by all clients.
-#[derive(Default)]
-struct Shared {
-    is_stopping: AtomicBool,
-    answered: AtomicU64,
-    failed: AtomicU64,
-}
-
-/// What every client sends.
-#[derive(Clone)]
-pub struct Request {
-    pub method: &'static str,
-    pub host: String,
-    pub path: String,
-    pub body: String,
-}
-
-/// Running clients. They stop when this is dropped.
-pub struct Clients {
-    request: Request,
-    shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl Clients {
-    /// Creates a pool without clients, for requests to `path` of `host`.
-    pub fn new(host: &str, path: &str) -> Self {
-        Self::sending(Request { method: "GET", host: host.to_owned(), path: path.to_owned(), body: String::new() })
-    }
-
-    /// The same for any request.
-    pub fn sending(request: Request) -> Self {
-        Self { request, shared: Arc::default(), threads: Vec::new() }
-    }
-
-    /// Adds clients until there are `count`, over all `gateways` in turn.
-    pub fn grow(&mut self, count: usize, gateways: &[&str]) {
-        while self.threads.len() < count {
-            let gateway = gateways[self.threads.len() % gateways.len()].to_owned();
-            let (request, shared) = (self.request.clone(), Arc::clone(&self.shared));
-            self.threads.push(std::thread::spawn(move || work(&gateway, &request, &shared)));
-        }
-    }
-
-    /// Number of responses 200, and of failures.
-    pub fn counts(&self) -> (u64, u64) {
-        (self.shared.answered.load(Relaxed), self.shared.failed.load(Relaxed))
-    }
-
-    /// Stops all clients after their current request.
-    pub fn stop(&mut self) {
-        self.shared.is_stopping.store(true, Relaxed);
-        for thread in self.threads.drain(..) {
-            // A client that panicked has counted its earlier requests.
-            let _ = thread.join();
-        }
-        self.shared.is_stopping.store(false, Relaxed);
-    }
-}
-
-impl Drop for Clients {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-fn work(gateway: &str, Request { method, host, path, body }: &Request, shared: &Shared) {
-    let mut connection = None;
-    while !shared.is_stopping.load(Relaxed) {
-        let answered = connection.take().map_or_else(|| Connection::open(gateway), Ok).and_then(|mut open| {
-            let answer = if *method == "GET" { open.get(host, path) } else { open.request(method, host, path, &[], body) }?;
-            connection = answer.keeps_open.then_some(open);
-            Ok(answer.status == 200)
-        });
-        match answered {
-            Ok(true) => shared.answered.fetch_add(1, Relaxed),
-            Ok(false) | Err(_) => {
-                // Backoff: a rejecting gateway would get a hundred thousand requests per second.
-                std::thread::sleep(Duration::from_millis(50));
-                shared.failed.fetch_add(1, Relaxed)
-            }
-        };
-    }
-}
 
 /// A gateway's response.
 pub struct Answer {
@@ -176,6 +85,10 @@ impl Connection {
         Ok(bytes > 0)
     }
 
+    fn get_and_close(mut self, host: &str, path: &str) -> Result<Answer> {
+        self.get_with(host, &format!("/{}", path.trim_start_matches('/')), &[("Connection", "close")])
+    }
+
     fn send(&mut self, request: &str) -> Result<Answer> {
         let head = self.exchange_heads(request)?;
         let mut body = Vec::new();
@@ -222,6 +135,34 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// The status of `GET /` on a new connection.
+pub fn status(address: &str, host: &str) -> Result<u16> {
+    Ok(Connection::open(address)?.get_and_close(host, "/")?.status)
+}
+
+/// The status of a complete response, or 0 if the response is cut off or endless. A refused connection and a timeout are errors.
+pub fn complete_status(address: &str, host: &str, path: &str) -> Result<u16> {
+    match Connection::open(address)?.get_and_close(host, path) {
+        Ok(answer) => Ok(answer.status),
+        Err(error) if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::WouldBlock) => Err(error),
+        Err(_) => Ok(0),
+    }
+}
+
+/// The body of a response with status 200, on a new connection.
+pub fn body(address: &str, host: &str, path: &str) -> Result<String> {
+    let answer = Connection::open(address)?.get_and_close(host, path)?;
+    ensure!(answer.status == 200, "{host}{path} failed with status {}: {:.200}", answer.status, answer.body);
+    Ok(answer.body)
+}
+
+/// The value of `series`, with its labels, in the metrics at `address`.
+pub fn metric(address: &str, series: &str) -> Result<f64> {
+    let text = body(address, "localhost", "/metrics")?;
+    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
+    value.with_context(|| format!("no `{series}` in the metrics"))
 }
 
 #[cfg(test)]

@@ -3,17 +3,17 @@
 use std::{
     fs,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result};
 
-use crate::signals;
+use crate::daemon::Daemon;
 
 pub const NEEDS: &str = "needs nginx: apt-get install nginx-light";
 
 /// Stopped when dropped.
-pub struct Nginx(Child);
+pub struct Nginx(Daemon);
 
 pub fn is_installed() -> bool {
     Command::new(program()).arg("-v").output().is_ok()
@@ -36,19 +36,12 @@ impl Nginx {
         fs::write(&file, text)?;
         let mut command = Command::new(program());
         command.arg("-p").arg(directory).arg("-c").arg(&file).args(["-e", &format!("{name}.log")]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self).context(NEEDS)
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        Daemon::with_stop_signal(&mut command, libc::SIGTERM).map(Self).context(NEEDS)
     }
 
-    /// Of the parent of its processes.
+    /// The master process.
     pub fn id(&self) -> u32 {
         self.0.id()
-    }
-}
-
-impl Drop for Nginx {
-    /// Sends SIGTERM: after SIGKILL the worker processes would remain.
-    fn drop(&mut self) {
-        signals::terminate(self.0.id());
-        let _ = self.0.wait();
     }
 }

@@ -1,73 +1,94 @@
-//! A PostgreSQL of its own for a rehearsal. It lives in a temporary directory, and ends with its owner.
+//! A PostgreSQL server in a temporary directory.
 
 use std::{
     fs,
     io::Write as _,
-    os::unix::process::CommandExt as _,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
+    os::unix::{
+        fs::{PermissionsExt as _, chown},
+        process::CommandExt as _,
+    },
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result};
 
-use crate::{process, signals};
+use crate::{command, daemon::Daemon, processes, signals};
 
 pub const NEEDS: &str = "needs PostgreSQL: apt-get install postgresql";
 
-/// PostgreSQL refuses to run as root, and the rehearsal runs as root.
+/// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
 
-/// Of the user `postgres`.
-const PASSWORD: &str = "rehearsal";
+/// The password of the superuser `postgres`.
+pub const PASSWORD: &str = "secret";
 
+/// Stops when dropped.
 pub struct Postgres {
-    /// An IP address; the port is the usual one.
+    /// `IP`, or `IP:PORT`.
     address: String,
     programs: PathBuf,
-    server: Option<Child>,
+    server: Option<Daemon>,
     directory: tempfile::TempDir,
 }
 
-/// The directory of its programs: where Debian keeps them, or in `PATH`.
+/// The directory of PostgreSQL's programs.
 pub fn programs() -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|version| version.path().join("bin"));
-    versions
-        .chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()))
-        .find(|directory| directory.join("initdb").is_file())
+    Some(command::find("initdb")?.with_file_name(""))
 }
 
 impl Postgres {
-    /// Makes a database that will listen on `address`.
+    /// Creates a database that will listen on `address`, which is `IP` or `IP:PORT`.
     pub fn create(address: &str) -> Result<Self> {
         let directory = tempfile::tempdir()?;
-        std::os::unix::fs::chown(directory.path(), Some(NOBODY), Some(NOBODY))?;
-        let password = directory.path().join("password");
-        fs::write(&password, PASSWORD)?;
-        std::os::unix::fs::chown(password, Some(NOBODY), Some(NOBODY))?;
+        chown(directory.path(), other_user(), other_user())?;
         let postgres = Self { address: address.to_owned(), programs: programs().context(NEEDS)?, server: None, directory };
-        process::output(postgres.command("initdb").args(["--username=postgres", "--auth=scram-sha-256", "--pwfile=password"]))?;
-        let mut rules = fs::OpenOptions::new().append(true).open(postgres.directory.path().join("data/pg_hba.conf"))?;
+        postgres.write_private("password", PASSWORD)?;
+        let flags = ["--no-sync", "--username=postgres", "--auth=scram-sha-256", "--pwfile=password"];
+        command::output(postgres.command("initdb").args(flags))?;
+        let mut rules = fs::OpenOptions::new().append(true).open(postgres.directory().join("data/pg_hba.conf"))?;
         writeln!(rules, "host all all samenet scram-sha-256")?;
         Ok(postgres)
     }
 
-    /// Returns before it answers.
+    /// Returns before the server accepts connections.
     pub fn start(&mut self) -> Result<()> {
+        self.start_with(&[])
+    }
+
+    /// Like [`Self::start`], with additional flags.
+    pub fn start_with(&mut self, flags: &[&str]) -> Result<()> {
         let mut command = self.command("postgres");
-        command.args(["-h", &self.address, "-p", "5432", "-k", ""]).stdout(Stdio::null()).stderr(Stdio::null());
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
-        self.server = Some(command.spawn().context("starting postgres")?);
+        // Even without fsync (-F), a crash of the processes loses nothing.
+        command.args(["-h", self.host_and_port().0, "-k", "", "-F"]).args(flags).stdout(Stdio::null()).stderr(Stdio::null());
+        self.server = Some(Daemon::with_stop_signal(&mut command, libc::SIGQUIT).context("starting postgres")?);
         Ok(())
     }
 
-    /// Ends it without a checkpoint, so that its next start replays the log.
-    pub fn crash(&mut self) -> Result<()> {
-        let Some(mut server) = self.server.take() else { return Ok(()) };
-        if process::output(self.command("pg_ctl").args(["stop", "--mode=immediate", "--no-wait"])).is_err() {
-            server.kill()?;
-        }
-        Ok(server.wait().map(drop)?)
+    /// Stops the server without a checkpoint, so that its next start replays the log.
+    pub fn crash(&mut self) {
+        self.signal_all(libc::SIGCONT);
+        self.server = None;
+    }
+
+    pub fn signal_all(&self, signal: libc::c_int) {
+        let Some(server) = &self.server else { return };
+        // The server comes first, so that a stopped server forks no child that is missed.
+        signals::send(server.id(), signal);
+        processes::children(server.id()).into_iter().for_each(|child| signals::send(child, signal));
+    }
+
+    /// The parent of the data directory `data`.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Writes a file into [`Self::directory`] that only the server's user can read.
+    pub fn write_private(&self, name: &str, text: &str) -> Result<()> {
+        let path = self.directory().join(name);
+        fs::write(&path, text)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+        Ok(chown(path, other_user(), other_user())?)
     }
 
     /// The Secret `db`.
@@ -87,15 +108,31 @@ impl Postgres {
         format!("provider: {{url: \"postgres://{}/postgres?sslmode=disable\", secret: db}}", self.address)
     }
 
-    fn command(&self, program: &str) -> Command {
+    /// A PostgreSQL program that works on this database as the superuser.
+    pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
-        command.uid(NOBODY).gid(NOBODY).current_dir(self.directory.path()).args(["-D", "data"]);
+        if let Some(user) = other_user() {
+            command.uid(user).gid(user);
+        }
+        let (host, port) = self.host_and_port();
+        command.current_dir(self.directory()).envs([("PGDATA", "data"), ("PGHOST", host), ("PGPORT", port)]);
+        command.envs([("PGUSER", "postgres"), ("PGPASSWORD", PASSWORD), ("PGSSLMODE", "disable")]);
         command
+    }
+
+    fn host_and_port(&self) -> (&str, &str) {
+        self.address.split_once(':').unwrap_or((&self.address, "5432"))
     }
 }
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        let _ = self.crash();
+        self.crash();
     }
+}
+
+/// The user and group that run PostgreSQL in place of root.
+fn other_user() -> Option<u32> {
+    // SAFETY: geteuid has no arguments and cannot fail.
+    (unsafe { libc::geteuid() } == 0).then_some(NOBODY)
 }

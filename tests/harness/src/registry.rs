@@ -1,54 +1,45 @@
-//! Debian's `docker-registry` on loopback, without a login.
+//! Debian's `docker-registry` on loopback.
 
 use std::{
     fs,
-    net::{TcpListener, TcpStream},
-    os::unix::process::CommandExt as _,
+    net::TcpStream,
     path::Path,
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::{Command, Stdio},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::json;
 
-use crate::signals;
+use crate::{command, daemon::Daemon, ports::free_address, wait::wait_for};
 
 pub const NEEDS: &str = "needs a registry: apt-get install docker-registry";
 
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Killed when dropped.
+/// Stops when dropped.
 pub struct Registry {
     /// `127.0.0.1:PORT`.
     pub host: String,
-    process: Child,
+    _process: Daemon,
 }
 
 pub fn is_installed() -> bool {
-    Command::new("docker-registry").arg("--version").output().is_ok()
+    command::find("docker-registry").is_some()
 }
 
 impl Registry {
-    pub fn start(directory: &Path) -> Result<Self> {
-        let (host, config) = (TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string(), directory.join("registry.yml"));
+    /// Stores its data in `directory/registry`. With the text of an `htpasswd` file, it requires a login.
+    pub fn start(directory: &Path, htpasswd: Option<&str>) -> Result<Self> {
+        let host = free_address();
         let storage = json!({"filesystem": {"rootdirectory": directory.join("registry")}});
-        fs::write(&config, json!({"version": "0.1", "storage": storage, "http": {"addr": host}}).to_string())?;
-        let mut command = Command::new("docker-registry");
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
-        let process = command.arg("serve").arg(config).stdout(Stdio::null()).stderr(Stdio::null()).spawn().context(NEEDS)?;
-        let (registry, begin) = (Self { host, process }, Instant::now());
-        while TcpStream::connect(&registry.host).is_err() {
-            ensure!(begin.elapsed() < START_TIMEOUT, "the registry did not start");
-            std::thread::sleep(Duration::from_millis(20));
+        let mut config = json!({"version": "0.1", "storage": storage, "http": {"addr": host}});
+        if let Some(htpasswd) = htpasswd {
+            fs::write(directory.join("htpasswd"), htpasswd)?;
+            config["auth"] = json!({"htpasswd": {"realm": "test", "path": directory.join("htpasswd")}});
         }
-        Ok(registry)
-    }
-}
-
-impl Drop for Registry {
-    fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        let file = directory.join("registry.yml");
+        fs::write(&file, config.to_string())?;
+        let process = Daemon::spawn(Command::new("docker-registry").arg("serve").arg(file).stdout(Stdio::null()).stderr(Stdio::null()))
+            .context(NEEDS)?;
+        wait_for("the registry", || TcpStream::connect(&host).ok())?;
+        Ok(Self { host, _process: process })
     }
 }

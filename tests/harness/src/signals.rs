@@ -1,7 +1,9 @@
-//! Waits for Ctrl-C or the exit of a child. All signal calls of libc are in this file.
+//! Sends signals, and waits for Ctrl-C or the exit of a child.
 
 use std::{
     mem::MaybeUninit,
+    os::unix::process::CommandExt as _,
+    process::Command,
     ptr,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
@@ -17,7 +19,7 @@ pub enum Wake {
     Child,
 }
 
-/// The signals that this program handles by waiting, from [`Waiter::new`] to its exit.
+/// The signals that this program handles by waiting, from [`Waiter::block`] to its exit.
 pub struct Waiter {
     set: libc::sigset_t,
 }
@@ -25,7 +27,7 @@ pub struct Waiter {
 impl Waiter {
     /// Blocks SIGINT, SIGTERM and SIGCHLD in this thread. Call it before another thread exists, and after the last child was started, which would
     /// inherit the mask.
-    pub fn new() -> Self {
+    pub fn block() -> Self {
         let mut set = MaybeUninit::<libc::sigset_t>::uninit();
         // SAFETY: sigemptyset initializes the set that the calls after it read; all pointers live through the calls.
         let set = unsafe {
@@ -42,7 +44,7 @@ impl Waiter {
     /// Waits for one of the signals.
     pub fn wait(&self) -> Wake {
         let mut signal = 0;
-        // SAFETY: both pointers live through the call; the set was initialized in `new`.
+        // SAFETY: both pointers live through the call; the set was initialized in `block`.
         unsafe { libc::sigwait(&raw const self.set, &raw mut signal) };
         if signal == libc::SIGCHLD { Wake::Child } else { Wake::Stop }
     }
@@ -65,23 +67,29 @@ pub fn is_stop_caught() -> bool {
 
 /// Sends SIGTERM to the process `id`.
 pub fn terminate(id: u32) {
-    if let Ok(id) = i32::try_from(id) {
-        // SAFETY: kill takes two numbers; `id` is a child that was not waited for yet, so the number is still its own.
-        unsafe { libc::kill(id, libc::SIGTERM) };
-    }
+    send(id, libc::SIGTERM);
 }
 
 /// Sends SIGKILL to the process `id`.
 pub fn kill(id: u32) {
+    send(id, libc::SIGKILL);
+}
+
+/// The process may have exited already.
+pub fn send(id: u32, signal: libc::c_int) {
     if let Ok(id) = i32::try_from(id) {
-        // SAFETY: kill takes two numbers.
-        unsafe { libc::kill(id, libc::SIGKILL) };
+        // SAFETY: kill accesses no memory.
+        unsafe { libc::kill(id, signal) };
     }
 }
 
-/// Makes the kernel send SIGTERM to the calling process when its parent dies; for `pre_exec`.
-pub fn end_with_parent() -> std::io::Result<()> {
-    // SAFETY: prctl with these numbers touches no memory.
-    let done = unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) };
-    if done == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+/// Makes the kernel send SIGTERM to the process of `command` when the thread that spawns it ends.
+pub fn end_with_parent(command: &mut Command) {
+    // SAFETY: only prctl runs between fork and exec. It is async-signal-safe, and accesses no memory with these arguments.
+    unsafe {
+        command.pre_exec(|| match libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) {
+            0 => Ok(()),
+            _ => Err(std::io::Error::last_os_error()),
+        });
+    }
 }

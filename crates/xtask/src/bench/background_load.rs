@@ -3,8 +3,7 @@
 use std::{fs, time::Instant};
 
 use anyhow::{Context, Result};
-
-use super::processes;
+use harness::processes;
 
 /// Limit of cores used by others for valid absolute figures.
 const OTHERS_MAX: f64 = 0.12;
@@ -43,7 +42,5 @@ fn machine_micros() -> Result<f64> {
     let line = text.lines().next().context("a first line")?;
     let fields: Vec<f64> = line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
     let busy: f64 = [0, 1, 2, 5, 6].iter().filter_map(|index| fields.get(*index)).sum();
-    // SAFETY: sysconf reads a constant of the system and touches no memory of ours.
-    let per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
-    Ok(busy * 1e6 / f64::from(i32::try_from(per_second).context("ticks per second")?))
+    Ok(busy * processes::MICROS_PER_TICK)
 }

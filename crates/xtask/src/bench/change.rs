@@ -6,12 +6,12 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use harness::{cluster::SERVERS, processes, statistics::median};
 
 use super::{
     background_load::BackgroundLoad,
-    nodes::cluster::{Cluster, SERVERS, SETUP_TIMEOUT, poll},
-    processes,
-    report::{Section, median},
+    nodes::cluster::{Cluster, SETUP_TIMEOUT, poll},
+    report::Section,
     server::Bench,
 };
 
@@ -76,10 +76,10 @@ pub fn costs(bench: &Bench, workers: usize, rounds: usize) -> Result<[Cost; 2]> 
 
 fn round(cluster: &mut Cluster<'_>) -> Result<Cost> {
     let leader = cluster.machines[cluster.leader()?].control_plane()?;
-    let workers = cluster.machines[SERVERS..].iter().map(|machine| machine.supervisor()).collect::<Result<Vec<_>>>()?;
+    let workers = cluster.machines[SERVERS..].iter().map(|machine| machine.process.id()).collect::<Vec<_>>();
     let read = || {
-        let of_workers = workers.iter().map(|worker| processes::run_micros(*worker)).sum::<Result<f64>>()?;
-        Ok::<_, anyhow::Error>((Instant::now(), [of_workers / workers.len() as f64, processes::run_micros(leader)?]))
+        let of_workers = workers.iter().map(|worker| processes::cpu_micros(*worker)).sum::<Result<f64>>()?;
+        Ok::<_, anyhow::Error>((Instant::now(), [of_workers / workers.len() as f64, processes::cpu_micros(leader)?]))
     };
     let (idle_from, before) = read()?;
     sleep(IDLE_TIME);

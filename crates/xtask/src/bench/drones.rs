@@ -3,17 +3,10 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
+use harness::{cluster::Cluster, processes, statistics::median};
 
-use super::{
-    background_load::BackgroundLoad,
-    processes,
-    report::{Section, median},
-    server::Bench,
-};
-use crate::{
-    cluster::Cluster,
-    fleet::{Fleet, Options, Summary},
-};
+use super::{background_load::BackgroundLoad, report::Section, server::Bench};
+use crate::fleet::{Fleet, Options, Summary};
 
 const APP: &str = "drones";
 
@@ -64,7 +57,7 @@ pub fn measure(root: &Path, bench: &Bench, other: Option<&Bench>, rounds: usize)
 fn figures(root: &Path, bench: &Bench, rounds: usize) -> Result<Figures> {
     let directory = tempfile::tempdir()?;
     let cluster = deploy(root, &bench.shoal, directory.path())?;
-    let clock = || cluster.nodes.iter().map(|node| processes::run_micros(node.server.id())).sum::<Result<f64>>();
+    let clock = || cluster.nodes.iter().map(|node| processes::cpu_micros(node.process.id())).sum::<Result<f64>>();
     let (drones, seconds) = STEADY;
     let steady = fly(root, &cluster, drones, 1.0, drones as u64 * seconds)?;
     let (mut rates, mut micros) = (Vec::new(), Vec::new());

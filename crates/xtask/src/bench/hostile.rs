@@ -8,13 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{http, processes, wait::wait_for};
 
 use super::{
-    client,
     report::Section,
-    server::{Bench, Server, wait_for},
+    server::{Bench, Server},
 };
-use crate::process;
 
 /// The attacks of `hostile`, each in its own sandbox.
 const FRESH: [&str; 34] = [
@@ -110,11 +109,11 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
         (1..DEPLOY_ATTEMPTS).find_map(|_| apply().ok()).map_or_else(apply, Ok)?;
     }
     bench.apply(&server, "hello", "hello", false)?;
-    let worker = process::child(server.process.id(), "worker")?;
+    let worker = processes::child(server.process.id(), "worker")?;
     let mut statuses = BTreeMap::new();
     for _ in 0..WARM_UP_ROUNDS {
         round(&server, &mut statuses)?;
-        let loaded = || client::metric(&server.metrics, "shoal_worker_programs_loaded").ok();
+        let loaded = || http::metric(&server.metrics, "shoal_worker_programs_loaded").ok();
         wait_for("the unloading of every program", || loaded().filter(|programs| *programs == 0.0))?;
     }
     let before = Resources::measure_idle(&server, worker)?;
@@ -122,7 +121,7 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
         round(&server, &mut statuses)?;
     }
     let after = Resources::measure_idle(&server, worker)?;
-    ensure!(process::child(server.process.id(), "worker")? == worker, "the worker did not live through it");
+    ensure!(processes::child(server.process.id(), "worker")? == worker, "the worker did not live through it");
     before.check(&after)?;
     let mut section = Section::new(
         "Hostile guests",
@@ -146,8 +145,8 @@ fn round(server: &Server, statuses: &mut BTreeMap<u16, usize>) -> Result<()> {
     let start_attacks = (0..STARTS).map(|_| ("start.localhost", ""));
     let all = requests("hostile.localhost", &FRESH).chain(requests("shared.localhost", &SHARED)).chain(start_attacks);
     thread::scope(|scope| {
-        let attacks: Vec<_> = all.map(|(host, attack)| scope.spawn(move || client::complete_status(&server.http, host, attack))).collect();
-        let beside = client::status(&server.http, "hello.localhost")?;
+        let attacks: Vec<_> = all.map(|(host, attack)| scope.spawn(move || http::complete_status(&server.http, host, attack))).collect();
+        let beside = http::status(&server.http, "hello.localhost")?;
         ensure!(beside == 200, "`hello` answers {beside} beside the attacks");
         for attack in attacks {
             *statuses.entry(attack.join().expect("a client never panics")?).or_default() += 1;
@@ -175,11 +174,11 @@ struct Resources {
 impl Resources {
     /// Resources without live sandboxes and background tasks.
     fn measure_idle(server: &Server, worker: u32) -> Result<Self> {
-        let metric = |name| client::metric(&server.metrics, name);
+        let metric = |name| http::metric(&server.metrics, name);
         wait_for("the end of every sandbox", || metric("shoal_worker_sandboxes").ok().filter(|live| *live == 0.0))?;
         let (start, mut mebibytes) = (Instant::now(), f64::INFINITY);
         while start.elapsed() < TRIM_MAX {
-            mebibytes = mebibytes.min(anonymous_mebibytes(worker)?);
+            mebibytes = mebibytes.min(processes::status_mebibytes(worker, "RssAnon").context("the worker has exited")?);
             thread::sleep(Duration::from_millis(500));
         }
         // Counted last: tasks and connections end a moment after their sandbox.
@@ -202,13 +201,6 @@ impl Resources {
     fn row(&self, name: String) -> Vec<String> {
         vec![name, self.files.to_string(), self.threads.to_string(), self.tasks.to_string(), format!("{:.1}", self.mebibytes)]
     }
-}
-
-/// Anonymous memory of a process in mebibytes.
-fn anonymous_mebibytes(process: u32) -> Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let kibibytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim().strip_suffix(" kB")?.parse::<f64>().ok());
-    Ok(kibibytes.context("RssAnon of the worker")? / 1024.0)
 }
 
 #[cfg(test)]

@@ -3,11 +3,10 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
+use harness::{http, processes};
 
 use super::{
-    client,
     language::{Native, Project, Service, compare},
-    processes,
     report::Section,
     server::Bench,
 };
@@ -62,11 +61,11 @@ fn memory(project: &Project<'_>, services: usize) -> Result<[f64; 2]> {
         project.shoal("apply -f one.yaml --accept-permissions")?;
     }
     let ask = |address: &str, number: usize| {
-        ensure!(client::status(address, &format!("app-{number}.localhost"))? == 200, "service {number} fails");
+        ensure!(http::status(address, &format!("app-{number}.localhost"))? == 200, "service {number} fails");
         Ok(())
     };
     (0..services).try_for_each(|number| ask(&project.server.http, number))?;
-    let own = processes::proportional_mebibytes(processes::descendants(project.server.process.id())?);
+    let own = processes::proportional_mebibytes(processes::descendants(project.server.process.id()));
     let native = (0..services).map(|_| start_node_js(&project.directory)).collect::<Result<Vec<_>>>()?;
     native.iter().enumerate().try_for_each(|(number, one)| ask(&one.address, number))?;
     Ok([own, processes::proportional_mebibytes(native.iter().map(|one| one.process.id()))])

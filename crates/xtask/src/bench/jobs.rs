@@ -8,17 +8,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{cluster::Cluster, http, node::Node, signals};
 use serde_json::Value;
 
 use super::{
-    client,
     report::Section,
     server::{Bench, Server},
 };
-use crate::{
-    cluster::{Cluster, Node},
-    process, signals,
-};
+use crate::process;
 
 const RECORDED_TASKS: u64 = 100_000;
 
@@ -59,8 +56,7 @@ pub fn measure(bench: &Bench) -> Result<Section> {
     ensure!(wait_for_tasks(&cluster.nodes[0], RECORDED_TASKS / 2)? < RECORDED_TASKS, "the run ended before the leader was killed");
     let leader = cluster.leader()?.0.name.clone();
     let mut leader = cluster.nodes.remove(cluster.nodes.iter().position(|node| node.name == leader).context("the leader's node")?);
-    leader.processes()?.into_iter().for_each(signals::kill);
-    leader.server.wait()?;
+    leader.kill();
     wait_for_tasks(&cluster.nodes[0], RECORDED_TASKS)?;
     let seconds = begin.elapsed().as_secs_f64();
     let recorded = recorded_indexes(&cluster.nodes[0])?;
@@ -75,7 +71,7 @@ pub fn measure(bench: &Bench) -> Result<Section> {
 }
 
 fn get(node: &Node, path: &str) -> Result<Value> {
-    let body = client::body(node.api.trim_start_matches("http://"), "localhost", &format!("/v1/namespaces/default/{path}"))?;
+    let body = http::body(&node.api, "localhost", &format!("/v1/namespaces/default/{path}"))?;
     serde_json::from_str(&body).with_context(|| format!("reading {path}: {body:.200}"))
 }
 

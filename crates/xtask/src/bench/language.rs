@@ -4,15 +4,15 @@ use std::{
     fs,
     io::{BufRead as _, BufReader},
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     time::Instant,
 };
 
 use anyhow::{Context as _, Result, ensure};
+use harness::{daemon::Daemon, http, processes, statistics::median};
 
 use super::{
-    client, processes,
-    report::{Section, median},
+    report::Section,
     server::{Bench, Server},
     wrk,
 };
@@ -40,7 +40,7 @@ pub struct Project<'a> {
 
 /// The service without Shoal, stopped when dropped.
 pub struct Native {
-    pub process: Child,
+    pub process: Daemon,
     pub address: String,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Project<'a> {
         let (before, begin, text) = (used()?, Instant::now(), format!("edition {edition}"));
         fs::write(self.directory.join(self.service.file), self.service.source.replace("EDITION", &text))?;
         self.shoal("apply -f app.yaml --build --accept-permissions --no-gate")?;
-        ensure!(client::body(&self.server.http, HOST, "/")?.contains(&text), "the old code answers");
+        ensure!(http::body(&self.server.http, HOST, "/")?.contains(&text), "the old code answers");
         Ok(Edit { answer_seconds: begin.elapsed().as_secs_f64(), node_seconds: (used()? - before) / 1e6 })
     }
 }
@@ -99,7 +99,7 @@ pub fn compare(section: &mut Section, work: &str, [own, native]: [f64; 2]) {
 
 /// CPU microseconds of a request on Shoal and natively. Alternates between both servers; the first round warms them up.
 pub fn request_costs(server: &Server, host: &str, native: &Native, rounds: usize, seconds: u64) -> Result<[f64; 2]> {
-    let sides = [(&server.process, &server.http), (&native.process, &native.address)];
+    let sides = [(server.process.id(), &server.http), (native.process.id(), &native.address)];
     let mut costs = [Vec::new(), Vec::new()];
     for _ in 0..=rounds {
         for ((process, address), costs) in sides.into_iter().zip(&mut costs) {
@@ -109,28 +109,20 @@ pub fn request_costs(server: &Server, host: &str, native: &Native, rounds: usize
     Ok(costs.map(|costs| median(costs.into_iter().skip(1))))
 }
 
-fn request_micros(process: &Child, address: &str, host: &str, seconds: u64) -> Result<f64> {
-    let before = processes::cpu_micros(process.id())?;
+fn request_micros(process: u32, address: &str, host: &str, seconds: u64) -> Result<f64> {
+    let before = processes::cpu_micros(process)?;
     let headers = ["Authorization: Bearer t".to_owned()];
     let report = wrk::Run::start_with(address, host, "/orders?status=open", &headers, 4, seconds)?.finish()?;
     ensure!(report.requests > 0.0 && report.bad + report.socket_errors == 0.0, "requests have failed: {report:?}");
-    Ok((processes::cpu_micros(process.id())? - before) / report.requests)
+    Ok((processes::cpu_micros(process)? - before) / report.requests)
 }
 
 impl Native {
     /// `command` prints its port on loopback once it listens.
     pub fn start(command: &mut Command) -> Result<Self> {
-        let mut native = Self { process: command.stdout(Stdio::piped()).spawn()?, address: String::new() };
-        let line = native.process.stdout.take().and_then(|output| BufReader::new(output).lines().next());
+        let mut native = Self { process: Daemon::with_stop_signal(command.stdout(Stdio::piped()), libc::SIGTERM)?, address: String::new() };
+        let line = native.process.take_stdout().and_then(|output| BufReader::new(output).lines().next());
         native.address = format!("127.0.0.1:{}", line.context("the native server has ended")??);
         Ok(native)
-    }
-}
-
-impl Drop for Native {
-    /// With SIGTERM, so that it ends its workers.
-    fn drop(&mut self) {
-        let _ = Command::new("kill").arg(self.process.id().to_string()).status();
-        let _ = self.process.wait();
     }
 }

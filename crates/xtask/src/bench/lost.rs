@@ -2,22 +2,19 @@
 //! that, as after a power loss, its connections stay open. Must never stop a machine for so long that its return counts as a new one.
 
 use std::{
-    process::Command,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use harness::{cluster::Cluster, http, node::Node, processes, signals, statistics::percentile, wait::wait_for};
 
 use super::{
     background_load::BackgroundLoad,
-    client, processes,
     report::Section,
-    report::percentile,
-    server::{Bench, scaled_app, wait_for},
+    server::{Bench, scaled_app},
 };
-use crate::cluster::{Cluster, Node};
 
 const HOST: &str = "lean.localhost";
 
@@ -73,10 +70,10 @@ fn stop_node(cluster: &Cluster, leads: bool, losses: &mut Losses) -> Result<()> 
     let lost = if leads { leader } else { follower };
     let other = cluster.nodes.iter().find(|node| node.name != lost.name).context("another node")?;
     let is_over = AtomicBool::new(false);
-    let gateway = other.http.trim_start_matches("http://").trim_end_matches('/');
+    let gateway = other.address("http");
     thread::scope(|scope| {
         let client = scope.spawn(|| send_requests(gateway, &is_over));
-        signal(lost, "STOP")?;
+        signal(lost, libc::SIGSTOP);
         let begin = Instant::now();
         let back = wait_for("the instances", || {
             let nodes = other.ready_instances("lean").ok()?;
@@ -84,7 +81,7 @@ fn stop_node(cluster: &Cluster, leads: bool, losses: &mut Losses) -> Result<()> 
             (elsewhere >= INSTANCES).then(|| begin.elapsed())
         });
         is_over.store(true, Ordering::Relaxed);
-        signal(lost, "CONT")?;
+        signal(lost, libc::SIGCONT);
         let (slowest, failed) = client.join().expect("a client never panics");
         losses.back_ms.push(back?.as_secs_f64() * 1e3);
         losses.slowest_ms.push(slowest.as_secs_f64() * 1e3);
@@ -98,7 +95,7 @@ fn send_requests(gateway: &str, is_over: &AtomicBool) -> (Duration, usize) {
     let (mut slowest, mut failed) = (Duration::ZERO, 0);
     while !is_over.load(Ordering::Relaxed) {
         let begin = Instant::now();
-        failed += usize::from(!client::status(gateway, HOST).is_ok_and(|status| status == 200));
+        failed += usize::from(!http::status(gateway, HOST).is_ok_and(|status| status == 200));
         slowest = slowest.max(begin.elapsed());
         thread::sleep(PAUSE);
     }
@@ -106,9 +103,6 @@ fn send_requests(gateway: &str, is_over: &AtomicBool) -> (Duration, usize) {
 }
 
 /// Sends `signal` to all processes of `node`.
-fn signal(node: &Node, signal: &str) -> Result<()> {
-    let processes = processes::descendants(node.server.id())?.into_iter().map(|pid| pid.to_string());
-    let status = Command::new("kill").arg(format!("-{signal}")).args(processes).status()?;
-    ensure!(status.success(), "`kill -{signal}` failed for {}", node.name);
-    Ok(())
+fn signal(node: &Node, signal: libc::c_int) {
+    processes::descendants(node.process.id()).into_iter().for_each(|pid| signals::send(pid, signal));
 }

@@ -6,10 +6,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use harness::http;
 use test_support::control_group::ControlGroup;
 
 use super::{
-    client,
     report::Section,
     server::{Bench, Server},
 };
@@ -29,7 +29,7 @@ pub fn density(bench: &Bench, seconds: u64) -> Result<Section> {
     for (mebibytes, apps) in [(1_024, 200), (4_096, 1_000)] {
         let (group, server) = start(bench, mebibytes, "hello", apps)?;
         let statuses = load(&server, (0..apps).map(host).collect(), "/", Duration::from_secs(1), seconds);
-        let metric = |name| client::metric(&server.metrics, name);
+        let metric = |name| http::metric(&server.metrics, name);
         section.row(vec![
             mebibytes.to_string(),
             apps.to_string(),
@@ -63,7 +63,7 @@ pub fn overload(bench: &Bench, seconds: u64) -> Result<Section> {
         count(&hungry, |status| status == 200),
         count(&hungry, |status| status == 503),
         count(&hungry, |status| status != 200 && status != 503),
-        client::metric(&server.metrics, "shoal_worker_node_memory_ended_total")?.to_string(),
+        http::metric(&server.metrics, "shoal_worker_node_memory_ended_total")?.to_string(),
         count(&neighbor, |status| status == 200),
         count(&neighbor, |status| status != 200),
         group.kills().context("the kernel counts no kills")?.to_string(),
@@ -99,7 +99,7 @@ fn load(server: &Server, hosts: Vec<String>, path: &str, every: Duration, second
         let (mut statuses, mut due) = (Vec::new(), stagger * number);
         while due.as_secs() < seconds {
             thread::sleep(due.saturating_sub(begin.elapsed()));
-            statuses.push(client::complete_status(&server.http, host, path).unwrap_or(0));
+            statuses.push(http::complete_status(&server.http, host, path).unwrap_or(0));
             due = (due + every).max(begin.elapsed());
         }
         statuses

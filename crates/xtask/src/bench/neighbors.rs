@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use harness::{http, statistics::median};
 
 use super::{
     background_load::BackgroundLoad,
-    client,
-    report::{Section, median},
+    report::Section,
     server::{Bench, Server},
     wrk::{self, Report, Run},
 };
@@ -44,7 +44,7 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     wrk::load(&server.http, "hello.localhost", CONNECTIONS, 1)?;
     // Their metrics exist after the first request.
     for app in NOISY {
-        client::complete_status(&server.http, &format!("{app}.localhost"), "/")?;
+        http::complete_status(&server.http, &format!("{app}.localhost"), "/")?;
     }
     let others = BackgroundLoad::start()?;
     for _ in 0..rounds {
@@ -113,5 +113,5 @@ impl Measured {
 /// Processor time used by the guests of `app`.
 fn cpu_seconds(server: &Server, app: &str) -> Result<f64> {
     let series = format!("shoal_component_cpu_seconds_total{{namespace=\"default\",app=\"{app}\",component=\"web\"}}");
-    client::metric(&server.metrics, &series)
+    http::metric(&server.metrics, &series)
 }

@@ -7,16 +7,17 @@ use anyhow::Result;
 use super::server::Bench;
 use crate::process;
 
-/// Builds the programs of `packages` for release, and returns the path of `program`.
-pub fn build(root: &Path, packages: &[&str], program: &str) -> Result<PathBuf> {
+/// Builds `program` for release and returns its path. The packages are always the same, so that dependencies are compiled once.
+pub fn build(root: &Path, program: &str) -> Result<PathBuf> {
     let mut cargo = process::cargo();
-    cargo.args(["build", "--release", "--bins"]).args(packages.iter().flat_map(|package| ["--package", package]));
+    cargo.args(["build", "--release", "--package", "shoal", "--package", "cluster-tests", "--bin", program]);
     process::run(cargo.current_dir(root))?;
     Ok(process::target_directory(root).join("release").join(program))
 }
 
-/// A program of `tests/cluster`: the one beside the measured program, or else a new build, since a package has none.
+/// A program of `tests/cluster`. It is built, unless a measured program from elsewhere has it in its directory.
 pub fn helper(bench: &Bench, name: &str) -> Result<PathBuf> {
     let beside = bench.shoal.with_file_name(name);
-    if beside.is_file() { Ok(beside) } else { build(&process::root(), &["cluster-tests"], name) }
+    let is_own_build = beside.starts_with(process::target_directory(&process::root()).join("release"));
+    if beside.is_file() && !is_own_build { Ok(beside) } else { build(&process::root(), name) }
 }

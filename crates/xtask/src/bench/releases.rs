@@ -8,14 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use harness::{cluster::SERVERS, http::Connection, wait::wait_for};
 
-use super::{
-    background_load::BackgroundLoad,
-    nodes::cluster::{Cluster, SERVERS},
-    report::Section,
-    server::{Bench, wait_for},
-};
-use crate::{clients::Connection, process};
+use super::{background_load::BackgroundLoad, nodes::cluster::Cluster, report::Section, server::Bench};
+use crate::process;
 
 const REQUESTS_PER_SECOND: u32 = 1_000;
 const CONNECTIONS: u32 = 100;

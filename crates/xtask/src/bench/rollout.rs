@@ -3,14 +3,9 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use harness::{http, statistics::percentile, wait::wait_for};
 
-use super::{
-    background_load::BackgroundLoad,
-    client,
-    report::Section,
-    report::percentile,
-    server::{Bench, wait_for},
-};
+use super::{background_load::BackgroundLoad, report::Section, server::Bench};
 
 pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
     let server = bench.start()?;
@@ -22,7 +17,7 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
         let host = format!("{name}.localhost");
         let start = Instant::now();
         bench.apply(&server, &name, "hello", true)?;
-        wait_for("the first 200", || client::status(&server.http, &host).ok().filter(|status| *status == 200))?;
+        wait_for("the first 200", || http::status(&server.http, &host).ok().filter(|status| *status == 200))?;
         millis.push(start.elapsed().as_secs_f64() * 1e3);
     }
     let mut again = Vec::new();

@@ -2,11 +2,11 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::{Command, Stdio},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
+use harness::supervisor::{self, ANY_PORT, READY_FILE, Supervisor};
 
 /// Inputs of all benchmarks.
 pub(crate) struct Bench {
@@ -18,7 +18,7 @@ pub(crate) struct Bench {
 
 /// A server started for one benchmark, stopped when dropped.
 pub(crate) struct Server {
-    pub(crate) process: Child,
+    pub(crate) process: Supervisor,
     pub(crate) directory: tempfile::TempDir,
     /// `127.0.0.1:PORT` of the gateway.
     pub(crate) http: String,
@@ -37,31 +37,14 @@ impl Bench {
     }
 
     /// `program` must become the measured one.
-    pub(crate) fn start_through(mut program: Command, flags: &[&str]) -> Result<Server> {
+    pub(crate) fn start_through(program: Command, flags: &[&str]) -> Result<Server> {
         let directory = tempfile::tempdir()?;
-        let ready = directory.path().join("ready.json");
-        let log = std::fs::File::create(directory.path().join("stderr.log"))?;
-        let process = program
-            .arg("server")
-            .arg("--data-dir")
-            .arg(directory.path().join("data"))
-            .arg("--ready-file")
-            .arg(&ready)
-            .args(["--api", "127.0.0.1:0", "--http", "127.0.0.1:0", "--metrics", "127.0.0.1:0"])
-            .args(["--peer", "127.0.0.1:0", "--mesh", "127.0.0.1:0"])
-            .args(flags)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .context("starting the server")?;
-        let ready_file =
-            wait_for("the server's ready file", || serde_json::from_str::<serde_json::Value>(&std::fs::read_to_string(&ready).ok()?).ok())?;
-        let address = |key: &str| {
-            let url = ready_file[key].as_str().with_context(|| format!("`{key}` in the ready file"))?;
-            Ok::<_, anyhow::Error>(url.trim_start_matches("http://").trim_end_matches("/metrics").trim_end_matches('/').to_owned())
-        };
-        Ok(Server { http: address("http")?, api: address("api")?, metrics: address("metrics")?, process, directory })
+        let mut command = supervisor::node_command(program, "server", &directory.path().join("data"), &directory.path().join(READY_FILE));
+        command.args(["--api", "--http", "--metrics", "--peer", "--mesh"].into_iter().flat_map(|flag| [flag, ANY_PORT])).args(flags);
+        let mut process = Supervisor::spawn(&mut command, directory.path())?;
+        let ready = process.wait_until_ready()?;
+        let [http, api, metrics] = ["http", "api", "metrics"].map(|listener| supervisor::address(&ready, listener).to_owned());
+        Ok(Server { process, directory, http, api, metrics })
     }
 
     /// Applies the app `name` with the guest `guest` and the host `name.localhost`.
@@ -103,8 +86,7 @@ impl Bench {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = Command::new("kill").arg(self.process.id().to_string()).status();
-        let _ = self.process.wait();
+        let _ = self.process.stop();
     }
 }
 
@@ -125,16 +107,4 @@ pub fn scaled_app(components: &Path, directory: &Path, guest: &str, scale: &str)
 /// The host of an app with the guest `guest`.
 pub fn host(guest: &str) -> String {
     format!("{}.localhost", guest.replace('_', "-"))
-}
-
-/// Polls `probe` until it returns a value.
-pub(crate) fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> Result<T> {
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(60) {
-        if let Some(value) = probe() {
-            return Ok(value);
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    bail!("waited a minute in vain for {what}")
 }

@@ -7,11 +7,12 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use harness::{http, statistics::median};
 
 use super::{
     background_load::BackgroundLoad,
-    client, jobs,
-    report::{Section, median},
+    jobs,
+    report::Section,
     server::{Bench, Server},
     wrk::{self, Run},
 };
@@ -111,7 +112,7 @@ fn cpu_seconds(server: &Server, load: Load) -> Result<f64> {
         Load::Job(job) => (job, "task"),
         Load::Hello => ("hello", "web"),
     };
-    client::metric(
+    http::metric(
         &server.metrics,
         &format!("shoal_component_cpu_seconds_total{{namespace=\"default\",app=\"{app}\",component=\"{component}\"}}"),
     )

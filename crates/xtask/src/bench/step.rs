@@ -7,14 +7,14 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use harness::{cluster::Cluster, statistics::median, wait::wait_for};
 
 use super::{
     background_load::BackgroundLoad,
-    report::{Section, median},
-    server::{Bench, scaled_app, wait_for},
+    report::Section,
+    server::{Bench, scaled_app},
     wrk::{self, Run},
 };
-use crate::cluster::Cluster;
 
 /// Each request takes 100 ms: 3,000 requests per second.
 const CONNECTIONS: u32 = 300;
@@ -69,7 +69,7 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
 fn step(cluster: &Cluster, seconds: u64) -> Result<Step> {
     let count = || -> Result<usize> { Ok(cluster.ready_instances("slow")?.values().sum()) };
     wait_for("one instance", || count().ok().filter(|count| *count == 1))?;
-    let gateway = cluster.nodes[0].http.trim_start_matches("http://").trim_end_matches('/');
+    let gateway = cluster.nodes[0].address("http");
     let begin = Instant::now();
     let run = Run::start(gateway, "slow.localhost", PATH, CONNECTIONS, seconds)?;
     let mut instances = 1;

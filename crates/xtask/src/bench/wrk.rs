@@ -7,6 +7,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
+/// The connections with which the CPU time per request is measured.
+pub const CONNECTIONS: u32 = 64;
+
 /// Result of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Report {

@@ -11,9 +11,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::wait::wait_for;
 
 use crate::{
-    bench::server::{Bench, Server, wait_for},
+    bench::server::{Bench, Server},
     process,
 };
 use programs::{Expected, Probe, probes};

@@ -7,8 +7,9 @@ mod tour;
 use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Result, ensure};
+use harness::cluster::Cluster;
 
-use crate::{cluster::Cluster, fleet::Options, guests, process};
+use crate::{fleet::Options, guests, process};
 
 const USAGE: &str = "usage: cargo xtask demo [--once] [--release]
   --release   build with all optimizations, which takes much longer, and fly the full fleet

@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::cluster::Cluster;
 
-use crate::{
-    cluster::Cluster,
-    fleet::{Fleet, Options, View, now_ms},
-};
+use crate::fleet::{Fleet, Options, View, now_ms};
 
 const DRONES: usize = 60;
 const CALM_DRONES: usize = 10;

@@ -6,13 +6,12 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-
-use crate::{
+use harness::{
     cluster::Cluster,
-    fleet::{Fleet, Options},
-    process,
     signals::{Waiter, Wake},
 };
+
+use crate::fleet::{Fleet, Options};
 
 /// How many drones fly.
 pub struct FleetSize {
@@ -40,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub fn run(cluster: &mut Cluster, options: Options, size: FleetSize, broken_release: &[&str]) -> Result<()> {
     let help = help(cluster, &size, &broken_release.join(" "))?;
     // After the last child process and before the first thread: both inherit the blocked signals.
-    let signals = Waiter::new();
+    let signals = Waiter::block();
     let (interrupt, interrupted) = mpsc::channel();
     std::thread::spawn(move || {
         while signals.wait() != Wake::Stop {}
@@ -75,7 +74,7 @@ fn help(cluster: &Cluster, size: &FleetSize, broken_release: &str) -> Result<Str
     let nodes: String = cluster
         .nodes
         .iter()
-        .map(|node| format!("\n{}   API {}   gateway {}   log {}", node.name, node.api, node.http, node.log.display()))
+        .map(|node| format!("\n{}   API {}   gateway {}   log {}", node.name, node.api, node.http, node.process.log_path().display()))
         .collect();
     let (leader, other) = cluster.leader()?;
     Ok(format!(
@@ -91,7 +90,7 @@ fn help(cluster: &Cluster, size: &FleetSize, broken_release: &str) -> Result<Str
         port = other.http.rsplit(':').next().unwrap_or_default().trim_end_matches('/'),
         indent = "",
         api = other.api,
-        control = process::child(leader.server.id(), "control-plane")?,
+        control = leader.control_plane()?,
         whole = leader.processes()?.map(|id| id.to_string()).join(" "),
         leader = leader.name,
         calm = size.calm,
@@ -101,7 +100,7 @@ fn help(cluster: &Cluster, size: &FleetSize, broken_release: &str) -> Result<Str
 
 fn remove_ended_nodes(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes.retain_mut(|node| {
-        let status = node.server.try_wait().ok().flatten();
+        let status = node.process.exit_status();
         status.inspect(|status| println!("{} ended with {status}; the others go on", node.name)).is_none()
     });
     ensure!(!cluster.nodes.is_empty(), "every node has ended");

@@ -3,8 +3,7 @@
 use std::{net::IpAddr, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-
-use crate::clients::{Answer, Connection};
+use harness::http::{Answer, Connection};
 
 /// Longer than the 5 s for which a store or queue waits for a leader.
 const TIMEOUT: Duration = Duration::from_secs(8);

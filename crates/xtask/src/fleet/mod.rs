@@ -15,10 +15,11 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
+use harness::signals::{Waiter, Wake};
 
 use self::{drone::Drone, gateways::Target, sender::Control, viewer::Viewer};
+
 pub use self::{drone::now_ms, options::Options, viewer::View};
-use crate::signals::{Waiter, Wake};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -28,7 +29,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The arguments are wrong, the API rejects a report or stays unreachable, or a report is lost.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = Options::parse(root, arguments)?;
-    let signals = Waiter::new();
+    let signals = Waiter::block();
     let (interrupt, interrupted) = mpsc::channel();
     std::thread::spawn(move || {
         while signals.wait() != Wake::Stop {}

@@ -9,14 +9,16 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::Cluster,
+    load::{Clients, Request},
+};
 
 use crate::{
     bench::{
         calls, drones,
         server::{self, Bench},
     },
-    clients::{Clients, Request},
-    cluster::Cluster,
     guests,
 };
 

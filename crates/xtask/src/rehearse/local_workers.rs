@@ -2,14 +2,14 @@
 
 use std::{
     fs,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command},
 };
 
 use anyhow::{Context, Result};
+use harness::signals;
 
-use crate::{process, signals};
+use crate::process;
 
 /// The running loop.
 pub struct LocalWorkers {
@@ -29,8 +29,7 @@ impl LocalWorkers {
         let (log, program) = (fs::File::create(directory.join("autoscale.log"))?, command.get_program().to_owned());
         command.arg("--remove").arg(script("remove-local-worker")).stdout(log.try_clone()?).stderr(log);
         command.env("SHOAL_PROGRAM", program).env("SHOAL_LOCAL_WORKERS", directory.join("workers"));
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
+        signals::end_with_parent(command);
         Ok(Self { autoscale: command.spawn().context("starting shoal node autoscale")?, directory: directory.to_owned() })
     }
 

@@ -4,26 +4,19 @@ use std::{
     fs,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, ExitStatus},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
+use harness::{
+    processes,
+    supervisor::{LOG_FILE, READY_FILE, Supervisor},
+};
 
 use super::{
     network::{Link, Network},
     shell::{DATA_DIRECTORY, Shell},
 };
-use crate::signals;
-
-/// `TimeoutStartSec` and `TimeoutStopSec` of the unit.
-const START_TIMEOUT: Duration = Duration::from_secs(150);
-const STOP_TIMEOUT: Duration = Duration::from_secs(100);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const READY_FILE: &str = "ready.json";
-const LOG_FILE: &str = "shoal.log";
 
 pub struct Machine {
     pub name: &'static str,
@@ -41,7 +34,7 @@ struct Service {
     /// The `SHOAL_LOG` of the next start only.
     log_filter: Option<String>,
     /// It ends with the thread that has started it.
-    supervisor: Option<Child>,
+    supervisor: Option<Supervisor>,
 }
 
 impl Machine {
@@ -68,40 +61,25 @@ impl Machine {
         if self.service().supervisor.is_none() {
             self.spawn()?;
         }
-        let start = Instant::now();
-        while !self.is_ready()? {
-            ensure!(start.elapsed() < START_TIMEOUT, "{} was not ready after {START_TIMEOUT:?}: {}", self.name, self.last_log_line());
-            std::thread::sleep(POLL_INTERVAL);
+        let mut service = self.service();
+        let supervisor = service.supervisor.as_mut().context("the service is stopped")?;
+        let ready = supervisor.wait_until_ready();
+        if supervisor.exit_status().is_some() {
+            service.supervisor = None;
         }
-        Ok(())
-    }
-
-    /// Fails if the node has ended by itself.
-    pub fn is_ready(&self) -> Result<bool> {
-        if let Some(status) = self.exit_status()? {
-            self.service().supervisor = None;
-            bail!("{} ended with {status}: {}", self.name, self.last_log_line());
-        }
-        Ok(self.shell.directory.join(READY_FILE).is_file())
+        ready.map(drop).with_context(|| format!("starting {}", self.name))
     }
 
     /// As `systemctl stop`.
     pub fn stop(&self) -> Result<()> {
-        signals::terminate(self.supervisor()?);
-        let start = Instant::now();
-        while self.exit_status()?.is_none() && start.elapsed() < STOP_TIMEOUT {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        let status = self.exit_status()?;
-        self.kill()?;
-        let status = status.with_context(|| format!("{} still ran {STOP_TIMEOUT:?} after SIGTERM: {}", self.name, self.last_log_line()))?;
-        ensure!(status.success(), "{} stopped with {status}: {}", self.name, self.last_log_line());
-        Ok(())
+        let stopped = self.service().supervisor.as_mut().context("the service is stopped")?.stop();
+        self.kill();
+        stopped.with_context(|| format!("stopping {}", self.name))
     }
 
     /// The process of its worker.
     pub fn worker(&self) -> Result<u32> {
-        crate::process::child(self.supervisor()?, "worker")
+        processes::child(self.supervisor()?, "worker")
     }
 
     /// The process of which all others descend.
@@ -114,10 +92,6 @@ impl Machine {
         self.service().log_filter = Some(filter);
     }
 
-    fn exit_status(&self) -> Result<Option<ExitStatus>> {
-        Ok(self.service().supervisor.as_mut().context("the service is stopped")?.try_wait()?)
-    }
-
     fn service(&self) -> MutexGuard<'_, Service> {
         self.service.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -125,7 +99,8 @@ impl Machine {
     /// The cable goes first, so that no peer learns of it from a closed connection.
     pub fn crash(&self) -> Result<()> {
         self.link.set_plugged(false)?;
-        self.kill()
+        self.kill();
+        Ok(())
     }
 
     /// The machine and its disk are gone.
@@ -138,32 +113,23 @@ impl Machine {
         Ok(())
     }
 
-    fn kill(&self) -> Result<()> {
+    fn kill(&self) {
         self.link.namespace.kill_processes();
-        self.service().supervisor.take().map(|mut supervisor| supervisor.wait()).transpose()?;
-        Ok(())
+        self.service().supervisor = None;
     }
 
     fn spawn(&self) -> Result<()> {
         self.link.set_plugged(true)?;
-        let _ = fs::remove_file(self.shell.directory.join(READY_FILE));
-        let log = fs::File::options().create(true).append(true).open(self.shell.directory.join(LOG_FILE))?;
         let mut service = self.service();
         let mut command = self.shell.command(&service.command_line);
         command.envs(self.authorities.iter().map(|file| ("SSL_CERT_FILE", file)));
         command.envs(service.log_filter.take().map(|filter| ("SHOAL_LOG", filter)));
-        command.stdout(log.try_clone()?).stderr(log).process_group(0);
-        service.supervisor = Some(command.spawn().with_context(|| format!("starting {}", self.shell.program.display()))?);
+        service.supervisor = Some(Supervisor::spawn(command.process_group(0), &self.shell.directory)?);
         Ok(())
     }
 
     /// What the service has logged, over all its starts.
     pub fn log(&self) -> Result<String> {
         fs::read_to_string(self.shell.directory.join(LOG_FILE)).with_context(|| format!("reading the log of {}", self.name))
-    }
-
-    fn last_log_line(&self) -> String {
-        let log = self.log().unwrap_or_default();
-        log.lines().rfind(|line| !line.is_empty() && !line.starts_with(' ')).unwrap_or("its log is empty").to_owned()
     }
 }

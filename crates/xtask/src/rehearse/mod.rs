@@ -3,6 +3,7 @@
 
 mod balancer;
 mod ledger;
+mod local_workers;
 mod machine;
 mod network;
 mod options;
@@ -26,8 +27,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::{postgres, registry};
 
-use crate::{docker_registry, guests, pebble, postgres, process};
+use crate::{guests, pebble, process};
 use network::Network;
 use options::Options;
 use play::play_all;
@@ -47,7 +49,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     network::check()?;
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
-    ensure!(!plays(scenes::REGISTRY) || docker_registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, docker_registry::NEEDS);
+    ensure!(!plays(scenes::REGISTRY) || registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, registry::NEEDS);
     for scene in [scenes::POSTGRESQL, scenes::HELPDESK, scenes::OUTAGES] {
         ensure!(!plays(scene) || postgres::programs().is_some(), "the scene `{scene}` {}", postgres::NEEDS);
     }
@@ -88,7 +90,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
 
     println!("\n{}", verdict::table(&rows));
     if rows.iter().any(|row| row.outcome == Outcome::Failed) {
-        bail!("the rehearsal failed; the log of each machine is {}/MACHINE/shoal.log", directory.display());
+        bail!("the rehearsal failed; the log of each machine is {}/MACHINE/stderr.log", directory.display());
     }
     fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))
 }

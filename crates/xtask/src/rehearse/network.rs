@@ -14,8 +14,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow};
+use harness::signals;
 
-use crate::{process, signals};
+use crate::process;
 
 /// The rate of every link, in each direction.
 pub const LINK_MBIT: u32 = 100;

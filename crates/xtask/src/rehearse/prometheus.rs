@@ -3,18 +3,17 @@
 use std::{
     collections::BTreeSet,
     fs,
-    os::unix::process::CommandExt as _,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::daemon::Daemon;
 use serde_json::{Value, json};
 
 use crate::{
     process,
     rehearse::wait::{self, PATIENCE},
-    signals,
 };
 
 pub const NEEDS: &str = "needs Prometheus: apt-get install --no-install-recommends prometheus";
@@ -23,7 +22,9 @@ pub const NEEDS: &str = "needs Prometheus: apt-get install --no-install-recommen
 const ADDRESS: &str = "127.0.0.1:9099";
 
 /// Killed when dropped.
-pub struct Prometheus(Child);
+pub struct Prometheus {
+    _process: Daemon,
+}
 
 pub fn is_installed() -> bool {
     Command::new("prometheus").arg("--version").output().is_ok()
@@ -45,10 +46,8 @@ impl Prometheus {
         });
         fs::write(directory.join("prometheus.yml"), config.to_string())?;
         let mut command = Command::new("prometheus");
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus", "--web.listen-address", ADDRESS]);
-        let prometheus = Self(command.current_dir(directory).stderr(Stdio::null()).spawn().context(NEEDS)?);
+        let prometheus = Self { _process: Daemon::spawn(command.current_dir(directory).stderr(Stdio::null())).context(NEEDS)? };
         wait::until(PATIENCE, || {
             ensure!(prometheus.labels("up == 1", "instance")?.len() == targets.len(), "Prometheus does not reach all servers");
             Ok(())
@@ -70,11 +69,5 @@ impl Prometheus {
             ensure!(firing.contains(alert) == is_expected, "{alert} is wrong in the alerts that fire: {firing:?}");
             Ok(())
         })
-    }
-}
-
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::clients::Connection;
+use harness::http::Connection;
 
 pub const SHOP_HOST: &str = "shop.localhost";
 

@@ -3,17 +3,17 @@
 use std::{
     fs,
     io::{Seek, Write},
-    os::unix::process::CommandExt,
     path::PathBuf,
     process::{Command, Stdio},
     sync::Arc,
 };
 
 use anyhow::{Context, Result};
+use harness::signals;
 use serde_json::Value;
 
 use super::network::Namespace;
-use crate::{process, signals};
+use crate::process;
 
 /// The data directory of a node, below the directory of its machine.
 pub const DATA_DIRECTORY: &str = "data";
@@ -42,8 +42,7 @@ impl Shell {
             command.env("SHOAL_DATA_DIR", self.directory.join(DATA_DIRECTORY));
             namespace.run_inside(&mut command);
         }
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
+        signals::end_with_parent(&mut command);
         command
     }
 

@@ -8,8 +8,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use harness::postgres;
 
-use crate::{guests, postgres, process};
+use crate::{guests, process};
 
 const GUESTS: [&str; 4] = ["settings", "orders", "task", "notes"];
 const STORED: [&str; 3] = ["data.tar.gz", "all.backup.gz", "postgres.sql"];

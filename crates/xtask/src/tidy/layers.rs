@@ -115,8 +115,8 @@ pub fn check(graph: &Graph) -> Vec<Offence> {
             report("layer", format!("`{name}` has no layer: add it to LAYERS"));
         }
         for dependency in dependencies {
-            // It depends on nothing, so the tool still builds when the product does not.
-            let is_shared = name == TOOL && dependency == "test-support";
+            // These depend on no product crate, so the tool still builds when the product does not.
+            let is_shared = name == TOOL && ["test-support", "harness"].contains(&dependency.as_str());
             if !is_shared && graph.direct.contains_key(dependency) && layer(dependency) >= layer(name) {
                 report("layer", format!("{} must not depend on {}", with_layer(name), with_layer(dependency)));
             }

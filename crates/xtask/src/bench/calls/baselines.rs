@@ -4,11 +4,9 @@ use anyhow::Result;
 
 use super::{
     load::{self, HELLO, Sample},
-    row::{Guests, Row, Work},
-};
-use crate::bench::{
     proxy::{ANSWER, Proxy},
-    requests::{Baseline, REUSE, find_wasmtime},
+    row::{Guests, Row, Work},
+    wasmtime::{Baseline, REUSE, find_wasmtime},
 };
 
 /// With its defaults. It has no links, so a call is a request to a second server, whose time counts too.

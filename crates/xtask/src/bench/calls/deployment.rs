@@ -7,21 +7,22 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    cluster::Cluster,
+    http::{self, Connection},
+    load::Request,
+    node::Node,
+    wait::wait_for,
+};
 use serde_json::Value;
 
 use super::{
     load::{self, HELLO, KEYS, Sample},
     row::{Guests, Interface, Language, Row, Work},
 };
-use crate::{
-    bench::{
-        client,
-        requests::CONNECTIONS,
-        server::{Bench, wait_for},
-        wrk::Exchange,
-    },
-    clients::{Connection, Request},
-    cluster::{Cluster, Node},
+use crate::bench::{
+    server::Bench,
+    wrk::{CONNECTIONS, Exchange},
 };
 
 const STORE: &str = "calls";
@@ -174,15 +175,15 @@ impl Deployment {
 
     /// The gateway of the node `asked`, and the supervisors of all nodes, with its own first.
     fn target(&self, asked: usize) -> (&str, Vec<u32>) {
-        let mut roots: Vec<u32> = self.cluster.nodes.iter().map(|node| node.server.id()).collect();
+        let mut roots: Vec<u32> = self.cluster.nodes.iter().map(|node| node.process.id()).collect();
         roots.swap(0, asked);
-        (self.cluster.nodes[asked].http.trim_start_matches("http://").trim_end_matches('/'), roots)
+        (self.cluster.nodes[asked].address("http"), roots)
     }
 
     fn get(&self, asked: usize, host: &str, path: &str, answer: &str, seconds: u64) -> Result<Sample> {
         let (address, roots) = self.target(asked);
         // Other nodes learn of an instance a moment after `apply` has ended.
-        wait_for(host, || client::status(address, host).ok().filter(|status| *status == 200))?;
+        wait_for(host, || http::status(address, host).ok().filter(|status| *status == 200))?;
         load::get(&roots, address, host, path, answer, seconds)
     }
 

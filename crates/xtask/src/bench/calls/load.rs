@@ -3,12 +3,9 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use harness::processes;
 
-use crate::bench::{
-    processes,
-    requests::CONNECTIONS,
-    wrk::{self, Exchange},
-};
+use crate::bench::wrk::{self, CONNECTIONS, Exchange};
 
 /// What `hello` answers.
 pub const HELLO: &str = "Hello from Shoal! You asked for /\n";
@@ -45,7 +42,7 @@ pub fn after_warm_up(seconds: u64, load: impl Fn(u64) -> Result<Sample>) -> Resu
 
 /// Divides the time that `roots` and their descendants use during `load` by the requests that it returns. The client asks the first.
 pub fn charge(roots: &[u32], load: impl FnOnce() -> Result<f64>) -> Result<Sample> {
-    let clocks = || roots.iter().map(|root| processes::run_micros(*root)).collect::<Result<Vec<f64>>>();
+    let clocks = || roots.iter().map(|root| processes::cpu_micros(*root)).collect::<Result<Vec<f64>>>();
     let (before, start) = (clocks()?, Instant::now());
     let requests = load()?;
     let per_second = requests / start.elapsed().as_secs_f64();

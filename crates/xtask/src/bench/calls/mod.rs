@@ -4,15 +4,18 @@
 mod baselines;
 mod deployment;
 mod load;
+mod proxy;
 mod row;
 mod table;
+mod wasmtime;
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::{http, load::Request, nginx, processes};
 
-use super::{background_load::BackgroundLoad, client, nginx, processes, report::Section, requests, server::Bench};
-use crate::{clients::Request, guests};
+use super::{background_load::BackgroundLoad, report::Section, server::Bench};
+use crate::guests;
 use deployment::Deployment;
 use load::Sample;
 use row::{Guests, Language, Program, Row};
@@ -96,7 +99,7 @@ fn missing_tool(row: Row, guests: &Guests) -> Option<String> {
     }
     match row.program {
         Program::Shoal => None,
-        Program::Wasmtime => requests::find_wasmtime().err().map(|error| error.to_string()),
+        Program::Wasmtime => wasmtime::find_wasmtime().err().map(|error| error.to_string()),
         Program::Nginx => (!nginx::is_installed()).then(|| nginx::NEEDS.to_owned()),
     }
 }
@@ -140,9 +143,9 @@ fn idle(bench: &Bench, seconds: u64) -> Result<Sample> {
         std::thread::sleep(Duration::from_secs(seconds));
         Ok(seconds as f64)
     })?;
-    let running = processes::descendants(server.process.id())?.len();
+    let running = processes::descendants(server.process.id()).len();
     ensure!(running == 3, "the node has {running} processes in place of supervisor, control plane and worker");
-    let status = client::status(&server.http, "localhost")?;
+    let status = http::status(&server.http, "localhost")?;
     ensure!(status == 404, "a node without apps answers {status}");
     Ok(sample)
 }

@@ -3,14 +3,9 @@
 use std::{path::Path, process::Command};
 
 use anyhow::Result;
+use harness::{http, nginx::Nginx, ports::free_address, wait::wait_for};
 
-use super::{
-    client,
-    nginx::Nginx,
-    requests::{self, CONNECTIONS},
-    server::wait_for,
-};
-use crate::process;
+use crate::{bench::wrk::CONNECTIONS, process};
 
 /// The response body of the upstream.
 pub const ANSWER: &str = "Hello from Shoal, lean";
@@ -29,8 +24,8 @@ impl Proxy {
         openssl.args(["req", "-x509", "-nodes", "-days", "2", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]);
         openssl.args(["-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout", "nginx.key", "-out", "nginx.pem"]);
         process::output(openssl.current_dir(directory))?;
-        let address = requests::free_address()?;
-        let upstream = requests::free_address()?;
+        let address = free_address();
+        let upstream = free_address();
         let upstream_config = format!(
             "access_log off;
              server {{
@@ -53,7 +48,7 @@ impl Proxy {
         );
         let back = Nginx::start(directory, "back", &upstream_config)?;
         let nginx = Self { front: Nginx::start(directory, "front", &proxy_config)?, _back: back, address };
-        wait_for("nginx", || client::status(&nginx.address, "localhost").ok().filter(|status| *status == 200))?;
+        wait_for("nginx", || http::status(&nginx.address, "localhost").ok().filter(|status| *status == 200))?;
         Ok(nginx)
     }
 }

@@ -1,15 +1,13 @@
 //! The table of `bench calls`: medians, ratios and goals, as a pure function of the samples. Must never round a figure to meet a goal.
 
 use anyhow::{Context as _, Result};
+use harness::statistics::median;
 
 use super::{
     load::{Sample, VALUE_BYTES},
     row::{Program, Row, Work},
 };
-use crate::bench::{
-    report::{Section, median},
-    requests::CONNECTIONS,
-};
+use crate::bench::{report::Section, wrk::CONNECTIONS};
 
 const HEAD: [&str; 9] = ["row", "what", "CPU µs per request", "× `hello`", "× baseline", "× other program", "requests/s", "goal", "met"];
 

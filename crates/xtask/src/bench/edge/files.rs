@@ -3,18 +3,15 @@
 use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Result, ensure};
+use harness::{
+    http::{self, Connection},
+    nginx::{self, Nginx},
+    ports::free_address,
+    statistics::median,
+    wait::wait_for,
+};
 
 use super::part::{Figure, Run, Subject, apply, manifest};
-use crate::{
-    bench::{
-        client,
-        nginx::{self, Nginx},
-        report::median,
-        requests::free_address,
-        server::wait_for,
-    },
-    clients::Connection,
-};
 
 const HOST: &str = "files.localhost";
 
@@ -42,10 +39,10 @@ pub fn measure(run: &Run<'_>) -> Result<Vec<Figure>> {
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755))?;
     FILES.iter().try_for_each(|file| fs::write(site.join(&file.path[1..]), file.content()))?;
 
-    let address = free_address()?;
+    let address = free_address();
     let http = format!("sendfile on; tcp_nopush on; access_log access.log; server {{ listen {address}; root site; }}");
     let nginx = Nginx::start(directory.path(), "files", &http)?;
-    wait_for("nginx", || client::status(&address, HOST).ok())?;
+    wait_for("nginx", || http::status(&address, HOST).ok())?;
     let mut servers = Vec::new();
     for bench in [run.bench].into_iter().chain(run.old) {
         let server = bench.start()?;

@@ -3,9 +3,14 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
+use harness::processes;
 
 use crate::{
-    bench::{nodes::cluster::Cluster, processes, requests::CONNECTIONS, server::Bench, wrk},
+    bench::{
+        nodes::cluster::Cluster,
+        server::Bench,
+        wrk::{self, CONNECTIONS},
+    },
     process,
 };
 

@@ -6,13 +6,15 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-
-use super::part::{Figure, Run, apply, gateways};
-use crate::{
-    bench::{nodes::cluster::Cluster, processes, report::percentile},
-    clients::Connection,
+use harness::{
+    http::Connection,
+    processes,
+    statistics::percentile,
     websocket::{self, Socket},
 };
+
+use super::part::{Figure, Run, apply, gateways};
+use crate::bench::nodes::cluster::Cluster;
 
 const HOST: &str = "chat.localhost";
 const ROOM_MEMBERS: usize = 10;

@@ -7,32 +7,28 @@ use std::{
     net::{TcpListener, TcpStream},
     os::unix::fs::PermissionsExt as _,
     path::Path,
-    process::Command,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
+use harness::{
+    cluster::Cluster,
+    http::{self, Connection},
+    nginx::Nginx,
+    ports::free_address,
+    processes, signals,
+    statistics::median,
+    wait::wait_for,
+    websocket::{self, Socket},
+};
 
 use super::{
     part::{Figure, Run, Subject, apply},
     sockets::{allow_files, open_all},
 };
-use crate::{
-    bench::{
-        client,
-        nginx::Nginx,
-        processes,
-        report::median,
-        requests::{CONNECTIONS, free_address},
-        server::wait_for,
-    },
-    clients::Connection,
-    cluster::Cluster,
-    process, signals,
-    websocket::{self, Socket},
-};
+use crate::{bench::wrk::CONNECTIONS, process};
 
 const HOST: &str = "old.localhost";
 const SITE_HOST: &str = "site.localhost";
@@ -57,7 +53,7 @@ pub fn cost(run: &Run<'_>) -> Result<Vec<Figure>> {
     fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
     fs::create_dir(&site)?;
     FILES.iter().try_for_each(|(path, _, bytes)| fs::write(site.join(&path[1..]), vec![b'x'; *bytes]))?;
-    let (back, front) = (free_address()?, free_address()?);
+    let (back, front) = (free_address(), free_address());
     let _target = start_nginx(directory, &back, "access_log off; sendfile on;", "root site;")?;
     let pool = format!("access_log access.log; upstream old {{ server {back}; keepalive {CONNECTIONS}; keepalive_requests 100000000; }}");
     let pass = "proxy_pass http://old; proxy_http_version 1.1; proxy_set_header Connection ''; proxy_max_temp_file_size 0;";
@@ -66,11 +62,14 @@ pub fn cost(run: &Run<'_>) -> Result<Vec<Figure>> {
     let (entry, other) = (&cluster.nodes[0], &cluster.nodes[1]);
     let site = format!("site: {{source: {}, routes: [{{host: {SITE_HOST}}}], {}}}", site.display(), only_on(&other.name));
     apply(entry.shoal(&[]), &manifest(&[&back], &only_on(&entry.name), &site))?;
-    let (gateway, mut figures) = (entry.http.trim_start_matches("http://"), Vec::new());
+    let (gateway, mut figures) = (entry.address("http"), Vec::new());
     for (path, title, _) in FILES {
         let subject = |process, address: &str, host| Subject { process, address: address.to_owned(), host, path, headers: Vec::new() };
-        let subjects =
-            [subject(entry.server.id(), gateway, HOST), subject(nginx.id(), &front, HOST), subject(entry.server.id(), gateway, SITE_HOST)];
+        let subjects = [
+            subject(entry.process.id(), gateway, HOST),
+            subject(nginx.id(), &front, HOST),
+            subject(entry.process.id(), gateway, SITE_HOST),
+        ];
         let micros: Vec<f64> = run.cpu_micros(&subjects)?.into_iter().map(|rounds| median(rounds.into_iter())).collect();
         for (name, baseline, goal, ratio_max) in
             [("nginx", micros[1], "≤ 1.5 ×", 1.5), ("the entry node of a hop", micros[2], "≤ 1 ×", 1.0)]
@@ -89,17 +88,17 @@ pub fn failover(run: &Run<'_>) -> Result<Vec<Figure>> {
     let directory = tempfile::tempdir()?;
     let log = "log_format line $request; access_log requests.log line;";
     let start = |address: &str| start_nginx(directory.path(), address, log, "return 200 ok;");
-    let addresses = [free_address()?, free_address()?];
+    let addresses = [free_address(), free_address()];
     let (first, second, server) = (start(&addresses[0])?, start(&addresses[1])?, run.bench.start()?);
     apply(run.bench.command(&server), &manifest(&[&addresses[0], &addresses[1]], "scale: {replicas: 1}", ""))?;
     let pause = || thread::sleep(Duration::from_secs(run.seconds));
     let disturb = || -> Result<[Nginx; 2]> {
         pause();
-        processes::descendants(first.id())?.into_iter().for_each(signals::kill);
+        processes::descendants(first.id()).into_iter().for_each(signals::kill);
         pause();
         let returned = start(&addresses[0])?;
         pause();
-        process::output(Command::new("kill").args(["-QUIT", &second.id().to_string()]))?;
+        signals::send(second.id(), libc::SIGQUIT);
         pause();
         let restarted = start(&addresses[1])?;
         pause();
@@ -143,7 +142,7 @@ pub fn tunnels(run: &Run<'_>) -> Result<Vec<Figure>> {
     };
     deploy(1)?;
     let gateways: Vec<&str> = cluster.nodes.iter().map(|node| node.http.as_str()).collect();
-    let memory = || cluster.nodes.iter().map(|node| processes::anonymous_bytes(node.server.id())).sum::<Result<u64>>();
+    let memory = || cluster.nodes.iter().map(|node| processes::anonymous_bytes(node.process.id())).sum::<Result<u64>>();
     let before = memory()?;
     let sockets = open_all(count, |number| Socket::open(gateways[number % gateways.len()], HOST, "/"))?;
     let kib = memory()?.saturating_sub(before) as f64 / 1024.0 / count as f64;
@@ -173,7 +172,7 @@ fn only_on(node: &str) -> String {
 fn start_nginx(directory: &Path, address: &str, http: &str, location: &str) -> Result<Nginx> {
     let (_, port) = address.split_once(':').context("an address has a port")?;
     let nginx = Nginx::start(directory, port, &format!("{http} server {{ listen {address}; location / {{ {location} }} }}"))?;
-    wait_for("nginx", || client::status(address, HOST).ok().filter(|status| *status == 200))?;
+    wait_for("nginx", || http::status(address, HOST).ok().filter(|status| *status == 200))?;
     Ok(nginx)
 }
 

@@ -3,12 +3,10 @@
 use std::{fs, path::PathBuf, process::Command};
 
 use anyhow::Result;
+use harness::http;
 
 use crate::{
-    bench::{
-        client,
-        server::{Bench, Server},
-    },
+    bench::server::{Bench, Server},
     process,
 };
 
@@ -111,12 +109,12 @@ impl App {
         let apply = ["apply", "-f", "app.yaml", "--accept-permissions"];
         process::output(bench.command(server).args(apply).args(is_new.then_some("--build")).current_dir(&directory))?;
         fs::remove_file(manifest)?;
-        client::body(&server.http, &self.host(), "/").map(drop)
+        http::body(&server.http, &self.host(), "/").map(drop)
     }
 
     /// 0 if the app is not preloaded.
     pub fn image_bytes(self, server: &Server) -> Result<u64> {
-        let (metrics, label) = (client::body(&server.metrics, "localhost", "/metrics")?, format!("app=\"{}\"", self.name()));
+        let (metrics, label) = (http::body(&server.metrics, "localhost", "/metrics")?, format!("app=\"{}\"", self.name()));
         let series = metrics.lines().find(|line| line.starts_with("shoal_component_image_bytes") && line.contains(&label));
         Ok(series.and_then(|line| line.rsplit(' ').next()).unwrap_or("0").parse()?)
     }

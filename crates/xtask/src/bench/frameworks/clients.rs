@@ -8,8 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
-
-use crate::bench::client;
+use harness::http;
 
 const CLIENTS: usize = 8;
 
@@ -35,7 +34,7 @@ impl Answers {
         let ask = || {
             let mut arrivals = Vec::new();
             while start.elapsed().as_secs_f64() < seconds {
-                if matches!(client::complete_status(address, host, "/"), Ok(200)) {
+                if matches!(http::complete_status(address, host, "/"), Ok(200)) {
                     arrivals.push(start.elapsed().as_secs_f64());
                 }
             }

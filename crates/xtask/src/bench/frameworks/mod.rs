@@ -12,13 +12,14 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use harness::{http, processes, statistics::median};
 
 use self::{apps::App, clients::Answers};
 use super::{
-    client, javascript,
+    javascript,
     language::{self, Native},
-    processes, python,
-    report::{Section, median},
+    python,
+    report::Section,
     server::{Bench, Server},
 };
 use crate::process;
@@ -154,7 +155,7 @@ impl Run {
 
     fn start_ms(&mut self, app: App) -> Result<f64> {
         let start = Instant::now();
-        client::body(&self.server.http, &app.host(), "/")?;
+        http::body(&self.server.http, &app.host(), "/")?;
         let elapsed_ms = start.elapsed().as_secs_f64() * 1e3;
         Ok(*self.starts_ms.entry(app.host()).or_insert(elapsed_ms))
     }
@@ -174,7 +175,7 @@ impl Run {
     fn gunicorn_mebibytes(&self) -> Result<f64> {
         let gunicorn = python::start_gunicorn(&FLASK_BURST.directory(&self.server), ".", 2)?;
         ensure!(Answers::collect(&gunicorn.address, "localhost", BURST_SECONDS).per_second() > 0.0, "gunicorn answers no request");
-        Ok(processes::proportional_mebibytes(processes::descendants(gunicorn.process.id())?))
+        Ok(processes::proportional_mebibytes(processes::descendants(gunicorn.process.id())))
     }
 
     /// The undisturbed rounds come first: a stall would last into the next round.

@@ -9,16 +9,14 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use harness::{
+    cluster::SERVERS,
+    http::{self, Connection},
+    node::Node,
+};
 use serde_json::Value;
 
-use super::machine::Machine;
-use crate::{
-    bench::{client, server::Bench},
-    clients::Connection,
-    process,
-};
-
-pub const SERVERS: usize = 3;
+use crate::{bench::server::Bench, process};
 
 /// Apps per file: a manifest has at most one mebibyte.
 const FILE_APPS: usize = 1_000;
@@ -35,7 +33,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(50);
 pub struct Cluster<'a> {
     bench: &'a Bench,
     /// The servers first.
-    pub machines: Vec<Machine>,
+    pub machines: Vec<Node>,
     /// The replicas of each app.
     pub apps: BTreeMap<String, usize>,
     /// Last, so that it is removed after the machines have ended.
@@ -44,24 +42,13 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn start(bench: &'a Bench, workers: usize) -> Result<Self> {
-        let mut cluster = Self { bench, machines: Vec::new(), apps: BTreeMap::new(), directory: tempfile::tempdir()? };
-        (1..=SERVERS).try_for_each(|number| cluster.join("server", number))?;
-        let voters = |view: Value| Some(view["members"].as_array()?.iter().filter(|member| member["role"] == "voter").count());
-        poll(SETUP_TIMEOUT, || (voters(cluster.get("/v1/cluster")?)? == SERVERS).then_some(())).context("not every server votes")?;
-        (1..=workers).try_for_each(|number| cluster.join("worker", number))?;
-        Ok(cluster)
+        let directory = tempfile::tempdir()?;
+        let mut cluster = harness::cluster::Cluster::start(&bench.shoal, directory.path(), true)?;
+        (1..=workers).try_for_each(|number| cluster.join_worker(&directory.path().join(format!("worker-{number}"))))?;
+        Ok(Self { bench, machines: cluster.nodes, apps: BTreeMap::new(), directory })
     }
 
-    fn join(&mut self, role: &str, number: usize) -> Result<()> {
-        let join = self.machines.first().map(|first| (first.address("peer"), first.ready["join"][role].as_str().unwrap_or_default()));
-        let mut machine = Machine::new(&self.bench.shoal, self.directory.path(), format!("{role}-{number}"), role == "server", join)?;
-        machine.start()?;
-        machine.wait_until_ready()?;
-        self.machines.push(machine);
-        Ok(())
-    }
-
-    pub fn living(&self) -> impl Iterator<Item = &Machine> {
+    pub fn living(&self) -> impl Iterator<Item = &Node> {
         self.machines.iter().filter(|machine| machine.is_running())
     }
 
@@ -140,15 +127,15 @@ impl<'a> Cluster<'a> {
 
     /// The workers that follow each server, without its own, such as `13, 14, 13`.
     pub fn workers_per_server(&self) -> Result<String> {
-        let servers = self.living().filter(|machine| machine.is_server);
+        let servers = self.machines[..SERVERS].iter().filter(|server| server.is_running());
         Ok(servers
-            .map(|server| Ok(client::metric(server.address("metrics"), "shoal_remote_workers")?.to_string()))
+            .map(|server| Ok(http::metric(server.address("metrics"), "shoal_remote_workers")?.to_string()))
             .collect::<Result<Vec<_>>>()?
             .join(", "))
     }
 
     fn api(&self) -> &str {
-        self.machines.iter().rfind(|machine| machine.is_server && machine.is_running()).map_or("", |server| server.address("api"))
+        self.machines[..SERVERS].iter().rfind(|server| server.is_running()).map_or("", |server| server.address("api"))
     }
 
     pub fn get(&self, path: &str) -> Option<Value> {

@@ -2,18 +2,20 @@
 //! that does not recover is a figure, not an error.
 
 pub(super) mod cluster;
-mod machine;
 mod traffic;
 
 use std::{
+    fs,
+    path::Path,
     thread::sleep,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result};
+use harness::{cluster::SERVERS, signals};
 
 use super::{background_load::BackgroundLoad, report::Section, server::Bench};
-use cluster::{Cluster, RECOVERY_MAX, SERVERS, SETUP_TIMEOUT, poll};
+use cluster::{Cluster, RECOVERY_MAX, SETUP_TIMEOUT, poll};
 use traffic::{REQUESTS_PER_SECOND, Traffic};
 
 /// Replicas of the one large app.
@@ -92,13 +94,14 @@ impl Run<'_> {
                 component["digest"].as_str()?.rsplit(':').next().filter(|_| component["ready"] == 1).map(str::to_owned)
             })
         });
-        let nodes = digest.map(|digest| steady(|| self.cluster.living().filter(|machine| machine.has_code(&digest)).count()));
+        let nodes = digest
+            .map(|digest| steady(|| self.cluster.living().filter(|machine| contains_name(&machine.data.join("code"), &digest)).count()));
         self.row("nodes that compiled the code of a one-replica app", nodes);
     }
 
     fn kill_control_plane(&mut self) -> Result<()> {
         let before = self.counts();
-        self.cluster.machines[self.cluster.leader()?].kill_control_plane()?;
+        signals::kill(self.cluster.machines[self.cluster.leader()?].control_plane()?);
         sleep(AFTERMATH);
         self.count_since("the leader's control plane", before);
         Ok(())
@@ -140,7 +143,7 @@ impl Run<'_> {
     fn restart(&mut self) -> Result<()> {
         let begin = Instant::now();
         let mut killed: Vec<_> = self.cluster.machines.iter_mut().filter(|machine| !machine.is_running()).collect();
-        killed.iter_mut().try_for_each(|machine| machine.start())?;
+        killed.iter_mut().try_for_each(|machine| machine.restart())?;
         let mut names = Vec::new();
         for machine in killed {
             machine.wait_until_ready()?;
@@ -180,6 +183,11 @@ fn steady<T: PartialEq>(mut read: impl FnMut() -> T) -> T {
         }
     }
     value
+}
+
+fn contains_name(directory: &Path, part: &str) -> bool {
+    let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.any(|entry| entry.file_name().to_string_lossy().contains(part) || contains_name(&entry.path(), part))
 }
 
 fn mean<'a>(counts: impl ExactSizeIterator<Item = &'a usize>) -> f64 {

@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::bench::client;
+use harness::http;
 
 pub const REQUESTS_PER_SECOND: u32 = 100;
 
@@ -104,7 +104,7 @@ impl Shared {
     }
 
     fn get(&self, gateway: &str, host: &str) {
-        let failure = match client::complete_status(gateway, host, "") {
+        let failure = match http::complete_status(gateway, host, "") {
             Ok(200) => None,
             Ok(0) | Err(_) => Some("no response".to_owned()),
             Ok(status) => Some(status.to_string()),

@@ -3,16 +3,14 @@
 use std::{fs, os::unix::fs::PermissionsExt, time::Instant};
 
 use anyhow::{Context, Result, ensure};
+use harness::load::Clients;
 
 use super::load::count_searches;
-use crate::{
-    clients::Clients,
+use crate::rehearse::{
     local_workers::{LocalWorkers, script},
-    rehearse::{
-        machine::Machine,
-        stage::{COMPONENT, Stage},
-        wait::{self, PATIENCE},
-    },
+    machine::Machine,
+    stage::{COMPONENT, Stage},
+    wait::{self, PATIENCE},
 };
 
 const HOST: &str = "rush.localhost";

@@ -1,16 +1,14 @@
 //! A second shop moves its orders into PostgreSQL, as docs/operate/postgresql.md says, and the database crashes.
 
 use anyhow::{Context, Result, ensure};
+use harness::postgres::Postgres;
 
-use crate::{
-    postgres::Postgres,
-    rehearse::{
-        ledger::{self, Finding},
-        network::LAPTOP_ADDRESS,
-        request::Request,
-        stage::{self, COMPONENT, Stage},
-        wait::{self, PATIENCE},
-    },
+use crate::rehearse::{
+    ledger::{self, Finding},
+    network::LAPTOP_ADDRESS,
+    request::Request,
+    stage::{self, COMPONENT, Stage},
+    wait::{self, PATIENCE},
 };
 
 const HOST: &str = "depot.localhost";
@@ -43,7 +41,7 @@ pub fn play(stage: &Stage) -> Result<()> {
     deploy(stage, "depot-db")?;
     order(stage, "moved", &mut acknowledged)?;
 
-    postgres.crash()?;
+    postgres.crash();
     let refused = request(stage, "refused");
     stage.check(stage::ask(&stage.servers[0], &refused).is_err(), "an order is accepted without the database");
     wait::until(PATIENCE, || {

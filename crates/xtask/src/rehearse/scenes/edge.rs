@@ -9,9 +9,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{
+    http::{Answer, Connection},
+    processes, websocket,
+};
 
 use crate::{
-    clients::{Answer, Connection},
     overload::Limited,
     pebble::Pebble,
     rehearse::{
@@ -21,7 +24,6 @@ use crate::{
         stage::{CHAT_COMPONENT, Stage},
         wait::{PATIENCE, until},
     },
-    websocket,
 };
 
 /// Between two rounds of a client that watches all gateways.
@@ -151,7 +153,7 @@ pub fn stalled_disk(stage: &mut Stage) -> Result<()> {
 
 /// Runs `work` while every fsync of the control plane of `machine` hangs.
 fn with_stalled_disk(machine: &Machine, work: impl FnOnce() -> Result<()>) -> Result<()> {
-    let process = crate::process::child(machine.supervisor()?, "control-plane")?.to_string();
+    let process = processes::child(machine.supervisor()?, "control-plane")?.to_string();
     let arguments = ["-f", "-p", &process, "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"];
     let mut tracer = Command::new("strace").args(arguments).stderr(Stdio::null()).spawn().context("starting strace")?;
     let result = work();

@@ -3,11 +3,10 @@
 use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
+use harness::{http::Connection, postgres::Postgres};
 
 use super::machines;
 use crate::{
-    clients::Connection,
-    postgres::Postgres,
     process,
     rehearse::{
         network::LAPTOP_ADDRESS,
@@ -38,7 +37,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     log_in(stage, &format!("{LOGIN}-wrong"), 401)?;
     machines::drain(stage)?;
     log_in(stage, LOGIN, 303)?;
-    postgres.crash()?;
+    postgres.crash();
     postgres.start()?;
     wait::until(PATIENCE, || log_in(stage, LOGIN, 303))?;
     ["app helpdesk", "job helpdesk-migrate", "secret helpdesk"]

@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use harness::load::Clients;
 use serde_json::Value;
 
-use crate::{
-    clients::Clients,
-    rehearse::{
-        machine::Machine,
-        request::{Failure, Request, SHOP_HOST, Target},
-        stage::{COMPONENT, Stage},
-        wait::{self, PATIENCE},
-    },
+use crate::rehearse::{
+    machine::Machine,
+    request::{Failure, Request, SHOP_HOST, Target},
+    stage::{COMPONENT, Stage},
+    wait::{self, PATIENCE},
 };
 
 /// Twice what the instances of [`feeds`] hold at first, and far below what their `maxInFlight` allows.

@@ -7,10 +7,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::{postgres::Postgres, signals};
 
 use super::{job::job, machines};
 use crate::{
-    postgres::Postgres,
     process,
     rehearse::{
         network::LAPTOP_ADDRESS,
@@ -20,7 +20,6 @@ use crate::{
         stage::{COMPONENT, Stage},
         wait::{self, PATIENCE},
     },
-    signals,
 };
 
 const NODE_DOWN: &str = "ShoalNodeDown";
@@ -71,7 +70,7 @@ fn fail_apps(stage: &Stage, prometheus: &Prometheus) -> Result<()> {
         postgres.provider()
     );
     stage.servers[0].shell.apply(&format!("{}---\n{store}", postgres.secret()))?;
-    postgres.crash()?;
+    postgres.crash();
     ensure!(stage.laptop.apply(&job("report", "args: [exit, 3], retries: 0")).is_err(), "a Job that exits with 3 has succeeded");
     stage.laptop.apply(&app("broken", ""))?;
     wait::until(PATIENCE, || {

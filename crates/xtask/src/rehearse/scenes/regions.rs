@@ -7,16 +7,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::http::{Answer, Connection};
 
-use crate::{
-    clients::{Answer, Connection},
-    rehearse::{
-        machine::Machine,
-        regions::{Regions, SHORTEST_ROUND_TRIP},
-        request::TIMEOUT,
-        stage::Stage,
-        wait::{self, PATIENCE},
-    },
+use crate::rehearse::{
+    machine::Machine,
+    regions::{Regions, SHORTEST_ROUND_TRIP},
+    request::TIMEOUT,
+    stage::Stage,
+    wait::{self, PATIENCE},
 };
 
 pub const GUESTS: [&str; 4] = ["drones-web", "drones-cache", "drones-api", "drones-processor"];

@@ -1,18 +1,16 @@
 //! A Spin app whose component comes from a registry, by docs/operate/spin.md and registries.md.
 
 use anyhow::Result;
+use harness::registry::Registry;
 
-use crate::{
-    docker_registry::Registry,
-    rehearse::{
-        request::{Request, Target},
-        stage::{COMPONENT, Stage},
-    },
+use crate::rehearse::{
+    request::{Request, Target},
+    stage::{COMPONENT, Stage},
 };
 
 pub fn play(stage: &mut Stage) -> Result<()> {
     let laptop = &stage.laptop;
-    let registry = Registry::start(&laptop.directory)?;
+    let registry = Registry::start(&laptop.directory, None)?;
     laptop.run(&format!("push {COMPONENT} oci://{}/shop/kiosk:1.0.0", registry.host))?;
     let manifest = format!(
         r#"spin_manifest_version = 2

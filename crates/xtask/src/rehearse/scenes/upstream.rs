@@ -4,22 +4,19 @@ use std::{
     collections::BTreeSet,
     fs,
     net::TcpStream,
-    os::unix::process::CommandExt as _,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
+use harness::daemon::Daemon;
 
 use super::edge::watch;
-use crate::{
-    rehearse::{
-        network::LAPTOP_ADDRESS,
-        request::{Request, Target},
-        stage::{COMPONENT, Stage},
-        wait::{PATIENCE, until},
-    },
-    signals,
+use crate::rehearse::{
+    network::LAPTOP_ADDRESS,
+    request::{Request, Target},
+    stage::{COMPONENT, Stage},
+    wait::{PATIENCE, until},
 };
 
 pub const NEEDS: &str = "needs gunicorn: apt-get install gunicorn";
@@ -34,7 +31,7 @@ const NEW: &str = "moved-to-wasm";
 /// Python's demo application on the laptop. Stops gracefully when dropped.
 struct Gunicorn {
     url: String,
-    process: Child,
+    _process: Daemon,
 }
 
 pub fn is_installed() -> bool {
@@ -117,18 +114,9 @@ impl Gunicorn {
         let address = format!("{LAPTOP_ADDRESS}:{port}");
         let mut command = Command::new("gunicorn");
         command.args(["--bind", &address, "--threads", "8", "--access-logfile", ACCESS_LOG, "wsgiref.simple_server:demo_app"]);
-        // SAFETY: between fork and exec only prctl is called, which is async-signal-safe.
-        unsafe { command.pre_exec(signals::end_with_parent) };
-        let process = command.current_dir(directory).stderr(Stdio::null()).spawn().context(NEEDS)?;
-        let server = Self { url: format!("http://{address}"), process };
+        let process = Daemon::with_stop_signal(command.current_dir(directory).stderr(Stdio::null()), libc::SIGTERM).context(NEEDS)?;
+        let server = Self { url: format!("http://{address}"), _process: process };
         until(PATIENCE, || TcpStream::connect(&address).context("gunicorn does not listen"))?;
         Ok(server)
-    }
-}
-
-impl Drop for Gunicorn {
-    fn drop(&mut self) {
-        signals::terminate(self.process.id());
-        let _ = self.process.wait();
     }
 }

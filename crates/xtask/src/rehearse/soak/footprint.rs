@@ -8,11 +8,9 @@ use std::{
 };
 
 use anyhow::Result;
+use harness::processes;
 
-use crate::{
-    bench::processes,
-    rehearse::{shell::DATA_DIRECTORY, stage::Stage},
-};
+use crate::rehearse::{shell::DATA_DIRECTORY, stage::Stage};
 
 /// The lowest of so many samples counts: requests are under way in most.
 const SAMPLES: u32 = 30;
@@ -61,7 +59,7 @@ impl Footprint {
         for _ in 0..SAMPLES {
             thread::sleep(SAMPLE_INTERVAL);
             memory = memory.min(processes::anonymous_bytes(supervisor)?);
-            files = files.min(open_files(supervisor)?);
+            files = files.min(open_files(supervisor));
         }
         let for_orders = stage.traffic.acknowledged().len() as u64 * KIB_PER_ORDER;
         let memory = Figure { for_orders, swing: NEWEST_LOG_FILE_KIB, ..Figure::new("KiB of memory", memory >> 10) };
@@ -88,11 +86,10 @@ impl Footprint {
     }
 }
 
-fn open_files(supervisor: u32) -> Result<u64> {
-    let descriptors =
-        processes::descendants(supervisor)?.into_iter().filter_map(|process| fs::read_dir(format!("/proc/{process}/fd")).ok());
+fn open_files(supervisor: u32) -> u64 {
+    let descriptors = processes::descendants(supervisor).into_iter().filter_map(|process| fs::read_dir(format!("/proc/{process}/fd")).ok());
     let targets = descriptors.flatten().flatten().filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-    Ok(targets.filter(|target| !is_kept_log_file(target)).count() as u64)
+    targets.filter(|target| !is_kept_log_file(target)).count() as u64
 }
 
 /// A Raft log keeps all its files open, and the limit of its directory bounds their number. The name of a removed one ends otherwise.

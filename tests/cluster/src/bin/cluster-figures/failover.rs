@@ -14,8 +14,9 @@ use cluster_tests::{
     raw,
     session::{Put, Session, WriteResult},
 };
+use harness::statistics::percentile;
 
-use crate::{Table, millis, percentile};
+use crate::{Table, millis};
 
 /// Timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);

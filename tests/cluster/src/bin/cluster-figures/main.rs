@@ -59,13 +59,6 @@ async fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Nearest-rank percentile; 0 for an empty list.
-fn percentile(values: &mut [f64], percent: usize) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let rank = (values.len() * percent).div_ceil(100).clamp(1, values.len().max(1));
-    values.get(rank - 1).copied().unwrap_or_default()
-}
-
 fn millis(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }

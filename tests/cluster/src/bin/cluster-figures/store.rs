@@ -8,6 +8,7 @@ use cluster_tests::{
     session::Session,
     store::{self, KEYS, STORE},
 };
+use harness::{processes::own_cpu_micros, statistics::percentile};
 use http::Method;
 use rustix::process::Pid;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use tokio::{task::JoinSet, time::timeout};
 use crate::{
     Table,
     etcd::{Etcd, EtcdClient},
-    millis, percentile,
+    millis,
 };
 
 const CLIENTS: usize = 64;
@@ -99,7 +100,7 @@ async fn throughput_rows(
     processes: &[Pid],
     span: Duration,
 ) -> Vec<Vec<String>> {
-    let cpu = || processes.iter().copied().map(cpu_micros).sum::<f64>();
+    let cpu = || processes.iter().map(|pid| own_cpu_micros(node::to_id(*pid)).expect("the server runs")).sum::<f64>();
     load(clients(addresses, client), true, span / 2, None).await;
     let mut rows = Vec::new();
     for (what, writes) in [("writes", true), ("reads", false)] {
@@ -135,13 +136,6 @@ pub async fn throughput(span: Duration) -> Table {
         head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],
         rows,
     }
-}
-
-fn cpu_micros(pid: Pid) -> f64 {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).expect("the process runs");
-    let fields: Vec<&str> = stat.rsplit_once(") ").expect("a process has a name").1.split(' ').collect();
-    let ticks: f64 = [11, 12].iter().filter_map(|field| fields.get(*field)?.parse::<f64>().ok()).sum();
-    ticks * 1e6 / ticks_per_second()
 }
 
 /// Applies a changed Config every 20 ms for `span`, and returns the milliseconds of each.

@@ -7,11 +7,12 @@ use std::{
 };
 
 use cluster_tests::{cluster::Cluster, session::Session};
+use harness::statistics::percentile;
 use http::{Method, StatusCode};
 use serde_json::json;
 use tokio::{sync::watch, task::JoinSet};
 
-use crate::{Table, failover::write_until_committed, millis, percentile};
+use crate::{Table, failover::write_until_committed, millis};
 
 /// Writes of each client before the transfer.
 const BEFORE: usize = 10;

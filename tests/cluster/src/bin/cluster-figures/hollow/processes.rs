@@ -1,11 +1,9 @@
 //! Processor time and memory of the control planes and of this program, from `/proc`.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
-use cluster_tests::node::Node;
-
-/// `USER_HZ`, which Linux fixes for programs.
-const TICKS_PER_SECOND: f64 = 100.0;
+use cluster_tests::node::{Node, to_id};
+use harness::processes;
 
 /// The counters at one time.
 pub struct Reading {
@@ -17,8 +15,8 @@ pub struct Reading {
 struct ControlPlane {
     /// The data directory, which stays the same over restarts.
     server: PathBuf,
-    /// Empty between two starts.
-    pid: String,
+    /// `None` between two starts.
+    pid: Option<u32>,
     seconds: f64,
     resident_mib: f64,
 }
@@ -26,11 +24,12 @@ struct ControlPlane {
 impl Reading {
     pub fn of(servers: &[Node]) -> Self {
         let read = |server: &Node| {
-            let pid = server.child("control-plane").map(|pid| pid.as_raw_nonzero().to_string()).unwrap_or_default();
-            let (seconds, resident_mib) = (seconds(&pid).unwrap_or_default(), mib(&pid, "VmRSS:").unwrap_or_default());
+            let pid = server.child("control-plane").map(to_id);
+            let seconds = pid.and_then(seconds).unwrap_or_default();
+            let resident_mib = pid.and_then(|pid| processes::status_mebibytes(pid, "VmRSS")).unwrap_or_default();
             ControlPlane { server: server.data(), pid, seconds, resident_mib }
         };
-        Self { servers: servers.iter().map(read).collect(), own_seconds: seconds("self").unwrap_or_default() }
+        Self { servers: servers.iter().map(read).collect(), own_seconds: seconds(std::process::id()).unwrap_or_default() }
     }
 
     /// The processor time of each control plane since `before`, or since its restart.
@@ -51,20 +50,11 @@ impl Reading {
 
 /// The most resident memory that this program has had.
 pub fn own_peak_mib() -> f64 {
-    mib("self", "VmHWM:").unwrap_or_default()
+    processes::status_mebibytes(std::process::id(), "VmHWM").unwrap_or_default()
 }
 
-fn seconds(pid: &str) -> Option<f64> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // `utime` and `stime` are the fields 14 and 15; the name is the second.
-    let ticks: Option<f64> = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2).map(|field| field.parse::<f64>().ok()).sum();
-    Some(ticks? / TICKS_PER_SECOND)
-}
-
-fn mib(pid: &str, field: &str) -> Option<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib: f64 = status.lines().find_map(|line| line.strip_prefix(field))?.split_whitespace().next()?.parse().ok()?;
-    Some(kib / 1024.0)
+fn seconds(pid: u32) -> Option<f64> {
+    Some(processes::own_cpu_micros(pid)? / 1e6)
 }
 
 /// Raises the priority of this process, if the user may. It stands for thousands of machines, and would otherwise get as much processor time

@@ -7,10 +7,11 @@ use cluster_tests::{
     node::Node,
     raw, session,
 };
+use harness::statistics::percentile;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{REAL_APPS, Run, Start, largest, processes::Reading, real_apps};
-use crate::{millis, percentile};
+use crate::millis;
 
 /// Apps per `shoal apply`: a manifest has at most one mebibyte.
 const BATCH_APPS: usize = 500;
