@@ -63,8 +63,10 @@ use crate::{
 #[test]
 fn scripts_match_their_recorded_output() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/scripts");
-    let entries = fs::read_dir(&directory).expect("the scripts are there");
-    let mut scripts: Vec<PathBuf> = entries.map(|entry| entry.expect("a readable directory").path()).collect();
+    let list = |path: PathBuf| {
+        fs::read_dir(path).expect("each script is in the folder of its subject").map(|entry| entry.expect("a readable directory").path())
+    };
+    let mut scripts: Vec<PathBuf> = list(directory.clone()).flat_map(list).collect();
     scripts.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     scripts.sort();
     assert!(scripts.len() >= 8, "the scripts are in {}", directory.display());
