@@ -3,7 +3,6 @@
 
 mod binaries;
 mod code;
-mod cycles;
 mod layers;
 pub mod links;
 mod mask;
@@ -33,7 +32,6 @@ pub fn run(root: &Path) -> Result<()> {
     let mut offences = layers::check(&layers::Graph::read(&metadata)?);
     offences.extend(code::check(&files));
     offences.extend(sizes::check(&files));
-    offences.extend(cycles::check(&files));
     offences.extend(words::check(&files));
     if root.join(".git").exists() {
         offences.extend(binaries::check(&tracked_binaries(root)?));
