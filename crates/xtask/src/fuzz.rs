@@ -15,7 +15,7 @@ use crate::process;
 const USAGE: &str = "usage: cargo xtask fuzz TARGET [--seconds N]
        cargo xtask fuzz --check
   TARGET      manifest | inspect | frame | normalize | edge
-  --seconds   for how long [60]; what is found lies in tests/fuzz/artifacts
+  --seconds   duration [60]; findings are saved in tests/fuzz/artifacts
   --check     only compile every target, with the toolchain of the workspace";
 
 /// Every target.

@@ -1,5 +1,5 @@
-//! `cargo xtask`: the development tasks of this repository in one program. Owns the dispatch; must never depend on another crate of the workspace,
-//! because it is compiled before them.
+//! `cargo xtask`: the development tasks of this repository. It depends on no product crate, so it builds quickly, even when the
+//! product does not compile.
 
 mod bench;
 mod conformance;
@@ -25,21 +25,21 @@ use anyhow::{Result, bail};
 /// The output of `--help`.
 const HELP: &str = "usage: cargo xtask COMMAND
 
-  demo             build, start three nodes, deploy the drone tracker and fly drones until Ctrl-C; `demo --help` says more
-  fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` says more
+  demo             build, start three nodes, deploy the drone tracker and fly drones until Ctrl-C; `demo --help` has details
+  fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` has details
   test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo-nextest, or to cargo test without it
                    `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
                    `test --native-packages` builds and tests native Python packages, which takes long the first time
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
-  package          build an archive that runs a node on a machine without Rust; `package --help` says more
-  release          that archive with its checksum, and the record of the formats; `release --help` says more
-  engines [NAME…]  build the engines of JavaScript and Python into your cache; `engines --help` says more
-  tidy             hold the rules of the repository: layers, sizes, documents
-  simulate         whole clusters from seeds, in virtual time, under faults; `simulate --help` says more
-  rehearse         an operator's week on three machines under traffic, as root; `rehearse --help` says more
+  package          build an archive that runs a node on a machine without Rust; `package --help` has details
+  release          build the release archives and record the stored formats; `release --help` has details
+  engines [NAME…]  build the engines of JavaScript and Python into your cache; `engines --help` has details
+  tidy             check the rules of the repository: layers, sizes, documents
+  simulate         simulate clusters with faults, in virtual time; `simulate --help` has details
+  rehearse         run operational scenarios on three machines under traffic, as root; `rehearse --help` has details
   fuzz TARGET      run a fuzz target for a while; `fuzz --help` names them
-  conformance DIR  run components of others on a real node
-  bench            the figures of docs/benchmarks.md; `bench --help` says more";
+  conformance DIR  run third-party components on a real node
+  bench            measure the figures of docs/benchmarks.md; `bench --help` has details";
 
 /// The exit code of a wrong command line, as in sysexits.h.
 const EXIT_USAGE: u8 = 64;
@@ -78,6 +78,6 @@ fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
             println!("{HELP}");
             Ok(())
         }
-        _ => bail!("there is no chore `{name}`\n\n{HELP}"),
+        _ => bail!("unknown command `{name}`\n\n{HELP}"),
     }
 }

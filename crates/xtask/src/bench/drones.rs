@@ -24,7 +24,7 @@ const GOAL_PER_SECOND: f64 = 1_200.0;
 /// What one program achieved.
 struct Figures {
     per_second: f64,
-    /// Processor time of all nodes for each report.
+    /// CPU time of all nodes for each report.
     micros: f64,
     /// How old the positions were under the steady load.
     ages: String,
@@ -41,9 +41,8 @@ pub fn measure(root: &Path, bench: &Bench, other: Option<&Bench>, rounds: usize)
         background.finish()?
     );
     let mut section = Section::new("The drone tracker", &how, &["load", "result", "goal"]);
-    let rate = |figures: &Figures| {
-        format!("{:.0} a second into the Store, with {:.0} µs of processor time each", figures.per_second, figures.micros)
-    };
+    let rate =
+        |figures: &Figures| format!("{:.0} a second into the Store, with {:.0} µs of CPU time each", figures.per_second, figures.micros);
     let load = format!("{REPORTS} reports of {DRONES} drones, as fast as they are accepted");
     section.row(vec![load, rate(&own), format!("≥ {GOAL_PER_SECOND} a second")]);
     if let Some(other) = other {

@@ -17,7 +17,7 @@ use crate::process;
 const CALL_ROWS: [&str; 8] =
     ["hello", "hello-wasmtime", "hello-reused", "hello-reused-wasmtime", "hop", "hop-nginx", "link-local", "read-spread"];
 
-/// Processor time in microseconds, beside that of something comparable.
+/// CPU time in microseconds, beside that of something comparable.
 struct Comparison {
     what: &'static str,
     micros: f64,
@@ -35,8 +35,8 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     let replaced = lost::measure(bench, rounds)?.number(0, "instances back p50 ms")?;
     let reports = drones::measure(&process::root(), bench, None, rounds)?.number(0, "result")?;
 
-    let how = format!("`cargo xtask bench`; µs are processor time; medians of {rounds} rounds; {}", background.finish()?);
-    let mut section = Section::new("Ten figures", &how, &["what", "Shoal", "beside", "ratio", "goal"]);
+    let how = format!("`cargo xtask bench`; µs are CPU time; medians of {rounds} rounds; {}", background.finish()?);
+    let mut section = Section::new("Ten figures", &how, &["what", "Shoal", "baseline", "ratio", "goal"]);
     for one in &comparisons {
         let beside = format!("{}: {:.0} µs", one.baseline, one.baseline_micros);
         section.row(vec![
@@ -48,14 +48,14 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
         ]);
     }
     for (what, figure) in [
-        ("From `apply` of a new app to its first answer", format!("{first_answer:.0} ms")),
+        ("From `apply` of a new app to its first response", format!("{first_answer:.0} ms")),
         ("From a lost machine to its instances elsewhere", format!("{replaced:.0} ms")),
-        ("Drone reports through a Queue into a Store", format!("{reports:.0} a second")),
+        ("Drone reports through a Queue into a Store", format!("{reports:.0} per second")),
     ] {
         section.row(vec![what.to_owned(), figure, String::new(), String::new(), String::new()]);
     }
     let bars: Vec<_> = comparisons.iter().map(|one| Bar { label: one.what, baseline: one.baseline, ratio: one.ratio() }).collect();
-    Ok(section.with_chart(chart::svg("Processor time, as a multiple of the baseline", &bars)))
+    Ok(section.with_chart(chart::svg("CPU time, as a multiple of the baseline", &bars)))
 }
 
 fn requests(bench: &Bench, rounds: usize, seconds: u64) -> Result<Vec<Comparison>> {
@@ -65,7 +65,7 @@ fn requests(bench: &Bench, rounds: usize, seconds: u64) -> Result<Vec<Comparison
     Ok(vec![
         compare("A request in a fresh sandbox", hello.micros, "`wasmtime serve`, fresh", fresh.micros, 0.45),
         compare("A request in a reused sandbox", reused.micros, "`wasmtime serve`, reused", reusing.micros, 1.0),
-        compare("Passing a request to another node", hop.asked_micros, "nginx", nginx.micros, 1.5),
+        compare("Forwarding a request to another node", hop.asked_micros, "nginx", nginx.micros, 1.5),
         compare("Added by a call over a local link", link.micros - hello.micros, "a fresh request", hello.micros, 1.5),
         compare("A request that reads a Store", read.micros, "a fresh request", hello.micros, 3.0),
     ])
@@ -73,10 +73,10 @@ fn requests(bench: &Bench, rounds: usize, seconds: u64) -> Result<Vec<Comparison
 
 fn changes(bench: &Bench, rounds: usize) -> Result<[Comparison; 2]> {
     let [few, many] = change::costs(bench, change::WORKERS, rounds)?;
-    let compare = |what, micros, baseline_micros| Comparison { what, micros, baseline: "beside 100 apps", baseline_micros, goal: 1.5 };
+    let compare = |what, micros, baseline_micros| Comparison { what, micros, baseline: "with 100 apps", baseline_micros, goal: 1.5 };
     Ok([
-        compare("An `apply` beside 2,000 apps, on a worker", many.worker_micros, few.worker_micros),
-        compare("An `apply` beside 2,000 apps, on the leader", many.leader_micros, few.leader_micros),
+        compare("An `apply` with 2,000 apps, on a worker", many.worker_micros, few.worker_micros),
+        compare("An `apply` with 2,000 apps, on the leader", many.leader_micros, few.leader_micros),
     ])
 }
 

@@ -1,4 +1,4 @@
-//! A service in TypeScript: from an edit to its answer, and its processor time and memory beside those on Node.js.
+//! A service in TypeScript: from an edit to its first response, and its CPU time and memory beside those on Node.js.
 
 use std::{fs, path::Path, process::Command};
 

@@ -46,7 +46,7 @@ pub struct Native {
 
 struct Edit {
     answer_seconds: f64,
-    /// Processor time of the node's processes, most of which is the compiler's.
+    /// CPU time of the node's processes, most of which is the compiler's.
     node_seconds: f64,
 }
 
@@ -68,9 +68,9 @@ impl<'a> Project<'a> {
         let first = self.edit(0)?;
         let later = (1..=rounds).map(|edition| self.edit(edition)).collect::<Result<Vec<_>>>()?;
         for (work, seconds) in [
-            ("from an edit to its answer", median(later.iter().map(|edit| edit.answer_seconds))),
-            ("processor time of the node for the first revision", first.node_seconds),
-            ("for a later one", median(later.iter().map(|edit| edit.node_seconds))),
+            ("from an edit to its first response", median(later.iter().map(|edit| edit.answer_seconds))),
+            ("CPU time of the node for the first revision", first.node_seconds),
+            ("for a later revision", median(later.iter().map(|edit| edit.node_seconds))),
         ] {
             section.row(vec![format!("{work}, s"), format!("{seconds:.2}"), String::new(), String::new()]);
         }

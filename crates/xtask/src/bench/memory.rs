@@ -24,7 +24,7 @@ pub fn density(bench: &Bench, seconds: u64) -> Result<Section> {
     let mut section = Section::new(
         "Busy apps on a small node",
         &format!("`hello` with default settings, a request a second to each app for {seconds} s, on a server in a control group"),
-        &["node MiB", "apps", "pending", "requests", "failed", "booked MiB", "kills"],
+        &["node MiB", "apps", "pending", "requests", "failed", "reserved MiB", "kills"],
     );
     for (mebibytes, apps) in [(1_024, 200), (4_096, 1_000)] {
         let (group, server) = start(bench, mebibytes, "hello", apps)?;

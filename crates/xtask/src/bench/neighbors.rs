@@ -1,4 +1,4 @@
-//! Latency of `hello` beside apps that use processor time and memory, in alternating quiet and noisy rounds on the same node. Must never tune the
+//! Latency of `hello` beside apps that use CPU time and memory, in alternating quiet and noisy rounds on the same node. Must never tune the
 //! node: all settings are the defaults.
 
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Measured {
         let mut section = Section::new(
             "Noisy neighbors",
             &format!(
-                "`hello` on {CONNECTIONS} connections, alone and beside {NOISY_CONNECTIONS} connections to `spin`, which burns processor time and got \
+                "`hello` on {CONNECTIONS} connections, alone and beside {NOISY_CONNECTIONS} connections to `spin`, which burns CPU time and got \
                  {spin:.2} cores, and {NOISY_CONNECTIONS} to `hog`, which takes memory and got {hog:.2} cores; wrk with one thread each on the same machine; \
                  medians of alternating rounds; {others}"
             ),
@@ -110,7 +110,7 @@ impl Measured {
     }
 }
 
-/// Processor time used by the guests of `app`.
+/// CPU time used by the guests of `app`.
 fn cpu_seconds(server: &Server, app: &str) -> Result<f64> {
     let series = format!("shoal_component_cpu_seconds_total{{namespace=\"default\",app=\"{app}\",component=\"web\"}}");
     http::metric(&server.metrics, &series)

@@ -1,4 +1,4 @@
-//! A service in Python: from an edit to its answer, and its processor time beside that on gunicorn.
+//! A service in Python: from an edit to its first response, and its CPU time beside that on gunicorn.
 
 use std::{fs, path::Path, process::Command};
 

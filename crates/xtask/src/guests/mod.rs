@@ -31,8 +31,8 @@ const NAMED_ONLY: [&str; 1] = ["calls"];
 
 const USAGE: &str = "usage: cargo xtask guests [--toolchain rustup|debian | --languages] [NAME…]
   builds sample-apps/ for wasm32-wasip2 and prints the paths of the components
-  NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`; without one, all but `calls`
-  --languages   build those in JavaScript and Python instead, with tools from npm and PyPI in the user's cache; skips what cannot be had
+  NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`; default: all but `calls`
+  --languages   build the JavaScript and Python guests instead, with tools from npm and PyPI in the user's cache; skips guests whose tools are unavailable
   --toolchain   use this compiler and build even when nothing changed; without it rustup's is tried first";
 
 /// `cargo xtask guests …`: builds the selected guests and prints one path per line.

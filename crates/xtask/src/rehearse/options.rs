@@ -6,12 +6,12 @@ use anyhow::{Context, Result, bail, ensure};
 
 const USAGE: &str =
     "usage: cargo xtask rehearse [--only SCENE] [--quick] [--apps N] [--binary PATH] [--previous PATH] [--soak TIME [--seed N]]
-  --only SCENE      after the setup play only this scene; repeat it for several
+  --only SCENE      after the setup, run only this scene; repeat it for several
   --quick           10 small apps, light traffic, short pauses between the scenes
   --apps N          number of small apps [200]
   --binary PATH     the program to rehearse [the release build]
   --previous PATH   the program to upgrade from [the previous release, built once into the user's cache]
-  --soak TIME       for so long, like 1h or 20m, play the repeatable scenes in random order, two at a time, and watch for leaks
+  --soak TIME       for this duration, such as 1h or 20m, run the repeatable scenes in random order, two at a time, and watch for leaks
   --seed N          the order of the scenes of --soak [1]
 needs root, `ip` and `tc` (iproute2), and npm; the scene `certificates` also pebble, openssl and curl";
 

@@ -20,7 +20,7 @@ use crate::{
 const USAGE: &str = "usage: cargo xtask release [--skip-advisories] [--no-profile | --binary FILE]
   checks the commit, tests native Python packages, builds the archives with their checksums,
   and records the formats of this version unless they are recorded
-  --skip-advisories   release although nobody has looked for known vulnerabilities of the dependencies
+  --skip-advisories   release without checking the dependencies for known vulnerabilities
   --no-profile        pack the release build in place of the profile-guided one
   --binary            pack this program, which must be built from the same sources
 needs cargo-deny; to record also root, strace and postgresql";

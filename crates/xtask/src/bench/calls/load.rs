@@ -1,4 +1,4 @@
-//! The load of `bench calls`, and the processor time that is charged for it. Must never depend on the program that answers.
+//! The load of `bench calls`, and the CPU time that is charged for it. Must never depend on the program that answers.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ const WARM_UP_SECONDS: u64 = 1;
 /// One row in one round.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
-    /// Processor time per request, of all processes.
+    /// CPU time per request, of all processes.
     pub micros: f64,
     /// The part of the node that the client asks.
     pub asked_micros: f64,

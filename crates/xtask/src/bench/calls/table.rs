@@ -61,7 +61,7 @@ impl Outcome {
 
 pub fn section(outcomes: &[Outcome], rounds: usize, seconds: u64, others: &str) -> Section {
     let how = format!(
-        "`cargo xtask bench calls`; processor time of all processes of three nodes; a fresh sandbox per request; values and messages of \
+        "`cargo xtask bench calls`; CPU time of all processes of three nodes; a fresh sandbox per request; values and messages of \
          {VALUE_BYTES} bytes; {CONNECTIONS} connections; `hello` is that of the same language; medians of {rounds} alternating rounds of \
          {seconds} s; {others}"
     );

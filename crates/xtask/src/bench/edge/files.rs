@@ -1,4 +1,4 @@
-//! Processor time per file of a site, beside nginx with the same directory.
+//! CPU time per file of a site, beside nginx with the same directory.
 
 use std::{fs, os::unix::fs::PermissionsExt};
 

@@ -42,7 +42,7 @@ pub struct Subject {
 }
 
 impl Run<'_> {
-    /// The processor time per request in microseconds, for each subject in each round. The subjects alternate, after a warm-up.
+    /// The CPU time per request in microseconds, for each subject in each round. The subjects alternate, after a warm-up.
     pub fn cpu_micros(&self, subjects: &[Subject]) -> Result<Vec<Vec<f64>>> {
         subjects.iter().try_for_each(|subject| subject.cpu_micros(1).map(drop))?;
         let mut all = vec![Vec::new(); subjects.len()];

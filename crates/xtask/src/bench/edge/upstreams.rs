@@ -76,7 +76,12 @@ pub fn cost(run: &Run<'_>) -> Result<Vec<Figure>> {
         {
             let ratio = micros[0] / baseline;
             let measured = format!("{ratio:.2} × ({:.0} and {baseline:.0} µs)", micros[0]);
-            figures.push(Figure::new(format!("{title} from an upstream, CPU time beside {name}"), measured, goal, ratio <= ratio_max));
+            figures.push(Figure::new(
+                format!("{title} from an upstream, CPU time compared with {name}"),
+                measured,
+                goal,
+                ratio <= ratio_max,
+            ));
         }
     }
     cluster.stop()?;

@@ -130,7 +130,7 @@ pub async fn throughput(span: Duration) -> Table {
         title: "Writes and reads of a Store, beside etcd",
         how: format!(
             "three servers on one disk; {CLIENTS} clients with a connection each, spread over the servers, use {KEY_COUNT} keys of {VALUE_BYTES} bytes for {} s, \
-             through the API and through gRPC; reads are linearizable; processor time is that of all three servers; only Shoal's servers use TLS between them",
+             through the API and through gRPC; reads are linearizable; CPU time is the sum over the three servers; only Shoal's servers use TLS between them",
             span.as_secs()
         ),
         head: &["what", "calls/s", "p50 ms", "p99 ms", "CPU µs per call", "failed"],
@@ -236,7 +236,7 @@ pub async fn killed_leaders(kills: u32) -> Table {
     rows.push(row("etcd", gaps, "not counted".to_owned()));
     Table {
         title: "Leader of a Store killed with -9, beside etcd",
-        how: "one client writes through another server; measured is its longest write around each kill; both have their default timeouts"
+        how: "one client writes through another server; the gap is its longest write around each kill; both systems use their default timeouts"
             .to_owned(),
         head: &["what", "kills", "gap p50 ms", "max ms", "acknowledged writes lost"],
         rows,

@@ -1,4 +1,4 @@
-//! Processor time and memory of the control planes and of this program, from `/proc`.
+//! CPU time and memory of the control planes and of this program, from `/proc`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use harness::processes;
 /// The counters at one time.
 pub struct Reading {
     servers: Vec<ControlPlane>,
-    /// The processor time of this program, without its children.
+    /// The CPU time of this program, without its children.
     pub own_seconds: f64,
 }
 
@@ -32,7 +32,7 @@ impl Reading {
         Self { servers: servers.iter().map(read).collect(), own_seconds: seconds(std::process::id()).unwrap_or_default() }
     }
 
-    /// The processor time of each control plane since `before`, or since its restart.
+    /// The CPU time of each control plane since `before`, or since its restart.
     pub fn server_seconds_since(&self, before: &Self) -> Vec<f64> {
         let earlier = |now: &ControlPlane| before.servers.iter().find(|then| then.pid == now.pid).map_or(0.0, |then| then.seconds);
         self.servers.iter().map(|now| now.seconds - earlier(now)).collect()
@@ -57,7 +57,7 @@ fn seconds(pid: u32) -> Option<f64> {
     Some(processes::own_cpu_micros(pid)? / 1e6)
 }
 
-/// Raises the priority of this process, if the user may. It stands for thousands of machines, and would otherwise get as much processor time
+/// Raises the priority of this process, if the user may. It stands for thousands of machines, and would otherwise get as much CPU time
 /// as one server: its nodes would look dead whenever the servers are busy.
 pub fn take_precedence() {
     const NICENESS: i32 = -10;
