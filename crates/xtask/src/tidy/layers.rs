@@ -10,7 +10,7 @@ use super::offence::Offence;
 /// From the bottom up; a crate may know only crates of layers below its own.
 const LAYERS: [(&str, &[&str]); 7] = [
     ("domain", &["model", "atomic_file", "site", "worlds"]),
-    ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound"]),
+    ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound", "web_token"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry", "providers"]),
     ("control", &["bootstrap", "control", "logs", "toolchains"]),
     ("services", &["server", "worker", "cli"]),
@@ -35,7 +35,7 @@ const OWNERS: [(&str, &[&str]); 18] = [
     ("tokio-postgres*", &["providers"]),
     ("instant-acme", &["server"]),
     ("reqwest", &["registry"]),
-    ("jsonwebtoken", &["gateway"]),
+    ("jsonwebtoken", &["web_token"]),
     ("brotli", &["site"]),
     ("serde-saphyr", &["model"]),
     ("clap*", &["cli", "shoal", "supervisor"]),
