@@ -15,6 +15,7 @@ mod hostile;
 mod javascript;
 mod jobs;
 mod language;
+mod log_export;
 mod lost;
 mod memory;
 mod neighbors;
@@ -74,6 +75,7 @@ Faults:
   nodes       --workers (40) and --apps (1000) under traffic, while machines are killed and return
   cluster     leadership transfers and killed leaders on three servers (200 kills with --rounds 5)
   store       writes, reads and killed leaders of a Store, compared with etcd (needs etcd)
+  logs        log lines lost in a collector outage of one minute, and the CPU time of exporting 1,000 lines per second (needs wrk)
   jobs        100,000 tasks while a worker and the leader are killed
 
 Options:
@@ -127,6 +129,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
+    ("logs", Single(|bench, options| log_export::measure(bench, options.rounds, options.seconds))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
     ("nodes", Single(|bench, options| nodes::measure(bench, options.workers.unwrap_or(WORKERS), options.apps))),
