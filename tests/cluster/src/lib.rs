@@ -21,6 +21,7 @@ pub mod queue;
 pub mod queued_requests;
 pub mod raw;
 pub mod registry;
+pub mod s3;
 pub mod seeded;
 pub mod session;
 pub mod shared_code;

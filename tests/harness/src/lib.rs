@@ -12,6 +12,7 @@ pub mod ports;
 pub mod postgres;
 pub mod processes;
 pub mod registry;
+pub mod seaweedfs;
 pub mod signals;
 pub mod statistics;
 pub mod supervisor;

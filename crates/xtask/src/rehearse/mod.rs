@@ -27,7 +27,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::{postgres, registry};
+use harness::{postgres, registry, seaweedfs};
 
 use crate::{guests, pebble, process};
 use network::Network;
@@ -49,6 +49,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     network::check()?;
     let plays = |name: &str| scenes.iter().any(|scene| scene.name == name);
     ensure!(!plays(scenes::CERTIFICATES) || pebble::is_installed(), "the scene `{}` {}", scenes::CERTIFICATES, pebble::NEEDS);
+    ensure!(!plays(scenes::TOTAL_LOSS) || seaweedfs::is_installed(), "the scene `{}` {}", scenes::TOTAL_LOSS, seaweedfs::NEEDS);
     ensure!(!plays(scenes::REGISTRY) || registry::is_installed(), "the scene `{}` {}", scenes::REGISTRY, registry::NEEDS);
     for scene in [scenes::POSTGRESQL, scenes::HELPDESK, scenes::OUTAGES] {
         ensure!(!plays(scene) || postgres::programs().is_some(), "the scene `{scene}` {}", postgres::NEEDS);
