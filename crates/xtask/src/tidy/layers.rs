@@ -22,7 +22,7 @@ const LAYERS: [(&str, &[&str]); 7] = [
 const TOOL: &str = "xtask";
 
 /// A library and the only crates that may name it. A name that ends in `*` covers every library that starts so.
-const OWNERS: [(&str, &[&str]); 18] = [
+const OWNERS: [(&str, &[&str]); 19] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
     ("openraft-rt*", &["consensus", "simulation"]),
@@ -31,7 +31,8 @@ const OWNERS: [(&str, &[&str]); 18] = [
     ("bincode", &["consensus", "state", "storage"]),
     ("wasmparser", &["inspect"]),
     ("axum", &["server", "worker"]),
-    ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound", "providers"]),
+    ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound", "providers", "cli"]),
+    ("object_store", &["cli"]),
     ("tokio-postgres*", &["providers"]),
     ("instant-acme", &["server"]),
     ("reqwest", &["registry"]),
