@@ -10,7 +10,7 @@ use model::{
 };
 use state::{
     AppFeature, SecretRecord, State,
-    command::{EDGE_SCHEMA, ObjectMetadata, SecretKind},
+    command::{AcmeFailureCause, EDGE_SCHEMA, ObjectMetadata, SecretKind},
     record::AcmeFailure,
 };
 
@@ -27,7 +27,7 @@ const RETRY_MINUTES: [u64; 9] = [1, 4, 15, 60, 60, 120, 240, 480, 1_440];
 /// The most while a valid certificate runs out.
 const RENEWAL_RETRY_MINUTES_MAX: u64 = 60;
 
-/// Begins the message of a failure with `Retry-After`, before the time. The record has no field for it, and every leader must obey it.
+/// Begins the message of a failure with `Retry-After`, before the time. Below schema 17 the time is stored only there.
 const DEFERRED: &str = "the issuer takes no order before ";
 
 /// A host that needs a certificate in a namespace.
@@ -152,7 +152,27 @@ fn retry_time(failure: &AcmeFailure, settings_changed_at: Timestamp, deployed_at
         count => RETRY_MINUTES[count.clamp(1, RETRY_MINUTES.len()) - 1],
     };
     let minutes = if stored.is_some_and(|stored| stored.ends > failure.at) { minutes.min(RENEWAL_RETRY_MINUTES_MAX) } else { minutes };
-    Timestamp(failure.at.0 + minutes * 60_000).max(deferred_until(&failure.message).unwrap_or_default())
+    let backoff = Timestamp(failure.at.0 + minutes * 60_000);
+    match cause_of(failure) {
+        AcmeFailureCause::Deferred { until } => backoff.max(until),
+        _ => backoff,
+    }
+}
+
+/// Why an order failed. A failure that was written below schema 17 has its cause only in the message.
+pub(crate) fn cause_of(failure: &AcmeFailure) -> AcmeFailureCause {
+    let deferred = || deferred_until(&failure.message).map(|until| AcmeFailureCause::Deferred { until });
+    let by_type = || Some(cause_of_error_type(failure.message.strip_suffix(')')?.rsplit_once('(')?.1));
+    failure.recorded_cause.or_else(deferred).or_else(by_type).unwrap_or(AcmeFailureCause::Other)
+}
+
+/// The cause for an ACME error type (RFC 8555, section 6.7).
+pub fn cause_of_error_type(error_type: &str) -> AcmeFailureCause {
+    match error_type {
+        "connection" | "dns" | "unauthorized" | "incorrectResponse" | "tls" => AcmeFailureCause::Validation,
+        "accountDoesNotExist" => AcmeFailureCause::AccountGone,
+        _ => AcmeFailureCause::Other,
+    }
 }
 
 /// The message of a failure for which the issuer has named a time.
@@ -161,7 +181,7 @@ pub fn deferral(until: Timestamp, reason: &str) -> String {
 }
 
 /// The time in a [`deferral`].
-pub fn deferred_until(message: &str) -> Option<Timestamp> {
+fn deferred_until(message: &str) -> Option<Timestamp> {
     let (time, _) = message.strip_prefix(DEFERRED)?.split_once(';')?;
     serde_json::from_value::<Time>(time.into()).ok().map(|time| time.0)
 }
@@ -190,7 +210,7 @@ mod tests {
     #[test]
     fn waits_longer_after_each_failure_until_something_changes() {
         let check = |count: u32, settings: u64, deployed: u64, minutes: u64| {
-            let failure = AcmeFailure { at: Timestamp(1_000), count, message: String::new() };
+            let failure = AcmeFailure { at: Timestamp(1_000), count, message: String::new(), recorded_cause: None };
             assert_eq!(
                 retry_time(&failure, Timestamp(settings), Timestamp(deployed), None),
                 Timestamp(1_000 + minutes * 60_000),
@@ -201,8 +221,20 @@ mod tests {
         check(4, 2_000, 0, 0);
         check(4, 0, 2_000, 1);
         let valid = Some(Validity { begins: Timestamp(0), ends: Timestamp(DAY), suggested: None });
-        let failure = |count, message| AcmeFailure { at: Timestamp(0), count, message };
+        let failure = |count, message| AcmeFailure { at: Timestamp(0), count, message, recorded_cause: None };
         assert_eq!(retry_time(&failure(900, String::new()), Timestamp(0), Timestamp(0), valid), Timestamp(DAY / 24));
         assert_eq!(retry_time(&failure(1, deferral(Timestamp(DAY), "a; b")), Timestamp(0), Timestamp(9), valid), Timestamp(DAY));
+    }
+
+    #[test]
+    fn the_message_decides_only_without_a_recorded_cause() {
+        let deferred = AcmeFailureCause::Deferred { until: Timestamp(DAY) };
+        for (message, recorded_cause, expected) in [
+            ("the issuer said: no address (dns)", None, AcmeFailureCause::Validation),
+            ("the issuer said: no address (dns)", Some(deferred), deferred),
+            ("connection refused (os error 111)", None, AcmeFailureCause::Other),
+        ] {
+            assert_eq!(cause_of(&AcmeFailure { at: Timestamp(0), count: 1, message: message.into(), recorded_cause }), expected);
+        }
     }
 }

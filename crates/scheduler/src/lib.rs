@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use model::id::{AppId, InstanceId, Timestamp};
 use state::{
     AppRecord, State,
-    command::{PlacementPhase, Plan},
+    command::{PendingKind, PlacementPhase, Plan},
 };
 
 use crate::pending::{PendingCause, PendingReason, PriorityWait};
@@ -74,8 +74,12 @@ pub fn unplaced_instances(state: &State, observed: &ObservedState, app: &AppId) 
 /// Waits for a priority depend on all apps, so they are taken from the record of the last plan.
 fn unplaced_of(state: &State, observed: &ObservedState, app: &AppRecord) -> BTreeMap<InstanceId, PendingReason> {
     let mut pending = rollout::unplaced_instances(state, observed, app);
-    for (instance, text) in &app.pending {
-        let Some(wait) = [PriorityWait::Preempts, PriorityWait::Held].into_iter().find(|wait| wait.text() == text) else { continue };
+    for (instance, recorded) in &app.pending {
+        let wait = match recorded.kind() {
+            PendingKind::Preempts => PriorityWait::Preempts,
+            PendingKind::Held => PriorityWait::Held,
+            PendingKind::Memory | PendingKind::Other => continue,
+        };
         match pending.get_mut(instance) {
             Some(PendingReason::Instances { cause, excluded, .. }) => (*cause, *excluded) = (PendingCause::Priority(wait), None),
             _ => drop(pending.insert(instance.clone(), PendingReason::Priority(wait))),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use model::{id::ComponentId, placement::Constraints};
+use state::command::PendingKind;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PendingReason {
@@ -120,7 +121,8 @@ impl PendingCause {
 }
 
 impl PriorityWait {
-    pub(crate) fn text(self) -> &'static str {
+    /// Below schema 17, servers recognize the wait by these words.
+    fn text(self) -> &'static str {
         match self {
             Self::Preempts => "waits for instances that stop to make room for it, by `placement.priority`",
             Self::Held => "waits for room: what is free is kept for an instance that comes first by `placement.priority`",
@@ -152,6 +154,18 @@ impl fmt::Display for PendingReason {
 }
 
 impl PendingReason {
+    /// What the state records for later decisions.
+    pub(crate) fn kind(&self) -> PendingKind {
+        match self {
+            Self::Memory { .. } | Self::Instances { cause: PendingCause::Memory { .. }, .. } => PendingKind::Memory,
+            Self::Priority(wait) | Self::Instances { cause: PendingCause::Priority(wait), .. } => match wait {
+                PriorityWait::Preempts => PendingKind::Preempts,
+                PriorityWait::Held => PendingKind::Held,
+            },
+            _ => PendingKind::Other,
+        }
+    }
+
     fn write_cause(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Instances { cause: PendingCause::Rule(fault @ (Exclusion::Fault(..) | Exclusion::Suspect)), .. } => {
@@ -203,11 +217,6 @@ impl PendingReason {
     }
 }
 
-/// Whether smaller bookings of others could end the wait with this recorded `reason`.
-pub fn may_lack_memory(reason: &str) -> bool {
-    reason.starts_with("waits for memory") || [PriorityWait::Preempts, PriorityWait::Held].iter().any(|wait| wait.text() == reason)
-}
-
 /// Bytes in the units of a manifest, rounded down.
 pub(crate) struct DisplayBytes(pub(crate) u64);
 
@@ -224,6 +233,25 @@ impl fmt::Display for DisplayBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn older_servers_derive_the_same_kind_from_the_message() {
+        let scaled = |cause| PendingReason::Instances { missing: 1, size: 1, cause, excluded: None };
+        for (reason, kind) in [
+            (PendingReason::Memory { need: 2, node: "a".into(), free: 1 }, PendingKind::Memory),
+            (scaled(PendingCause::Memory { need: 2 }), PendingKind::Memory),
+            (scaled(PendingCause::Priority(PriorityWait::Preempts)), PendingKind::Preempts),
+            (PendingReason::Priority(PriorityWait::Held), PendingKind::Held),
+            (scaled(PendingCause::Cpu { need_millis: 1, memory: None }), PendingKind::Other),
+        ] {
+            assert_eq!((reason.kind(), PendingKind::from_sentence(&reason.to_string())), (kind, kind), "{reason}");
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_node_does_not_change_the_kind() {
+        assert_eq!(PendingReason::SilentNode { node: "memory-1".into() }.kind(), PendingKind::Other);
+    }
 
     #[test]
     fn memory_is_shown_in_manifest_units() {

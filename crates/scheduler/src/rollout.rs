@@ -379,9 +379,9 @@ impl<'a> AppPlanner<'a> {
             self.steps.push(PlanStep::ClearPending { instance: instance.clone() });
         }
         for (instance, reason) in pending {
-            let reason = reason.to_string();
-            if self.app.pending.get(&instance) != Some(&reason) || placed.contains(&instance) {
-                self.steps.push(PlanStep::MarkPending { instance, reason });
+            let message = reason.to_string();
+            if self.app.pending.get(&instance).is_none_or(|recorded| recorded.reason != message) || placed.contains(&instance) {
+                self.steps.push(self.state.pending_step(instance, reason.kind(), message));
             }
         }
     }

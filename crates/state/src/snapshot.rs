@@ -110,6 +110,16 @@ impl State {
                     .map(|row| RecordV1::Bookings(row.app.clone(), row.number, row.bookings.clone())),
             )
             .chain((!self.timelines.is_empty()).then(|| RecordV1::Timelines(self.timelines.to_vec())))
+            .chain(self.typed_causes())
+    }
+
+    fn typed_causes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {
+        let pending = self.apps.values().filter_map(|app| {
+            let kinds: Vec<_> = app.pending.iter().filter_map(|(id, pending)| Some((id.clone(), pending.recorded_kind?))).collect();
+            (!kinds.is_empty()).then(|| RecordV1::PendingKinds(app.id.clone(), kinds))
+        });
+        let failures = self.acme_failures.iter();
+        pending.chain(failures.filter_map(|(host, failure)| Some(RecordV1::AcmeFailureCause(host.clone(), failure.recorded_cause?))))
     }
 
     fn job_notes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

@@ -327,6 +327,9 @@ pub struct Waiting {
     /// The node that it waits for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
+    /// With the cause `silentNode`: true if the node still reports but has a fault. Servers before 0.4 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_has_fault: Option<bool>,
     /// The number of pending instances that this entry stands for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<u32>,
@@ -336,6 +339,13 @@ pub struct Waiting {
 }
 
 impl Waiting {
+    /// Whether the instance waits for a node that reports but cannot serve.
+    pub fn is_on_faulty_node(&self) -> bool {
+        // A server before 0.4 shows the difference only in the text.
+        let from_text = || !self.reason.ends_with(", which does not report");
+        self.cause == Some(WaitCause::SilentNode) && self.node_has_fault.unwrap_or_else(from_text)
+    }
+
     /// The pending instance and its reason in one sentence.
     pub fn sentence(&self) -> String {
         if let (Some(missing), Some(size)) = (self.missing, self.size) {

@@ -97,7 +97,9 @@ pub fn plan_answer(context: PlanContext<'_>, checked: &[ValidatedApp], applied: 
     // The scheduler plans all apps. The answer has only the requested ones.
     let asked: BTreeSet<AppId> = checked.iter().map(|one| one.app.id()).collect();
     let waits = plan.steps.iter().filter_map(|step| match step {
-        PlanStep::MarkPending { instance, .. } if asked.contains(&instance.component.app) => Some(&instance.component.app),
+        PlanStep::MarkPending { instance, .. } | PlanStep::MarkPendingFor { instance, .. } if asked.contains(&instance.component.app) => {
+            Some(&instance.component.app)
+        }
         _ => None,
     });
     let waits = waits.collect::<BTreeSet<_>>().into_iter().flat_map(|app| scheduler::unplaced_instances(after, observed, app));

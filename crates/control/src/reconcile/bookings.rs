@@ -29,10 +29,8 @@ struct Low {
 
 impl Bookings {
     pub(super) fn decide(&mut self, state: &State, load: &ClusterLoad, now: Timestamp) -> Vec<PlanStep> {
-        let is_short = state
-            .apps_with(AppFeature::Pending)
-            .flat_map(|app| app.pending.values())
-            .any(|reason| scheduler::pending::may_lack_memory(reason));
+        let is_short =
+            state.apps_with(AppFeature::Pending).flat_map(|app| app.pending.values()).any(|pending| pending.kind().may_lack_memory());
         let sweep_millis = if is_short { SHORT_SWEEP_MILLIS } else { BOOKING_SWEEP_MILLIS };
         let apps: Vec<&AppRecord> = if now.0.abs_diff(self.swept_at.0) >= sweep_millis {
             self.swept_at = now;

@@ -167,7 +167,7 @@ impl StateView {
         let is_blocked = placement.should_run() && scheduler::faults::is_blocked(&self.state, &self.observed, placement);
         let reason = format!("waits for {}", self.describe_fault(placement).filter(|_| is_blocked)?);
         let node = self.state.node(placement.node)?.name.clone();
-        Some(Waiting { reason, ..waiting(placement.instance.clone(), &PendingReason::SilentNode { node }) })
+        Some(Waiting { reason, node_has_fault: Some(true), ..waiting(placement.instance.clone(), &PendingReason::SilentNode { node }) })
     }
 
     /// `NODE: REASON`, if a fault of its node keeps `placement` from serving.
@@ -359,7 +359,8 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
             }
         }
     };
-    Waiting { instance, reason: reason.to_string(), cause: Some(cause), node, missing, size }
+    let node_has_fault = (cause == WaitCause::SilentNode).then_some(false);
+    Waiting { instance, reason: reason.to_string(), cause: Some(cause), node, node_has_fault, missing, size }
 }
 
 fn components(record: &AppRecord, app: &App, instances: &[InstanceView], desired: impl Fn(&Name) -> usize) -> Vec<ComponentStatus> {

@@ -521,7 +521,15 @@ mod tests {
         let mut app = sized(2, 10);
         let wait = |instance: &str, reason: &str, missing: Option<u32>| {
             let size = missing.map(|_| 10);
-            Waiting { instance: instance.parse().expect("an instance"), reason: reason.to_owned(), cause: None, node: None, missing, size }
+            Waiting {
+                instance: instance.parse().expect("an instance"),
+                reason: reason.to_owned(),
+                cause: None,
+                node: None,
+                node_has_fault: None,
+                missing,
+                size,
+            }
         };
         app.status.waits = vec![
             wait("hello/web.1", "waits for a to prepare it", None),

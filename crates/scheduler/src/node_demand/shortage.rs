@@ -76,7 +76,7 @@ fn waits_of<'a>(state: &'a State, observed: &ObservedState, app: &'a AppRecord) 
     let current = rollout::unplaced_instances(state, observed, app);
     let newest = app.target_revision();
     let mut waits: Vec<Wait<'a>> = Vec::new();
-    for (instance, reason) in &app.pending {
+    for (instance, pending) in &app.pending {
         let id = &instance.component;
         let Some(need) = Need::of(state, id, newest).or_else(|| Need::of(state, id, app.serving?)) else { continue };
         let (instances, is_for_room) = match current.get(instance) {
@@ -87,7 +87,7 @@ fn waits_of<'a>(state: &'a State, observed: &ObservedState, app: &'a AppRecord) 
         };
         match waits.last_mut().filter(|last| last.need.id == *id && !last.is_for_room && !is_for_room) {
             Some(last) => last.instances += instances,
-            None => waits.push(Wait { need, instances, reason: reason.clone(), is_for_room }),
+            None => waits.push(Wait { need, instances, reason: pending.reason.clone(), is_for_room }),
         }
     }
     waits

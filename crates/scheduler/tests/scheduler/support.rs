@@ -276,7 +276,9 @@ impl TestCluster {
             PlanStep::Serve { app, revision } => format!("serve   {app} {revision}"),
             PlanStep::FailRollout { app, revision, code, message } => format!("fail    {app} {revision}: {code} {message}"),
             PlanStep::Forget { placement } => format!("forget  {}", placed(*placement)),
-            PlanStep::MarkPending { instance, reason } => format!("wait    {instance} {reason}"),
+            PlanStep::MarkPending { instance, reason } | PlanStep::MarkPendingFor { instance, reason, .. } => {
+                format!("wait    {instance} {reason}")
+            }
             PlanStep::ClearPending { instance } => format!("resume  {instance}"),
             PlanStep::CompleteRollout { app, revision } => format!("settle  {app} {revision}"),
             PlanStep::Resize { component, instances, why } => format!("resize  {component} to {instances}: {why}"),

@@ -11,12 +11,12 @@ use model::{
 };
 use state::{
     Command, SecretRecord,
-    command::{AcmeAccount, AcmeStep, Change, CommandV1, DeleteObject, PutSecret, SealedBytes, SecretKind},
+    command::{AcmeAccount, AcmeFailureCause, AcmeStep, Change, CommandV1, DeleteObject, PutSecret, SealedBytes, SecretKind},
 };
 use tokio::{sync::Mutex, time::sleep};
 use transport::{ClusterKey, SealContext, Sealed};
 
-use super::issuer::{Issued, Issuer, Suggestion, is_account_gone};
+use super::issuer::{Issued, Issuer, OrderError, Suggestion};
 use crate::{clock, context::ServerContext, limits::ACME_SPREAD_WAIT};
 
 /// The author of ordered certificates in events and the audit log.
@@ -48,7 +48,7 @@ impl Orders {
     pub(super) async fn order(&self, id: &ObjectId, host: &str, replaces: Option<&str>) {
         let began = clock::now();
         let mut result = self.try_order(id, host, replaces).await;
-        if result.as_ref().is_err_and(|message| is_account_gone(message)) {
+        if result.as_ref().is_err_and(|error| error.cause == AcmeFailureCause::AccountGone) {
             result = self.try_order(id, host, None).await;
         }
         match result {
@@ -57,11 +57,12 @@ impl Orders {
                 self.context.metrics.certificates_issued.inc();
                 self.settle(host).await;
             }
-            Err(message) => {
+            Err(OrderError { cause, message }) => {
                 tracing::warn!(host, error = message, "the order of a certificate failed");
                 self.context.metrics.certificates_failed.inc();
                 // Dated from its beginning: a change of the Cluster since then deserves another order.
-                let _ = self.write(step(AcmeStep::Failed { host: host.to_owned(), at: began, message })).await;
+                let failed = self.context.state().acme_failure_step(host.to_owned(), began, cause, message);
+                let _ = self.write(step(failed)).await;
             }
         }
     }
@@ -87,7 +88,7 @@ impl Orders {
         }
     }
 
-    async fn try_order(&self, id: &ObjectId, host: &str, replaces: Option<&str>) -> Result<(), String> {
+    async fn try_order(&self, id: &ObjectId, host: &str, replaces: Option<&str>) -> Result<(), OrderError> {
         let (state, key) = (self.context.state(), &self.context.cluster_key);
         let directory = state.cluster_spec().acme_directory().to_owned();
         // Issuers give a name only a few certificates a week, so a try of another issuer must not cost the one in use.
@@ -105,13 +106,13 @@ impl Orders {
         }
         let (account, issuer) = self.issuer().await?;
         let ordered = issuer.order(host, replaces).await;
-        if ordered.as_ref().is_err_and(|message| is_account_gone(message)) {
+        if ordered.as_ref().is_err_and(|error| error.cause == AcmeFailureCause::AccountGone) {
             self.account.lock().await.gone = Some(account.thumbprint);
         }
         self.store(id, host, &account.directory, &ordered?).await
     }
 
-    async fn store(&self, id: &ObjectId, host: &str, directory: &str, issued: &Issued) -> Result<(), String> {
+    async fn store(&self, id: &ObjectId, host: &str, directory: &str, issued: &Issued) -> Result<(), OrderError> {
         let keys = [TLS_CERTIFICATE, TLS_KEY].map(str::to_owned);
         let values = secret_values::encode(keys.iter().zip([issued.chain.as_str(), issued.key.as_str()]));
         let now = clock::now();
@@ -119,7 +120,7 @@ impl Orders {
         if secret_values::type_problem(id, SecretKind::Tls, &values.0).is_some()
             || !CertificateInfo::parse(&issued.chain).is_ok_and(is_valid)
         {
-            return Err("the issuer sent a certificate that has expired, or is not for this host and key".to_owned());
+            return Err(OrderError::other("the issuer sent a certificate that has expired, or is not for this host and key"));
         }
         let state = self.context.state();
         let known = state.secret(id);
@@ -135,7 +136,7 @@ impl Orders {
     }
 
     /// The account at the issuer of the Cluster, which it opens if there is none.
-    async fn issuer(&self) -> Result<(AcmeAccount, Issuer), String> {
+    async fn issuer(&self) -> Result<(AcmeAccount, Issuer), OrderError> {
         let mut open = self.account.lock().await;
         let (state, key) = (self.context.state(), &self.context.cluster_key);
         let spec = state.cluster_spec();
@@ -146,10 +147,9 @@ impl Orders {
             (Some(stored), Some((known, issuer))) if stored == known => (stored.clone(), issuer.clone()),
             (Some(stored), _) => {
                 let credentials = Sealed::from_bytes(&stored.sealed.0).and_then(|sealed| key.open(&sealed, ACCOUNT));
-                (
-                    stored.clone(),
-                    Issuer::open(&credentials.map_err(|error| format!("the stored account cannot be opened: {error}"))?).await?,
-                )
+                let credentials =
+                    credentials.map_err(|error| OrderError::other(format!("the stored account cannot be opened: {error}")))?;
+                (stored.clone(), Issuer::open(&credentials).await?)
             }
             (None, _) => {
                 let (issuer, credentials) = Issuer::register(directory, email).await?;
@@ -168,17 +168,18 @@ impl Orders {
                     email.clone_into(&mut account.email);
                     self.write(step(AcmeStep::Account(account.clone()))).await?;
                 }
-                Err(error) => tracing::warn!(error, "cannot change the contact at the issuer"),
+                Err(error) => tracing::warn!(error = error.message, "cannot change the contact at the issuer"),
             }
         }
         Ok(open.issuer.insert((account, issuer)).clone())
     }
 
-    async fn write(&self, command: Command) -> Result<(), String> {
-        let answers = self.context.replica.consensus.propose_batch(vec![command]).await.map_err(|error| chain(&error))?;
-        answers
-            .into_iter()
-            .try_for_each(|(_, answer)| answer.map(drop).map_err(|refused| format!("the certificate cannot be stored: {refused}")))
+    async fn write(&self, command: Command) -> Result<(), OrderError> {
+        let answers =
+            self.context.replica.consensus.propose_batch(vec![command]).await.map_err(|error| OrderError::other(chain(&error)))?;
+        answers.into_iter().try_for_each(|(_, answer)| {
+            answer.map(drop).map_err(|refused| OrderError::other(format!("the certificate cannot be stored: {refused}")))
+        })
     }
 }
 

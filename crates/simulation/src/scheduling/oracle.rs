@@ -319,7 +319,7 @@ fn describe(cluster: &Cluster, step: &PlanStep) -> String {
         PlanStep::Book { placement } => format!("book {}", placed(placement)),
         PlanStep::Serve { app, revision } => format!("serve {app} {revision}"),
         PlanStep::CompleteRollout { app, revision } => format!("complete {app} {revision}"),
-        PlanStep::MarkPending { instance, reason } => format!("{instance} {reason}"),
+        PlanStep::MarkPending { instance, reason } | PlanStep::MarkPendingFor { instance, reason, .. } => format!("{instance} {reason}"),
         PlanStep::ClearPending { instance } => format!("{instance} waits no more"),
         PlanStep::Resize { component, instances, why } => format!("resize {component} to {instances}: {why}"),
         other => format!("{other:?}"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::cluster::ClusterSpec;
+use model::{cluster::ClusterSpec, id::Timestamp};
 
 use super::{
     apps::refuse_above,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{AcmeAccount, AcmeStep, PutCluster, UserCommand},
+    command::{AcmeAccount, AcmeFailureCause, AcmeStep, PutCluster, TYPED_CAUSES_SCHEMA, UserCommand},
     event::EventKind,
     limits::{CLUSTER_SPEC_BYTES_MAX, SECRETS_MAX, truncated},
     record::{AcmeFailure, ClusterSettings},
@@ -59,21 +59,34 @@ impl State {
         Ok(Applied::Put { version: self.index, number: None, outcome })
     }
 
+    /// The step that records a failed order, in the form that every server reads.
+    pub fn acme_failure_step(&self, host: String, at: Timestamp, cause: AcmeFailureCause, message: String) -> AcmeStep {
+        if self.cluster().is_some_and(|cluster| cluster.schema >= TYPED_CAUSES_SCHEMA) {
+            AcmeStep::FailedFor { host, at, cause, message }
+        } else {
+            AcmeStep::Failed { host, at, message }
+        }
+    }
+
     pub(super) fn record_acme(&mut self, step: &AcmeStep) -> Applied {
         match step {
             AcmeStep::Account(account) => self.acme_account = Some(Arc::new(account.clone())),
-            AcmeStep::Failed { host, at, message } => {
-                let (host, message) = (truncated(host), truncated(message));
-                let before = self.acme_failure(&host).map(|failure| failure.count);
-                // Each host needs a Secret, so more of them could not succeed either.
-                if before.is_some() || self.acme_failures.size() < SECRETS_MAX {
-                    let count = before.unwrap_or(0).saturating_add(1);
-                    self.acme_failures.insert_mut(host.clone(), AcmeFailure { at: *at, count, message: message.clone() });
-                }
-                self.record_event(*at, EventKind::CertificateFailed, None, host, message);
-            }
+            AcmeStep::Failed { host, at, message } => self.record_acme_failure(host, *at, None, message),
+            AcmeStep::FailedFor { host, at, cause, message } => self.record_acme_failure(host, *at, Some(*cause), message),
             AcmeStep::Settled { host } => drop(self.acme_failures.remove_mut(host)),
         }
         Applied::AcmeRecorded
+    }
+
+    fn record_acme_failure(&mut self, host: &str, at: Timestamp, recorded_cause: Option<AcmeFailureCause>, message: &str) {
+        let host = truncated(host);
+        let message = truncated(message);
+        let before = self.acme_failure(&host).map(|failure| failure.count);
+        // Each host needs a Secret, so more of them could not succeed either.
+        if before.is_some() || self.acme_failures.size() < SECRETS_MAX {
+            let count = before.unwrap_or(0).saturating_add(1);
+            self.acme_failures.insert_mut(host.clone(), AcmeFailure { at, count, message: message.clone(), recorded_cause });
+        }
+        self.record_event(at, EventKind::CertificateFailed, None, host, message);
     }
 }

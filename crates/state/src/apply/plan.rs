@@ -8,10 +8,10 @@ use model::{
 
 use crate::{
     applied::Applied,
-    command::{PlacementPhase, Plan, PlanStep, STOP_CAUSE_SCHEMA, StopCause},
+    command::{PendingKind, PlacementPhase, Plan, PlanStep, STOP_CAUSE_SCHEMA, StopCause, TYPED_CAUSES_SCHEMA},
     event::EventKind,
     limits::{PLACEMENTS_PER_NODE_MAX, truncated},
-    record::{Placement, Rollout},
+    record::{PendingRecord, Placement, Rollout},
     route_ownership,
     state::State,
 };
@@ -34,6 +34,15 @@ impl State {
         }
     }
 
+    /// The step that records why `instance` is pending, in the form that every server reads.
+    pub fn pending_step(&self, instance: InstanceId, kind: PendingKind, reason: String) -> PlanStep {
+        if self.cluster().is_some_and(|cluster| cluster.schema >= TYPED_CAUSES_SCHEMA) {
+            PlanStep::MarkPendingFor { instance, kind, reason }
+        } else {
+            PlanStep::MarkPending { instance, reason }
+        }
+    }
+
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> Applied {
         let mut done = 0;
         let mut stale = 0;
@@ -53,7 +62,8 @@ impl State {
             PlanStep::Serve { app, revision } => self.serve_revisions(at, &[(app.clone(), *revision)]),
             PlanStep::FailRollout { app, revision, code, message } => self.fail_rollout(at, app, *revision, code, message),
             PlanStep::Forget { placement } => self.forget_placement(at, *placement),
-            PlanStep::MarkPending { instance, reason } => self.mark_pending(at, instance, reason),
+            PlanStep::MarkPending { instance, reason } => self.mark_pending(at, instance, None, reason),
+            PlanStep::MarkPendingFor { instance, kind, reason } => self.mark_pending(at, instance, Some(*kind), reason),
             PlanStep::ClearPending { instance } => self.clear_pending(instance),
             PlanStep::CompleteRollout { app, revision } => self.complete_rollout(at, app, *revision),
             PlanStep::Resize { component, instances, why } => self.resize(at, component, *instances, why),
@@ -224,7 +234,7 @@ impl State {
         true
     }
 
-    fn mark_pending(&mut self, at: Timestamp, instance: &InstanceId, reason: &str) -> bool {
+    fn mark_pending(&mut self, at: Timestamp, instance: &InstanceId, recorded_kind: Option<PendingKind>, reason: &str) -> bool {
         let app = &instance.component.app;
         let reason = truncated(reason);
         let Some(record) = self.apps.get(app).filter(|record| !record.is_deleting) else { return false };
@@ -232,11 +242,12 @@ impl State {
         let known = held.any(|revision| revision.component(instance.component.component.as_str()).is_some());
         let is_scaled = record.scaled_replicas(instance.component.component.as_str()).is_some();
         let numbered = is_scaled || self.is_worker_ordinal(instance.ordinal);
-        if !(known && numbered) || record.pending.get(instance) == Some(&reason) {
+        let pending = PendingRecord { reason: reason.clone(), recorded_kind };
+        if !(known && numbered) || record.pending.get(instance) == Some(&pending) {
             return false;
         }
         self.update_app(app, |record| {
-            record.pending.insert(instance.clone(), reason.clone());
+            record.pending.insert(instance.clone(), pending);
         });
         self.record_event(at, EventKind::InstanceWaiting, Some(app), instance.to_string(), reason);
         true

@@ -20,10 +20,26 @@ pub struct PutCluster {
 pub enum AcmeStep {
     /// Replaces the account.
     Account(AcmeAccount),
-    /// An order for `host` has failed.
+    /// An order for `host` has failed. Written below schema 17.
     Failed { host: String, at: Timestamp, message: String },
     /// `host` has its certificate, or needs none.
     Settled { host: String },
+    /// As `Failed`, with its cause. Written from schema 17 on.
+    FailedFor { host: String, at: Timestamp, cause: AcmeFailureCause, message: String },
+}
+
+/// Why a certificate order failed. Variants are only appended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AcmeFailureCause {
+    Other,
+    /// The issuer could not validate the host.
+    Validation,
+    /// The issuer no longer accepts the account, so a new account is needed.
+    AccountGone,
+    /// The issuer sent `Retry-After`, which every leader must obey.
+    Deferred {
+        until: Timestamp,
+    },
 }
 
 /// The account at an issuer. It is no Secret: whoever reads its key can get certificates for every host of the cluster.

@@ -13,6 +13,7 @@ mod intent;
 mod jobs;
 mod ledger;
 mod nodes;
+mod pending_kind;
 mod plan;
 mod release;
 mod state_hash;
@@ -32,7 +33,7 @@ pub use self::{
     apps::{DeleteApp, Deploy, DeployScaled, SetScale, Undo, UndoScaled},
     authority::{ConfirmAuthority, RotateAuthority, RotationPhase},
     clock::ClockStep,
-    cluster::{AcmeAccount, AcmeStep, PutCluster},
+    cluster::{AcmeAccount, AcmeFailureCause, AcmeStep, PutCluster},
     cron::{AdvanceTimer, TimerStep},
     intent::{ExternalAction, RecordIntent},
     jobs::{AdvanceJobs, CancelRun, JobStep, RunOutcome, RunShape, StartRun},
@@ -41,6 +42,7 @@ pub use self::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
         Restore, SealedBytes, SetAvailability, UpdateNode,
     },
+    pending_kind::PendingKind,
     plan::{NodeEvent, NodeEventKind, PlacementPhase, Plan, PlanStep, RecordEvents, UpdateStatus},
     release::{ComponentResult, FailedRequestV1, ReleaseResult, ReleaseStep, Stage, SteerAction, SteerRollout},
     state_hash::ReportStateHash,
@@ -130,6 +132,9 @@ pub const STANDBY_KEYS_SCHEMA: u32 = 16;
 
 /// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
 pub const JOURNAL_SCHEMA: u32 = 16;
+
+/// From this schema on, pending instances and failed certificate orders have a typed cause beside their message.
+pub const TYPED_CAUSES_SCHEMA: u32 = 17;
 
 /// The first schema whose workers run upstreams.
 pub const UPSTREAM_SCHEMA: u32 = 17;

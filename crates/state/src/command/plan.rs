@@ -3,7 +3,7 @@
 use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::{release::ReleaseStep, stop_cause::StopCause};
+use super::{pending_kind::PendingKind, release::ReleaseStep, stop_cause::StopCause};
 
 /// The decisions of the scheduler. `apply` checks every step, because a plan may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub enum PlanStep {
     },
     /// Removes a placement that has stopped.
     Forget { placement: PlacementId },
-    /// Records why an instance is pending.
+    /// Records why an instance is pending. Written below schema 17.
     MarkPending {
         instance: InstanceId,
         /// The reason for users.
@@ -82,6 +82,8 @@ pub enum PlanStep {
     Rebook { component: ComponentId, revision: RevisionNumber, bytes: u64 },
     /// Books what an instance lacks of that amount.
     TopUp { placement: PlacementId },
+    /// As `MarkPending`, with the kind of the reason. Written from schema 17 on.
+    MarkPendingFor { instance: InstanceId, kind: PendingKind, reason: String },
 }
 
 /// Phases that a worker reported.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::release::Release;
 use crate::{
-    command::{PlacementPhase, Stage, StopCause},
+    command::{PendingKind, PlacementPhase, Stage, StopCause},
     table::Row,
     watch_cache::ObjectKey,
 };
@@ -45,13 +45,30 @@ pub struct AppRecord {
     /// The rollout of the wanted revision.
     pub rollout: Rollout,
     /// Pending instances with their reasons.
-    pub pending: BTreeMap<InstanceId, String>,
+    pub pending: BTreeMap<InstanceId, PendingRecord>,
     /// The scale of components that do not run once on every node. A separate record in snapshots.
     #[serde(skip)]
     pub scale: BTreeMap<Name, ScaleV1>,
     /// The release of the wanted revision. A separate record in snapshots.
     #[serde(skip)]
     pub release: Option<Box<Release>>,
+}
+
+/// Why an instance is pending. Encoded as its `reason` alone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PendingRecord {
+    /// The message for users.
+    pub reason: String,
+    /// Absent if the reason was written below schema 17. A separate record in snapshots.
+    #[serde(skip)]
+    pub(crate) recorded_kind: Option<PendingKind>,
+}
+
+impl PendingRecord {
+    pub fn kind(&self) -> PendingKind {
+        self.recorded_kind.unwrap_or_else(|| PendingKind::from_sentence(&self.reason))
+    }
 }
 
 impl AppRecord {

@@ -7,7 +7,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::ObjectMetadata;
+use crate::command::{AcmeFailureCause, ObjectMetadata};
 
 /// The Cluster object. Without a record everything has its default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,9 @@ pub struct AcmeFailure {
     pub count: u32,
     /// What the issuer said.
     pub message: String,
+    /// Absent if the failure was written below schema 17. A separate record in snapshots.
+    #[serde(skip)]
+    pub recorded_cause: Option<AcmeFailureCause>,
 }
 
 /// Consecutive log entries that one server process has written. They end where the next timeline begins.

@@ -14,7 +14,7 @@ mod tokens;
 mod values;
 
 pub use self::{
-    apps::{AppRecord, Placement, Revision, Rollout, Unserved},
+    apps::{AppRecord, PendingRecord, Placement, Revision, Rollout, Unserved},
     audit::{AuditEntry, AuditOutcome, IdempotencyRecord},
     authority::{Authorities, AuthorityRotation, RetiredAuthority},
     cluster::{AcmeFailure, ClusterSettings, Timeline},

@@ -5,12 +5,12 @@ use std::{borrow::Cow, collections::BTreeMap};
 use model::{
     cron::TimerId,
     frozen::ScaleV1,
-    id::{AppId, Index, Name, NodeId, ObjectId, PlacementId, RevisionNumber},
+    id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{AcmeAccount, Availability, StopCause},
+    command::{AcmeAccount, AcmeFailureCause, Availability, PendingKind, StopCause},
     event::Event,
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
@@ -80,6 +80,10 @@ pub(super) enum RecordV1<'a> {
     Bookings(AppId, RevisionNumber, BTreeMap<Name, u64>),
     /// Only from schema 17 on.
     Timelines(Vec<Timeline>),
+    /// Only from schema 17 on, of apps with pending instances.
+    PendingKinds(AppId, Vec<(InstanceId, PendingKind)>),
+    /// Only from schema 17 on.
+    AcmeFailureCause(String, AcmeFailureCause),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -129,6 +133,8 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::JobNotes(..) => 34,
         RecordV1::Bookings(..) => 35,
         RecordV1::Timelines(_) => 36,
+        RecordV1::PendingKinds(..) => 37,
+        RecordV1::AcmeFailureCause(..) => 38,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -2,11 +2,11 @@
 
 use std::{borrow::Cow, collections::BTreeMap, io, sync::Arc};
 
-use model::id::{AppId, Index, RevisionNumber};
+use model::id::{AppId, Index, InstanceId, RevisionNumber};
 
-use super::record::{Record, RecordV1, rank};
+use super::record::{Header, Record, RecordV1, rank};
 use crate::{
-    command::Availability,
+    command::{AcmeFailureCause, Availability, PendingKind},
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{AppRecord, Authorities, NamespaceRecord, NodeRecord, OutputRecord, Placement, QueueRecord, Revision, StoreRecord},
     ring_buffer::RingBuffer,
@@ -81,12 +81,8 @@ impl SnapshotRestore {
         self.refuse_wrong_order(&record)?;
         let state = &mut self.state;
         let twice = match record {
-            RecordV1::Header(head) => {
-                state.index = head.index;
-                state.next_placement = head.next_placement;
-                state.events = RingBuffer::empty(EVENTS_MAX, head.newest_event);
-                state.audit = RingBuffer::empty(AUDIT_MAX, head.newest_audit);
-                state.watch_cache = WatchCache::since(head.index);
+            RecordV1::Header(header) => {
+                load_header(state, header);
                 false
             }
             RecordV1::Cluster(row) => load(&mut state.cluster, row),
@@ -140,6 +136,8 @@ impl SnapshotRestore {
             RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
             RecordV1::JobNotes(id, done, outputs) => self.merge_job_notes(&id, done, outputs)?,
             RecordV1::Bookings(app, number, bookings) => self.merge_bookings(&(app, number), bookings)?,
+            RecordV1::PendingKinds(app, kinds) => self.merge_pending_kinds(&app, kinds)?,
+            RecordV1::AcmeFailureCause(host, cause) => self.merge_acme_cause(&host, cause)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -215,6 +213,22 @@ impl SnapshotRestore {
         }
     }
 
+    fn merge_pending_kinds(&mut self, app: &AppId, kinds: Vec<(InstanceId, PendingKind)>) -> Result<bool, RestoreError> {
+        let mut row = self.state.apps.get(app).cloned().ok_or_else(|| self.misplaced("belongs to an app that does not exist"))?;
+        let mut twice = false;
+        for (instance, kind) in kinds {
+            let pending = row.pending.get_mut(&instance).ok_or_else(|| self.misplaced("belongs to an instance that is not pending"))?;
+            twice |= pending.recorded_kind.replace(kind).is_some();
+        }
+        self.state.apps.load(row);
+        Ok(twice)
+    }
+
+    fn merge_acme_cause(&mut self, host: &str, cause: AcmeFailureCause) -> Result<bool, RestoreError> {
+        let Some(failure) = self.state.acme_failures.get_mut(host) else { return Err(self.misplaced("belongs to no failed order")) };
+        Ok(failure.recorded_cause.replace(cause).is_some())
+    }
+
     fn merge_bookings(&mut self, key: &(AppId, RevisionNumber), bookings: BTreeMap<model::id::Name, u64>) -> Result<bool, RestoreError> {
         let row = self.state.revisions.get(key).cloned().ok_or_else(|| self.misplaced("belongs to a revision that does not exist"))?;
         let twice = !row.bookings.is_empty();
@@ -276,6 +290,14 @@ impl SnapshotRestore {
         state.check().map_err(|rule| RestoreError::InvariantViolated { index: state.index, rule })?;
         Ok(state)
     }
+}
+
+fn load_header(state: &mut State, header: Header) {
+    state.index = header.index;
+    state.next_placement = header.next_placement;
+    state.events = RingBuffer::empty(EVENTS_MAX, header.newest_event);
+    state.audit = RingBuffer::empty(AUDIT_MAX, header.newest_audit);
+    state.watch_cache = WatchCache::since(header.index);
 }
 
 /// Returns whether the table had the row already.

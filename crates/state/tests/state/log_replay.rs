@@ -15,7 +15,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["CommandV1::ClockStep", "CommandV1::OnTimeline"];
+const UNRELEASED: &[&str] = &["AcmeStep::FailedFor", "CommandV1::ClockStep", "CommandV1::OnTimeline", "PlanStep::MarkPendingFor"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -84,7 +84,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         CommandV1::ApplyPlan(plan) => {
             for step in &plan.steps {
                 cover!(coverage, step, PlanStep: Place Stop Serve FailRollout Forget MarkPending ClearPending CompleteRollout Resize
-                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor Rebook TopUp);
+                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor Rebook TopUp MarkPendingFor);
                 if let PlanStep::Release { step, .. } = step {
                     cover!(coverage, step, ReleaseStep: Enter Watch Alarm End RollBack);
                 }
@@ -97,7 +97,7 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         }
         CommandV1::AdvanceTimer(advance) => cover!(coverage, advance.step, TimerStep: Arm Fire Skip Begin End Forget),
         CommandV1::StorageGroup(step) => cover!(coverage, step, StorageGroupStep: Found Establish),
-        CommandV1::Acme(step) => cover!(coverage, step, AcmeStep: Account Failed Settled),
+        CommandV1::Acme(step) => cover!(coverage, step, AcmeStep: Account Failed Settled FailedFor),
         _ => {}
     }
 }

@@ -22,4 +22,5 @@ mod snapshots;
 mod stop_causes;
 mod support;
 mod timers;
+mod typed_causes;
 mod watch_cache;

@@ -84,6 +84,9 @@ impl Generator<'_> {
             5 => PlanStep::Serve { app, revision },
             6 => PlanStep::ServeTogether { revisions: vec![(app, revision)] },
             7 => PlanStep::FailRollout { app, revision, code: "E0301".into(), message: "m".into() },
+            8 if self.state.index().0.is_multiple_of(2) => {
+                PlanStep::MarkPendingFor { instance, kind: PendingKind::Memory, reason: "room".into() }
+            }
             8 => PlanStep::MarkPending { instance, reason: "room".into() },
             9 => PlanStep::ClearPending { instance: self.pick(record.pending.keys())?.clone() },
             10 => PlanStep::CompleteRollout { app, revision },
@@ -275,6 +278,9 @@ impl Generator<'_> {
             0 => CommandV1::StorageGroup(StorageGroupStep::Found { founder: node, replaces: generation }),
             1 => CommandV1::StorageGroup(StorageGroupStep::Establish { generation: generation? }),
             2 => CommandV1::Acme(AcmeStep::Account(account)),
+            3 if self.state.index().0.is_multiple_of(2) => {
+                CommandV1::Acme(AcmeStep::FailedFor { host, at, cause: AcmeFailureCause::Deferred { until: at }, message: "m".into() })
+            }
             3 => CommandV1::Acme(AcmeStep::Failed { host, at, message: "m".into() }),
             4 => CommandV1::Acme(AcmeStep::Settled { host }),
             5 => CommandV1::RecordEvents(RecordEvents { node, events: vec![event] }),

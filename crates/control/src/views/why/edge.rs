@@ -5,7 +5,7 @@ use api::{
     v1::{WhyAnswer, WhyState, WhyStep},
 };
 use model::{Code, id::AppId};
-use state::command::{EDGE_SCHEMA, ROUTE_OPTIONS_SCHEMA};
+use state::command::{AcmeFailureCause, EDGE_SCHEMA, ROUTE_OPTIONS_SCHEMA};
 
 use crate::{
     acme::{self, Validity},
@@ -28,10 +28,10 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
         (None, Some(failure), next) => {
             let next = next.map_or_else(|| "due now".to_owned(), |next| format!("at {next}"));
             let text = format!("{held}the order at {} failed: {}; the next one is {next}", Time::from(failure.at), failure.message);
-            let help = match is_about_host(&failure.message) {
-                _ if acme::deferred_until(&failure.message).is_some() => "wait: the issuer limits orders, or is busy".to_owned(),
-                true => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
-                false => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
+            let help = match acme::cause_of(failure) {
+                AcmeFailureCause::Deferred { .. } => "wait: the issuer limits orders, or is busy".to_owned(),
+                AcmeFailureCause::Validation => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
+                _ => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
             };
             (text, Some(help))
         }
@@ -53,12 +53,7 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
     }
     answer.steps.insert(blocked.unwrap_or(answer.steps.len()), step);
     // Such a name has no address, and no resolver is to be asked for it (RFC 6761, section 6.4).
-    failure.is_some_and(|failure| is_about_host(&failure.message)) && !host.ends_with(".invalid")
-}
-
-/// Whether an order failed when the issuer called the host, by the error type at the end of `message` (RFC 8555, section 6.7).
-fn is_about_host(message: &str) -> bool {
-    ["(connection)", "(dns)", "(unauthorized)", "(incorrectResponse)", "(tls)"].iter().any(|kind| message.ends_with(kind))
+    failure.is_some_and(|failure| acme::cause_of(failure) == AcmeFailureCause::Validation) && !host.ends_with(".invalid")
 }
 
 /// Adds the step `nodes` if `app` has policies that a node does not know: it was downgraded, or joined later.
