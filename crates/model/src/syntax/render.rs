@@ -1,88 +1,46 @@
-//! Problems as text, in the way rustc prints them. Owns the layout and the colors; must never read a file: the caller hands in the sources.
+//! Formats problems as rustc does. The caller supplies the sources; this module reads no files.
 
-use std::fmt::Write as _;
+use annotate_snippets::{
+    Annotation, AnnotationKind, Group, Level, Renderer, Snippet,
+    renderer::{DEFAULT_LINE_NUM_STYLE, Style},
+};
 
 use crate::problem::{Problem, Problems, Span};
 
-/// Widest source line printed whole; a longer one is cut around the marked place, because manifests may hold one-line JSON.
-const LINE_CHARACTERS_MAX: usize = 160;
+/// Longer source lines are cut around the mark, because a manifest may be one line of JSON.
+const COLUMNS_MAX: usize = 170;
 
-const RED: &str = "\u{1b}[1;31m";
-const BLUE: &str = "\u{1b}[1;34m";
-const BOLD: &str = "\u{1b}[1m";
-const RESET: &str = "\u{1b}[0m";
-
-/// All problems as text, one after the other with an empty line between them, ending in a newline. `source` gives the text of a file the user named;
-/// where it has none, the place is named without its line. With `color`, ANSI sequences for a terminal.
+/// All problems, separated by empty lines and ending in a newline. `source` returns the text of a file; without the text,
+/// only the position is printed. `color` adds ANSI sequences for a terminal.
 pub fn render(problems: &Problems, source: impl Fn(&str) -> Option<String>, color: bool) -> String {
-    let mut text = String::new();
-    for (number, problem) in problems.iter().enumerate() {
-        if number > 0 {
-            text.push('\n');
+    problems.iter().map(|problem| render_problem(problem, &source, color)).collect::<Vec<_>>().join("\n")
+}
+
+fn render_problem(problem: &Problem, source: &impl Fn(&str) -> Option<String>, color: bool) -> String {
+    let renderer = if color { Renderer::styled() } else { Renderer::plain() };
+    let style = if color { DEFAULT_LINE_NUM_STYLE } else { Style::new() };
+    let snippet = problem.span.as_ref().and_then(|span| snippet(span, &source(&span.file)?, &problem.label));
+    // The library would indent a bare position and the help differently from the other errors of the command line.
+    let margin = " ".repeat(problem.span.as_ref().map_or(1, |span| span.line.to_string().len()));
+    let position = match &problem.span {
+        Some(Span { file, line, column, .. }) if snippet.is_none() => {
+            format!("{margin}{style}-->{style:#} {}:{line}:{column}\n", printable(file))
         }
-        one(&mut text, problem, &source, Paint { color });
-    }
-    text
-}
-
-#[derive(Clone, Copy)]
-struct Paint {
-    color: bool,
-}
-
-impl Paint {
-    fn with(self, style: &str, text: &str) -> String {
-        if self.color { format!("{style}{text}{RESET}") } else { text.to_owned() }
-    }
-}
-
-fn one(out: &mut String, problem: &Problem, source: &impl Fn(&str) -> Option<String>, paint: Paint) {
-    let head = paint.with(RED, &format!("error[{}]", printable(&problem.code)));
-    let _ = writeln!(out, "{head}{}", paint.with(BOLD, &format!(": {}", printable(&problem.message))));
-    let margin = match &problem.span {
-        Some(span) => place(out, problem, span, source(&span.file), paint),
-        None => {
-            if !problem.path.is_empty() {
-                let _ = writeln!(out, "  {} {}", paint.with(BLUE, "-->"), printable(&problem.path));
-            }
-            1
-        }
+        None if !problem.path.is_empty() => format!("  {style}-->{style:#} {}\n", printable(&problem.path)),
+        _ => String::new(),
     };
-    for help in problem.help.lines() {
-        let _ = writeln!(out, "{:margin$} {} {}", "", paint.with(BLUE, "="), paint.with(BOLD, "help: ") + &printable(help));
-    }
+    let help: Vec<_> = problem.help.lines().map(|help| format!("{margin} {style}={style:#} help: {}\n", printable(help))).collect();
+    let title = Level::ERROR.primary_title(printable(&problem.message)).id(printable(&problem.code));
+    let report = renderer.term_width(COLUMNS_MAX).render(&[Group::with_title(title).elements(snippet)]);
+    format!("{report}\n{position}{}", help.concat())
 }
 
-/// Prints `--> file:line:column` and, where the source is known, the line with its mark. Returns the width of the line numbers' column.
-fn place(out: &mut String, problem: &Problem, span: &Span, source: Option<String>, paint: Paint) -> usize {
-    let number = span.line.to_string();
-    let margin = number.len();
-    let bar = paint.with(BLUE, "|");
-    let _ = writeln!(out, "{:margin$}{} {}:{}:{}", "", paint.with(BLUE, "-->"), printable(&span.file), span.line, span.column);
-    let line = source.as_deref().and_then(|text| text.lines().nth((span.line as usize).saturating_sub(1)));
-    let Some(line) = line else { return margin };
-    let (line, before, width) = window(line, span);
-    let _ = writeln!(out, "{:margin$} {bar}", "");
-    let _ = writeln!(out, "{} {bar} {line}", paint.with(BLUE, &number));
-    let mark = format!("{} {}", "^".repeat(width), printable(&problem.label));
-    let _ = writeln!(out, "{:margin$} {bar} {:before$}{}", "", "", paint.with(RED, mark.trim_end()));
-    margin
-}
-
-/// The part of `line` that is printed, how many characters stand before the mark, and how wide the mark is.
-fn window(line: &str, span: &Span) -> (String, usize, usize) {
-    let characters: Vec<char> = printable(line.trim_end()).chars().collect();
-    let before = (span.column as usize).saturating_sub(1).min(characters.len());
-    let width = (span.width as usize).min(characters.len() - before).max(1);
-    if characters.len() <= LINE_CHARACTERS_MAX {
-        return (characters.into_iter().collect(), before, width);
-    }
-    let first = before.saturating_sub(LINE_CHARACTERS_MAX / 4);
-    let last = (first + LINE_CHARACTERS_MAX).min(characters.len());
-    let lead = if first > 0 { "…" } else { "" };
-    let tail = if last < characters.len() { "…" } else { "" };
-    let text: String = characters[first..last].iter().collect();
-    (format!("{lead}{text}{tail}"), before - first + lead.chars().count(), width.min(last - before).max(1))
+fn snippet(span: &Span, text: &str, label: &str) -> Option<Snippet<'static, Annotation<'static>>> {
+    let line = printable(text.lines().nth((span.line as usize).saturating_sub(1))?);
+    let offset = |column: usize| line.char_indices().nth(column.saturating_sub(1)).map_or(line.len(), |(at, _)| at);
+    let range = offset(span.column as usize)..offset(span.column as usize + span.width as usize);
+    let mark = AnnotationKind::Primary.span(range).label((!label.is_empty()).then(|| printable(label)));
+    Some(Snippet::source(line).line_start(span.line as usize).path(printable(&span.file)).annotation(mark))
 }
 
 /// Control characters must not reach a terminal from a file; a tab becomes one space so that columns still meet.
@@ -163,7 +121,7 @@ mod tests {
     fn color_does_not_change_text() {
         let problems = Problems(vec![unmet()]);
         let colored = render(&problems, |_| None, true);
-        let stripped = [RED, BLUE, BOLD, RESET].iter().fold(colored.clone(), |text, style| text.replace(style, ""));
+        let stripped: String = colored.split('\u{1b}').filter_map(|part| Some(part.split_once('m')?.1)).collect();
         assert_ne!(colored, stripped);
         assert_eq!(stripped, render(&problems, |_| None, false));
     }
