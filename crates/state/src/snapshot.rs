@@ -110,6 +110,7 @@ impl State {
                     .map(|row| RecordV1::Bookings(row.app.clone(), row.number, row.bookings.clone())),
             )
             .chain((!self.timelines.is_empty()).then(|| RecordV1::Timelines(self.timelines.to_vec())))
+            .chain(self.logins.iter().map(|(id_token, login)| RecordV1::Login(*id_token, Cow::Borrowed(login))))
             .chain(self.typed_causes())
     }
 

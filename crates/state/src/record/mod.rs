@@ -23,6 +23,6 @@ pub use self::{
     nodes::{ClusterRecord, FOUNDER, NodeRecord},
     release::Release,
     stores::{BucketRecord, Ledger, Provided, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
-    tokens::{ApiTokenRecord, JoinTokenRecord},
+    tokens::{ApiTokenRecord, JoinTokenRecord, LoginRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
 };

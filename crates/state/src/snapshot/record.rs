@@ -14,8 +14,8 @@ use crate::{
     event::Event,
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
-        JobRecord, JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord, Release,
-        Revision, SecretRecord, StorageGroup, StoreRecord, Timeline, Timer, Unserved,
+        JobRecord, JoinTokenRecord, Ledger, LoginRecord, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord,
+        Release, Revision, SecretRecord, StorageGroup, StoreRecord, Timeline, Timer, Unserved,
     },
 };
 
@@ -80,6 +80,8 @@ pub(super) enum RecordV1<'a> {
     Bookings(AppId, RevisionNumber, BTreeMap<Name, u64>),
     /// Only from schema 17 on.
     Timelines(Vec<Timeline>),
+    /// Keyed by the digest of the ID token. Written from schema 17 on.
+    Login([u8; 32], Cow<'a, LoginRecord>),
     /// Only from schema 17 on, of apps with pending instances.
     PendingKinds(AppId, Vec<(InstanceId, PendingKind)>),
     /// Only from schema 17 on.
@@ -133,8 +135,9 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::JobNotes(..) => 34,
         RecordV1::Bookings(..) => 35,
         RecordV1::Timelines(_) => 36,
-        RecordV1::PendingKinds(..) => 37,
-        RecordV1::AcmeFailureCause(..) => 38,
+        RecordV1::Login(..) => 37,
+        RecordV1::PendingKinds(..) => 38,
+        RecordV1::AcmeFailureCause(..) => 39,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -138,6 +138,7 @@ impl SnapshotRestore {
             RecordV1::Bookings(app, number, bookings) => self.merge_bookings(&(app, number), bookings)?,
             RecordV1::PendingKinds(app, kinds) => self.merge_pending_kinds(&app, kinds)?,
             RecordV1::AcmeFailureCause(host, cause) => self.merge_acme_cause(&host, cause)?,
+            RecordV1::Login(id_token, login) => state.load_login(id_token, login.into_owned()),
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1

@@ -15,7 +15,14 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["AcmeStep::FailedFor", "CommandV1::ClockStep", "CommandV1::OnTimeline", "PlanStep::MarkPendingFor"];
+const UNRELEASED: &[&str] = &[
+    "AcmeStep::FailedFor",
+    "Change::CreateLoginToken",
+    "Change::PutClusterWithLogins",
+    "CommandV1::ClockStep",
+    "CommandV1::OnTimeline",
+    "PlanStep::MarkPendingFor",
+];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -76,7 +83,8 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
             cover!(coverage, user.change, Change: Deploy Undo DeleteApp CreateJoinToken RevokeJoinToken CreateApiToken RevokeApiToken
                 RemoveNode PutConfig DeleteConfig PutSecret DeleteSecret PutNamespace DeleteNamespace RecordIntent RotateAuthority
                 PutLimits DeployScaled SetScale SetAvailability PutStore DeleteStore PutQueue DeleteQueue SteerRollout UndoScaled
-                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart StartAttachedRun DetachRun);
+                PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart StartAttachedRun DetachRun
+                PutClusterWithLogins CreateLoginToken);
             if let Change::SteerRollout(steer) = &user.change {
                 cover!(coverage, steer.action, SteerAction: Promote PromoteFully Pause Resume Abort);
             }

@@ -9,6 +9,7 @@ mod host_ownership;
 mod idempotency_and_audit;
 mod jobs;
 mod log_replay;
+mod logins;
 mod nodes;
 mod objects;
 mod plausible_commands;

@@ -41,6 +41,7 @@ impl Generator<'_> {
             93..95 => return self.ledger_command(),
             95 => return Some(CommandV1::ClockStep(ClockStep { at, millis: self.pick([-60_000, 60_000])?, unnoticed_millis: 500 })),
             96 => return Some(CommandV1::OnTimeline(TimelineId(self.sample(0..3_u64)), Box::new(self.leader_command()?))),
+            97 => self.pick([crate::logins::put_rules(&[1]), crate::logins::login(self.state, self.state.index().0, 1, 1)])?,
             _ => self.sample(random_commands::change()),
         };
         Some(self.request(change))
