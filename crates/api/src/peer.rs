@@ -264,13 +264,13 @@ pub enum MemberRequest {
     GiveKey,
 }
 
-/// The phase of an authority rotation.
+/// The phase of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RotationPhase {
-    /// Both authorities are trusted, the old one signs. Nodes load the new one.
+    /// Both CAs are trusted, and the old CA signs. Nodes load the new CA.
     Learning,
-    /// Both are trusted, the new one signs. Nodes renew their certificates.
+    /// Both CAs are trusted, and the new CA signs. Nodes renew their certificates.
     Renewing,
 }
 

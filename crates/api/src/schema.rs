@@ -10,7 +10,7 @@ pub(crate) fn problem() -> RefOr<Schema> {
     let span = object()
         .property("file", text("The file as the user named it."))
         .property("line", number("From 1."))
-        .property("column", number("From 1, in characters."))
+        .property("column", number("The column in characters, starting at 1."))
         .property("width", number("How many characters are marked."));
     let problem = object()
         .property("code", text("The error code, such as `E0204`. `shoal explain CODE` describes it."))
@@ -33,7 +33,7 @@ pub(crate) fn problems() -> RefOr<Schema> {
 pub(crate) fn metadata() -> RefOr<Schema> {
     let metadata = object()
         .property("name", text("The object's name."))
-        .property("namespace", text("The namespace it lives in."))
+        .property("namespace", text("The namespace of the object."))
         .property("labels", words("Labels for selectors."))
         .property("annotations", words("Annotations for tools."))
         .property("protected", ObjectBuilder::new().schema_type(SchemaType::Type(Type::Boolean)))

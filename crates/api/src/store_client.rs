@@ -198,8 +198,8 @@ impl TargetClient {
         let call = Call { request: (self.target.clone(), request), deadline: Instant::now() + STORE_CALL_MAX, answer };
         let queues = self.client.queues(&self.target);
         let exchange = async {
-            queue(&queues).send(call).await.map_err(|_| StoreError::Unavailable("this node stops".to_owned()))?;
-            answered.await.map_err(|_| StoreError::InDoubt("this node stops".to_owned()))?
+            queue(&queues).send(call).await.map_err(|_| StoreError::Unavailable("this node is shutting down".to_owned()))?;
+            answered.await.map_err(|_| StoreError::InDoubt("this node is shutting down".to_owned()))?
         };
         self.client.0.outages.observe(&self.target, exchange).await
     }

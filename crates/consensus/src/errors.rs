@@ -83,7 +83,7 @@ pub enum ProposeError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// No leader confirmed its leadership with a majority in time.
-    #[error("no leader confirmed itself with a majority within {} ms", within.as_millis())]
+    #[error("no leader was confirmed by a majority within {} ms", within.as_millis())]
     NoLeader { within: Duration },
     /// The leader confirmed the index, but this member has not applied it in time.
     #[error("this member did not reach entry {index} within {} ms", within.as_millis())]
@@ -110,12 +110,12 @@ pub enum MembershipError {
     #[error("there is no member {id}")]
     UnknownMember { id: u64 },
     /// Another address is registered for this id.
-    #[error("member {id} is there already, at {address}")]
+    #[error("member {id} already exists at {address}")]
     IdInUse { id: u64, address: String },
-    #[error("member {id} is the last one with a vote")]
+    #[error("member {id} is the last voter")]
     LastVoter { id: u64 },
     /// Too few of the remaining voters respond and accept entries.
-    #[error("only {heard} of the remaining {voters} voters respond and accept entries, and {needed} must")]
+    #[error("only {heard} of the remaining {voters} voters respond and accept entries, and the quorum is {needed}")]
     WouldLoseQuorum {
         /// Remaining voters.
         voters: usize,

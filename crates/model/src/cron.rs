@@ -16,15 +16,15 @@ use crate::{
 };
 
 record! {
-    /// Times at which one instance gets a `POST`. It is done when the component answers with a 2xx status.
+    /// A schedule on which one instance receives a `POST`. A run succeeds when the component answers with a 2xx status.
     pub CRON "Cron" as CronTrigger {
         /// Minute, hour, day of the month, month and weekday, as in crontab; or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.
         "schedule": Shape::Text; required() => schedule: String,
-        /// A name of the IANA database, such as `Europe/Berlin`.
+        /// An IANA time zone name, such as `Europe/Berlin`.
         "timeZone": Shape::Text; default("UTC") => time_zone: String,
         /// The path of the request.
         "path": Shape::Text; default("/") => path: String,
-        /// How often a failed call is tried again: after 1 s, then twice as long each time, 5 minutes at most.
+        /// How many times a failed call is retried. The delay starts at 1 s and doubles up to 5 minutes.
         "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("5") => retries: u32,
     }
 }
@@ -87,11 +87,11 @@ impl CronTrigger {
         let periods = [(60, "hour"), (24, "day"), (31, "month"), (12, "year"), (7, "week")];
         for (field, (values, period)) in fields.into_iter().zip(periods) {
             if field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok()).any(|step| step > values) {
-                return Some((format!("`{field}` begins anew each {period}, and so runs once in each"), "list the times instead"));
+                return Some((format!("`{field}` restarts every {period}, so it runs only once in that period"), "list the times instead"));
             }
         }
         if [day, weekday].iter().all(|field| !["*", "?"].contains(field)) && [day, weekday].iter().any(|field| field.starts_with("*/")) {
-            let what = format!("it runs on the days `{day}` and also on the weekdays `{weekday}`; in crontab both would have to hold");
+            let what = format!("it runs on the days `{day}` and also on the weekdays `{weekday}`; in crontab both would have to match");
             return Some((what, "leave one of the two at `*`, and let the program check the other"));
         }
         let is_fixed_in_crontab =

@@ -131,8 +131,10 @@ pub fn mistyped_links<'a>(app: &App, documents: impl Iterator<Item = &'a Documen
 pub fn dropped_backlog(topic: &TopicId, consumer: &str, count: Option<u64>) -> Problem {
     let message =
         format!("removing the consumer `{consumer}` drops {} of the topic `{topic}` that it has not handled", counted(count, "message"));
-    let help =
-        format!("no rollback brings them back; to keep them, wait until its lag is 0:   shoal queue ls{}", topic.queue.namespace.within());
+    let help = format!(
+        "a rollback does not restore them; to keep them, wait until its lag is 0:   shoal queue ls{}",
+        topic.queue.namespace.within()
+    );
     Problem::new(Code::E0433, message).at("spec.components").help(help)
 }
 

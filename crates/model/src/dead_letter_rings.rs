@@ -17,7 +17,7 @@ pub fn warnings<'a>(app: &App, all: impl Iterator<Item = &'a App>) -> Vec<Proble
         if known.insert((&trigger.from, ring.iter().copied().collect::<BTreeSet<_>>())) {
             let ring = ring.iter().map(|topic| topic.as_str()).collect::<Vec<_>>().join(" -> ");
             let message = format!(
-                "`deadLetter` of component `{name}` is part of a ring in the Queue `{}`, {ring}: a message is dropped at its second turn",
+                "`deadLetter` of component `{name}` is part of a cycle in the Queue `{}`, {ring}: a message is dropped on its second pass",
                 trigger.from
             );
             let help =

@@ -8,7 +8,7 @@ use crate::{
 record! {
     /// How instances are checked.
     pub HEALTH "Health" as Health {
-        /// By a request. An unhealthy instance gets no requests until a check succeeds again.
+        /// An HTTP health check. An unhealthy instance gets no requests until a check succeeds again.
         "http": record_of!(HEALTH_HTTP); required() => http: HttpCheck,
     }
 }
@@ -20,9 +20,9 @@ record! {
         "path": Shape::Text; required() => path: String,
         /// Time between two checks.
         "interval": Shape::Duration; default("1s") => interval: Millis,
-        /// Time until the response headers.
+        /// The timeout for the response headers.
         "timeout": Shape::Duration; default("1s") => timeout: Millis,
-        /// Failed checks in a row until the instance is unhealthy.
+        /// Consecutive failed checks after which the instance is unhealthy.
         "unhealthyAfter": Shape::AT_LEAST_ONE; default("3") => unhealthy_after: u32,
     }
 }

@@ -21,17 +21,17 @@ use crate::{
 pub const TASK_COMPONENT: &str = "task";
 
 record! {
-    /// A component that runs to its end. A run consists of `completions` tasks; a task is one call of `wasi:cli/run` in a fresh sandbox.
+    /// A component that runs to completion. A run consists of `completions` tasks; a task is one call of `wasi:cli/run` in a fresh sandbox.
     pub JOB "JobSpec" {
         /// Variables for `${var.NAME}`, set with `--var NAME=VALUE` or `--var-file FILE`.
         "vars": Shape::Map(&Shape::Record(&VAR)),
-        /// Where its bytes come from; it exports `wasi:cli/run`.
+        /// The source of the component, which must export `wasi:cli/run`.
         "source": Shape::Source; required(),
-        /// How the bytes are made on the developer's machine.
+        /// How the component is built on the developer's machine.
         "build": record_of!(BUILD),
         /// Environment variables of the guest.
         "env": Shape::Map(&Shape::Raw),
-        /// Values for `wasi:config/store`, or `{config: NAME}` and nothing beside it.
+        /// Values for `wasi:config/store`, or only `{config: NAME}` to refer to a Config.
         "config": Shape::Settings,
         /// Secret values for `wasi:config/store` and the environment.
         "secrets": Shape::Map(&Shape::Record(&SECRET_REFERENCE)),
@@ -39,37 +39,37 @@ record! {
         "args": Shape::List(&Shape::Raw),
         /// Read-only files for the guest.
         "files": Shape::List(&Shape::Record(&FILE)),
-        /// What one task may use.
+        /// Resource limits of one task.
         "resources": record_of!(TASK_RESOURCES),
         /// What the guest may reach inside the cluster.
         "links": record_of!(LINKS),
-        /// What the guest may reach outside.
+        /// Destinations outside the cluster that the guest may reach.
         "egress": record_of!(EGRESS),
         /// Where its tasks may run.
         "placement": record_of!(PLACEMENT),
-        /// The tasks of a run. Each finds its index, from 0, in `SHOAL_JOB_INDEX`.
+        /// The number of tasks in a run. Each task gets its zero-based index in `SHOAL_JOB_INDEX`.
         "completions": Shape::Integer { min: 1, max: COMPLETIONS_MAX as u64 }; default("1"),
-        /// Tasks of a run at once.
+        /// The maximum number of parallel tasks in a run.
         "parallelism": Shape::Integer { min: 1, max: REPLICAS_MAX as u64 }; default("1"),
-        /// How often a failed task is tried again: after 1 s, then twice as long each time, 5 minutes at most. With 0 no task starts twice.
+        /// How many times a failed task is retried. The delay starts at 1 s and doubles up to 5 minutes. With 0, no task starts twice.
         "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("3"),
         /// How long one attempt of a task may take; at most 7d.
         "timeout": Shape::Duration; default("1h"),
-        /// When it runs. Without a schedule it runs once, and again when its work has changed.
+        /// When the Job runs. Without a schedule it runs once, and again when its program or inputs change.
         "schedule": record_of!(SCHEDULE),
-        /// No run starts by itself; `shoal job run` still starts one.
+        /// Disables automatic runs. `shoal job run` still starts a run.
         "suspend": Shape::Boolean; default("false"),
     }
 }
 
 record! {
-    /// What one task may use.
+    /// Resource limits of one task.
     pub TASK_RESOURCES "TaskResources" {
-        /// Hard cap of its sandbox, and what the scheduler books: 1Mi to 4Gi.
+        /// The memory limit of the task's sandbox, which the scheduler also reserves: 1Mi to 4Gi.
         "memory": Shape::Size; default("64Mi"),
-        /// Its share of a busy node. Above the default the scheduler books it.
+        /// The task's CPU share on a busy node. The scheduler reserves a value above the default.
         "cpu": Shape::Cpu; default("100m"),
-        /// Processor time of one attempt. Left out, only `timeout` limits it.
+        /// The CPU time limit of one attempt. If omitted, only `timeout` applies.
         "cpuTime": Shape::Duration,
     }
 }
@@ -79,7 +79,7 @@ record! {
     pub SCHEDULE "Schedule" as JobSchedule {
         /// Minute, hour, day of the month, month and weekday, as in crontab; or `@hourly`, `@daily`, `@weekly`, `@monthly`, `@yearly`.
         "cron": Shape::Text; required() => cron: String,
-        /// A name of the IANA database, such as `Europe/Berlin`.
+        /// An IANA time zone name, such as `Europe/Berlin`.
         "timeZone": Shape::Text; default("UTC") => time_zone: String,
         /// When an earlier run has not ended: `skip` this time, `allow` both runs, or `replace` the earlier one, which is cancelled.
         "overlap": Shape::Word(&["allow", "skip", "replace"]); default("skip") => overlap: Overlap,

@@ -23,11 +23,11 @@ record! {
         /// Buckets of a Store, which the guest reaches as `http://NAME.internal/KEY` or opens as NAME with a key-value interface.
         "store": Shape::Names(&Shape::Record(&STORE_LINK)) => optional store: BTreeMap<Name, StoreLink>,
         /// Another name for `store`.
-        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); retired("write `store` in its place"),
+        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); retired("write `store` instead"),
         /// Topics of a Queue, which the guest publishes to with `POST http://NAME.internal/TOPIC`.
         "queue": Shape::Names(&Shape::Record(&QUEUE_LINK)) => optional queue: BTreeMap<Name, QueueLink>,
         /// Another name for `queue`.
-        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); retired("write `queue` in its place"),
+        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); retired("write `queue` instead"),
     }
 }
 
@@ -41,7 +41,7 @@ impl Links {
 record! {
     /// Another component.
     pub HTTP_LINK "HttpLink" as HttpLink {
-        /// `COMPONENT`, or `APP/COMPONENT` for one of another app in the same namespace.
+        /// `COMPONENT`, or `APP/COMPONENT` for a component of another app in the same namespace.
         "to": Shape::Link; required() => to: LinkTarget,
     }
 }
@@ -59,7 +59,7 @@ pub struct LinkTarget {
 impl LinkTarget {
     /// Reads an entry of `affinity` or `antiAffinity`.
     pub(crate) fn of_placement(text: &str) -> Result<Self, InvalidId> {
-        let rule = "write COMPONENT, or APP/COMPONENT for one of another app; placement rules stay within a namespace";
+        let rule = "write COMPONENT, or APP/COMPONENT for a component of another app; placement rules stay within a namespace";
         text.parse().map_err(|invalid| InvalidId { what: "component", rule, ..invalid })
     }
 
@@ -75,10 +75,11 @@ impl FromStr for LinkTarget {
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let (what, rule) = if text.matches('/').count() == 2 && text.parse::<ComponentId>().is_ok() {
-            let rule = "give that component a route, allow the host of the route in `egress.allow` of this one, and call that host";
+            let rule =
+                "give that component a route, allow the host of the route in `egress.allow` of the calling component, and call that host";
             ("component to link to: links stay within a namespace", rule)
         } else {
-            ("component to link to", "write COMPONENT, or APP/COMPONENT for one of another app in the same namespace")
+            ("component to link to", "write COMPONENT, or APP/COMPONENT for a component of another app in the same namespace")
         };
         let wrong = || InvalidId { text: text.chars().take(80).collect(), what, rule };
         let (app, component) = text.split_once('/').map_or((None, text), |(app, component)| (Some(app), component));

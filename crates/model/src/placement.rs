@@ -19,17 +19,17 @@ record! {
         "nodeSelector": Shape::Map(&Shape::Raw) => optional node_selector: BTreeMap<String, String>,
         /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true].
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
-        /// What instances are spread over, first to last, as far as there is room. `[]` packs them onto the fullest nodes.
+        /// The topology levels to spread instances over, in order of priority, as far as capacity allows. `[]` packs instances onto the fullest nodes.
         "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") omit_default() => optional spread: Option<Vec<Domain>>,
-        /// Which regions have instances: those with requests (`load`), `all`, or `any` with room. Without it, an autoscaled component follows the load unless it has links to data, egress, `hashBy`, `spread` or `rebalance: false`; others stay in their region.
+        /// Which regions have instances: those with requests (`load`), `all`, or `any` with capacity. If omitted, an autoscaled component follows the load unless it has links to data, egress, `hashBy`, `spread` or `rebalance: false`; other components stay in their region.
         "regions": Shape::Word(&["load", "all", "any"]) => optional regions: Option<Regions>,
         /// Components whose nodes new instances prefer, after `spread`: `COMPONENT`, or `APP/COMPONENT` in the same namespace.
         "affinity": Shape::List(&Shape::Neighbor) => optional affinity: Vec<LinkTarget>,
         /// Components that never share a node with this one. Its own name allows one instance per node.
         "antiAffinity": Shape::List(&Shape::Neighbor) => optional anti_affinity: Vec<LinkTarget>,
-        /// Taints that do not keep it away. Nodes get taints with `--taint KEY=VALUE`.
+        /// Taints that the component tolerates. Nodes get taints with `--taint KEY=VALUE`.
         "tolerations": Shape::List(&Shape::Record(&TOLERATION)) => optional tolerations: Vec<Toleration>,
-        /// Who gets room first when it is short. An instance without room stops autoscaled ones of a lower priority in its namespace.
+        /// The scheduling priority when capacity is short. A pending instance preempts autoscaled instances of a lower priority in its namespace.
         "priority": Shape::Integer { min: 0, max: PRIORITY_MAX as u64 }; default("0") => optional priority: u32,
     }
 }
@@ -98,7 +98,7 @@ impl<'a> Taint<'a> {
     pub fn parse(text: &'a str) -> Result<Self, String> {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         if text.contains(':') {
-            return Err(format!("`{text}` has an effect behind `:`, and all taints have the same: write KEY=VALUE or KEY"));
+            return Err(format!("`{text}` specifies an effect after `:`, but all taints have the same effect: write KEY=VALUE or KEY"));
         }
         if !is_label_key(key) {
             return Err(format!("`{text}` is not KEY=VALUE or KEY, where a key has letters, digits, `-`, `_`, `.` and `/`"));
@@ -163,11 +163,11 @@ impl fmt::Display for Constraints {
 }
 
 record! {
-    /// A taint that does not keep a component away.
+    /// A taint that a component tolerates.
     pub TOLERATION "Toleration" as Toleration {
         /// The taint's key.
         "key": Shape::Text; required() => key: String,
-        /// Its value; left out, any.
+        /// The taint's value. If omitted, any value matches.
         "value": Shape::Raw => optional value: Option<String>,
     }
 }

@@ -58,7 +58,7 @@ record! {
 record! {
     /// Where keys are kept.
     pub API_KEYS "ApiKeys" as ApiKeys {
-        /// A Secret of type `apiKeys`: each value is a key, and its name is the caller's.
+        /// A Secret of type `apiKeys`: each value is a key, and its name identifies the caller.
         "secret": Shape::Name; required() => secret: Name,
     }
 }
@@ -67,29 +67,29 @@ record! {
     /// An issuer of JSON Web Tokens.
     #[derive(Default)]
     pub JWT "Jwt" as Jwt {
-        /// Its URL, exactly as tokens have it in `iss`.
+        /// The issuer URL, exactly as in the `iss` claim.
         "issuer": Shape::Text; required() => issuer: String,
-        /// What tokens must have in `aud`, or without that in `client_id`.
+        /// The required value of the `aud` claim, or of `client_id` in a token without `aud`.
         "audience": Shape::Raw; required() => audience: String,
-        /// What they may have there instead.
+        /// Additional accepted audiences.
         "otherAudiences": Shape::List(&Shape::Raw) => optional other_audiences: Vec<String>,
-        /// The URL of its key set; left out, OpenID Connect discovery below `issuer` finds it.
+        /// The JWKS URL. If omitted, it is found by OpenID Connect discovery at `issuer`.
         "jwksUri": Shape::Text => optional jwks_uri: Option<String>,
-        /// A cookie that may have the token. Pages of other origins cannot write with it, unless `cors` names them with `credentials`.
+        /// A cookie that may contain the token. Pages of other origins cannot write with it, unless `cors` names them with `credentials`.
         "cookie": Shape::Text => optional cookie: Option<String>,
     }
 }
 
 record! {
-    /// How many requests a client may make, at all gateways together. More get 429.
+    /// How many requests a client may make, at all gateways together. Further requests get 429.
     pub RATE_LIMIT "RateLimit" as RateLimit {
-        /// Requests in `every`.
+        /// The number of requests allowed per `every`.
         "requests": Shape::AT_LEAST_ONE; required() => requests: u32,
-        /// The time for `requests`, up to a day.
+        /// The period for `requests`, up to one day.
         "every": Shape::Duration; default("1s") => every: Millis,
-        /// Requests that may come at once; left out, `requests`.
+        /// The maximum burst of requests. Defaults to `requests`.
         "burst": Shape::AT_LEAST_ONE => optional burst: Option<u32>,
-        /// What identifies a client: `ip`, `caller` of `auth`, `header:NAME`, `cookie:NAME` or `query:NAME`. Without that value, its address.
+        /// What identifies a client: `ip`, `caller` of `auth`, `header:NAME`, `cookie:NAME` or `query:NAME`. If the request lacks that value, the client address is used.
         "by": Shape::Text; default("ip") => by: String,
     }
 }
@@ -97,13 +97,13 @@ record! {
 record! {
     /// Which other sites may call a route from a browser.
     pub CORS "Cors" as Cors {
-        /// `https://shop.example`, `https://*.shop.example` for every name below it, or `*`.
+        /// `https://shop.example`, `https://*.shop.example` for all its subdomains, or `*`.
         "origins": Shape::List(&Shape::Text); required() => origins: Vec<String>,
         /// Browsers may send cookies.
         "credentials": Shape::Boolean; default("false") => credentials: bool,
-        /// Response headers that scripts may read, beside the usual ones.
+        /// Response headers that scripts may read, in addition to the CORS-safelisted headers.
         "exposeHeaders": Shape::List(&Shape::Text) => optional expose_headers: Vec<String>,
-        /// How long a browser keeps the answer to a preflight.
+        /// How long a browser caches a preflight response.
         "maxAge": Shape::Duration; default("10m") => max_age: Millis,
     }
 }

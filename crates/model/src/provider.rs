@@ -37,14 +37,14 @@ const CONNECTIONS_DEFAULT: usize = 11;
 
 const FORM: &str = "write postgres://HOST:PORT/DATABASE";
 
-const NO_CREDENTIALS: &str = "remove user and password from it: they belong into the Secret, as `username` and `password`";
+const NO_CREDENTIALS: &str = "remove user and password from the URL: they belong in the Secret, as `username` and `password`";
 
 record! {
     /// A PostgreSQL database, which every server must reach. Only an admin sets it.
     pub PROVIDER "Provider" as Provider {
         /// `postgres://HOST[:PORT][,HOST[:PORT]]/DATABASE[?PARAMETERS]`. Certificate and host are verified unless `sslmode` says otherwise.
         "url": Shape::Text; required() => url: String,
-        /// The Secret with `username` and `password`, and with `ca.crt` for a private authority.
+        /// The Secret with `username` and `password`, and with `ca.crt` for a private CA.
         "secret": Shape::Name; required() => secret: Name,
     }
 }
@@ -171,7 +171,7 @@ impl DatabaseUrl {
             ("target_session_attrs", "read-write" | "primary") => {}
             ("target_session_attrs", _) => return Err("`target_session_attrs` is read-write: a standby would answer with old data"),
             ("user" | "password" | "passfile", _) => return Err(NO_CREDENTIALS),
-            ("sslrootcert", _) => return Err("it names no file: put the certificate of the authority into the Secret, as `ca.crt`"),
+            ("sslrootcert", _) => return Err("the URL cannot refer to a file: put the CA certificate into the Secret, as `ca.crt`"),
             _ => {
                 return Err(
                     "its parameters are sslmode, channel_binding, connect_timeout, application_name, connection_limit and target_session_attrs",
@@ -216,10 +216,10 @@ mod tests {
         assert_eq!(read("postgres://a,b:7/c?connect_timeout=3&sslmode=verify-ca").as_deref(), Ok("a:5432,b:7/c VerifyCa"));
         for (text, remedy) in [
             ("redis://db:6379", "tcp://"),
-            ("postgres://ann:se/cret@db/shop", "into the Secret"),
+            ("postgres://ann:se/cret@db/shop", "in the Secret"),
             ("postgres://db/shop?sslmode=prefer", "plain text"),
-            ("postgres://db/shop?sslmode=disable&password=x", "into the Secret"),
-            ("postgres://db/shop?sslrootcert=/etc/ca.crt", "no file"),
+            ("postgres://db/shop?sslmode=disable&password=x", "in the Secret"),
+            ("postgres://db/shop?sslrootcert=/etc/ca.crt", "cannot refer to a file"),
             ("postgres://db/shop?host=/run/postgresql", "its parameters"),
             ("postgres://db/shop?sslmode=disable&channel_binding=require", "needs TLS"),
             ("postgres://db/shop?application_name=a%00b", "one line"),

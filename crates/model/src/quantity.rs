@@ -102,7 +102,7 @@ impl FromStr for CpuMillis {
     type Err = InvalidQuantity;
 
     fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
-        let wrong = || InvalidQuantity::new(text, "an amount of processor", "write thousandths of a core, or cores: 250m, 1, 0.5");
+        let wrong = || InvalidQuantity::new(text, "a CPU quantity", "write millicores or cores: 250m, 1, 0.5");
         let millis = match text.strip_suffix('m') {
             Some(number) => whole(number, 1),
             None => cores(text),

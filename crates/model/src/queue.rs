@@ -38,7 +38,7 @@ record! {
     pub QUEUE_SPEC "QueueSpec" as QueueSpec {
         /// The topics by name.
         "topics": Shape::Names(&Shape::Record(&TOPIC)); required() => topics: BTreeMap<Name, Topic>,
-        /// Keep the messages in PostgreSQL. Left out, the servers hold them in memory.
+        /// Keep the messages in PostgreSQL. If omitted, the servers hold them in memory.
         "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
         /// What happens to the messages when the Queue is deleted.
         "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete queue NAME --with-data` deletes the messages"),
@@ -50,9 +50,9 @@ record! {
 record! {
     /// A topic.
     pub TOPIC "Topic" as Topic {
-        /// Age at which a message is deleted, handled or not. Left out, it stays until every consumer has handled it.
+        /// Age at which a message is deleted, handled or not. If omitted, it stays until every consumer has handled it.
         "retention": Shape::Duration => optional retention: Option<Millis>,
-        /// Most bytes it holds, with an overhead per message. All buckets and topics without a `provider` have 1Gi together.
+        /// The size limit, including an overhead per message. All buckets and topics without a `provider` share a limit of 1Gi.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }
@@ -68,7 +68,7 @@ record! {
 }
 
 record! {
-    /// What starts a component beside requests.
+    /// Messages and schedules that invoke a component.
     pub TRIGGERS "Triggers" as Triggers {
         /// Messages of a topic, each as a `POST` in the binary mode of CloudEvents.
         "messages": record_of!(MESSAGES) => optional messages: Option<MessageTrigger>,
@@ -90,9 +90,9 @@ record! {
         "group": Shape::Text; retired("remove it: the instances of a component share its messages, and every component gets each message"),
         /// Messages that one instance handles at once.
         "maxInFlight": Shape::Integer { min: 1, max: MESSAGES_IN_FLIGHT_MAX as u64 }; default("16") => max_in_flight: u32,
-        /// How often a failed message is tried again: after 1 s, then twice as long each time, 5 minutes at most.
+        /// How many times a failed message is retried. The delay starts at 1 s and doubles up to 5 minutes.
         "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("5") => retries: u32,
-        /// The topic of the same Queue for messages that failed for good. Left out, they are dropped.
+        /// The topic of the same Queue for messages that have exhausted their retries. If omitted, they are dropped.
         "deadLetter": Shape::Name => optional dead_letter: Option<Name>,
     }
 }

@@ -60,7 +60,7 @@ impl FromStr for Remote {
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         if authority.contains('@') {
             return Err(InvalidRemote(
-                "the address holds a login: remove it, and log in to a registry with `docker login` or `oras login`",
+                "the address contains credentials: remove them, and log in to a registry with `docker login` or `oras login`",
             ));
         }
         let is_host = !authority.is_empty() && authority.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
@@ -69,17 +69,17 @@ impl FromStr for Remote {
         }
         match scheme.to_ascii_lowercase().as_str() {
             "oci" => Reference::parse(authority, &rest[authority.len()..]).map(Self::Oci),
-            "http" if !is_loopback(authority) => Err(InvalidRemote("anybody on the way could change a download by http://: use https://")),
+            "http" if !is_loopback(authority) => Err(InvalidRemote("a download over http:// can be modified in transit: use https://")),
             _ => split_digest(text).map(|(url, digest)| Self::Web { url: url.to_owned(), digest }),
         }
     }
 }
 
-const NO_REFERENCE: &str = "this is no reference: write oci://HOST/REPOSITORY:TAG, with the repository in lower case";
+const NO_REFERENCE: &str = "this is not a valid OCI reference: write oci://HOST/REPOSITORY:TAG, with the repository in lower case";
 
 fn split_digest(text: &str) -> Result<(&str, Option<Digest>), InvalidRemote> {
     let Some(at) = text.rfind("@sha256:") else { return Ok((text, None)) };
-    let digest = text[at + 1..].parse().map_err(|_| InvalidRemote("the digest is damaged: write @sha256: and 64 hexadecimal digits"))?;
+    let digest = text[at + 1..].parse().map_err(|_| InvalidRemote("the digest is malformed: write @sha256: and 64 hexadecimal digits"))?;
     Ok((&text[..at], Some(digest)))
 }
 
@@ -149,12 +149,12 @@ mod tests {
     #[test]
     fn refuses_what_is_unsafe_or_no_reference() {
         for (text, cause) in [
-            ("oci://web:1", "no reference"),
-            ("oci://r.example/Web", "no reference"),
-            ("oci://r.example/a/../b", "no reference"),
-            ("oci://r.example/web:1?x", "no reference"),
+            ("oci://web:1", "not a valid OCI reference"),
+            ("oci://r.example/Web", "not a valid OCI reference"),
+            ("oci://r.example/a/../b", "not a valid OCI reference"),
+            ("oci://r.example/web:1?x", "not a valid OCI reference"),
             ("oci://r.example/web@sha256:12", "digest"),
-            ("https://ana:pass@a.example/w", "login"),
+            ("https://ana:pass@a.example/w", "contains credentials"),
             ("https:///w", "no host"),
             ("http://a.example/w", "https://"),
             ("http://localhost.example/w", "https://"),

@@ -11,24 +11,24 @@ use crate::{
 };
 
 record! {
-    /// How a new revision takes over. Left out, it is tried on real requests, watched after the switch, and rolled back if it fails them.
+    /// How a new revision takes over. If omitted, it is tried on real requests, watched after the switch, and rolled back if it fails them.
     pub ROLLOUT "Rollout" as RolloutSpec {
         /// `rolling` switches all traffic at once, `canary` in `steps`, and `blueGreen` after `shoal rollout promote`. With `steps` the default is `canary`.
         "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") retired_word(RECREATE) => strategy: Strategy,
-        /// The steps of a canary. Left out: 10 and 50 percent, for a minute each.
+        /// The steps of a canary. If omitted, 10 and 50 percent, for a minute each.
         "steps": Shape::List(&Shape::Record(&STEP)) => optional steps: Vec<Step>,
         /// How long the old revision stays ready after the switch, to take the traffic back.
         "watch": Shape::Duration; default("60s") => watch: Millis,
-        /// When the failed requests of the new revision are too many.
+        /// The failure thresholds for the new revision.
         "gate": record_of!(GATE); default("{}") => gate: Gate,
         /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one.
         "autoRollback": Shape::Boolean; default("true") => auto_rollback: bool,
-        /// Instances above the desired number while exchanging, at least 1.
-        "maxSurge": Shape::CountOrPercent; default("25%") retired("remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room")
+        /// Instances above the desired number during a rollout, at least 1.
+        "maxSurge": Shape::CountOrPercent; default("25%") retired("remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity")
             misleading("a new revision starts all its instances at once, beside the old ones"),
-        /// Instances that may be missing while exchanging.
-        "maxUnavailable": Shape::CountOrPercent; default("0") retired("remove it: the old instances serve until the new ones are ready, and a rollout needs no extra room"),
-        /// How long an instance must be well before it counts.
+        /// Instances that may be unavailable during a rollout.
+        "maxUnavailable": Shape::CountOrPercent; default("0") retired("remove it: the old instances serve until the new ones are ready, and a rollout needs no extra capacity"),
+        /// How long an instance must be healthy before it counts as ready.
         "healthyAfter": Shape::Duration; default("1s") retired("remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long")
             misleading("an instance counts as soon as it is ready"),
         /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
@@ -38,14 +38,14 @@ record! {
 }
 
 record! {
-    /// When the traps, timeouts and 5xx answers of a new revision are too many.
+    /// Thresholds for the traps, timeouts and 5xx responses of a new revision.
     #[derive(Copy)]
     pub GATE "Gate" as Gate {
-        /// Share of failed requests that is always tolerated.
+        /// The error rate that is always tolerated.
         "errors": Shape::Percent; default("5%") => errors: Percent,
-        /// How many times the old revision's share is tolerated.
+        /// The tolerated error rate as a multiple of the old revision's error rate.
         "factor": Shape::AT_LEAST_ONE; default("2") => factor: u32,
-        /// Requests before a share is judged, up to 1000. A revision that fails every request is judged after three.
+        /// The number of requests before the error rate is evaluated, up to 1000. A revision that fails every request is evaluated after three.
         "requests": Shape::Integer { min: 1, max: GATE_REQUESTS_MAX as u64 }; default("20") => requests: u32,
     }
 }
@@ -54,9 +54,9 @@ record! {
     /// One step of a canary.
     #[derive(Copy)]
     pub STEP "Step" as Step {
-        /// Share of requests that goes to the new revision, in percent. With 0 only its preview address leads there.
+        /// The percentage of requests sent to the new revision. With 0, it is reachable only at its preview address.
         "weight": Shape::Integer { min: 0, max: 100 }; required() => weight: u8,
-        /// How long the step lasts. Left out, it waits for `shoal rollout promote`.
+        /// How long the step lasts. If omitted, it waits for `shoal rollout promote`.
         "hold": Shape::Duration => optional hold: Option<Millis>,
     }
 }
@@ -87,7 +87,7 @@ pub enum Split {
 
 const RECREATE: RetiredWord = RetiredWord {
     word: "recreate",
-    instead: "write   strategy: rolling   which needs no extra room: on a full node a new instance takes over the memory of an old one",
+    instead: "write   strategy: rolling   which needs no extra capacity: on a full node a new instance takes over the memory of an old one",
 };
 
 const CANARY_STEPS: [Step; 2] = [Step { weight: 10, hold: Some(Millis(60_000)) }, Step { weight: 50, hold: Some(Millis(60_000)) }];

@@ -116,7 +116,7 @@ impl TryFrom<ScaleForm> for Scale {
             | ScaleForm { replicas: None, per_node: None, instances: Some(instances), auto: None } => Ok(Self::Fixed { instances }),
             ScaleForm { replicas: None, per_node: Some(true), instances: None, auto: None } => Ok(Self::PerNode),
             ScaleForm { replicas: None, per_node: None, instances: None, auto: Some(auto) } => Ok(Self::Auto(auto)),
-            _ => Err("`scale` has one of `instances`, `auto` and `perNode: true`"),
+            _ => Err("`scale` must have exactly one of `instances`, `auto` and `perNode: true`"),
         }
     }
 }

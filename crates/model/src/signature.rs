@@ -15,7 +15,7 @@ record! {
     pub SIGNER "Signer" as Signer {
         /// The text of `cosign.pub`: an ECDSA P-256 key in PEM.
         "key": Shape::Text; required() => key: String,
-        /// Where it is demanded; left out, in all namespaces.
+        /// The namespaces that require the signature. Defaults to all namespaces.
         "namespaces": Shape::List(&Shape::Name) => optional namespaces: Vec<Name>,
     }
 }

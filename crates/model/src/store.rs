@@ -36,7 +36,7 @@ record! {
     pub STORE "StoreSpec" as StoreSpec {
         /// The buckets by name.
         "buckets": Shape::Names(&Shape::Record(&BUCKET)); required() => buckets: BTreeMap<Name, Bucket>,
-        /// Keep the data in PostgreSQL. Left out, the servers hold it in memory.
+        /// Keep the data in PostgreSQL. If omitted, the servers hold it in memory.
         "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
         /// What happens to the data when the Store is deleted.
         "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete store NAME --with-data` deletes the data"),
@@ -48,9 +48,9 @@ record! {
 record! {
     /// A bucket.
     pub BUCKET "Bucket" as Bucket {
-        /// Time to live: a key is deleted this long after it was set. Left out, keys stay. A change holds for keys that are set afterwards.
+        /// Time to live: a key is deleted this long after it was set. If omitted, keys stay. A change applies to keys that are set afterwards.
         "ttl": Shape::Duration => optional ttl: Option<Millis>,
-        /// Most bytes it holds, with an overhead per key. All buckets and topics without a `provider` have 1Gi together.
+        /// The size limit, including an overhead per key. All buckets and topics without a `provider` share a limit of 1Gi.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }
@@ -64,7 +64,7 @@ record! {
         "bucket": Shape::Name; required() => bucket: Name,
         /// What the guest may do; `write` includes reading.
         "access": Shape::Word(&["read", "write"]); default("read") => access: Access,
-        /// `local` reads from a server in the region of the instance, which may lack the latest writes, also those of this link [linearizable].
+        /// `local` reads from a server in the region of the instance, which may lack the latest writes, including writes through this link [linearizable].
         "reads": Shape::Word(&["linearizable", "local"]) => optional reads: Option<Reads>,
         /// With `reads: local`: how old the data of that server may be. Beyond that, reads fail [5m].
         "maxAge": Shape::Duration => optional max_age: Option<Millis>,

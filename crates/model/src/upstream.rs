@@ -36,7 +36,7 @@ record! {
     pub UPSTREAM_TLS "UpstreamTls" as UpstreamTls {
         /// The certificates of a private CA as PEM text. They replace the CAs that the node trusts.
         "ca": Shape::Text => optional ca: Option<String>,
-        /// The name that is sent as SNI and that the certificate must have. Left out, the host of the target.
+        /// The name that is sent as SNI and that the certificate must have. If omitted, the host of the target.
         "serverName": Shape::Text => optional server_name: Option<String>,
     }
 }

@@ -1,9 +1,9 @@
 //! Stores and Queues in PostgreSQL: the operations of `storage`, with the same outcomes, on the tables of `schema.sql`.
 //!
-//! Start with [`Database`]; `batch` has the transaction of a write, `reads` and `upkeep` the rest. Must never decide who may reach a bucket or a
-//! topic, and never put text of a user into a statement: that is always a parameter.
+//! Start with [`Database`]; `batch` runs write transactions, `reads` runs queries, and `upkeep` does maintenance. The caller checks
+//! access to buckets and topics. User input is always passed as a parameter, never as SQL text.
 //!
-//! A call that fails with `StoreError::Unavailable` or `StoreError::InDoubt` is worth another attempt. Any other error is final, and nothing was written.
+//! A call that fails with `StoreError::Unavailable` or `StoreError::InDoubt` can be retried. Any other error is final, and nothing was written.
 
 mod batch;
 mod bucket;

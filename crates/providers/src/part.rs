@@ -192,7 +192,10 @@ impl Call<'_> {
         let is_new = !self.begin(vec![part.sql(text).with(owner).with(part.name.clone())]).await?.rows().is_empty();
         self.commit(Vec::new()).await?;
         if is_new && is_lost {
-            tracing::error!(part = part.name, "data has disappeared from its database; restore it, or go on without: shoal store adopt");
+            tracing::error!(
+                part = part.name,
+                "data has disappeared from its database; restore it, or continue without it: shoal store adopt"
+            );
         }
         Ok(())
     }

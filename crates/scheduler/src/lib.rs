@@ -2,8 +2,10 @@
 //!
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]; a [`Planner`] makes the same plans and reads only what has changed.
-//! [`rollout`] plans one app, [`release`] has its stages, [`cutover`] a change of its Store, [`rules`] exclude nodes, [`regions`] ranks their regions, [`placement`] selects one,
-//! [`capacity`] tracks free room, [`preemption`] makes some, [`autoscaler`] computes sizes, [`rebalance`] finds moves, [`spares`] says where code is precompiled, and
+//! [`rollout`] plans one app, [`release`] advances its release, and [`cutover`] handles a switch to another Store.
+//! [`rules`] filters nodes, [`regions`] ranks regions, and [`placement`] selects a node.
+//! [`capacity`] tracks free capacity, [`preemption`] stops instances of lower priority, and [`autoscaler`] computes replica counts.
+//! [`rebalance`] finds instances to move, [`spares`] selects the nodes where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
 pub mod autoscaler;

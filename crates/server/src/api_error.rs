@@ -64,8 +64,8 @@ impl ApiError {
 
     /// `E0431`: it is unknown whether the change was done.
     pub(crate) fn in_doubt(why: &str) -> Self {
-        let help = "check whether it was done, or send it again with the same Idempotency-Key";
-        Self::new(Code::E0431, format!("it may or may not have been done: {why}"), help)
+        let help = "check whether the change was applied, or send it again with the same Idempotency-Key";
+        Self::new(Code::E0431, format!("the change may or may not have been applied: {why}"), help)
     }
 
     /// `problems` must not be empty.

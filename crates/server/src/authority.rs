@@ -66,7 +66,7 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
             continue;
         }
         if let Err(error) = confirm_progress(&context, &leader, leading).await {
-            tracing::debug!(error = error.message(), "cannot confirm the rotation of the authority yet");
+            tracing::debug!(error = error.message(), "cannot confirm the CA rotation yet");
         }
         // Groups entries and reports, most of which do not concern the authority.
         tokio::time::sleep(MEMBERSHIP_CHECK_PAUSE).await;
@@ -152,7 +152,7 @@ async fn propose(replica: &Replica, confirm: ConfirmAuthority) -> Result<(), Api
     let phase = confirm.phase;
     let proposed = replica.consensus.propose(Command::V1(CommandV1::ConfirmAuthority(confirm))).await?;
     if let Ok(Applied::AuthorityConfirmed { advanced: true, .. }) = proposed.1 {
-        tracing::info!(phase = phase.word(), "rotation of the authority advanced");
+        tracing::info!(phase = phase.word(), "the CA rotation advanced");
     }
     Ok(())
 }

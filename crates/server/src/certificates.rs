@@ -64,7 +64,7 @@ pub(crate) fn issue_certificate(
     introduction: &Introduction,
     now: Timestamp,
 ) -> Result<Certified, ApiError> {
-    let failed = |why: String| ApiError::new(Code::E0407, format!("no certificate can be made for {node}: {why}"), "try again in a moment");
+    let failed = |why: String| ApiError::new(Code::E0407, format!("cannot issue a certificate for {node}: {why}"), "try again in a moment");
     let state = context.state();
     let cluster = state.cluster().ok_or_else(|| failed("the cluster is not initialized yet".into()))?;
     let authority =

@@ -76,9 +76,9 @@ impl RunError {
             Self::Log(consensus::OpenError::Version { .. }) => "start the version of shoal that wrote it",
             Self::Log(_) if self.code() == Code::E0607 => "free some space",
             Self::Log(_) => {
-                "start the latest version of shoal that ran on this data directory; if it is this one, keep a copy of the directory; then, where other servers are \
-                 left, start this one with   --join HOST --token-file FILE --replace NAME   on an empty directory, and a server that was alone from a \
-                 snapshot:   shoal snapshot restore FILE --data-dir DIR"
+                "start the latest version of shoal that ran on this data directory; if that is this version, keep a copy of the \
+                 directory; then, if other servers remain, start this server with   --join HOST --token-file FILE --replace NAME   on \
+                 an empty directory, or restore a single server from a snapshot:   shoal snapshot restore FILE --data-dir DIR"
             }
             _ => "see the log of the node",
         }

@@ -18,7 +18,7 @@ pub(crate) async fn run(replica: Replica, live: Arc<LiveReports>) {
     let mut clock = ClockWatch::start();
     while replica.stop.run_until_cancelled(sleep(LIVENESS_CHECK_EVERY)).await.is_some() {
         if let Some(step) = clock.check() {
-            tracing::warn!(step.ms = step.millis, "the clock of this machine was set");
+            tracing::warn!(step.ms = step.millis, "the system clock was changed");
             live.follow_clock(&step);
         }
         live.check_liveness(&replica.state(), role(&replica), clock.checked_at);

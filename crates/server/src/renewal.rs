@@ -53,7 +53,7 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
             Err(error) => {
                 let is_transient = matches!(Code::parse(error.code()), Some(NO_LEADER | Code::E0407 | Code::E0431));
                 if is_transient || last_refusal.replace(error.message().to_owned()).as_deref() == Some(error.message()) {
-                    tracing::debug!(error = error.message(), "cannot update the facts of this node yet");
+                    tracing::debug!(error = error.message(), "cannot update the attributes of this node yet");
                 } else {
                     tracing::warn!(error.code = error.code(), reason = error.message(), "the update of this node was refused");
                 }
@@ -108,7 +108,7 @@ async fn introduce_node(context: &ServerContext, own: &Introduction) -> Result<(
         Leadership::Following { leader, .. } => context.peers.post_json::<Value>(leader.id, MEMBER_PATH, &request).await.map(drop),
         // The leader may not have the new address of this node and cannot contact it: any other server forwards the change.
         Leadership::Unknown => {
-            let mut last = ApiError::no_leader("no server leads at the moment");
+            let mut last = ApiError::no_leader("there is currently no leader");
             for server in node_facts::server_addresses(&context.state()).into_iter().filter(|server| server.node != context.replica.node) {
                 match context.peers.post_json::<Value>(server.node.0, MEMBER_PATH, &request).await {
                     Ok(_) => return Ok(()),
@@ -148,7 +148,7 @@ async fn renew_certificate(context: &ServerContext) -> Result<(), ApiError> {
         Leadership::Following { leader, .. } => {
             context.peers.post_json::<Certified>(leader.id, RENEW_PATH, &RenewRequest { request, node: None }).await?
         }
-        Leadership::Unknown => return Err(ApiError::no_leader("no server leads at the moment")),
+        Leadership::Unknown => return Err(ApiError::no_leader("there is currently no leader")),
     };
     let unusable =
         |error: &dyn std::error::Error| ApiError::new(Code::E0407, format!("the new certificate cannot be used: {}", chain(error)), "");

@@ -117,7 +117,7 @@ fn starting_response(path: &str) -> Response {
         }
         _ => {
             // The same code as without a leader: nothing was done, so the client may retry here or on another server.
-            let message = format!("the control plane starts: it waits for {waits_for}");
+            let message = format!("the control plane is starting: it waits for {waits_for}");
             ApiError::new(Code::E0422, message, "try again in a moment").into_response()
         }
     }

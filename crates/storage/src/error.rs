@@ -96,7 +96,7 @@ impl StoreError {
         let help = match self {
             Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "`shoal store ls` lists the buckets, `shoal queue ls` the topics",
             Self::Refused(Refusal::TopicFull { .. }) => {
-                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag, also that of a consumer that nothing declares"
+                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag, including consumers that are no longer declared"
             }
             Self::Denied(_) | Self::Invalid(_) => "",
             Self::TooLarge(_) => "split the data into several parts",
@@ -104,7 +104,7 @@ impl StoreError {
             Self::Refused(Refusal::ConditionFailed { .. }) => "read the key again, and write with its current version",
             Self::Refused(Refusal::BucketFull { .. }) => {
                 return format!(
-                    "delete keys, or raise `maxBytes` of the bucket; each key counts {ENTRY_OVERHEAD_BYTES} bytes beside its data"
+                    "delete keys, or raise `maxBytes` of the bucket; each key counts {ENTRY_OVERHEAD_BYTES} bytes in addition to its data"
                 );
             }
             Self::Compacted(_) => "list the keys again without `since`, and watch from the `revision` of the first page",
@@ -112,7 +112,7 @@ impl StoreError {
                 "free space under the data directory of that server, or repair its disk; nothing was changed"
             }
             Self::Unavailable(_) => "try again in a moment; stores and queues need a majority of the servers: `shoal member list`",
-            Self::InDoubt(_) => "read the key to see whether it was; publish a message again with the same Idempotency-Key",
+            Self::InDoubt(_) => "read the key to see whether the write was applied; publish a message again with the same Idempotency-Key",
             Self::Provider(_) => "check the database, and the URL and the Secret in `provider`; nothing was changed",
             Self::NotOwner(_) => {
                 "check `provider.url`; to use that database as it is now, and lock any other cluster out of it:   shoal store adopt"

@@ -1,7 +1,7 @@
 //! The data of Stores and Queues: the replicated state machine of all buckets and topics, and the interfaces through which they are used.
 //!
 //! Must be deterministic: no I/O and no clock. Start with [`KeyValue`] and [`queue::Topics`] for what callers see, [`command`] for what the log
-//! holds, and [`Storage`] for the state. [`http`] has the HTTP forms, [`wire`] the messages between nodes.
+//! holds, and [`Storage`] for the state. [`http`] defines the HTTP interface, and [`wire`] the messages between nodes.
 
 pub mod command;
 pub mod http;

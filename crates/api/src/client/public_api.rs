@@ -333,7 +333,7 @@ impl Client {
 
 /// The error for a `HEAD` request without a body. A caller that may not query artifacts can still call `whoami`.
 fn forbidden(asked: &Principal) -> ErrorDetail {
-    let message = format!("{} may only read, and deploying takes the role deployer", asked.name);
+    let message = format!("{} has read-only access, and deploying requires the role deployer", asked.name);
     ErrorDetail::new(Code::E0421, message, "ask an admin for a token:   shoal token create --role deployer NAME")
 }
 

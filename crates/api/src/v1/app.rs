@@ -90,7 +90,7 @@ pub struct AppStatus {
     /// The stages of that rollout. Absent where it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseView>,
-    /// The same as conditions.
+    /// The status as a list of conditions.
     pub conditions: Vec<Condition>,
     /// The status of each component.
     pub components: Vec<ComponentStatus>,
@@ -168,7 +168,7 @@ pub struct ComponentStatus {
     pub wanted: u32,
     /// Ready instances of the desired revision.
     pub ready: u32,
-    /// Without load: one instance stays ready and books no memory.
+    /// Without load: one instance stays ready and reserves no memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
     /// Nodes where all recent requests ended with a 5xx from the component. Its instances may still be ready.

@@ -35,11 +35,11 @@ pub struct ApplyRequest {
     /// Accept new permissions. Without it, an apply that adds permissions to an existing app is rejected (E0211).
     #[serde(default)]
     pub accept_permissions: bool,
-    /// Cosign signatures of the components, where the Cluster demands them.
+    /// Cosign signatures of the components, where the Cluster requires them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub signatures: Vec<model::signature::Signature>,
-    /// Values of Secrets that count only where none is stored.
+    /// Default values of Secrets, used only for keys without a stored value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Vec<SecretKey>,
 }
@@ -58,7 +58,7 @@ pub struct DataCheck {
     /// Reject the change with E0433 if it deletes or repeats messages, or if a new `ttl` misses keys. Otherwise these are warnings.
     #[serde(default)]
     pub refuse_data_changes: bool,
-    /// The same if a host or a value of a Secret would go, or an undo would run a Job; `details.effects` lists them.
+    /// Reject the change with E0433 if a host or a value of a Secret would be removed, or an undo would run a Job; `details.effects` lists them.
     #[serde(default)]
     pub refuse_effects: bool,
 }
@@ -79,7 +79,7 @@ pub struct ApplyAnswer {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Vec<PermissionChange>>)]
     pub permissions: BTreeMap<AppId, Vec<PermissionChange>>,
-    /// What it does beyond these changes. Servers of 0.2 do not tell.
+    /// Side effects of the apply. Servers of 0.2 omit them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub effects: Option<Vec<Effect>>,
 }

@@ -7,22 +7,22 @@ use utoipa::ToSchema;
 use super::member::JoinRole;
 use crate::{peer::RotationPhase, time::Time};
 
-/// `GET /v1/authority`: the authority of the nodes' certificates.
+/// `GET /v1/authority`: the CA that signs the nodes' certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthorityView {
-    /// The digest to pin. During a rotation it is the old one, which cross-signs the new one.
+    /// The digest to pin. During a rotation it is the digest of the old CA, which cross-signs the new CA.
     pub digest: String,
-    /// The expiry of the signing authority.
+    /// The expiry of the signing CA.
     #[schema(value_type = String, format = DateTime)]
     pub not_after: Time,
     /// The current rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<RotationView>,
-    /// Replaced authorities, newest first.
+    /// Replaced CAs, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<RetiredView>,
-    /// Nodes that missed the last rotation and still have a certificate of an old authority.
+    /// Nodes that missed the last rotation and still have a certificate of an old CA.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<HolderView>,
 }
@@ -38,7 +38,7 @@ pub struct RotationView {
     pub since: Time,
     /// Its phase.
     pub phase: RotationPhase,
-    /// The digest of the new authority.
+    /// The digest of the new CA.
     pub next: String,
     /// The nodes that have not completed the phase.
     pub waits_for: Vec<HolderView>,
@@ -57,13 +57,13 @@ pub struct HolderView {
     pub role: JoinRole,
 }
 
-/// A replaced authority.
+/// A replaced CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RetiredView {
     /// Its digest.
     pub digest: String,
-    /// When it was removed from the trusted authorities.
+    /// When it was removed from the trusted CAs.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
 }

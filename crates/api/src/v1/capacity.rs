@@ -13,29 +13,29 @@ use super::cluster::NodeAvailability;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CapacityView {
-    /// Bytes that the nodes which take instances offer.
+    /// Allocatable memory of the schedulable nodes, in bytes.
     #[schema(value_type = u64)]
     pub memory: Bytes,
-    /// Booked bytes on them.
+    /// Reserved memory on those nodes, in bytes.
     #[schema(value_type = u64)]
     pub memory_booked: Bytes,
-    /// Thousandths of a core that they offer.
+    /// Allocatable CPU of those nodes, in millicores.
     pub cpu: u64,
-    /// Thousandths of a core that are booked on them.
+    /// Reserved CPU on those nodes, in millicores.
     pub cpu_booked: u64,
-    /// New nodes that would end the shortages, each like the newest autoscaled one. At most 1 while there is none.
+    /// New nodes that would end the shortages, each like the newest autoscaled node. At most 1 while no autoscaled node exists.
     pub nodes_wanted: u32,
-    /// What waits; first what a new node may cure. At most 1,000.
+    /// Up to 1,000 shortages. Shortages that a new node may resolve come first.
     pub shortages: Vec<ShortageView>,
     /// All nodes with a worker.
     pub nodes: Vec<CapacityNode>,
-    /// So many nodes are silent at once that the network may be the cause. The figures are no basis for a change.
+    /// So many nodes are silent at once that the network may be the cause. Do not scale on these figures.
     pub mass_silence: bool,
     /// `HOST:PORT` at which a new node can join; empty if this server has no peer port.
     pub join: String,
 }
 
-/// A component that lacks something.
+/// A component that lacks capacity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ShortageView {
@@ -45,7 +45,7 @@ pub struct ShortageView {
     /// Its revision.
     #[schema(value_type = u64)]
     pub revision: RevisionNumber,
-    /// Its pending instances; 0 if it lacks only processor time.
+    /// Its pending instances; 0 if it lacks only CPU.
     pub instances: u32,
     /// What it waits for, as a sentence without a subject.
     pub reason: String,
@@ -65,9 +65,9 @@ pub struct ShortageView {
 pub enum Cure {
     /// It would.
     Yes,
-    /// No autoscaled node shows what a new one is like.
+    /// Unknown: no autoscaled node exists as a template for a new node.
     Unknown,
-    /// Only another kind of node would.
+    /// Only a different kind of node would end the wait.
     Unfit,
     /// The wait is not for one more node, but for a quota or a particular node, for example.
     No,
@@ -83,11 +83,11 @@ pub struct CapacityNode {
     pub availability: NodeAvailability,
     /// It has not reported for 10 s.
     pub silent: bool,
-    /// It is not silent, but stops, or was not heard in the last second.
+    /// It is not silent, but is shutting down or has not reported in the last second.
     pub unsure: bool,
-    /// Its instances that are to run.
+    /// Its instances that should run.
     pub running: u32,
-    /// Its instances that finish their work.
+    /// Its draining instances.
     pub stopping: u32,
     /// It is a worker without a control plane that `shoal node autoscale` has added.
     pub autoscaled: bool,

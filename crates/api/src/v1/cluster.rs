@@ -42,13 +42,13 @@ pub struct NodeView {
     /// The process id of its worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker_pid: Option<u32>,
-    /// Total bookable memory in bytes.
+    /// Total allocatable memory in bytes.
     #[schema(value_type = u64)]
     pub memory: Bytes,
-    /// Booked memory in bytes.
+    /// Reserved memory in bytes.
     #[schema(value_type = u64)]
     pub memory_booked: Bytes,
-    /// What their sandboxes hold now, if the node reports it.
+    /// The memory that the sandboxes currently use, if the node reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub memory_used: Option<Bytes>,
@@ -56,10 +56,10 @@ pub struct NodeView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub memory_limits: Option<Bytes>,
-    /// Total bookable CPU in thousandths of a core.
+    /// Total allocatable CPU in millicores.
     #[schema(value_type = u32)]
     pub cpu: CpuMillis,
-    /// Booked CPU in thousandths of a core.
+    /// Reserved CPU in millicores.
     #[schema(value_type = u32)]
     pub cpu_booked: CpuMillis,
     /// The number of its instances.

@@ -16,7 +16,7 @@ pub enum Effect {
         #[schema(value_type = String)]
         job: AppId,
     },
-    /// The Job is as before, and no run has done its work. `shoal apply` starts one; other clients decide for themselves.
+    /// The Job is unchanged, and no run has succeeded. `shoal apply` starts a run; other clients decide for themselves.
     RunRepeats {
         /// The Job.
         #[schema(value_type = String)]
@@ -30,7 +30,7 @@ pub enum Effect {
         /// The host.
         host: String,
     },
-    /// A stored value of a Secret gives way to another.
+    /// A stored value of a Secret is replaced.
     SecretReplaced(SecretKey),
     /// The new version of a Secret lacks a key.
     SecretRemoved(SecretKey),
@@ -49,7 +49,7 @@ pub enum Effect {
         /// The directory of the new issuer.
         issuer: String,
     },
-    /// Of a later release.
+    /// An effect that this version does not know.
     #[serde(other)]
     Unknown,
 }
@@ -62,7 +62,7 @@ pub struct SecretKey {
     pub secret: ObjectId,
     /// The key.
     pub key: String,
-    /// Where the command line has the new value from; servers do not know.
+    /// Where the CLI read the new value. Servers do not set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
 }
@@ -84,14 +84,14 @@ impl fmt::Display for Effect {
         match self {
             Self::RunStarts { job } => write!(out, "job {job} starts a run"),
             Self::RunRepeats { job } => write!(out, "job {job} runs again from its first task: no run has succeeded"),
-            Self::HostGoes { app, host } => write!(out, "the host {host} goes away: app {app} has no route for it any more"),
+            Self::HostGoes { app, host } => write!(out, "the host {host} is removed: app {app} has no route for it any more"),
             Self::SecretReplaced(SecretKey { secret, key, from }) => {
                 write!(out, "`{key}` of secret {secret} is replaced")?;
                 from.iter().try_for_each(|from| write!(out, " by the value from {from}"))
             }
             Self::SecretRemoved(SecretKey { secret, key, .. }) => write!(out, "`{key}` of secret {secret} is removed"),
             Self::SecretKept(SecretKey { secret, key, .. }) => {
-                write!(out, "`{key}` of secret {secret} keeps its stored value: a default replaces none")
+                write!(out, "`{key}` of secret {secret} keeps its stored value: a default never replaces a stored value")
             }
             Self::StaysStopped { component } => {
                 write!(out, "{component} stays scaled to 0 and answers nothing: its manifest has no `scale`; `shoal scale` starts it")
@@ -101,7 +101,7 @@ impl fmt::Display for Effect {
                 let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
                 write!(
                     out,
-                    "the certificates of {}{more} are replaced at once by those of {issuer}; browsers trust no staging issuer",
+                    "the certificates of {}{more} are replaced at once by certificates from {issuer}; browsers do not trust a staging issuer",
                     named.join(", ")
                 )
             }

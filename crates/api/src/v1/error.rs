@@ -39,7 +39,7 @@ impl ErrorDetail {
     /// `E0402`: the object does not exist. `what` is its kind and name.
     pub fn not_found(what: &str) -> Self {
         let kind = what.split(' ').next().filter(|kind| ["app", "config", "secret", "store", "queue", "node", "namespace"].contains(kind));
-        let help = kind.map(|kind| format!("`shoal get {kind}s -A` lists what does")).unwrap_or_default();
+        let help = kind.map(|kind| format!("`shoal get {kind}s -A` lists the existing objects")).unwrap_or_default();
         Self::new(Code::E0402, format!("{what} does not exist"), help)
     }
 
@@ -63,7 +63,7 @@ pub struct Details {
     /// The problems of all documents, in request order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<DocumentProblem>,
-    /// With `refuseEffects`: what the change would take away.
+    /// With `refuseEffects`: what the change would remove.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     #[schema(value_type = Vec<Effect>)]
     pub effects: Box<[Effect]>,

@@ -20,13 +20,13 @@ pub struct JobStatus {
     pub next: Option<Time>,
     /// No run starts by itself: it has `suspend`, or the cluster is a restore drill.
     pub suspended: bool,
-    /// Whether the work of the newest revision needs no run any more.
+    /// Whether the newest revision needs no further run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_done: bool,
     /// The run whose result counts for the newest revision. It may be of an earlier one with the same work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deciding_run: Option<u64>,
-    /// Those that are kept, the newest first.
+    /// The retained runs, newest first.
     pub runs: Vec<RunView>,
 }
 
@@ -34,7 +34,7 @@ pub struct JobStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RunView {
-    /// From 1; what tasks get as `SHOAL_JOB_RUN`.
+    /// The run number, starting at 1. Tasks get it as `SHOAL_JOB_RUN`.
     pub number: u64,
     /// The log entry that started it.
     #[schema(value_type = u64)]
@@ -46,7 +46,7 @@ pub struct RunView {
     pub state: RunState,
     /// `schedule`, `apply`, or a user.
     pub started_by: String,
-    /// Those of `shoal job run`, in place of `args` of the Job.
+    /// The arguments of `shoal job run`, in place of `args` of the Job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args: Option<Vec<String>>,
     /// When it was started.
@@ -58,42 +58,42 @@ pub struct RunView {
     pub ended_at: Option<Time>,
     /// Its tasks.
     pub completions: u32,
-    /// Those that have succeeded, up to a second ago.
+    /// The number of succeeded tasks, up to one second out of date.
     pub succeeded: u32,
-    /// Those that have an instance now.
+    /// The number of tasks that currently have an instance.
     pub running: u32,
     /// Why it failed or was cancelled, or what tasks wait for; else empty.
     pub message: String,
     /// What tasks wait for, if the scheduler knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<WaitCause>,
-    /// The newest failed attempt; of a failed run, the one that failed it.
+    /// The latest failed attempt. For a failed run, the attempt that caused the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<TaskFailureView>,
-    /// The last lines of the task that has failed it.
+    /// The last log lines of the task that caused the failure.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_lines: Vec<String>,
     /// Whether its tasks wait for the reader that has started it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_attached: bool,
-    /// What that reader has not got.
+    /// The output that the reader did not receive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_output: Option<String>,
 }
 
-/// How far a run is.
+/// The state of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum RunState {
     /// No task has an instance.
     Waiting,
-    /// At least one has.
+    /// At least one task has an instance.
     Running,
     /// All tasks have.
     Succeeded,
     /// A task has used up its retries, or the revision cannot run.
     Failed,
-    /// By a user, a later run or a later revision.
+    /// Cancelled by a user, a later run or a later revision.
     Cancelled,
 }
 
@@ -105,7 +105,7 @@ pub struct TaskFailureView {
     pub task: u32,
     /// From 1.
     pub attempt: u32,
-    /// Of a guest that ended by itself.
+    /// The exit code, if the guest exited by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<u8>,
     /// Follows `task 7`.
@@ -116,7 +116,7 @@ pub struct TaskFailureView {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RunRequest {
-    /// In place of `args` of the Job.
+    /// Arguments that replace `args` of the Job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args: Option<Vec<String>>,
     /// The name of the user in the list of runs.

@@ -37,7 +37,7 @@ pub struct ClusterView {
     pub survival: Option<SurvivalView>,
 }
 
-/// Which losses of many servers at once would leave no majority of the votes.
+/// The regions and zones whose loss would break the quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SurvivalView {
@@ -45,9 +45,9 @@ pub struct SurvivalView {
     pub fatal_regions: Vec<String>,
     /// The same for zones.
     pub fatal_zones: Vec<String>,
-    /// Whether `shoal member spread` would let it survive more.
+    /// Whether `shoal member spread` would improve fault tolerance.
     pub can_spread: bool,
-    /// The votes among the Stores and Queues have not followed the others yet.
+    /// The voters of the storage group do not match the voters of the control plane yet.
     #[serde(default)]
     pub stores_are_moving: bool,
 }

@@ -243,7 +243,7 @@ pub struct WriteAnswer {
     pub version: Option<Index>,
 }
 
-/// `GET /v1/settings`: what holds for the whole cluster.
+/// `GET /v1/settings`: the cluster-wide settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SettingsView {

@@ -33,7 +33,7 @@ pub struct InstanceQuery {
     /// Only instances on the node with this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Ends the page after this many, and the other revisions of the last one. The first of several pages has their `total`.
+    /// The page size. All revisions of the last instance are included. The first of several pages has the `total`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub limit: Option<NonZeroUsize>,
@@ -47,7 +47,7 @@ pub struct InstanceQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeQuery {
-    /// Ends the page after this many. The first of several pages has their `total`.
+    /// The page size. The first of several pages has the `total`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub limit: Option<NonZeroUsize>,

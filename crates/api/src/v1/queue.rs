@@ -58,7 +58,7 @@ pub struct TopicView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub retention: Option<Millis>,
-    /// Most bytes it holds.
+    /// The size limit in bytes.
     #[schema(value_type = u64)]
     pub max_bytes: Bytes,
     /// The messages it holds.
@@ -164,7 +164,7 @@ pub struct PublishRequest {
     pub headers: BTreeMap<String, String>,
     /// Milliseconds until it is delivered.
     pub delay_ms: u64,
-    /// A message with the same key is dropped for two minutes. Left out, the `Idempotency-Key` of the request counts.
+    /// A message with the same key is dropped for two minutes. If omitted, the `Idempotency-Key` of the request is used.
     pub key: Option<String>,
 }
 
@@ -173,7 +173,7 @@ pub struct PublishRequest {
 pub struct PublishAnswer {
     /// Its id.
     pub id: u64,
-    /// The topic had a message with this key; `id` is that one's.
+    /// The topic had a message with this key; `id` identifies that message.
     pub duplicate: bool,
 }
 

@@ -54,7 +54,7 @@ pub struct ReleaseView {
     /// A request that the new revision failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailedRequestView>,
-    /// What looks wrong and causes no rollback: the new revision refuses nearly everybody.
+    /// A warning that causes no rollback: the new revision rejects nearly all requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
     /// One sentence.
@@ -138,7 +138,7 @@ pub enum RolloutAction {
     PromoteFull,
     /// Keeps the current stage. The gate stays on.
     Pause,
-    /// Starts the time of the current stage anew.
+    /// Restarts the timer of the current stage.
     Resume,
     /// Rolls back.
     Abort,

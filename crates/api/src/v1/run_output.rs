@@ -33,7 +33,7 @@ pub struct OutputPosition {
     pub number: u64,
 }
 
-/// The next chunks; none if a second has brought none.
+/// The next chunks; empty if no output arrived within one second.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct RunOutput {
     /// In order for each source.

@@ -53,10 +53,10 @@ pub struct BucketView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub ttl: Option<Millis>,
-    /// Most bytes it holds.
+    /// The size limit in bytes.
     #[schema(value_type = u64)]
     pub max_bytes: Bytes,
-    /// Its keys. Missing while its data does not answer.
+    /// The number of keys. Absent while the storage is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
     /// Its bytes, as counted against `maxBytes`. Missing when `keys` is.

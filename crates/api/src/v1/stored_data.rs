@@ -18,9 +18,9 @@ pub struct StoredData {
     pub kind: StoredKind,
     /// Its bucket or topic as `[NAMESPACE/]OBJECT/NAME`. Unknown data on the servers has none.
     pub name: Option<String>,
-    /// The consumer of a backlog, or the length of a retention that has an end.
+    /// The consumer of a backlog, or the length of a limited retention.
     pub detail: Option<String>,
-    /// Where it is, unless on the servers.
+    /// The database that holds the data. Absent for data on the servers.
     pub database: Option<String>,
     /// Who may use it.
     pub owner: DataOwner,
@@ -51,9 +51,9 @@ pub enum StoredKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DataOwner {
-    /// The one that answers.
+    /// This cluster.
     This,
-    /// One that it was restored from.
+    /// A cluster that this cluster was restored from.
     Predecessor,
     /// Any other.
     Other,
@@ -61,7 +61,7 @@ pub enum DataOwner {
     Nobody,
 }
 
-/// What is kept although nothing declares it.
+/// Stored data that no manifest declares.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UnknownData {
     /// All that was found.
@@ -74,13 +74,13 @@ pub struct UnknownData {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AdoptQuery {
-    /// Also take from this cluster.
+    /// Also adopt data from this cluster.
     pub from: Option<String>,
     /// Only the unknown data with this id.
     pub id: Option<String>,
     /// With `id`: the bucket or topic that gets it, as `[NAMESPACE/]OBJECT/NAME`.
     pub to: Option<String>,
-    /// With `id`: also if that holds data, which is then kept as unknown.
+    /// With `id`: adopt even if the destination holds data, which is then kept as unknown.
     #[serde(default)]
     pub replace: bool,
 }
@@ -104,7 +104,7 @@ pub struct AdoptAnswer {
 pub struct DiscardQuery {
     /// Its id.
     pub id: String,
-    /// Its cluster, if that is another.
+    /// The cluster that owns the data, if it is another cluster.
     pub from: Option<String>,
 }
 

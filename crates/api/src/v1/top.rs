@@ -219,7 +219,7 @@ pub struct InstanceUsage {
     /// Memory of its sandboxes in bytes.
     #[serde(default)]
     pub memory_bytes: u64,
-    /// The memory that it has booked.
+    /// The memory that it has reserved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booked_bytes: Option<u64>,
     /// Its `instanceMemory`.

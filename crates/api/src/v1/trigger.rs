@@ -15,17 +15,17 @@ pub struct TriggerView {
     pub component: Name,
     /// The path of the request.
     pub path: String,
-    /// Each with its zone.
+    /// The schedules, each with its time zone.
     pub schedules: Vec<String>,
     /// The next scheduled time; absent in a restore drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub next: Option<Time>,
-    /// The last two, the newest first.
+    /// The last two runs, newest first.
     pub runs: Vec<CronRunView>,
 }
 
-/// The calls for one time.
+/// One run of a cron trigger, with all its attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CronRunView {
@@ -47,11 +47,11 @@ pub struct CronRunView {
     pub failure: Option<String>,
 }
 
-/// How far a run is.
+/// The state of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum CronRunState {
-    /// For its next attempt.
+    /// The run waits for its next attempt.
     Waiting,
     /// An attempt is under way.
     Running,
@@ -65,11 +65,11 @@ pub enum CronRunState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TriggerRequest {
-    /// Needed if several have a cron trigger.
+    /// Required if several components have a cron trigger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub component: Option<Name>,
-    /// Needed if the component has cron triggers for several.
+    /// Required if the component has cron triggers for several paths.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
 }

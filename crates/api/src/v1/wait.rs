@@ -21,9 +21,9 @@ pub enum WaitCause {
     Failure,
     /// The quota of its namespace.
     Quota,
-    /// Processor time that is not booked.
+    /// Unreserved CPU.
     Cpu,
-    /// Instances that stop, because `placement.priority` gives their room to this or another instance.
+    /// Instances that stop, because `placement.priority` gives their capacity to this or another instance.
     Priority,
     /// A cause that this version does not know.
     #[serde(other)]

@@ -74,7 +74,7 @@ impl fmt::Display for Position {
 
 /// The text is not a position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a position of a watch: write INDEX or INDEX.NUMBER, as a list or an event has it")]
+#[error("`{text}` is not a watch position: write INDEX or INDEX.NUMBER, as returned by a list or an event")]
 pub struct InvalidPosition {
     /// The text.
     pub text: String,

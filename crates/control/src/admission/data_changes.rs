@@ -211,7 +211,7 @@ impl ConsumerChange {
                 message += &format!("; until the rollout ends, `{replaced}` gets messages too");
             }
             let help = format!(
-                "a consumer is known by its name; for a rename without repeats, pause the publishers and let the topic run empty:   shoal queue ls{}",
+                "a consumer is identified by its name; for a rename without redeliveries, pause the publishers and let the topic drain:   shoal queue ls{}",
                 topic.queue.namespace.within()
             );
             warnings.push((Cause::App(app.clone()), Problem::new(Code::E0433, message).at("spec.components").help(help)));

@@ -125,7 +125,7 @@ impl ParsedRequest {
             let kind = document.kind();
             let metadata = document.metadata();
             if names.insert((document.name_scope(), metadata.namespace.clone(), metadata.name.clone()), number).is_some() {
-                let message = format!("the {} `{}` stands here twice", kind.singular(), metadata.name);
+                let message = format!("the {} `{}` is defined twice", kind.singular(), metadata.name);
                 problems.push((number, Problem::new(Code::E0104, message).at("metadata.name")));
             }
             match document {
@@ -241,7 +241,7 @@ fn validate_files(name: &Name, component: &model::app::Component, sources: Artif
             Some(size) => {
                 total += size;
                 if size > FILE_BYTES_MAX.0 {
-                    let message = format!("`files[{index}]` of component `{name}` has {size} bytes, and at most {FILE_BYTES_MAX} fit");
+                    let message = format!("`files[{index}]` of component `{name}` has {size} bytes, and the limit is {FILE_BYTES_MAX}");
                     refuse(
                         Problem::new(Code::E0212, message).at(at).label("too large").help("serve large data from outside the component"),
                     );
@@ -260,7 +260,7 @@ fn validate_files(name: &Name, component: &model::app::Component, sources: Artif
         }
     }
     if total > FILES_BYTES_MAX.0 {
-        let message = format!("the files of component `{name}` have {total} bytes together, and at most {FILES_BYTES_MAX} fit");
+        let message = format!("the files of component `{name}` have {total} bytes together, and the limit is {FILES_BYTES_MAX}");
         let problem = Problem::new(Code::E0212, message).at(format!("spec.components.{name}.files")).label("too large");
         refuse(problem.help("serve large data from outside the component"));
     }

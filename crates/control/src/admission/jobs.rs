@@ -13,7 +13,7 @@ pub fn other_kind(state: &State, app: &App) -> Option<Problem> {
     let (known, word) = if is_job { ("a Job", "job") } else { ("an App", "app") };
     (is_job != app.spec.job.is_some()).then(|| {
         let help = format!("choose another name, or first:   shoal delete {word} {}{}", id.name, id.namespace.within());
-        Problem::new(Code::E0443, format!("`{id}` is {known}, and Apps and Jobs share their names")).at("metadata.name").help(help)
+        Problem::new(Code::E0443, format!("`{id}` is {known}, and Apps and Jobs cannot have the same name")).at("metadata.name").help(help)
     })
 }
 
@@ -38,11 +38,11 @@ pub fn start_run(state: &State, job: &AppId, request: RunRequest) -> Result<Star
     let args = || request.args.iter().flatten();
     let bytes: usize = args().map(|argument| argument.len() + 1).sum();
     if bytes > RUN_ARGS_BYTES_MAX {
-        let message = format!("the arguments for job `{job}` have {bytes} bytes, and at most {RUN_ARGS_BYTES_MAX} fit");
+        let message = format!("the arguments for job `{job}` have {bytes} bytes, and the limit is {RUN_ARGS_BYTES_MAX}");
         return Err(ErrorDetail::new(Code::E0408, message, "put the data into a Store, and name its key"));
     }
     if args().any(|argument| argument.contains('\0')) {
-        return Err(ErrorDetail::new(Code::E0408, format!("an argument for job `{job}` holds a zero byte"), "remove it"));
+        return Err(ErrorDetail::new(Code::E0408, format!("an argument for job `{job}` contains a NUL byte"), "remove it"));
     }
     Ok(StartRun { job: job.clone(), shape, args: request.args })
 }

@@ -28,7 +28,7 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                 }
                 let message = format!("the link `{link}` of component `{name}` leads to `{}`, which does not exist", target.to);
                 let help = match to.component.as_str() {
-                    TASK_COMPONENT => "a Job takes no calls; if this is an App, apply it first, or both together",
+                    TASK_COMPONENT => "a Job cannot be called; if this is an App, apply it first, or both together",
                     _ => "apply the app that has it first, or both together",
                 };
                 let problem = Problem::new(Code::E0402, message).at(format!("spec.components.{name}.links.http.{link}.to"));
@@ -88,7 +88,7 @@ pub fn broken_link_warnings(after: &State, parsed: ParseRevision<'_>, app: &AppI
     let broken = removed.iter().filter_map(|to| {
         let from: Vec<String> = leading.iter().filter(|(_, targets)| targets.contains(to)).map(|(from, _)| format!("`{from}`")).collect();
         (!from.is_empty()).then(|| {
-            let message = format!("component `{}` is removed, and calls over links to it fail: those of {}", to.component, from.join(", "));
+            let message = format!("component `{}` is removed, and calls over links to it fail from {}", to.component, from.join(", "));
             let help = "apply these apps with links to another component, or keep this one";
             Problem::new(Code::E0402, message).at("spec.components").help(help)
         })
@@ -223,7 +223,7 @@ pub(crate) mod tests {
         assert_eq!(removed, [id("users/api")].into());
         let warnings = broken_link_warnings(&after, &parsed, &users.id(), &removed);
         let messages: Vec<&str> = warnings.iter().map(|warning| warning.message.as_str()).collect();
-        assert_eq!(messages, ["component `api` is removed, and calls over links to it fail: those of `shop/web`"]);
+        assert_eq!(messages, ["component `api` is removed, and calls over links to it fail from `shop/web`"]);
         assert!(broken_link_warnings(&after, &parsed, &app("mail", &link("users/own")).id(), &removed).is_empty());
     }
 }

@@ -84,7 +84,10 @@ fn refusal(app: &App, component: &Name, gained: &Permission) -> Problem {
         Permission::CallInterface(_) => "source",
     };
     let problem = Problem::new(Code::E0211, format!("component `{component}` gains a permission: {gained}"));
-    problem.at(format!("spec.components.{component}.{field}")).label("new").help("accept it with --accept-permissions, or take it out")
+    problem
+        .at(format!("spec.components.{component}.{field}"))
+        .label("new")
+        .help("accept it with --accept-permissions, or remove it from the manifest")
 }
 
 /// The permissions of each component before and after.

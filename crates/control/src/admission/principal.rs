@@ -97,7 +97,7 @@ pub fn check_namespace(principal: &Principal, namespace: &Name) -> Result<(), Er
 /// E0421 for a request about all namespaces with a token for one.
 pub fn cluster_scope_denied(principal: &Principal, what: &str, help: &str) -> ErrorDetail {
     let only = principal.namespace.as_ref().map_or_else(String::new, Name::to_string);
-    let message = format!("the token of {} is for namespace `{only}` alone, and {what} may be of another", principal.name);
+    let message = format!("the token of {} is for namespace `{only}` only, and {what} may belong to another namespace", principal.name);
     ErrorDetail::new(Code::E0421, message, help)
 }
 

@@ -271,7 +271,7 @@ fn redact_refusal(refused: &Refused, only: Option<&Name>) -> Problem {
             let app = &at.app;
             let host = &at.host;
             let wanted = &at.wanted;
-            let why = "because it has that of another namespace";
+            let why = "because it uses a certificate from another namespace";
             (format!("deploying `{app}`: the host `{host}` cannot have the certificate of the Secret `{wanted}`, {why}"), "", problem.help)
         }
         _ => return problem,

@@ -124,7 +124,7 @@ pub fn warnings(state: &State, request: &ValidatedRequest) -> Vec<(Cause, Proble
         let [after, before] = [one.provider?, one.before.as_ref()?].map(|provider| provider.url.parse::<DatabaseUrl>());
         let (after, before, [kind, _, content]) = (after.ok()?, before.ok()?, one.kind.words());
         let message = format!("the {content} of the {kind} `{}` are not copied from {before} to {after}", one.id.name);
-        let help = "that database must have the schema `shoal` of the former one; otherwise the data is out of reach until the URL is changed back";
+        let help = "that database must have the schema `shoal` of the previous database; otherwise the data is inaccessible until the URL is changed back";
         let problem = Problem::new(Code::E0433, message).at("spec.provider.url").help(help);
         (!after.overlaps(&before)).then_some((Cause::Object(one.kind, one.id), problem))
     };

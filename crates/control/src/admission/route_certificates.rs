@@ -121,7 +121,7 @@ impl<'a> CertificateChecker<'a> {
             requested.facts.as_ref().filter(|_| requested.is_changed).and_then(|facts| self.expiry_problem(facts))
         {
             let problem = Problem::new(Code::E0513, format!("the certificate of the Secret `{id}` expired at {}", date(at)));
-            return Some(problem.at("spec.data").help("give one that is valid"));
+            return Some(problem.at("spec.data").help("provide a valid certificate"));
         }
         let facts = requested.facts.as_ref().filter(|_| requested.is_changed)?;
         let apps = self.state.apps().filter(|app| app.id.namespace == id.namespace && !app.is_deleting && !is_asked(app));
@@ -134,7 +134,7 @@ impl<'a> CertificateChecker<'a> {
             let broken = routes(&app).into_iter().find(|(_, _, route)| uses_secret(route, id) && !facts.covers(&route.host));
             let Some((component, _, Route { host, .. })) = broken else { continue };
             let answers = format!("`{component}` answers for `{host}` with the certificate of the Secret `{id}`");
-            let help = format!("give a certificate that has `{host}`, or first let the app name another Secret");
+            let help = format!("provide a certificate that covers `{host}`, or first change the app to use another Secret");
             return Some(
                 Problem::new(Code::E0513, format!("{answers}, and the new one is for {}", shown_hosts(facts))).at("spec.data").help(help),
             );
@@ -174,13 +174,13 @@ impl<'a> CertificateChecker<'a> {
         let problem = match self.certificate_problem(&requested, route, requested.is_changed || !is_so)? {
             CertificateProblem::WrongType(kind) => {
                 let message = format!("the Secret `{id}` is of type {} and has no certificate for `{}`", kind.as_str(), route.host);
-                Problem::new(Code::E0513, message).help(format!("name one of type {}", SecretType::Tls.as_str()))
+                Problem::new(Code::E0513, message).help(format!("use a Secret of type {}", SecretType::Tls.as_str()))
             }
             CertificateProblem::HostNotCovered(facts) => {
                 let refused = facts.describe_invalid_names().map(|names| format!("; clients refuse {names}")).unwrap_or_default();
                 let message =
                     format!("the certificate of the Secret `{id}` is for {}, and not for `{}`{refused}", shown_hosts(&facts), route.host);
-                Problem::new(Code::E0513, message).help("name a Secret whose certificate has this host")
+                Problem::new(Code::E0513, message).help("use a Secret whose certificate covers this host")
             }
             // Reported for the Secret in the same request.
             CertificateProblem::Expired(_) if requested.is_changed => return None,

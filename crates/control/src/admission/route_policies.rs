@@ -72,7 +72,7 @@ fn issuer_above_ceiling(state: &State, request: &ValidatedRequest, app: &App, ro
         format!("the issuer `{}` is not in `egress.allowed` of the Namespace `{namespace}`", jwt.jwks_uri.as_ref().unwrap_or(&jwt.issuer));
     Some(
         Problem::new(Code::E0418, message)
-            .help(format!("let an admin add {}", rule.map_or_else(|| "it".to_owned(), |rule| rule.to_string()))),
+            .help(format!("ask an admin to add {}", rule.map_or_else(|| "it".to_owned(), |rule| rule.to_string()))),
     )
 }
 
@@ -112,7 +112,7 @@ pub fn check_unused(state: &State, id: &ObjectId) -> Result<(), ErrorDetail> {
 pub fn older_gateway_warning(state: &State, app: &App) -> Option<Problem> {
     let (name, index, _) = app.routes().find(|(.., route)| route.auth.is_some())?;
     let node = state.nodes().find(|node| node.is_worker() && node.schema < state::command::ROUTE_OPTIONS_SCHEMA)?;
-    let message = format!("{} runs shoal {} and lets shared caches keep answers behind `auth`", node.name, node.release);
+    let message = format!("{} runs shoal {} and lets shared caches store responses that require `auth`", node.name, node.release);
     let problem = Problem::new(Code::E0438, message).help("upgrade it, then empty any cache in front of it");
     Some(problem.at(format!("spec.components.{name}.routes[{index}].auth")))
 }
@@ -131,7 +131,7 @@ pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
         Some(
             problem
                 .at(format!("spec.components.{name}.routes[{index}].auth"))
-                .help("check that its callers can pass: a 401 rolls nothing back"),
+                .help("check that its callers can authenticate: a 401 does not trigger a rollback"),
         )
     });
     app.routes_opened_since(before).map(warning).chain(changed).collect()
@@ -162,7 +162,7 @@ pub fn order_warnings(state: &State, app: &App, without_https: Option<&str>) -> 
         other => format!("{other}, whose terms the cluster accepts for you"),
     };
     let order = is_new_account.then(|| {
-        let help = format!("the host must lead to port 80 of the nodes; follow the order with   shoal why https://{}", route.host);
+        let help = format!("the host must point to port 80 of the nodes; follow the order with   shoal why https://{}", route.host);
         Problem::new(Code::E0516, format!("the certificate for `{}` will be ordered from {issuer}", route.host)).help(help)
     });
     let closed = without_https.map(|node| {

@@ -123,7 +123,7 @@ pub fn type_problem(id: &ObjectId, kind: SecretKind, data: &EncodedValues) -> Op
     };
     let pair = CertificatePair { name: id.to_string(), chain, key: PrivateKeyPem::new(private) };
     let error = Certificate::load(&pair).err()?;
-    Some(problem(error.to_string()).help("give the certificate chain, the server's own first, and the key that belongs to it"))
+    Some(problem(error.to_string()).help("provide the certificate chain, with the server certificate first, and the matching private key"))
 }
 
 #[cfg(test)]

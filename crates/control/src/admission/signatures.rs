@@ -74,7 +74,7 @@ pub fn unused_namespaces(state: &State) -> Vec<Problem> {
     // `default` is there before its first object.
     let known: BTreeSet<&str> = homes.chain(state.namespaces().map(|one| &one.name)).map(Name::as_str).chain(["default"]).collect();
     let warning = |name: &Name| {
-        let message = format!("the Cluster demands signatures in namespace `{name}`, which has no objects and no Namespace");
+        let message = format!("the Cluster requires signatures in namespace `{name}`, which has no objects and no Namespace");
         let help = near(name.as_str(), known.iter().copied()).map_or_else(
             || "correct the name, unless the namespace is meant for later".to_owned(),
             |near| format!("did you mean `{near}`?"),
@@ -86,14 +86,15 @@ pub fn unused_namespaces(state: &State) -> Vec<Problem> {
 
 fn unsigned(component: &Name, namespace: &Name, is_signed: bool) -> Problem {
     let fault = if is_signed { "is signed with another key" } else { "has no signature" };
-    let message = format!("component `{component}` {fault}, and the Cluster demands one of its keys in namespace `{namespace}`");
+    let message =
+        format!("component `{component}` {fault}, and the Cluster requires a signature by one of its keys in namespace `{namespace}`");
     let help = "`shoal push` it, sign it with `cosign sign --key KEY`, and write its oci:// reference as `source`";
     Problem::new(Code::E0440, message).at(format!("spec.components.{component}.source")).label("not admitted").help(help)
 }
 
 fn unapproved_upstream(component: &Name, namespace: &Name) -> Problem {
-    let message = format!("component `{component}` is an upstream, and the Cluster demands signatures in namespace `{namespace}`");
-    let help = format!("let an admin list its targets in `egress.allowed` of the Namespace `{namespace}`");
+    let message = format!("component `{component}` is an upstream, and the Cluster requires signatures in namespace `{namespace}`");
+    let help = format!("ask an admin to list its targets in `egress.allowed` of the Namespace `{namespace}`");
     Problem::new(Code::E0440, message).at(format!("spec.components.{component}.upstream")).label("cannot be signed").help(help)
 }
 

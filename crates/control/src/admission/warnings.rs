@@ -54,7 +54,7 @@ pub fn of_artifacts(checked: &ValidatedApp) -> Vec<Problem> {
 
 pub fn of_lost_index(component: &model::id::Name) -> Problem {
     let problem = Problem::new(Code::E0213, format!("the site of component `{component}` loses its index.html, and so its home page"));
-    problem.at(format!("spec.components.{component}.source")).help("name the directory in which the build has put it")
+    problem.at(format!("spec.components.{component}.source")).help("specify the build output directory that contains index.html")
 }
 
 fn needs_gateway_certificate(route: &Route) -> bool {

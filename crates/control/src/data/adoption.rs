@@ -50,7 +50,7 @@ pub fn plan(state: &State, claims: &Claims, inventories: &[Inventory], query: &A
         owners.map(transport::ClusterId::from_bytes).any(|owner| owner.to_string().eq_ignore_ascii_case(from))
     };
     if let Some(from) = from.filter(|from| !has_data(from)) {
-        let message = format!("the cluster `{}` has no data in the databases of this one", from.escape_debug());
+        let message = format!("the cluster `{}` has no data in the databases of this cluster", from.escape_debug());
         return Err(ErrorDetail::new(Code::E0402, message, "`shoal store unknown` lists the clusters"));
     }
     Ok(adoptions)
@@ -75,14 +75,13 @@ impl Adoptions {
         for Found { view, .. } in permitted {
             let (why, flag) = if is_empty { ("other data has that name too", "") } else { ("that name has new data", " --replace") };
             let cluster = from.filter(|_| view.owner == DataOwner::Other).map(|from| format!(" --from {from}")).unwrap_or_default();
-            self.skipped.push(format!("{view}: {why}; to use this:   shoal store adopt {}{cluster}{flag}", view.id));
+            self.skipped.push(format!("{view}: {why}; to use this data:   shoal store adopt {}{cluster}{flag}", view.id));
         }
         let present = present.filter(|present| present.view.owner != DataOwner::This);
         let withheld = foreign.into_iter().filter(|_| is_empty).chain(present.as_ref().filter(|present| !present.is_permitted(from)));
         for Found { view, .. } in withheld {
             let cluster = view.cluster.as_deref().unwrap_or_default();
-            self.skipped
-                .push(format!("{view}: it belongs to another cluster; to take it away from that:   shoal store adopt --from {cluster}"));
+            self.skipped.push(format!("{view}: it belongs to another cluster; to take it over:   shoal store adopt --from {cluster}"));
         }
         self.taken.extend(present.filter(|present| present.is_permitted(from)).map(|present| (target, present)));
     }
@@ -96,11 +95,11 @@ fn plan_one(state: &State, inventories: &[Inventory], found: &Found, query: &Ado
     let name = query.to.as_ref().or(found.holding.name.as_ref());
     let target = declared_parts(state).into_iter().find(|target| Some(&target.name()) == name && fits(inventories, target, found));
     let Some(target) = target else {
-        let help = "declare one of its kind with the same `provider`, and name that:   --to OBJECT/NAME";
+        let help = "declare a matching bucket or topic with the same `provider`, and specify it:   --to OBJECT/NAME";
         return Err(ErrorDetail::new(Code::E0402, format!("no bucket or topic can take the {view}"), help));
     };
     if let Some(present) = present(inventories, &target).filter(|present| present.items > 0 && !query.replace) {
-        let help = "add --replace, which keeps them as unknown data; or declare an empty one, and name it with --to";
+        let help = "add --replace, which keeps them as unknown data; or declare an empty bucket or topic, and name it with --to";
         let message = format!("the {} has {} of its own: {}", target.part, target.part.kind.words()[2], present.items);
         return Err(ErrorDetail::new(Code::E0417, message, help));
     }

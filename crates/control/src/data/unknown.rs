@@ -99,7 +99,10 @@ impl Found {
     }
 
     fn needs_cluster(&self) -> ErrorDetail {
-        let help = format!("if that cluster needs it no more, name it:   --from {}", self.view.cluster.as_deref().unwrap_or_default());
+        let help = format!(
+            "if that cluster no longer needs the data, specify the cluster:   --from {}",
+            self.view.cluster.as_deref().unwrap_or_default()
+        );
         ErrorDetail::new(Code::E0442, format!("the {} belongs to another cluster", self.view), help)
     }
 }

@@ -193,7 +193,7 @@ fn tasks_that_finish_after_giving_way_still_count_against_the_quota() {
     assert_eq!(running(&world), 4, "no task is cut");
     world.work(2);
     assert_eq!(running(&world), 2);
-    assert!(world.runs()[0].contains("the quota of namespace `default` lets 2 run at once"), "{:?}", world.runs());
+    assert!(world.runs()[0].contains("the quota of namespace `default` limits parallel tasks to 2"), "{:?}", world.runs());
 }
 
 #[test]
@@ -214,7 +214,9 @@ fn a_task_without_retries_left_fails_the_run_after_the_others_have_finished() {
     world.work(3);
     assert_eq!(
         world.runs(),
-        ["r1 run 1: 3 of 100 tasks done, 1 running; it fails when they have ended: task 1 exited with 2 after 3 attempts"]
+        [
+            "r1 run 1: 3 of 100 tasks done, 1 running; the run fails when the running tasks have ended: task 1 exited with 2 after 3 attempts"
+        ]
     );
     world.work(5);
     assert_eq!(world.runs(), ["r1 run 1 failed: task 1 exited with 2 after 3 attempts"]);

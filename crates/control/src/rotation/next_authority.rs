@@ -11,9 +11,9 @@ use transport::{Authority, AuthorityError, ClusterKey, SealError, Sealed as Seal
 pub enum NextAuthorityError {
     #[error("the cluster is not founded yet")]
     NotFounded,
-    #[error("the authority's key cannot be opened")]
+    #[error("the CA key cannot be decrypted")]
     Sealed(#[from] SealError),
-    #[error("the authority of the cluster cannot be used")]
+    #[error("the cluster CA cannot be used")]
     Authority(#[from] AuthorityError),
 }
 

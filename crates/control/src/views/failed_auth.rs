@@ -32,7 +32,7 @@ impl FailedAuth {
     pub(super) fn describe(self) -> &'static str {
         match self {
             Self::Lifted => "; the routes to which it added `auth` are open again",
-            Self::Holds => "; its `auth` still holds, until the next apply or   shoal rollout undo",
+            Self::Holds => "; its `auth` still applies until the next apply or   shoal rollout undo",
         }
     }
 }

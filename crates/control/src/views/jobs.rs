@@ -51,7 +51,7 @@ fn run_view(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &
         (Some(RunOutcome::Succeeded), _) => (RunState::Succeeded, (String::new(), None)),
         (Some(RunOutcome::Failed(why)), Some(_)) => (RunState::Failed, (why.clone(), None)),
         (Some(RunOutcome::Cancelled(why)), Some(_)) => (RunState::Cancelled, (why.clone(), None)),
-        (Some(RunOutcome::Failed(why)), None) => (open, (format!("it fails when they have ended: {why}"), None)),
+        (Some(RunOutcome::Failed(why)), None) => (open, (format!("the run fails when the running tasks have ended: {why}"), None)),
         (Some(RunOutcome::Cancelled(why)), None) => (open, (format!("it is being cancelled {why}"), None)),
         (None, _) => (open, wait(state, app, job, run, waits)),
     };
@@ -96,7 +96,7 @@ fn wait(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &[Wai
         (Some(earlier), _) => (format!("{} takes over when run {} of {} has ended", run.revision, earlier.number, earlier.revision), None),
         (_, Some(wait)) => (wait.sentence(), wait.cause),
         _ if size < jobs::wanted_size(state, app) && !state.may_resize(&app.id.component(model::job::task_component()), size + 1) => {
-            (format!("the quota of namespace `{}` lets {size} run at once", app.id.namespace), Some(WaitCause::Quota))
+            (format!("the quota of namespace `{}` limits parallel tasks to {size}", app.id.namespace), Some(WaitCause::Quota))
         }
         _ => ("tasks start when the leader has reached the worker of an instance".to_owned(), Some(WaitCause::Preparation)),
     }
@@ -108,7 +108,7 @@ pub fn explain(subject: &str, app: &AppView) -> Option<WhyAnswer> {
     let mut steps = Vec::new();
     if rollout.phase == RolloutPhase::Failed {
         let text = format!("{} cannot run: {}", app.status.wanted, rollout.message);
-        let help = Some("mend it and apply it again".to_owned());
+        let help = Some("fix the Job and apply it again".to_owned());
         steps.push(WhyStep { code: rollout.code.clone(), help, ..step("revision", WhyState::Blocks, text) });
     }
     let last = job.runs.iter().find(|run| run.has_ended());

@@ -40,11 +40,11 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         format!("{name} of {} refuses {} of {} requests with 401, 403, 404 or 429", app.wanted, one.refused.failed, one.refused.answered)
     });
     let stalled = evidence.filter_map(|(name, one)| match () {
-        () if one.is_untested => {
-            Some(format!("; one path of {name} is in doubt, until its next requests, `rollout promote` or `rollout abort`"))
-        }
+        () if one.is_untested => Some(format!(
+            "; one path of {name} may be failing; the release waits for more requests to it, `rollout promote` or `rollout abort`"
+        )),
         () if scheduler::release::is_starved(state, app, name, one) => {
-            Some(format!("; {name} turns requests away with its new `resources`: raise `scale`, or `rollout abort`"))
+            Some(format!("; {name} rejects requests with its new `resources`: raise `scale`, or `rollout abort`"))
         }
         () => one.is_stalled.then(|| format!("; {name} does not answer")),
     });

@@ -57,7 +57,7 @@ pub fn choose(state: &State, app: &AppRecord, request: &TriggerRequest) -> Resul
     match all.iter().filter(fits).collect::<Vec<_>>()[..] {
         [id] => Ok(id.clone()),
         [] if all.is_empty() => {
-            let message = format!("no revision of app `{}` with a cron trigger serves", app.id);
+            let message = format!("app `{}` has no serving revision with a cron trigger", app.id);
             Err(ErrorDetail::new(Code::E0402, message, "add   triggers: {cron: {schedule: \"0 3 * * *\"}}   to a component"))
         }
         [] => Err(ErrorDetail::new(Code::E0402, format!("app `{}` has no such cron trigger", app.id), help)),
@@ -73,7 +73,7 @@ fn command(app: &AppId, component: &Name, path: &str) -> String {
 pub fn explain(answer: &mut WhyAnswer, state: &State, WhySubject { app, component, .. }: &WhySubject, now: Timestamp) {
     let triggers = state.app(app).map(|record| list(state, record, now)).unwrap_or_default();
     for trigger in triggers.iter().filter(|trigger| component.as_ref().is_none_or(|name| *name == trigger.component)) {
-        let next = trigger.next.map_or_else(|| "a restore drill keeps no schedule".to_owned(), |time| format!("next at {time}"));
+        let next = trigger.next.map_or_else(|| "schedules do not run in a restore drill".to_owned(), |time| format!("next at {time}"));
         let runs = trigger.runs.iter().take(1 + usize::from(trigger.runs.first().is_some_and(is_open)));
         let is_failing = runs.clone().any(|run| run.failure.is_some());
         let said = runs.map(describe).chain([next]).collect::<Vec<_>>().join("; ");
@@ -86,7 +86,8 @@ pub fn explain(answer: &mut WhyAnswer, state: &State, WhySubject { app, componen
             state: if is_failing { WhyState::Warns } else { WhyState::Passes },
             text: format!("{called} at {}: {said}", trigger.schedules.join(" and ")),
             code: None,
-            help: is_failing.then(|| format!("mend it and run it again:   {}", command(app, &trigger.component, &trigger.path))),
+            help: is_failing
+                .then(|| format!("fix the cause and run the trigger again:   {}", command(app, &trigger.component, &trigger.path))),
         });
     }
 }

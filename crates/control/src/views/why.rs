@@ -94,12 +94,12 @@ fn size(state_view: &StateView, app: &AppId, component: &ComponentStatus) -> Opt
     if !state_view.state.may_grow(&id, if component.idle { 1 } else { component.wanted + 1 })
         && matches!(scale, ScaleV1::Auto { max, .. } if component.idle || component.wanted < *max)
     {
-        let help = format!("raise its `quota`, or make room:   shoal describe namespace {}", app.namespace);
+        let help = format!("raise its `quota`, or scale down other apps:   shoal describe namespace {}", app.namespace);
         let text = format!("{id} cannot grow: the quota of namespace `{}` is used up{last}", app.namespace);
         return Some(WhyStep { help: Some(help), ..step("scale", WhyState::Warns, text) });
     }
     if component.idle {
-        let text = format!("{id} is idle: without requests it books no memory, and answers the next one{last}");
+        let text = format!("{id} is idle: without requests it reserves no memory, and still answers the next request{last}");
         return Some(step("scale", WhyState::Passes, text));
     }
     scale_step_for(&id, scale, component.wanted, &last)
@@ -117,7 +117,7 @@ fn scale_step_for(id: &ComponentId, scale: &ScaleV1, wanted: u32, last: &str) ->
         ScaleV1::Fixed { .. } => step("scale", WhyState::Passes, format!("{id} has {wanted} {instances}, a fixed number")),
         // At the maximum, more load adds no instances, and requests wait.
         ScaleV1::Auto { min, max, .. } if min < max && wanted >= *max => {
-            let text = format!("{id} has {wanted} {instances}, the most that its scale allows{last}");
+            let text = format!("{id} has {wanted} {instances}, the maximum that its scale allows{last}");
             let help = format!("when requests wait, raise `scale.max` of component `{}`", id.component);
             WhyStep { help: Some(help), ..step("scale", WhyState::Warns, text) }
         }
@@ -150,7 +150,11 @@ fn find_app(
         readings.push(WhySubject { app: component.app, component: Some(component.component), ordinal: None });
     }
     if readings.is_empty() {
-        return Err(ErrorDetail::new(Code::E0408, format!("`{text}` names no app"), "write APP, APP/COMPONENT or APP/COMPONENT.NUMBER"));
+        return Err(ErrorDetail::new(
+            Code::E0408,
+            format!("`{text}` is not a valid app name"),
+            "write APP, APP/COMPONENT or APP/COMPONENT.NUMBER",
+        ));
     }
     // Checks access first: the answer must not reveal whether an app of another namespace exists.
     let first = readings.first().map_or(Ok(()), |subject| may(&subject.app.namespace));
@@ -195,7 +199,7 @@ fn was_rolled_back(app: &AppView) -> bool {
 
 fn refusals(app: &AppView) -> Option<WhyStep> {
     let text = app.status.release.as_ref()?.warning.clone()?;
-    let help = format!("if that is not its purpose:   shoal rollout abort {}{}", app.metadata.name, app.metadata.namespace.within());
+    let help = format!("if that is not intended:   shoal rollout abort {}{}", app.metadata.name, app.metadata.namespace.within());
     Some(WhyStep { help: Some(help), ..step("release", WhyState::Warns, text) })
 }
 
@@ -209,7 +213,7 @@ fn release(app: &AppView) -> Option<WhyStep> {
     };
     let (name, within) = (&app.metadata.name, app.metadata.namespace.within());
     let help = release.failure.as_ref().map(|failure| {
-        let logs = format!("`shoal logs {name}{within} --request {}` has the lines of {}", failure.request_id, failure.request);
+        let logs = format!("`shoal logs {name}{within} --request {}` shows the log lines of {}", failure.request_id, failure.request);
         format!("{logs}; `shoal rollout abort {name}{within}` rolls back")
     });
     Some(WhyStep { help, ..step("release", state, release.message.clone()) })
@@ -360,7 +364,7 @@ pub fn of_request(request: &str, entries: &[LogEntry]) -> WhyAnswer {
             }
             LogEntry::Line(line) => steps.push(step("log", WhyState::Warns, format!("{}: {}", line.component, line.text))),
             LogEntry::Absent { node, reason } => {
-                steps.push(step("log", WhyState::Warns, format!("the lines of {node} are missing: {reason}")))
+                steps.push(step("log", WhyState::Warns, format!("the log lines of {node} are missing: {reason}")))
             }
             LogEntry::Dropped { lines, .. } => steps.push(step("log", WhyState::Warns, format!("{lines} lines are missing"))),
         }
@@ -401,7 +405,7 @@ mod tests {
             let scale = ScaleV1::Auto { min, max, slots: 70, down_millis: 1, idle_millis: 1 };
             scale_step_for(&id, &scale, wanted, "; 140 requests at once").map(|step| (step.state, step.text))
         };
-        let most = "hello/web has 6 instances, the most that its scale allows; 140 requests at once".to_owned();
+        let most = "hello/web has 6 instances, the maximum that its scale allows; 140 requests at once".to_owned();
         assert_eq!(described(1, 6, 6), Some((WhyState::Warns, most)));
         assert_eq!(described(1, 6, 5), Some((WhyState::Passes, "hello/web has 5 instances, of 1 to 6; 140 requests at once".to_owned())));
         assert_eq!(described(2, 2, 2), Some((WhyState::Passes, "hello/web has 2 instances, of 2 to 2; 140 requests at once".to_owned())));

@@ -155,7 +155,7 @@ impl FromStr for EgressRule {
             return Err(wrong("write it without a user name".into()));
         }
         if !rest.contains('[') && rest.split('/').next().is_some_and(|host| host.matches(':').count() > 1) {
-            return Err(wrong("an IPv6 address or network stands in brackets: https://[2001:db8::1]:443".into()));
+            return Err(wrong("put an IPv6 address or network in brackets: https://[2001:db8::1]:443".into()));
         }
         let (host, port) = split(rest);
         if port.is_some_and(|port| port.contains('/')) {
@@ -221,7 +221,7 @@ fn target(host: &str) -> Result<Target, String> {
         && let Ok(address) = front.parse::<IpAddr>()
         && behind.parse::<u32>().is_ok()
     {
-        return Err(format!("the number behind `/` is 0 to {}", IpNet::from(address).max_prefix_len()));
+        return Err(format!("the prefix length after `/` must be 0 to {}", IpNet::from(address).max_prefix_len()));
     }
     if host.contains(['/', '?', '#']) {
         return Err(NO_PATH.into());
@@ -242,7 +242,7 @@ fn network(network: IpNet, brackets: bool) -> Result<Target, String> {
         });
     }
     if network.trunc() != network {
-        return Err(format!("a bit is set behind the prefix; the network is {}", network.trunc()));
+        return Err(format!("the address has host bits set; the network is {}", network.trunc()));
     }
     if is_six && network.addr().to_canonical().is_ipv4() {
         return Err("write the IPv4 network itself: 10.0.0.0/8".into());

@@ -108,14 +108,14 @@ fn invalid_egress_rule_error_shows_syntax() {
         `https://api.example:65536` is not a destination: a port is 1 to 65535
         `https://api.example:+80` is not a destination: a port is 1 to 65535
         `https://api.example:` is not a destination: a port is 1 to 65535
-        `https://2001:db8::1` is not a destination: an IPv6 address or network stands in brackets: https://[2001:db8::1]:443
-        `https://2001:db8::/32` is not a destination: an IPv6 address or network stands in brackets: https://[2001:db8::1]:443
+        `https://2001:db8::1` is not a destination: put an IPv6 address or network in brackets: https://[2001:db8::1]:443
+        `https://2001:db8::/32` is not a destination: put an IPv6 address or network in brackets: https://[2001:db8::1]:443
         `https://[10.0.0.0/8]` is not a destination: write it without brackets: 10.0.0.0/8
         `https://[::ffff:10.0.0.0/104]` is not a destination: write the IPv4 network itself: 10.0.0.0/8
-        `https://10.1.2.3/8` is not a destination: a bit is set behind the prefix; the network is 10.0.0.0/8
-        `https://10.0.0.0/33` is not a destination: the number behind `/` is 0 to 32
-        `https://10.0.0.0/33:443` is not a destination: the number behind `/` is 0 to 32
-        `https://[2001:db8::/129]` is not a destination: the number behind `/` is 0 to 128
+        `https://10.1.2.3/8` is not a destination: the address has host bits set; the network is 10.0.0.0/8
+        `https://10.0.0.0/33` is not a destination: the prefix length after `/` must be 0 to 32
+        `https://10.0.0.0/33:443` is not a destination: the prefix length after `/` must be 0 to 32
+        `https://[2001:db8::/129]` is not a destination: the prefix length after `/` must be 0 to 128
         `https://10.0.0.1/v1` is not a destination: write the host and the port alone, without a path
         `https://127.1` is not a destination: write the address in full: 127.0.0.1
         `https://2130706433` is not a destination: write the address in full: 127.0.0.1

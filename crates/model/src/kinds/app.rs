@@ -28,9 +28,9 @@ record! {
 record! {
     /// A variable.
     pub VAR "Var" {
-        /// Its value when none is given; without a default it must be given.
+        /// The default value. A variable without a default is required.
         "default": Shape::Raw,
-        /// What it is for.
+        /// The purpose of the variable.
         "description": Shape::Text,
     }
 }
@@ -38,15 +38,15 @@ record! {
 record! {
     /// One named component of an app.
     pub COMPONENT "Component" [["source"], ["upstream"]] {
-        /// Where its bytes come from: a file beside the manifest, a directory whose files are served as a web site, `oci://…`, `https://…`, or `sha256:…` already stored. Not with `upstream`.
+        /// The source of the component: a file relative to the manifest, a directory whose files are served as a web site, `oci://…`, `https://…`, or `sha256:…` already stored. Mutually exclusive with `upstream`.
         "source": Shape::Source; required(),
         /// Existing HTTP servers that answer its requests, in place of `source`.
         "upstream": record_of!(UPSTREAM),
-        /// How the bytes are made on the developer's machine; the cluster never runs it.
+        /// How the component is built on the developer's machine. The cluster never runs the build.
         "build": record_of!(BUILD),
         /// Environment variables of the guest.
         "env": Shape::Map(&Shape::Raw),
-        /// Values for `wasi:config/store`, or `{config: NAME}` and nothing beside it.
+        /// Values for `wasi:config/store`, or only `{config: NAME}` to refer to a Config.
         "config": Shape::Settings,
         /// Secret values for `wasi:config/store` and the environment.
         "secrets": Shape::Map(&Shape::Record(&SECRET_REFERENCE)),
@@ -56,19 +56,19 @@ record! {
         "files": Shape::List(&Shape::Record(&FILE)),
         /// Which requests it answers.
         "routes": Shape::List(&Shape::Record(&ROUTE)),
-        /// How many instances.
+        /// The number of instances.
         "scale": record_of!(SCALE),
-        /// What one instance may use.
+        /// Resource limits of one instance.
         "resources": record_of!(RESOURCES),
-        /// How sandboxes are used again. Left out, a component of WASI 0.2 gets a fresh one per request and one of WASI 0.3 answers several at once.
+        /// How sandboxes are reused. By default, a WASI 0.2 component gets a fresh sandbox per request, and the sandbox of a WASI 0.3 component handles concurrent requests.
         "reuse": record_of!(REUSE),
         /// How instances are checked.
         "health": record_of!(HEALTH),
         /// What the guest may reach inside the cluster.
         "links": record_of!(LINKS),
-        /// What starts it beside requests.
+        /// Messages and schedules that invoke the component.
         "triggers": record_of!(TRIGGERS),
-        /// What the guest may reach outside.
+        /// Destinations outside the cluster that the guest may reach.
         "egress": record_of!(EGRESS),
         /// Where its instances may run.
         "placement": record_of!(PLACEMENT),
@@ -80,9 +80,9 @@ record! {
 record! {
     /// A build on the developer's machine, run by `shoal build`, `apply --build` and `shoal dev`.
     pub BUILD "Build" as Build {
-        /// Run through `sh -c`.
+        /// The build command, run with `sh -c`.
         "command": Shape::Text; required() => command: String,
-        /// Where it runs, relative to the manifest.
+        /// The working directory, relative to the manifest.
         "dir": Shape::Text; default(".") => dir: String,
         /// Files and directories whose change starts a build, relative to `dir`.
         "watch": Shape::List(&Shape::Text); default("[src]") => watch: Vec<String>,
@@ -90,82 +90,82 @@ record! {
 }
 
 record! {
-    /// How many instances. Left out, a component keeps the scale it has, and a new one gets `{min: 0, max: 100}`; a new upstream gets `min: 2`.
+    /// The number of instances. If omitted, a component keeps its current scale, and a new component gets `{min: 0, max: 100}`; a new upstream gets `min: 2`.
     pub SCALE "Scale" [["replicas"], ["min", "max", "target", "tolerance", "stabilize", "idleAfter"], ["perNode"]] {
         /// A fixed number of instances; 0 stops the component.
         "replicas": Shape::Integer { min: 0, max: REPLICAS_MAX as u64 },
-        /// Fewest instances. With 0 a component without requests is idle after `stabilize.down`: it books no memory, and answers the next request at once.
+        /// The minimum number of instances. With 0, a component without requests is idle after `stabilize.down`: it reserves no memory, and answers the next request immediately.
         "min": INSTANCES; default("0"),
-        /// Most instances.
+        /// The maximum number of instances.
         "max": Shape::Integer { min: 1, max: REPLICAS_MAX as u64 }; default("100"),
-        /// What the number of instances follows.
+        /// The autoscaling target.
         "target": record_of!(TARGET),
-        /// How far from the target nothing is done yet.
+        /// The deviation from the target that causes no scaling.
         "tolerance": Shape::Percent; default("10%") retired("remove it: the number of instances has a margin built in, and `stabilize.down` delays scaling down")
-            misleading("the margin around the target is built in, and is no fixed share"),
-        /// How long another size must be needed.
+            misleading("the margin around the target is built in, and is not a fixed percentage"),
+        /// The stabilization window before the number of instances changes.
         "stabilize": record_of!(STABILIZE),
-        /// How long without a request until the last instance goes.
-        "idleAfter": Shape::Duration; default("60s") retired("write `stabilize.down` in its place: with `min: 0` a component is idle after that time"),
+        /// The idle time after which the last instance stops.
+        "idleAfter": Shape::Duration; default("60s") retired("write `stabilize.down` instead: with `min: 0` a component is idle after that time"),
         /// One instance on every node.
         "perNode": Shape::Boolean; default("false"),
     }
 }
 
 record! {
-    /// What the number of instances follows, beside processor time and the lag of messages.
+    /// The autoscaling target, in addition to CPU usage and message lag.
     pub TARGET "Target" [["concurrency"], ["rps"], ["cpu"], ["queueLag"], ["p95Latency"]] {
-        /// Requests at once per instance, or a share of `maxInFlight`.
+        /// Concurrent requests per instance, or a percentage of `maxInFlight`.
         "concurrency": Shape::CountOrPercent; default("70%"),
         /// Requests per second per instance.
-        "rps": Shape::AT_LEAST_ONE; retired("write `concurrency` in its place: requests per second times the seconds that one takes"),
-        /// Share of the booked processor.
-        "cpu": Shape::Percent; retired("remove it: processor time always scales a component that has `min` and `max`"),
+        "rps": Shape::AT_LEAST_ONE; retired("write `concurrency` instead: requests per second times the duration of a request in seconds"),
+        /// Percentage of the reserved CPU.
+        "cpu": Shape::Percent; retired("remove it: CPU usage always scales a component that has `min` and `max`"),
         /// Messages waiting per instance.
         "queueLag": Shape::AT_LEAST_ONE; retired("remove it: the lag of `triggers.messages` scales the component by itself"),
-        /// Time until response headers that 95 of 100 requests keep.
-        "p95Latency": Shape::Duration; retired("write `concurrency` in its place: slower answers raise it, and more instances do not cure a slow database"),
+        /// The 95th percentile of the time until response headers.
+        "p95Latency": Shape::Duration; retired("write `concurrency` instead: slower responses raise it, and more instances do not fix a slow database"),
     }
 }
 
 record! {
-    /// How long fewer instances must be enough before the change is made.
+    /// How long the load must stay low before scaling down.
     pub STABILIZE "Stabilize" {
-        /// For more.
+        /// The delay before scaling up.
         "up": Shape::Duration; default("0s") retired("remove it: instances start in milliseconds, so they are added at once; `scale.max` limits how many"),
-        /// The time until instances are stopped; more are started at once.
+        /// The delay before scaling down. Scaling up is immediate.
         "down": Shape::Duration; default("60s"),
     }
 }
 
 record! {
-    /// What one instance may use.
+    /// Resource limits of one instance.
     pub RESOURCES "Resources" {
-        /// Hard cap of one sandbox, all its memories and tables together: 1Mi to `instanceMemory`, and at most 4Gi.
+        /// The memory limit of one sandbox, for all its memories and tables together: 1Mi to `instanceMemory`, and at most 4Gi.
         "memory": Shape::Size; default("64Mi"),
-        /// Hard sum over one instance's sandboxes, and what it counts against `quota.memory`.
+        /// The memory limit of all sandboxes of one instance together. This amount counts against `quota.memory`.
         "instanceMemory": Shape::Size; default("256Mi"),
-        /// What an instance books even if it uses less, up to `instanceMemory`. Left out, 2Mi, or an `instanceMemory` above 256Mi. Not for `limits` of a Namespace.
+        /// The memory that an instance reserves even if it uses less, up to `instanceMemory`. Defaults to 2Mi, or to `instanceMemory` if that is above 256Mi. Not allowed in `limits` of a Namespace.
         "reserve": Shape::Size,
-        /// The share of an instance on a busy node, and what it counts against `quota.cpu`. More than 100m is also booked on the node.
+        /// The CPU share of an instance on a busy node. It counts against `quota.cpu`. A value above 100m is also reserved on the node.
         "cpu": Shape::Cpu; default("100m"),
-        /// Requests one instance answers at once. For an upstream the default is 1024.
+        /// The maximum number of concurrent requests per instance. For an upstream the default is 1024.
         "maxInFlight": Shape::AT_LEAST_ONE; default("100"),
-        /// Requests that wait for their turn.
+        /// The queue for requests that cannot start immediately.
         "queue": record_of!(QUEUE),
-        /// Until the response headers, also for links and triggers. At the default it follows the longest `timeout` of the routes.
+        /// The timeout for the response headers, also for links and triggers. At the default it follows the longest `timeout` of the routes.
         "timeout": Shape::Duration; default("30s"),
-        /// Processor time of one request; refills while a response streams.
+        /// The CPU time limit of one request. The budget refills while a response streams.
         "cpuTime": Shape::Duration; default("5s"),
     }
 }
 
 record! {
-    /// Requests that wait for their turn.
+    /// The queue for requests that cannot start immediately.
     pub QUEUE "Waiting" {
-        /// How many may wait.
+        /// The maximum number of queued requests.
         "length": Shape::COUNT; default("1024"),
-        /// How long one may wait.
+        /// The maximum time that a request stays queued.
         "wait": Shape::Duration; default("5s"),
     }
 }

@@ -3,11 +3,11 @@
 use super::shape::{Shape, record};
 
 record! {
-    /// Sealed values.
+    /// Encrypted values.
     pub SECRET "SecretSpec" {
-        /// What the values are.
+        /// The type of the Secret.
         "type": Shape::Word(&["opaque", "tls", "registry", "apiKeys"]); default("opaque"),
-        /// The values by key: `{fromFile: ./FILE}` or `{fromEnv: VARIABLE}`, read by the CLI so that none stands in the manifest. Text is taken with a warning.
+        /// The values by key: `{fromFile: ./FILE}` or `{fromEnv: VARIABLE}`, read by the CLI so that no value appears in the manifest. A literal value is accepted with a warning.
         "data": Shape::Map(&Shape::RawOr(&VALUE_FROM)); required(),
     }
 }
@@ -23,7 +23,7 @@ record! {
 record! {
     /// Where the CLI reads a value.
     pub VALUE_FROM "ValueFrom" [["fromFile"], ["fromEnv"]] {
-        /// A text file beside the manifest. A Secret gets it without the last line end, which is no part of a password; keys and certificates in PEM keep theirs.
+        /// A text file, relative to the manifest. For a Secret the trailing newline is removed, except from PEM keys and certificates.
         "fromFile": Shape::Text,
         /// An environment variable.
         "fromEnv": Shape::Text,

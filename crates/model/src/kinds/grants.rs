@@ -4,9 +4,9 @@ use super::shape::{Shape, record};
 use crate::id::Name;
 
 record! {
-    /// What the guest may reach outside. Nothing, unless it stands here.
+    /// Destinations outside the cluster that the guest may reach. All others are denied.
     pub EGRESS "Egress" {
-        /// `https://HOST:PORT`, `https://*.SUFFIX:PORT` or `https://CIDR:PORT`, also with `http`, and with `tcp` for sockets. Loopback, link-local and metadata addresses only by themselves.
+        /// `https://HOST:PORT`, `https://*.SUFFIX:PORT` or `https://CIDR:PORT`, also with `http`, and with `tcp` for sockets. Loopback, link-local and metadata addresses require a rule for the exact address.
         "allow": Shape::List(&Shape::Egress),
     }
 }
@@ -16,9 +16,9 @@ record! {
     pub SECRET_REFERENCE "SecretReference" as SecretReference {
         /// The Secret.
         "secret": Shape::Name; required() => secret: Name,
-        /// The key inside.
+        /// The key in the Secret.
         "key": Shape::Text; required() => key: String,
-        /// A fixed version; left out, the newest.
+        /// A fixed version; by default, the newest.
         "version": Shape::Integer { min: 1, max: u64::MAX } => optional version: Option<u64>,
     }
 }
@@ -28,7 +28,7 @@ record! {
     pub FILE "File" {
         /// The file or directory, relative to the manifest; or `sha256:…` already stored.
         "from": Shape::Text; required(),
-        /// Where the guest finds it: `/etc/app.conf`.
+        /// The path in the guest: `/etc/app.conf`.
         "to": Shape::Text; required(),
     }
 }

@@ -36,19 +36,19 @@ macro_rules! kinds {
 kinds! {
     /// Components, routes, links, config and rollout: the unit of plan, rollout and rollback.
     App "app",
-    /// Runs a component to its end, in parallel, with retries; with `schedule.cron` again and again.
+    /// Runs a component to completion, in parallel, with retries; repeatedly with `schedule.cron`.
     Job "job",
     /// Key-value buckets that outlive the apps using them.
     Store "store",
     /// Topics that outlive the apps using them.
     Queue "queue",
-    /// Values that are sealed at rest and never shown again.
+    /// Values that are encrypted at rest and never shown again.
     Secret "secret",
     /// Values several apps share.
     Config "config",
     /// Quota, default limits and allowlists of what is deployed into it.
     Namespace "namespace",
-    /// What holds for the whole cluster. There is one.
+    /// Cluster-wide settings. There is exactly one Cluster object.
     Cluster "cluster",
     /// A machine running shoal.
     Node "node",
@@ -58,7 +58,7 @@ kinds! {
     Instance "instance",
     /// An immutable version of an app.
     Revision "revision",
-    /// Something that happened.
+    /// A recorded change in the cluster.
     Event "event",
     /// A part of an app with its own code and instances.
     Component "component",

@@ -8,15 +8,15 @@ use super::{
 record! {
     /// Quota, default limits and allowlists of a namespace.
     pub NAMESPACE "NamespaceSpec" {
-        /// The most all its apps use together.
+        /// Limits on the total resources of its apps.
         "quota": record_of!(QUOTA),
-        /// What a component gets for `resources` where neither it nor `defaults` of its app sets a field.
+        /// Default `resources`, for fields that neither a component nor `defaults` of its app sets.
         "limits": record_of!(RESOURCES),
-        /// Hosts its routes may use, those of other namespaces too: `shop.example`, or `*.shop.example` for every name below it.
+        /// Hosts its routes may use, including hosts of other namespaces: `shop.example`, or `*.shop.example` for all its subdomains.
         "hosts": Shape::List(&Shape::Text),
-        /// A ceiling for `egress.allow`.
+        /// An allowlist that restricts `egress.allow`.
         "egress": record_of!(ALLOWED_EGRESS),
-        /// A ceiling for imported interfaces: `wasi:keyvalue/store`, or `wasi:keyvalue` for all of a package.
+        /// An allowlist of imported interfaces: `wasi:keyvalue/store`, or `wasi:keyvalue` for all of a package.
         "interfaces": record_of!(ALLOWED),
         /// Registries its sources may come from: none so far, because sources are files and digests.
         "registries": Shape::List(&Shape::Text); retired("remove it: sources are files and digests, and come from no registry"),
@@ -24,11 +24,11 @@ record! {
 }
 
 record! {
-    /// The most all apps of a namespace use together.
+    /// Limits on the total resources of all apps in a namespace.
     pub QUOTA "Quota" {
-        /// Memory: every instance counts with its `instanceMemory`, whatever it uses.
+        /// Memory: every instance counts with its `instanceMemory`, regardless of usage.
         "memory": Shape::Size,
-        /// Processor: every instance counts with its `resources.cpu`, whatever it uses.
+        /// CPU: every instance counts with its `resources.cpu`, regardless of usage.
         "cpu": Shape::Cpu,
         /// Instances.
         "instances": Shape::Integer { min: 0, max: 1_000_000 },
@@ -38,17 +38,17 @@ record! {
 }
 
 record! {
-    /// A ceiling for what may be reached outside.
+    /// An allowlist of egress destinations.
     pub ALLOWED_EGRESS "AllowedEgress" {
-        /// What may be granted: a rule of a component has to lie within one of these.
+        /// The allowed destinations. Each egress rule of a component must be covered by an entry.
         "allowed": Shape::List(&Shape::Egress); required(),
     }
 }
 
 record! {
-    /// A ceiling.
+    /// An allowlist.
     pub ALLOWED "Allowed" {
-        /// What may be granted.
+        /// The allowed entries.
         "allowed": Shape::List(&Shape::Text); required(),
     }
 }

@@ -74,7 +74,7 @@ impl Check {
         for (own, kept_for, max_bytes) in parts {
             if !(BUCKET_BYTES_MIN..=most).contains(&max_bytes) {
                 let problem = Problem::new(Code::E0106, format!("`maxBytes` of the {part} `{name}/{own}` is {max_bytes}"));
-                let more = if provider.is_none() && max_bytes > most { "; more needs a `provider`" } else { "" };
+                let more = if provider.is_none() && max_bytes > most { "; a larger size requires a `provider`" } else { "" };
                 let help = format!("write {BUCKET_BYTES_MIN} to {most}{more}");
                 self.add(problem.label("out of range").help(help), format!("spec.{part}s.{own}.maxBytes"));
             }
@@ -111,12 +111,14 @@ impl Check {
         if !is_request_target(path) {
             let problem = Problem::new(Code::E0106, format!("`{}` is not a path for the messages of component `{name}`", clip(path)));
             self.add(
-                problem.label("invalid").help("write a path like /messages, in visible ASCII; anything else as %XX"),
+                problem.label("invalid").help("write a path like /messages, in visible ASCII; encode other characters as %XX"),
                 join(&at, "path"),
             );
         }
         if dead_letter.as_ref() == Some(topic) {
-            let message = format!("`deadLetter` of component `{name}` is the topic that it consumes, so a failed message would never end");
+            let message = format!(
+                "`deadLetter` of component `{name}` is the topic that it consumes, so a failed message would be redelivered forever"
+            );
             self.add(Problem::new(Code::E0106, message).help("name another topic of the Queue"), join(&at, "deadLetter"));
         }
         let is_allowed = (1..=MESSAGES_IN_FLIGHT_MAX).contains(max_in_flight);

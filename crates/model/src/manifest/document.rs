@@ -160,7 +160,7 @@ fn kind(document: &Node) -> Result<Kind, Box<Problem>> {
     let words = document.entries().iter().map(|entry| (entry.key.as_str(), &entry.key_place));
     let mut words = words.chain(document.text().map(|text| (text, &document.place)));
     if let Some((name, place)) = words.find_map(|(word, place)| Some((false_space(word)?.1, place))) {
-        let problem = Problem::new(Code::E0101, format!("{name} stands where YAML needs a space")).label("not an ordinary space");
+        let problem = Problem::new(Code::E0101, format!("{name} is used where YAML needs a space")).label("not an ordinary space");
         return Err(problem.help(FALSE_SPACE_HELP).span(Some(place.span())).into());
     }
     let Value::Map(_) = &document.value else {
@@ -206,7 +206,7 @@ fn kubernetes(version: &str, kind: &str) -> Option<Problem> {
     }
     let named = if version.is_empty() || !theirs { format!("`{kind}`") } else { format!("`{kind}` of `{version}`") };
     let help = match (foreign, kinds::find(kind)) {
-        (Some((_, ours)), _) => format!("here it is {ours}; documents start with   apiVersion: {}", kinds::API_VERSION),
+        (Some((_, ours)), _) => format!("the equivalent in shoal is {ours}; documents start with   apiVersion: {}", kinds::API_VERSION),
         (None, Some(kind)) => format!("shoal has its own {}: apiVersion: {}", kind.name(), kinds::API_VERSION),
         (None, None) => format!("shoal runs WebAssembly components, declared as   kind: App, apiVersion: {}", kinds::API_VERSION),
     };
@@ -228,9 +228,9 @@ fn merge_defaults(document: &mut Node, problems: &mut Vec<Problem>) {
     let Some(Node { value: Value::Map(components), .. }) = spec.get_mut("components") else { return };
     let copies = defaults.count().saturating_mul(components.len());
     if copies > limits::MANIFEST_NODES_MAX {
-        let message = format!("`spec.defaults` written out for {} components has {copies} values", components.len());
+        let message = format!("`spec.defaults` expanded for {} components has {copies} values", components.len());
         let problem =
-            Problem::new(Code::E0108, message).help(format!("at most {} are read; say less in `defaults`", limits::MANIFEST_NODES_MAX));
+            Problem::new(Code::E0108, message).help(format!("the limit is {}; set fewer values in `defaults`", limits::MANIFEST_NODES_MAX));
         problems.push(problem.at("spec.defaults").span(Some(defaults.place.span())));
         return;
     }

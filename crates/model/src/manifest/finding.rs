@@ -37,7 +37,7 @@ impl Check {
     pub(super) fn metadata(&mut self, metadata: &Metadata) {
         let bytes: usize = metadata.labels.iter().chain(&metadata.annotations).map(|(key, value)| key.len() + value.len()).sum();
         if bytes > limits::METADATA_BYTES_MAX {
-            let message = format!("labels and annotations have {bytes} bytes, and at most {} fit", limits::METADATA_BYTES_MAX);
+            let message = format!("labels and annotations have {bytes} bytes, and the limit is {}", limits::METADATA_BYTES_MAX);
             self.add(Problem::new(Code::E0106, message).help("keep data in `config`"), "metadata".to_owned());
         }
         for key in metadata.labels.keys().filter(|key| !is_label_key(key)) {
@@ -46,7 +46,7 @@ impl Check {
         }
         for (key, value) in &metadata.labels {
             if value.len() > 63 || value.chars().any(|any| any.is_control() || any == ',' || any == '=') {
-                let problem = Problem::new(Code::E0106, format!("the label `{key}` has a value that cannot be selected by"));
+                let problem = Problem::new(Code::E0106, format!("the label `{key}` has a value that cannot be used in a selector"));
                 self.add(problem.help("at most 63 bytes, without `,` and `=`"), format!("metadata.labels.{key}"));
             }
         }

@@ -51,14 +51,14 @@ pub(super) fn host(text: &str) -> Result<(), &'static str> {
         return Err("write the host without the port");
     }
     if text.starts_with('[') || text.contains(':') {
-        return Err("write an address of IPv6 as [2001:db8::1], without a zone");
+        return Err("write an IPv6 address as [2001:db8::1], without a zone");
     }
     if text == "*" {
-        return Err("no route is for every host: name each one, or write *.example.com for every name below it");
+        return Err("a route cannot match all hosts: list each host, or write *.example.com for all subdomains");
     }
     let name = text.strip_prefix("*.").unwrap_or(text);
     if name.contains('*') || name.is_empty() {
-        return Err("write example.com, or *.example.com for every name below it");
+        return Err("write example.com, or *.example.com for all subdomains");
     }
     let label = |label: &str| {
         (1..=63).contains(&label.len())

@@ -34,7 +34,7 @@ impl Check {
         let at = component_path(name, "health.http");
         if !is_request_target(path) {
             let message = format!("`{}` is not a path for the health check of component `{name}`", clip(path));
-            let help = "write a path like /health, in visible ASCII; anything else as %XX";
+            let help = "write a path like /health, in visible ASCII; encode other characters as %XX";
             self.add(Problem::new(Code::E0106, message).label("invalid").help(help), join(&at, "path"));
         }
         let intervals = HEALTH_INTERVAL_MIN..=IDLE_TIMEOUT_MAX;
@@ -56,8 +56,8 @@ impl Check {
         let at = component_path(name, "placement.nodeSelector");
         if labels.len() > NODE_SELECTOR_MAX {
             let message =
-                format!("`placement.nodeSelector` of component `{name}` has {} labels, and at most {NODE_SELECTOR_MAX} fit", labels.len());
-            self.add(Problem::new(Code::E0106, message).help("give the nodes one label that stands for the others"), at.clone());
+                format!("`placement.nodeSelector` of component `{name}` has {} labels, and the limit is {NODE_SELECTOR_MAX}", labels.len());
+            self.add(Problem::new(Code::E0106, message).help("give the nodes one label that replaces these labels"), at.clone());
         }
         for key in labels.keys().filter(|key| !is_label_key(key)) {
             let problem = Problem::new(Code::E0106, format!("`{}` is not a label key", clip(key)));
@@ -74,7 +74,7 @@ impl Check {
         };
         let routes = spin.routes.iter().map(|route| ("routes", route)).chain(spin.self_routes.keys().map(|route| ("selfRoutes", route)));
         for (field, route) in routes.filter(|(_, route)| !route.starts_with('/') || route.len() > PATH_BYTES_MAX) {
-            wrong(field, format!("has `{}`, which is no route", clip(route)), "write it as in spin.toml: /users/:id/...");
+            wrong(field, format!("has `{}`, which is not a route", clip(route)), "write it as in spin.toml: /users/:id/...");
         }
         for link in spin.self_routes.values().filter(|link| !component.links.http.contains_key(*link)) {
             wrong("selfRoutes", format!("names `{link}`, which is not in `links.http`"), "add the link, or correct the name");
@@ -87,13 +87,13 @@ impl Check {
         self.outside(at("priority"), rules.priority.to_string(), rules.priority <= PRIORITY_MAX, format!("0 to {PRIORITY_MAX}"));
         let domains = rules.domains();
         if let Some(index) = (0..domains.len()).find(|index| domains[..*index].contains(&domains[*index])) {
-            let problem = Problem::new(Code::E0106, format!("`placement.spread` of component `{name}` has a word twice"));
+            let problem = Problem::new(Code::E0106, format!("`placement.spread` of component `{name}` has a duplicate entry"));
             self.add(problem.help("name each of node, zone and region at most once"), at(&format!("spread[{index}]")));
         }
         let lists =
             [("affinity", rules.affinity.len()), ("antiAffinity", rules.anti_affinity.len()), ("tolerations", rules.tolerations.len())];
         for (field, count) in lists.into_iter().filter(|(_, count)| *count > PLACEMENT_LIST_MAX) {
-            let message = format!("`placement.{field}` of component `{name}` has {count} entries, and at most {PLACEMENT_LIST_MAX} fit");
+            let message = format!("`placement.{field}` of component `{name}` has {count} entries, and the limit is {PLACEMENT_LIST_MAX}");
             self.add(Problem::new(Code::E0106, message).help("group nodes with one label or taint instead"), at(field));
         }
         for (index, toleration) in rules.tolerations.iter().enumerate().filter(|(_, toleration)| !is_label_key(&toleration.key)) {
@@ -103,14 +103,14 @@ impl Check {
         }
         let choices = [("spread", rules.spread.is_some()), ("affinity", !rules.affinity.is_empty()), ("regions", rules.regions.is_some())];
         for (field, _) in choices.into_iter().filter(|(_, is_set)| *is_set && component.scale == Scale::PerNode) {
-            let message = format!("`placement.{field}` and `scale.perNode` of component `{name}` exclude each other");
+            let message = format!("`placement.{field}` and `scale.perNode` of component `{name}` are mutually exclusive");
             self.add(
                 Problem::new(Code::E0112, message).help("remove one: with an instance on every node there is no node to prefer"),
                 at(field),
             );
         }
         if matches!(rules.regions, Some(Regions::Load | Regions::All)) && domains.contains(&Domain::Region) {
-            let message = format!("`placement.regions` and `region` in `placement.spread` of component `{name}` exclude each other");
+            let message = format!("`placement.regions` and `region` in `placement.spread` of component `{name}` are mutually exclusive");
             self.add(Problem::new(Code::E0112, message).help("remove one: both choose the regions of its instances"), at("regions"));
         }
     }
@@ -121,7 +121,11 @@ impl Check {
             let at = component_path(name, &format!("links.store.{link}.maxAge"));
             if spec.local_age_max().is_none() {
                 let message = format!("`maxAge` of the link `{link}` of component `{name}` needs `reads: local`");
-                self.add(Problem::new(Code::E0112, message).help("add that, or remove it: other reads have every acknowledged write"), at);
+                self.add(
+                    Problem::new(Code::E0112, message)
+                        .help("add `reads: local`, or remove `maxAge`: other reads always see every acknowledged write"),
+                    at,
+                );
             } else {
                 self.outside(at, age.to_string(), age >= LOCAL_AGE_MIN, format!("{LOCAL_AGE_MIN} or more"));
             }

@@ -15,7 +15,7 @@ pub(super) fn merge(base: &mut [Node], over: Vec<Node>, problems: &mut Vec<Probl
             [index] => tree::merge(&mut base[*index], document),
             [] => problems.push(unmatched(base, &document)),
             [_, ..] => {
-                let problem = Problem::new(Code::E0105, "the overlay's document fits several documents below it");
+                let problem = Problem::new(Code::E0105, "the overlay's document matches several base documents");
                 problems.push(problem.help("name one: kind: App, metadata: {name: NAME}").span(Some(document.place.span())));
             }
         }
@@ -40,8 +40,8 @@ fn unmatched(base: &[Node], over: &Node) -> Problem {
     let place = over.get("metadata").and_then(|metadata| metadata.get("name")).map_or(&over.place, |name| &name.place);
     let help = match near(&name(over), names.iter().map(String::as_str)) {
         Some(near) => format!("did you mean `{near}`?"),
-        None => format!("the documents below it are {}", names.join(", ")),
+        None => format!("the base documents are {}", names.join(", ")),
     };
-    let problem = Problem::new(Code::E0106, format!("the overlay's document `{}` fits no document below it", name(over)));
-    problem.at("metadata.name").label("nothing to lay it on").help(help).span(Some(place.span()))
+    let problem = Problem::new(Code::E0106, format!("the overlay's document `{}` matches no base document", name(over)));
+    problem.at("metadata.name").label("no matching base document").help(help).span(Some(place.span()))
 }

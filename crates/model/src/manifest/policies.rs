@@ -100,7 +100,7 @@ fn request_value(route: &Route, field: &str, text: &str) -> Option<Fault> {
         Ok(_) => None,
         Err(()) => Some(fault(
             field,
-            format!("`{}` names no part of a request", clip(text)),
+            format!("`{}` is not a valid request attribute", clip(text)),
             "write ip, caller, header:NAME, cookie:NAME or query:NAME",
         )),
     }
@@ -115,7 +115,7 @@ fn cors(cors: &Cors) -> Vec<Fault> {
     for (index, origin) in cors.origins.iter().enumerate() {
         let field = format!("cors.origins[{index}]");
         if origin == "*" && cors.credentials {
-            let help = "name the origins: every site could act with the cookies of its visitors";
+            let help = "list the origins: otherwise any site could act with the cookies of its visitors";
             faults.push(fault(&field, "`*` cannot be an origin with `credentials`".to_owned(), help));
         } else if origin != "*" && !is_origin(origin) {
             faults.push(fault(
@@ -161,8 +161,8 @@ fn response_header(name: &str, value: &str) -> Option<Fault> {
         }
         "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding" | "upgrade" | "content-length"
         | "content-encoding" | "content-range" => "remove it: it describes how one response is sent",
-        "x-request-id" | "proxy-status" => "remove it: the gateway writes it itself",
-        _ if name.starts_with("x-shoal-") || name.starts_with("sec-websocket-") => "remove it: the gateway writes it itself",
+        "x-request-id" | "proxy-status" => "remove it: the gateway sets this header",
+        _ if name.starts_with("x-shoal-") || name.starts_with("sec-websocket-") => "remove it: the gateway sets this header",
         _ => return None,
     };
     Some(fault(&field, format!("the response header `{name}` cannot be set"), help))
@@ -174,7 +174,7 @@ fn redirect(route: &Route, target: &str) -> Option<Fault> {
     let url = Url::parse(if is_path { &local } else { target }).filter(|url| !url.host.starts_with('*'));
     let Some(url) = url.filter(|_| target.len() <= limits::PATH_BYTES_MAX) else {
         let help = "write https://shop.example, https://shop.example/new or /new, without a query: the request keeps its own";
-        return Some(fault("redirect", format!("`{}` is no target of a redirect", clip(target)), help));
+        return Some(fault("redirect", format!("`{}` is not a valid redirect target", clip(target)), help));
     };
     let is_same_host = is_path || url.authority.eq_ignore_ascii_case(&route.host);
     let below = url.path.strip_prefix(route.path.trim_end_matches('/')).filter(|rest| rest.is_empty() || rest.starts_with('/'));
@@ -188,15 +188,19 @@ fn redirect(route: &Route, target: &str) -> Option<Fault> {
         .fields()
         .chain(route.rewrite.as_ref().map(|_| "rewrite"))
         .find(|field| !["redirect", "responseHeaders", "cors"].contains(field))?;
-    Some(fault(unused, format!("`{unused}` has no effect beside `redirect`"), "move it to the route that answers"))
+    Some(fault(unused, format!("`{unused}` has no effect together with `redirect`"), "move it to the route that answers"))
 }
 
 fn parameters(route: &Route) -> Option<Fault> {
     if route.parameters && route.redirect.iter().chain(&route.rewrite).any(|target| target.contains("/:")) {
-        return Some(fault("parameters", "`redirect` and `rewrite` take no parameter".to_owned(), "let the component do it"));
+        return Some(fault(
+            "parameters",
+            "`redirect` and `rewrite` take no parameter".to_owned(),
+            "redirect or rewrite in the component instead",
+        ));
     }
     (route.parameters && !route.path.contains("/:"))
-        .then(|| fault("parameters", "`parameters` has no effect".to_owned(), "write one into the path, like /users/:id"))
+        .then(|| fault("parameters", "`parameters` has no effect".to_owned(), "add a parameter to the path, like /users/:id"))
 }
 
 fn websocket(route: &Route) -> Option<Fault> {

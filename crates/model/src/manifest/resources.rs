@@ -111,14 +111,14 @@ pub(super) fn memory_conflict(
     };
     Some(match (memory_from, instance_memory_from) {
         (Some(from), None) => {
-            let help = format!("one sandbox has {memory} {from}: write at least that, or a smaller `memory` beside it");
+            let help = format!("one sandbox has {memory} {from}: set at least that amount, or also lower `memory`");
             wrong("instanceMemory", instance_memory).help(help)
         }
         (_, from) => {
             let from = from.filter(|_| memory > instance_memory);
-            let mended = from.map_or_else(String::new, |from| format!(" {from}: write a larger `instanceMemory` beside it"));
+            let mended = from.map_or_else(String::new, |from| format!(" {from}: also raise `instanceMemory`"));
             let range = format!("one sandbox may have {SANDBOX_MEMORY_MIN} to {instance_memory}");
-            wrong("memory", memory).help(format!("{range}, which is all that its instance has{mended}"))
+            wrong("memory", memory).help(format!("{range}, which is the memory limit of its instance{mended}"))
         }
     })
 }
@@ -132,7 +132,7 @@ impl Check {
         let (least, most) = (SANDBOX_MEMORY_MIN, INSTANCE_MEMORY_MAX);
         let memory = resources.instance_memory;
         outside("instanceMemory", memory.to_string(), (least..=most).contains(&memory), format!("{least} to {most}"));
-        let most = format!("at most {SANDBOX_MEMORY_MAX}, all that a guest can name");
+        let most = format!("at most {SANDBOX_MEMORY_MAX}, the address space of a guest");
         outside("memory", resources.memory.to_string(), resources.memory <= SANDBOX_MEMORY_MAX, most);
         outside("cpu", resources.cpu.to_string(), (CpuMillis(1)..=CPU_MAX).contains(&resources.cpu), format!("1m to {CPU_MAX}"));
         for (field, time) in [("timeout", resources.timeout), ("cpuTime", resources.cpu_time)] {

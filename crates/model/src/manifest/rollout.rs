@@ -27,7 +27,7 @@ impl Check {
             self.add(problem.help("write   strategy: canary   or remove `steps`"), path("strategy"));
         }
         if steps.len() > STEPS_MAX {
-            let problem = Problem::new(Code::E0106, format!("`spec.rollout` has {} steps, and at most {STEPS_MAX} fit", steps.len()));
+            let problem = Problem::new(Code::E0106, format!("`spec.rollout` has {} steps, and the limit is {STEPS_MAX}", steps.len()));
             self.add(problem.help("write fewer steps with longer holds"), path("steps"));
         }
         let mut before = 0;
@@ -38,7 +38,9 @@ impl Check {
                 let problem =
                     Problem::new(Code::E0106, format!("step {} of `spec.rollout` falls from {before} to {weight} percent", index + 1));
                 self.add(
-                    problem.label("lower than the step before").help(format!("write {before} or more; each weight is the whole share")),
+                    problem
+                        .label("lower than the step before")
+                        .help(format!("write {before} or more; each weight is the total percentage, not an increment")),
                     path,
                 );
             }

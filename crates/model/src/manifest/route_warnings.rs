@@ -161,7 +161,7 @@ fn redirect_loop(app: &App, first: &Route) -> Option<Warning> {
         (probe.host, probe.path) = (host, replaced(&probe.path, &route.path, path, route.exact)?);
         route = app.route_for(&probe)?;
     }
-    Some(Warning { code: Code::E0106, text: "redirects in a circle".to_owned(), help: "remove one of the redirects" })
+    Some(Warning { code: Code::E0106, text: "is part of a redirect loop".to_owned(), help: "remove one of the redirects" })
 }
 
 #[cfg(test)]
@@ -194,7 +194,7 @@ mod tests {
             ("|AUTH, path: /tick", cron, ""),
             ("AUTH, responseHeaders: {cache-control: Public}", "", "becomes `private`"),
             ("hashBy: 'header:tenant_id'", "", "never sees"),
-            ("path: /a, redirect: /b|path: /b, redirect: /a", "", "in a circle"),
+            ("path: /a, redirect: /b|path: /b, redirect: /a", "", "redirect loop"),
             ("path: /a, redirect: /b|path: /b, redirect: /c", "", ""),
         ] {
             let listed = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}").replace('|', "}, {host: a.test, ");

@@ -66,10 +66,10 @@ pub(super) fn schedule_fault(trigger: &CronTrigger) -> Option<ScheduleFault> {
         ScheduleError::Fields(count @ 6..) => (format!("has {count} fields"), format!("there are no seconds or years; {FORM}")),
         ScheduleError::Fields(count) => (format!("has {count} of 5 fields"), FORM.to_owned()),
         ScheduleError::Syntax(reason) => (format!("cannot be read: {}", clip(&reason)), FORM.to_owned()),
-        ScheduleError::Never => ("names a day that never comes".to_owned(), "`L` is the last day of a month".to_owned()),
+        ScheduleError::Never => ("specifies a date that does not exist".to_owned(), "`L` is the last day of a month".to_owned()),
         ScheduleError::Zone(similar) => {
             let help = similar.map_or_else(|| "write a name like Europe/Berlin, or UTC".to_owned(), |name| format!("write {name}"));
-            (format!("is `{}`, which is no known zone", clip(&trigger.time_zone)), help)
+            (format!("is `{}`, which is not a known time zone", clip(&trigger.time_zone)), help)
         }
     };
     Some(ScheduleFault { is_of_zone, fault, help })

@@ -96,7 +96,7 @@ impl Check {
     pub(super) fn upstream(&mut self, name: &str, component: &Component) {
         let Some(upstream) = &component.upstream else { return };
         if component.source != Source::Absent {
-            let problem = Problem::new(Code::E0112, format!("`source` and `upstream` of component `{name}` exclude each other"));
+            let problem = Problem::new(Code::E0112, format!("`source` and `upstream` of component `{name}` are mutually exclusive"));
             return self.add_key(problem.help("keep one of them"), component_path(name, "upstream"));
         }
         for (field, _) in GUEST_FIELDS.iter().filter(|(_, is_set)| is_set(component)) {

@@ -54,7 +54,7 @@ fn declared(document: &Node, given: &BTreeMap<String, String>, problems: &mut Ve
     let Some(vars) = document.get("spec").and_then(|spec| spec.get("vars")) else { return known };
     for entry in vars.entries() {
         if !is_name(&entry.key) {
-            let message = format!("`{}` cannot name a variable", entry.key);
+            let message = format!("`{}` is not a valid variable name", entry.key);
             let problem = Problem::new(Code::E0106, message).help("use letters, digits, `_` and `-`").at(join("spec.vars", &entry.key));
             problems.push(problem.span(Some(entry.key_place.span())));
         }
@@ -62,7 +62,7 @@ fn declared(document: &Node, given: &BTreeMap<String, String>, problems: &mut Ve
         let value = given.get(&entry.key).map(String::as_str).or(default);
         if value.is_none() {
             let message = format!("the variable `{}` has no value", entry.key);
-            let help = format!("give it one: --var {name}=VALUE, or {name}: {{default: VALUE}}", name = entry.key);
+            let help = format!("set a value: --var {name}=VALUE, or {name}: {{default: VALUE}}", name = entry.key);
             let problem =
                 Problem::new(Code::E0111, message).label("no default, and none was given").help(help).at(join("spec.vars", &entry.key));
             problems.push(problem.span(Some(entry.key_place.span())));
@@ -129,8 +129,8 @@ impl Substitution<'_> {
             let after = &rest[at + OPEN.len()..];
             let name = after.split_once('}').map(|(name, _)| name).filter(|name| is_name(name));
             let Some(name) = name else {
-                let problem = Problem::new(Code::E0106, "`${var.` opens a variable whose name does not end");
-                self.problems.push(problem.help("write ${var.NAME}, or $${var. for the text itself").at(path).span(Some(place.span())));
+                let problem = Problem::new(Code::E0106, "`${var.` starts a variable reference that is not closed");
+                self.problems.push(problem.help("write ${var.NAME}, or $${var. for the literal text").at(path).span(Some(place.span())));
                 return None;
             };
             let value = self.value(name, place, path)?;
@@ -160,7 +160,7 @@ impl Substitution<'_> {
     }
 
     fn too_long<T>(&mut self, place: &Place, path: &str) -> Option<T> {
-        let message = format!("with its variables written out the document has more than {} bytes", limits::MANIFEST_EXPANDED_BYTES_MAX);
+        let message = format!("with its variables expanded the document has more than {} bytes", limits::MANIFEST_EXPANDED_BYTES_MAX);
         self.problems
             .push(Problem::new(Code::E0108, message).help("use shorter values or fewer of them").at(path).span(Some(place.span())));
         None

@@ -125,7 +125,7 @@ impl Walk {
         let is_refused = |entry: &Entry| is_merge_key(entry) || false_space(&entry.key).is_some();
         for entry in entries.iter().filter(|entry| !is_refused(entry)) {
             if let Err(invalid) = entry.key.parse::<Name>() {
-                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an entry of {}", entry.key, object(path)));
+                let problem = Problem::new(Code::E0106, format!("`{}` is not a valid name for an entry of {}", entry.key, object(path)));
                 self.report(problem.label("not a name").help(name_help(&entry.key, &invalid)), &join(path, &entry.key), &entry.key_place);
             }
         }
@@ -138,7 +138,7 @@ impl Walk {
         let problem = if is_merge_key(entry) {
             merge_key(Problem::new(Code::E0102, format!("unknown field `<<` in {}", object(path))), path)
         } else if let Some((_, name)) = false_space(&entry.key) {
-            Problem::new(Code::E0101, format!("{name} stands where YAML needs a space"))
+            Problem::new(Code::E0101, format!("{name} is used where YAML needs a space"))
                 .label("not an ordinary space")
                 .help(FALSE_SPACE_HELP)
         } else {
@@ -248,7 +248,7 @@ impl Walk {
         };
         let problem = Problem::new(Code::E0106, format!("{} is `{text}`, and it must be {choice}", object(path)));
         let help = near(text, words.iter().copied()).map_or_else(|| format!("write {choice}"), |word| format!("did you mean `{word}`?"));
-        self.report(problem.label("not one of the words").help(help), path, &node.place);
+        self.report(problem.label("not an allowed value").help(help), path, &node.place);
         None
     }
 
@@ -264,7 +264,7 @@ impl Walk {
         match http_syntax::method(&text.to_ascii_uppercase()) {
             Ok(()) => Some(text.into()),
             Err(help) => {
-                let problem = Problem::new(Code::E0106, format!("{} is `{text}`, which no route can take", object(path)));
+                let problem = Problem::new(Code::E0106, format!("{} is `{text}`, which a route cannot match", object(path)));
                 self.report(problem.label("invalid").help(help), path, &node.place);
                 None
             }
@@ -277,7 +277,7 @@ impl Walk {
         }
         if remote::is_remote(text) {
             let problem = Problem::new(Code::E0107, format!("{}: only `source` can be a URL", object(path)));
-            self.report(problem.label("not in effect in this version").help("download the file, and write its path"), path, &node.place);
+            self.report(problem.label("not supported in this version").help("download the file, and write its path"), path, &node.place);
             return None;
         }
         if text.starts_with("sha256:") {
@@ -316,13 +316,13 @@ impl Walk {
             && let Some((_, name)) = false_space(text)
             && (shape.record().is_some() || shape.is_map())
         {
-            self.report(problem.label(format!("{name} stands behind the colon")).help(FALSE_SPACE_HELP), path, &node.place);
+            self.report(problem.label(format!("{name} follows the colon")).help(FALSE_SPACE_HELP), path, &node.place);
             return None;
         }
         let last = path.rsplit('.').next().unwrap_or(path);
         let key = last.split('[').next().unwrap_or(last);
         let help = match (shape, &node.value) {
-            (Shape::Text | Shape::Raw, Value::Scalar(_)) if node.is_null() => format!("for the empty text write {key}: \"\""),
+            (Shape::Text | Shape::Raw, Value::Scalar(_)) if node.is_null() => format!("for an empty string write {key}: \"\""),
             (_, Value::Scalar(_)) if node.is_null() => String::new(),
             (
                 Shape::Text | Shape::Name | Shape::Source | Shape::Link | Shape::Neighbor | Shape::Method | Shape::Raw,
@@ -364,7 +364,7 @@ impl Walk {
         let problem = if key == "<<" {
             merge_key(problem, path)
         } else if let Some((_, name)) = false_space(key) {
-            problem.label(format!("it holds {name}")).help(FALSE_SPACE_HELP)
+            problem.label(format!("it contains {name}")).help(FALSE_SPACE_HELP)
         } else if let Some(name) = super::wording::foreign(key).filter(|name| record.field(name).is_some()) {
             problem.label(format!("here it is called `{name}`")).help(format!("write `{name}`"))
         } else if let Some(name) = near(key, names()) {
@@ -372,10 +372,10 @@ impl Walk {
         } else if let Some(field) = inside {
             problem.label(format!("`{key}` belongs under `{}`", field.name)).help(format!("write {}: {{{key}: …}}", field.name))
         } else if record.fields.is_empty() {
-            problem.label("nothing may stand here").help("remove it")
+            problem.label("no fields are allowed here").help("remove it")
         } else {
             let known = record.fields.iter().filter(in_effect).map(|field| field.name).collect::<Vec<_>>().join(", ");
-            problem.label("not a field of this").help(format!("the fields are {known}"))
+            problem.label("unknown field").help(format!("the fields are {known}"))
         };
         self.report(problem, &join(path, key), &entry.key_place);
     }
@@ -391,7 +391,8 @@ impl Walk {
         let mut uses: Vec<&Entry> = record.exclusive.iter().filter_map(|group| used(group)).collect();
         uses.sort_by_key(|entry| (entry.key_place.line, entry.key_place.column));
         if let [first, second, ..] = uses.as_slice() {
-            let problem = Problem::new(Code::E0112, format!("`{}` and `{}` of {} exclude each other", first.key, second.key, object(path)));
+            let problem =
+                Problem::new(Code::E0112, format!("`{}` and `{}` of {} are mutually exclusive", first.key, second.key, object(path)));
             let label = format!("`{}` is set on line {}", first.key, first.key_place.line);
             self.report(problem.label(label).help("keep one of them"), &join(path, &second.key), &second.key_place);
         }
@@ -419,8 +420,8 @@ fn is_merge_key(entry: &Entry) -> bool {
 /// `problem`, of the merge key in the map at `path`, with what to write in its place.
 pub(super) fn merge_key(problem: Problem, path: &str) -> Problem {
     let is_shared = path.starts_with("spec.components");
-    let help = if is_shared { "say once what all components share: spec: {defaults: {…}}" } else { "write the keys themselves here" };
-    problem.label("merge keys are not read").help(help)
+    let help = if is_shared { "put shared settings in defaults: spec: {defaults: {…}}" } else { "write the keys themselves here" };
+    problem.label("merge keys are not supported").help(help)
 }
 
 /// Whether `value` means the same as leaving the field out.

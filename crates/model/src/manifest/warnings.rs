@@ -32,10 +32,12 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
         for rule in &egress.allow {
             let (why, help) = match egress.no_effect(rule, closed) {
                 None => continue,
-                Some(NoEffect::Closed) => ("the cluster itself is run there, and no rule opens that".to_owned(), "take it out".to_owned()),
+                Some(NoEffect::Closed) => {
+                    ("the cluster itself uses that address, and no rule can allow it".to_owned(), "remove the rule".to_owned())
+                }
                 Some(NoEffect::Protected { word, instead }) => {
                     let instead: Vec<_> = instead.iter().map(ToString::to_string).collect();
-                    let why = format!("all it leads to is {word}, and reached only by a rule for exactly the address");
+                    let why = format!("everything it matches is {word}, which requires a rule for the exact address");
                     (why, format!("name the address itself, such as {}", instead.join(" or ")))
                 }
             };
@@ -97,7 +99,7 @@ pub fn written_without_effect(app: &App, places: &Places) -> Vec<Problem> {
                 warnings.push(Problem::new(Code::E0505, message).at(path).help(help));
             }
         };
-        let other_value = "leave it out, or write another time than the default, such as 29s";
+        let other_value = "remove it, or set a duration other than the default, such as 29s";
         let timeout = component.effective_timeout();
         if timeout != component.resources.timeout {
             warn("resources.timeout", format!("{TIMEOUT_DEFAULT} is the default, which follows the {timeout} of a route"), other_value);
@@ -128,7 +130,7 @@ fn misleading_defaults(app: &App, places: &Places) -> Vec<Problem> {
             && down_after != AutoScale::default().down_after
             && places.is_written(&path)
         {
-            warnings.push(without_effect(path, &format!("`stabilize.down` counts, which is {down_after}"), "remove it"));
+            warnings.push(without_effect(path, &format!("`stabilize.down` applies instead, which is {down_after}"), "remove it"));
         }
     }
     warnings
@@ -159,8 +161,8 @@ fn without_effect(path: String, fact: &str, help: &str) -> Problem {
 pub fn open_secret(secret: &Secret) -> Option<Problem> {
     let open: Vec<&str> = secret.spec.data.iter().filter(|(_, given)| given.text().is_some()).map(|(key, _)| key.as_str()).collect();
     let first = open.first()?;
-    let message = format!("values of the Secret `{}` stand in the manifest: {}", secret.metadata.name, open.join(", "));
+    let message = format!("values of the Secret `{}` are written in the manifest: {}", secret.metadata.name, open.join(", "));
     let help =
-        format!("write   {first}: {{fromFile: ./FILE}}   or   {first}: {{fromEnv: VARIABLE}}   and change a value that others have seen");
+        format!("write   {first}: {{fromFile: ./FILE}}   or   {first}: {{fromEnv: VARIABLE}}   and rotate any value that others have seen");
     Some(Problem::new(Code::E0113, message).at("spec.data").help(help))
 }

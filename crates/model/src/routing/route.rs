@@ -13,46 +13,46 @@ use crate::{
 };
 
 record! {
-    /// One way requests reach a component.
+    /// A rule that routes requests to a component.
     pub ROUTE "Route" as Route {
-        /// `example.com`, `*.example.com` for every name below it, or an address: `192.0.2.1`, `[2001:db8::1]`.
+        /// `example.com`, `*.example.com` for all its subdomains, or an address: `192.0.2.1`, `[2001:db8::1]`.
         "host": Shape::Text; required() => host: String,
-        /// Starts with `/`. A prefix by whole path elements, longest wins: `/v1` never matches `/v10`.
+        /// Starts with `/`. Matched as a prefix of whole path segments, and the longest match wins: `/v1` never matches `/v10`.
         "path": Shape::Text; default("/") printed() => path: String,
         /// Match the whole path only.
         "exact": Shape::Boolean; default("false") => #[serde(default)] exact: bool,
-        /// An element `:NAME` of `path` matches any one element. From the left, a word goes before a parameter.
+        /// A segment `:NAME` in `path` matches any single segment. From left to right, a literal segment takes precedence over a parameter.
         "parameters": Shape::Boolean; default("false") => optional parameters: bool,
-        /// Methods it takes, `HEAD` wherever `GET`; left out, every method.
+        /// The methods to match; `GET` includes `HEAD`. If omitted, all methods match.
         "methods": Shape::List(&Shape::Method) => #[serde(default)] methods: Vec<String>,
         /// Headers a request must have, with their values.
         "headers": Shape::Map(&Shape::Raw) => #[serde(default)] headers: BTreeMap<String, String>,
         /// Replaces the matched path or prefix.
         "rewrite": Shape::Text => optional rewrite: Option<String>,
-        /// Until the response headers. At the default it follows a longer `resources.timeout`, unless another route of the component is longer; otherwise the shorter of the two counts.
+        /// The timeout for the response headers. At the default it follows a longer `resources.timeout`, unless another route of the component has a longer timeout; otherwise the shorter of the two applies.
         "timeout": Shape::Duration; default("30s") => timeout: Millis,
-        /// Between bytes of a body, either way.
+        /// The idle timeout between bytes of a request or response body.
         "idleTimeout": Shape::Duration; default("5m") => idle_timeout: Millis,
         /// Largest request body. For an upstream the default is 1Gi.
         "maxBody": Shape::Size; default("10Mi") => max_body: Bytes,
         /// When a request is tried again.
         "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")
-            misleading("the gateway retries by fixed rules, which have other attempts and no budget"),
+            misleading("the gateway retries by fixed rules, with a different number of attempts and no retry budget"),
         /// Who may call it. The component gets the caller in `x-shoal-caller`.
         "auth": record_of!(AUTH) => optional auth: Option<Auth>,
         /// How many requests a client may make, at all gateways together.
         "rateLimit": record_of!(RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
         /// Which other sites may call it from a browser. The gateway answers preflights.
         "cors": record_of!(CORS) => optional cors: Option<Cors>,
-        /// Set on every response, in place of those of the component; those about caching not on errors. An empty value removes the header.
+        /// Headers set on every response, replacing the component's values. Caching headers are not set on errors. An empty value removes the header.
         "responseHeaders": Shape::Map(&Shape::Raw) => optional response_headers: BTreeMap<String, String>,
         /// Answer 308 with this URL or path, followed by the rest of the request's path and its query.
         "redirect": Shape::Text => optional redirect: Option<String>,
         /// Compress text of 1 KiB or more with gzip; never event streams.
         "compress": Shape::Boolean; default("false") => optional compress: bool,
-        /// Send requests with the same value to one instance while it has room: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
+        /// Send requests with the same value to one instance while it has capacity: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
         "hashBy": Shape::Text => optional hash_by: Option<String>,
-        /// Take WebSockets. The gateway holds them, and the component gets one POST for each event.
+        /// Accept WebSockets. The gateway holds the connections, and the component gets one POST for each event.
         "websocket": Shape::Boolean; default("false") => optional websocket: bool,
         /// Keep a client on one instance.
         "sticky": Shape::Word(&["cookie"]); retired("write   hashBy: cookie:NAME   with the cookie of your session"),
@@ -60,7 +60,7 @@ record! {
         "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") retired("remove it: the most specific route answers; narrow one with `path`, `exact`, `methods` or `headers`"),
         /// Its certificate: `auto` gets and renews one by ACME.
         "tls": Shape::WordOr(&["off", "auto"], &TLS); default("off") => optional tls: Option<RouteTls>,
-        /// What plain HTTP gets: `redirect` is 308 to the same address under `https://`, `both` an answer. Left out, `redirect` where `tls` is set, with `auto` from the first certificate on.
+        /// How plain HTTP is handled: `redirect` answers 308 with the same URL under `https://`, and `both` serves the request. Defaults to `redirect` if `tls` is set; with `auto`, once the first certificate is issued.
         "https": Shape::Word(&["redirect", "both"]) => optional https: Option<Https>,
     }
 }
@@ -68,11 +68,11 @@ record! {
 record! {
     /// When a request is tried again.
     pub RETRY "Retry" {
-        /// Tries in all.
+        /// The total number of attempts.
         "attempts": Shape::Integer { min: 1, max: 10 }; default("2"),
-        /// What is tried again; `5xx` only for idempotent methods or with an Idempotency-Key.
+        /// Which failures are retried; `5xx` only for idempotent methods or with an Idempotency-Key.
         "on": Shape::List(&Shape::Word(&["connect", "refused", "5xx"])); default("[connect, refused]"),
-        /// Share of requests that may be tries.
+        /// The percentage of requests that may be retries.
         "budget": Shape::Percent; default("20%"),
     }
 }

@@ -124,16 +124,16 @@ mod tests {
             expect![[r#"
                 app.spec.components.scale
 
-                  How many instances.
+                  The number of instances.
 
                   type:     Scale
 
                 fields
                   replicas   A fixed number of instances; 0 stops the component.
-                  min        Fewest instances. With 0 a component without requests is idle after `stabilize.down`: it books no memory, and answers the next request at once. [0]
-                  max        Most instances. [100]
-                  target     What the number of instances follows.
-                  stabilize  How long another size must be needed.
+                  min        The minimum number of instances. With 0, a component without requests is idle after `stabilize.down`: it reserves no memory, and answers the next request immediately. [0]
+                  max        The maximum number of instances. [100]
+                  target     The autoscaling target.
+                  stabilize  The stabilization window before the number of instances changes.
                   perNode    One instance on every node. [false]
             "#]],
         );
@@ -153,7 +153,7 @@ mod tests {
             expect![[r#"
                 queue.spec.topics.retention
 
-                  Age at which a message is deleted, handled or not. Left out, it stays until every consumer has handled it.
+                  Age at which a message is deleted, handled or not. If omitted, it stays until every consumer has handled it.
 
                   type:     a duration like 30s
             "#]],
@@ -167,7 +167,7 @@ mod tests {
             expect![[r#"
             app.spec.components.scale.idleAfter
 
-              retired; write `stabilize.down` in its place: with `min: 0` a component is idle after that time
+              retired; write `stabilize.down` instead: with `min: 0` a component is idle after that time
         "#]],
         );
         check(
@@ -183,7 +183,7 @@ mod tests {
             expect![[r#"
                 app.spec.components.routes.hashBy
 
-                  Send requests with the same value to one instance while it has room: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
+                  Send requests with the same value to one instance while it has capacity: `ip`, `caller`, `header:NAME`, `cookie:NAME` or `query:NAME`.
 
                   type:     text
             "#]],

@@ -25,11 +25,11 @@ pub fn reference_page() -> String {
 }
 
 const REFERENCE_HEAD: &str = "# Manifest reference\n\n\
-    Every field a manifest may hold. `shoal explain app.spec.components` shows the same in the terminal, `shoal schema` prints it as JSON Schema for\n\
+    Every field a manifest can contain. `shoal explain app.spec.components` shows the same in the terminal, `shoal schema` prints it as JSON Schema for\n\
     editors. A field changes only with a new `apiVersion`.\n\n\
     A document holds `apiVersion: shoal.dev/v1`, `kind`, `metadata` and `spec`; `status` is written by the cluster and ignored. A file may hold\n\
     several documents between `---` lines. `${var.NAME}` stands for a variable of `spec.vars`, and `$${var.` for the text `${var.`. Durations are written\n\
-    `500ms`, `30s`, `5m`, `2h`, `7d`; sizes `16Ki`, `64Mi`, `1Gi`, `10M` or bytes; processors `250m` or `1`.\n";
+    `500ms`, `30s`, `5m`, `2h`, `7d`; sizes `16Ki`, `64Mi`, `1Gi`, `10M` or bytes; CPU `250m` or `1`.\n";
 
 fn standing(kind: Kind) -> &'static str {
     match kind.spec() {

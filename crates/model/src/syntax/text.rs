@@ -124,7 +124,7 @@ impl DecodeError {
                 let name = if *encoding == "Latin-1" { "ISO-8859-1" } else { encoding };
                 format!("save it as UTF-8, in an editor or by   iconv -f {name} -t UTF-8 {file}")
             }
-            Self::Damaged { .. } => "write the character anew and save the file as UTF-8".to_owned(),
+            Self::Damaged { .. } => "retype the character and save the file as UTF-8".to_owned(),
             Self::WebAssembly => format!("`shoal run {file}` runs a component; a manifest names it under `source`"),
             Self::Binary => "name a text file".to_owned(),
         }

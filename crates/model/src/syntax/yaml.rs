@@ -29,7 +29,7 @@ pub(crate) fn read(text: &str, file: &str) -> Read {
         let message = format!("{file} has {} bytes, and a manifest has at most {}", text.len(), limits::MANIFEST_BYTES_MAX);
         reader
             .problems
-            .push(Problem::new(Code::E0108, message).help("split it into several files; data belongs into files beside the manifest"));
+            .push(Problem::new(Code::E0108, message).help("split it into several files; data belongs in files next to the manifest"));
     } else {
         reader.run();
         reader.report_foreign_syntax();
@@ -193,10 +193,10 @@ impl<'a> Reader<'a> {
                     self.spend(cost, &place)?;
                     self.add(node, cost)
                 }
-                None => self.stop(Problem::new(Code::E0101, "an alias stands inside the value it repeats"), &place),
+                None => self.stop(Problem::new(Code::E0101, "an alias is used inside its own anchor"), &place),
             },
             Event::UnresolvedAlias(name) => {
-                self.stop(Problem::new(Code::E0101, format!("`*{name}` repeats a value that nothing before it names `&{name}`")), &place)
+                self.stop(Problem::new(Code::E0101, format!("the alias `*{name}` has no preceding anchor `&{name}`")), &place)
             }
             Event::DocumentEnd => {
                 self.anchors.clear();
@@ -254,11 +254,11 @@ impl<'a> Reader<'a> {
             }
             Content::Map { seen, key, skip, .. } => {
                 let Value::Scalar(scalar) = node.value else {
-                    return self.stop(Problem::new(Code::E0101, "a key is a list or a map, and keys are text"), &node.place);
+                    return self.stop(Problem::new(Code::E0101, "a key is a list or a map, but keys must be strings"), &node.place);
                 };
                 if let Some(line) = seen.insert(scalar.text.clone(), node.place.line) {
                     *skip = true;
-                    let problem = Problem::new(Code::E0104, format!("the key `{}` stands here twice", scalar.text))
+                    let problem = Problem::new(Code::E0104, format!("the key `{}` is defined twice", scalar.text))
                         .label(format!("first set on line {line}"))
                         .help("keep one of them")
                         .span(Some(node.place.span()));
@@ -281,9 +281,9 @@ impl<'a> Reader<'a> {
         let what = if self.open.len() + cost.depth > limits::MANIFEST_DEPTH_MAX {
             format!("{} levels of nesting", limits::MANIFEST_DEPTH_MAX)
         } else if self.spent.nodes > limits::MANIFEST_NODES_MAX {
-            format!("{} values once its aliases are written out", limits::MANIFEST_NODES_MAX)
+            format!("{} values once its aliases are expanded", limits::MANIFEST_NODES_MAX)
         } else if self.spent.bytes > limits::MANIFEST_EXPANDED_BYTES_MAX {
-            format!("{} bytes once its aliases are written out", limits::MANIFEST_EXPANDED_BYTES_MAX)
+            format!("{} bytes once its aliases are expanded", limits::MANIFEST_EXPANDED_BYTES_MAX)
         } else {
             return Ok(());
         };
@@ -297,7 +297,7 @@ impl<'a> Reader<'a> {
         }
         let place = self.place(&span.tag_span().unwrap_or(*span));
         self.stop(
-            Problem::new(Code::E0101, "YAML tags mean nothing in a manifest").help("remove the tag; quote a value to make it text"),
+            Problem::new(Code::E0101, "YAML tags are not supported in a manifest").help("remove the tag; quote a value to make it text"),
             &place,
         )
     }
@@ -325,8 +325,8 @@ impl<'a> Reader<'a> {
             lines.collect::<Vec<_>>().into_iter().rev().take(2).find_map(|(index, text)| Some((index, text::false_space(text)?)))?;
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let place = Place { file: self.file.clone(), line: number(index + 1), column: number(before + 1), width: 1 };
-        let problem = Problem::new(Code::E0101, format!("{} is not YAML: {name} stands where YAML needs a space", self.file));
-        Some(problem.label("this is no space").help(text::FALSE_SPACE_HELP).span(Some(place.span())))
+        let problem = Problem::new(Code::E0101, format!("{} is not YAML: {name} is used where YAML needs a space", self.file));
+        Some(problem.label("this is not a space").help(text::FALSE_SPACE_HELP).span(Some(place.span())))
     }
 
     fn scan_problem(&self, error: &ScanError) -> Problem {
@@ -342,9 +342,11 @@ impl<'a> Reader<'a> {
             ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation | ErrorKind::TabInIndentation | ErrorKind::TabInPlainScalar => {
                 "replace the tab by spaces"
             }
-            ErrorKind::MappingValueNotAllowed | ErrorKind::InvalidColonPlacement => "quote a text that holds `: `, or mend the indentation",
+            ErrorKind::MappingValueNotAllowed | ErrorKind::InvalidColonPlacement => {
+                "quote a string that contains `: `, or fix the indentation"
+            }
             _ if source.trim_start().starts_with("${") || source.contains(": ${") || source.contains("{${") => "quote it: \"${var.NAME}\"",
-            _ => "mend the indentation, quotes or brackets around this place",
+            _ => "fix the indentation, quotes or brackets near this position",
         };
         let place = self.place_at(error.marker(), 1);
         if matches!(error.kind(), ErrorKind::RecursionLimitExceeded) {

@@ -58,7 +58,7 @@ impl Orders {
                 self.settle(host).await;
             }
             Err(OrderError { cause, message }) => {
-                tracing::warn!(host, error = message, "the order of a certificate failed");
+                tracing::warn!(host, error = message, "a certificate order failed");
                 self.context.metrics.certificates_failed.inc();
                 // Dated from its beginning: a change of the Cluster since then deserves another order.
                 let failed = self.context.state().acme_failure_step(host.to_owned(), began, cause, message);

@@ -36,7 +36,7 @@ pub enum UploadError {
     #[error("the artifact store is full: kept revisions need all {count} artifacts with {bytes} bytes")]
     Full { count: usize, bytes: u64 },
     /// All upload slots are taken.
-    #[error("too many concurrent uploads: of this token, or all {UPLOADS_MAX} slots are taken")]
+    #[error("too many concurrent uploads: this token has reached its limit, or all {UPLOADS_MAX} slots are taken")]
     Busy,
 }
 

@@ -54,8 +54,8 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
 
 pub(crate) fn route() -> MethodRouter {
     get(page).fallback(|request: Request| async move {
-        let message = format!("/ does not take {}", request.method());
-        ApiError::new(Code::E0408, message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
+        let message = format!("/ does not support {}", request.method());
+        ApiError::new(Code::E0408, message, "/openapi.json lists the endpoints").status(StatusCode::METHOD_NOT_ALLOWED)
     })
 }
 

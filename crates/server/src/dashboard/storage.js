@@ -35,7 +35,7 @@ async function refreshPeek(signal) {
   const topic = peek && state.queues.flatMap(queue => queue.topics.filter(topic => messagesPath(queue, topic) === peek.path))[0];
   const version = JSON.stringify([topic?.messages, topic?.totals]);
   if (!topic || peek.version === version) return;
-  if (state.user?.role === "viewer") return void (peek.note = "Messages are data of apps. Log in with the role deployer to read them.");
+  if (state.user?.role === "viewer") return void (peek.note = "Messages contain application data. Log in with the role deployer to read them.");
   try {
     const { items, more } = await read(peek.path, { limit: MESSAGES_MAX }, signal);
     Object.assign(peek, { version, items, note: more ? `These are the oldest ${items.length}.` : items.length ? "" : "No messages." });

@@ -16,7 +16,7 @@ function renderTraffic(app) {
   const missing = state.traffic?.missingNodes ?? [];
   const partial = state.traffic?.coverage && `Requests of ${coverageText(state.traffic.coverage)} nodes, chosen by instances and load`;
   $("traffic-section").hidden = !app;
-  setText($("traffic-note"), state.trafficNote || partial || (missing.length ? `Without the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
+  setText($("traffic-note"), state.trafficNote || partial || (missing.length ? `Excludes the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
   patch($("traffic"), app ? rows(app.components, componentView, "No components.") : []);
 }
 

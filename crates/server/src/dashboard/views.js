@@ -117,7 +117,7 @@ function nodeView(node, instances) {
     node.labels?.region && h("p", "muted", `Region ${node.labels.region}`),
     node.fault && h("p", "", node.fault.message),
     bar(node.memoryBooked, node.memory),
-    h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} booked`),
+    h("p", "muted", `${Math.ceil(100 * node.memoryBooked / (node.memory || 1))}% of ${bytes(node.memory)} reserved`),
     node.memoryUsed !== undefined && h("p", "muted", `${bytes(node.memoryUsed)} used, limits of ${bytes(node.memoryLimits)}`),
     // Summaries of apps have only the instances that are changing or in trouble.
     isLarge() && !state.selected ? h("ul", "", h("li", "muted", count(node.instances, "instance")), groups.length > 0 && rows(groups, placedView))

@@ -14,9 +14,9 @@ fn forwarded_request_is_not_forwarded_again() {
     check(&leading, false, "Local");
     check(&leading, true, "Local");
     check(&following, false, "Forward(7)");
-    check(&following, true, "Unavailable(\"the server that received the forwarded request does not lead\")");
-    check(&Leadership::Unknown, false, "Unavailable(\"no server leads at the moment\")");
-    check(&Leadership::Unknown, true, "Unavailable(\"the server that received the forwarded request does not lead\")");
+    check(&following, true, "Unavailable(\"the server that received the forwarded request is not the leader\")");
+    check(&Leadership::Unknown, false, "Unavailable(\"there is currently no leader\")");
+    check(&Leadership::Unknown, true, "Unavailable(\"the server that received the forwarded request is not the leader\")");
 }
 
 #[test]

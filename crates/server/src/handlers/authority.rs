@@ -14,7 +14,7 @@ use crate::{api_error::ApiError, clock, context::ServerContext, extract::JsonRes
 pub(crate) async fn read(State(context): State<Arc<ServerContext>>) -> Result<JsonResponse<AuthorityView>, ApiError> {
     let state = context.state();
     let cluster = state.cluster().ok_or_else(|| ApiError::no_leader("the cluster is not initialized yet"))?;
-    let unreadable = |error| ApiError::new(Code::E0407, format!("an authority cannot be read: {}", chain(&error)), "");
+    let unreadable = |error| ApiError::new(Code::E0407, format!("a CA certificate cannot be read: {}", chain(&error)), "");
     view::authority(&state, cluster).map(JsonResponse).map_err(unreadable)
 }
 
@@ -23,9 +23,8 @@ pub(crate) async fn rotate(
     Extension(caller): Extension<Caller>,
 ) -> Result<JsonResponse<AuthorityView>, ApiError> {
     let now = clock::now();
-    let change = next_authority::create(&context.state(), &context.cluster_key, now).map_err(|error| {
-        ApiError::new(Code::E0407, format!("the authority cannot be rotated: {}", chain(&error)), "try again in a moment")
-    })?;
+    let change = next_authority::create(&context.state(), &context.cluster_key, now)
+        .map_err(|error| ApiError::new(Code::E0407, format!("the CA cannot be rotated: {}", chain(&error)), "try again in a moment"))?;
     context.write_queue.write(ChangeRequest::change(&caller, "", now, Change::RotateAuthority(change))).await?;
     read(State(context)).await
 }

@@ -30,7 +30,7 @@ pub(crate) async fn read(
     Query(reader): Query<Reader>,
 ) -> Result<JsonResponse<CapacityView>, ApiError> {
     if caller.principal.namespace.is_some() {
-        return Err(principal::cluster_scope_denied(&caller.principal, "what waits for a node", "use a token without a namespace").into());
+        return Err(principal::cluster_scope_denied(&caller.principal, "pending instances", "use a token without a namespace").into());
     }
     if reader.autoscaler {
         context.node_autoscaler_seen.store(Some(Arc::new(std::time::Instant::now())));

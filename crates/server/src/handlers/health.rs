@@ -13,7 +13,7 @@ use consensus::{Health, Leadership};
 use crate::{clock, context::ServerContext, extract::JsonResponse};
 
 /// Reported while there is no leader; only stale reads are answered then.
-const NO_LEADER_WARNING: &str = "no server leads; writes and current reads wait until a majority of the servers is connected";
+const NO_LEADER_WARNING: &str = "there is no leader; writes and linearizable reads wait until a majority of the servers is connected";
 
 pub(crate) async fn alive() -> &'static str {
     "alive\n"

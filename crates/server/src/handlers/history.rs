@@ -102,7 +102,7 @@ async fn ask_leader(context: &ServerContext, position: LogPosition) -> Result<bo
 async fn answer_as_leader(replica: &Replica, position: LogPosition) -> Result<bool, ApiError> {
     replica.consensus.read_barrier(LEADER_WAIT_MAX).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
     match replica.other_leader()? {
-        Some(_) => Err(ApiError::no_leader("the server that was asked does not lead")),
+        Some(_) => Err(ApiError::no_leader("the server that was asked is not the leader")),
         None => Ok(replica.state().contains(position)),
     }
 }

@@ -63,7 +63,7 @@ pub(crate) async fn join(
     let cluster = context.identity.current().identity().cluster.to_string();
     let group = context.settings.group.to_string();
     let state = context.state();
-    let unreadable = |error| ApiError::no_leader(&format!("an authority cannot be read: {}", chain(&error)));
+    let unreadable = |error| ApiError::no_leader(&format!("a CA certificate cannot be read: {}", chain(&error)));
     let authorities = control::rotation::authority_set::list(&state).map_err(unreadable)?;
     Ok(JsonResponse(JoinAnswer { cluster, group, node, certificates, servers: server_addresses(&state), authorities }))
 }
@@ -71,7 +71,7 @@ pub(crate) async fn join(
 fn parse_join_token(context: &ServerContext, text: &str) -> Result<JoinTokenProof, ApiError> {
     let wrong = |why: String| {
         count_rejected_join(context, &why);
-        ApiError::new(Code::E0423, why, "make another token with   shoal join-token create server|worker")
+        ApiError::new(Code::E0423, why, "create another token with   shoal join-token create server|worker")
     };
     let token: JoinToken = text.parse().map_err(|error| wrong(format!("the join token cannot be read: {error}")))?;
     let id: TokenId = token.id.to_string().parse().map_err(|error: InvalidId| wrong(error.to_string()))?;

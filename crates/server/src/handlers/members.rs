@@ -154,7 +154,7 @@ fn reject_silent_node(context: &ServerContext, node: &NodeRecord) -> Result<(), 
         return Ok(());
     }
     let message = format!("{} is silent: it is unknown whether it still runs its instances", node.name);
-    Err(ApiError::new(Code::E0404, message, "start it again or, if it is lost for good, remove it with --lost"))
+    Err(ApiError::new(Code::E0404, message, "start it again or, if it is permanently lost, remove it with --lost"))
 }
 
 pub(super) fn find_server(state: &ClusterState, name: &str) -> Result<NodeRecord, ApiError> {
@@ -173,7 +173,7 @@ pub(super) fn membership_error(name: &str, what: &str, error: &MembershipError) 
             ApiError::new(Code::E0407, message, "start the other members first, or free their disks; `shoal member list` shows them")
         }
         MembershipError::StillLeader { .. } => {
-            ApiError::new(Code::E0407, message, "nothing was changed; `shoal member list` shows who could lead")
+            ApiError::new(Code::E0407, message, "nothing was changed; `shoal member list` shows which servers can become the leader")
         }
         MembershipError::UnknownMember { .. } => ApiError::new(Code::E0402, message, ""),
         MembershipError::Unknown | MembershipError::Failed { .. } => ApiError::in_doubt(&message),

@@ -52,13 +52,13 @@ fn gauges(context: &ServerContext, page: &mut String) {
     gauge(page, "placements", "Placements in the state", state.placements().count() as u64);
     gauge(page, "artifact_bytes", "Bytes of stored artifacts", context.artifacts.local.bytes());
     let identity = context.identity.current();
-    let help = "When the certificate of this server ends, in seconds since 1970";
+    let help = "Expiry time of this server's certificate, in seconds since the Unix epoch";
     gauge(page, "server_certificate_not_after_seconds", help, identity.validity().not_after.0 / 1000);
     if let Ok(validity) = identity.authorities().signing().validity() {
-        let help = "When the certificate of the cluster's authority ends, in seconds since 1970";
+        let help = "Expiry time of the cluster's CA certificate, in seconds since the Unix epoch";
         gauge(page, "ca_not_after_seconds", help, validity.not_after.0 / 1000);
     }
-    let help = "Node certificates that a rotation of the authority waits for, or that were skipped at its end";
+    let help = "Node certificates that a CA rotation waits for, or that were skipped at its end";
     gauge(page, "ca_rotation_waits", help, state.unconfirmed_holders().len() as u64);
     gauge(page, "remote_workers", "Workers of other nodes that follow this server", context.remote_workers.connected() as u64);
     gauge(page, "worker_connected", "Whether the worker of this node has reported within 10 s", u64::from(connected));
@@ -74,7 +74,7 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
     gauge(page, "member_leads", "Whether this server leads", u64::from(leads));
     gauge(page, "member_votes", "Whether this server votes", u64::from(group.is_voter(context.replica.node)));
     gauge(page, "members_voting", "Servers that vote", group.voter_count() as u64);
-    gauge(page, "member_term", "Term this server is in", context.replica.consensus.term());
+    gauge(page, "member_term", "Current Raft term of this server", context.replica.consensus.term());
     if leads {
         gauge(page, "members_tolerated_losses", "Members that can be lost before writes stop", group.tolerates as u64);
         let behind = group.members.iter().filter_map(|member| Some((member.name.clone(), member.behind?)));
@@ -85,13 +85,13 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
 /// The figures of `GET /v1/capacity`.
 fn capacity_gauges(context: &ServerContext, page: &mut String) {
     let view = super::capacity::current(context);
-    gauge(page, "capacity_memory_bytes", "Memory of the nodes that take instances", view.memory.0);
-    gauge(page, "capacity_memory_booked_bytes", "Booked memory of the nodes that take instances", view.memory_booked.0);
-    gauge(page, "capacity_cpu_millis", "CPU of the nodes that take instances", view.cpu);
-    gauge(page, "capacity_cpu_booked_millis", "Booked CPU of the nodes that take instances", view.cpu_booked);
+    gauge(page, "capacity_memory_bytes", "Memory of the schedulable nodes", view.memory.0);
+    gauge(page, "capacity_memory_booked_bytes", "Reserved memory of the schedulable nodes", view.memory_booked.0);
+    gauge(page, "capacity_cpu_millis", "CPU of the schedulable nodes", view.cpu);
+    gauge(page, "capacity_cpu_booked_millis", "Reserved CPU of the schedulable nodes", view.cpu_booked);
     let pending = view.shortages.iter().map(|shortage| u64::from(shortage.instances)).sum();
     gauge(page, "capacity_pending_instances", "Instances that wait for a node", pending);
-    gauge(page, "capacity_nodes_wanted", "New nodes that would end the waits for room", u64::from(view.nodes_wanted));
+    gauge(page, "capacity_nodes_wanted", "Additional nodes needed for the instances that wait for capacity", u64::from(view.nodes_wanted));
     let removable = view.nodes.iter().filter(|node| node.autoscaled && node.needed.is_none()).count();
     gauge(page, "capacity_nodes_removable", "Autoscaled nodes that are not needed while the others stay", removable as u64);
 }
@@ -291,8 +291,8 @@ fn process_metrics(context: &ServerContext, page: &mut String) {
             let _ = writeln!(page, "shoal_process_{name}{suffix}{{process=\"{role}\"}} {}", value(usage));
         }
     };
-    family("resident_bytes", "gauge", "", "Bytes in memory", &|usage| usage.resident_bytes.to_string());
-    family("anonymous_bytes", "gauge", "", "Bytes in memory without a file", &|usage| usage.anonymous_bytes.to_string());
+    family("resident_bytes", "gauge", "", "Resident memory in bytes", &|usage| usage.resident_bytes.to_string());
+    family("anonymous_bytes", "gauge", "", "Anonymous resident memory in bytes", &|usage| usage.anonymous_bytes.to_string());
     family("cpu_seconds", "counter", "_total", "Seconds of CPU, user and system", &|usage| usage.cpu_seconds.to_string());
     family("open_files", "gauge", "", "Open files", &|usage| usage.files.to_string());
 }

@@ -35,7 +35,7 @@ pub(crate) async fn set_availability(
     }
     if version_gates::AVAILABILITY.older_node(&state).is_some() {
         let message = "not every server supports cordoned and drained nodes yet".to_owned();
-        return Err(ApiError::new(Code::E0414, message, "upgrade all servers to the version of this one, one after the other"));
+        return Err(ApiError::new(Code::E0414, message, "upgrade all servers to this server's version, one at a time"));
     }
     let (availability, words) = match request.availability {
         NodeAvailability::Active => (Availability::Active, "gets instances again"),

@@ -195,7 +195,7 @@ pub(crate) async fn member(
         }
         MemberRequest::GiveKey => {
             return match context.replica.other_leader()? {
-                Some(_) => Err(ApiError::no_leader("the server that was asked does not lead")),
+                Some(_) => Err(ApiError::no_leader("the server that was asked is not the leader")),
                 None => record_key_intent(&context, caller.node).await.map(|()| StatusCode::OK),
             };
         }
@@ -231,7 +231,7 @@ pub(crate) async fn report_state_hash(
     // Only for itself, and only on the leader. The next checkpoint repeats it.
     let node = from.server()?.node;
     if context.replica.other_leader()?.is_some() {
-        return Err(ApiError::no_leader("the server that was asked does not lead"));
+        return Err(ApiError::no_leader("the server that was asked is not the leader"));
     }
     let report =
         divergence::parse_hash(node, &request).ok_or_else(|| ApiError::new(Code::E0408, "the hash of a state is not 32 bytes", ""))?;
@@ -250,8 +250,8 @@ pub(super) fn introduce_worker(replica: &Replica, report: &Report) {
     let node = report.node;
     tokio::spawn(async move {
         match replica.consensus.propose(update).await {
-            Ok(_) => tracing::info!(node.id = node.0, "updated the facts of a worker node"),
-            Err(error) => tracing::debug!(node.id = node.0, error = chain(&error), "cannot update the facts of a worker node yet"),
+            Ok(_) => tracing::info!(node.id = node.0, "updated the attributes of a worker node"),
+            Err(error) => tracing::debug!(node.id = node.0, error = chain(&error), "cannot update the attributes of a worker node yet"),
         }
     });
 }

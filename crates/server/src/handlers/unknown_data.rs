@@ -107,7 +107,7 @@ pub(crate) async fn adopt(
         state.provided().filter_map(|one| Some((format!("the {} `{}`", one.kind.words()[0], one.id), failure(&one.provider.url)?)));
     let (names, errors): (Vec<_>, Vec<_>) = failed.filter(|_| query.id.is_none()).unzip();
     let Some(error) = errors.first() else { return Ok(answer(adoptions)) };
-    let message = format!("buckets and topics taken over: {}; not those of {}: {error}", adoptions.taken.len(), names.join(", "));
+    let message = format!("buckets and topics taken over: {}; failed for {}: {error}", adoptions.taken.len(), names.join(", "));
     Err(ApiError::new(error.code(), message, "check the database, and the URL and the Secret in `provider`; then run it again")
         .status(error.status()))
 }
@@ -156,5 +156,5 @@ fn refuse_bound(caller: &Caller) -> Result<(), ApiError> {
 fn refuse_older_server(state: &state::State) -> Result<(), ApiError> {
     let Some(server) = version_gates::UNKNOWN_DATA.older_node(state) else { return Ok(()) };
     let message = format!("the server {} cannot adopt or discard unknown data yet", server.name);
-    Err(ApiError::new(Code::E0414, message, "upgrade all servers to the version of this one, one after the other"))
+    Err(ApiError::new(Code::E0414, message, "upgrade all servers to this server's version, one at a time"))
 }

@@ -30,7 +30,7 @@ use crate::{
     stores,
 };
 
-const WHO_COULD_LEAD: &str = "`shoal member list` shows who could lead";
+const WHO_COULD_LEAD: &str = "`shoal member list` shows which servers can become the leader";
 
 pub(crate) async fn promote(
     State(context): State<Arc<ServerContext>>,
@@ -39,7 +39,7 @@ pub(crate) async fn promote(
 ) -> Result<JsonResponse<MemberAnswer>, ApiError> {
     let node = find_server(&context.state(), &name)?;
     if context.replica.consensus.membership().borrow().is_voter(node.id.0) {
-        return Ok(JsonResponse(MemberAnswer { message: format!("{name} votes already"), node: name }));
+        return Ok(JsonResponse(MemberAnswer { message: format!("{name} is already a voter"), node: name }));
     }
     give_vote(&context, &caller, node.id).await?;
     Ok(JsonResponse(MemberAnswer { message: format!("{name} votes"), node: name }))
@@ -53,7 +53,7 @@ pub(crate) async fn demote(
     let state = context.state();
     let node = find_server(&state, &name)?.id;
     if !context.replica.consensus.membership().borrow().is_voter(node.0) {
-        return Ok(JsonResponse(MemberAnswer { message: format!("{name} has no vote already"), node: name }));
+        return Ok(JsonResponse(MemberAnswer { message: format!("{name} is already a non-voter"), node: name }));
     }
     compatibility::unsupported_demotion(&state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
     let seats = context.membership.seats(&state);
@@ -89,7 +89,7 @@ pub(crate) async fn spread(
     let (state, node) = (context.state(), context.peers.name(context.replica.node.0));
     let mut seats = context.membership.seats(&state);
     let Some((wanted, reach)) = better_voters(&seats, context.membership.reach).or_else(|| better_voters(&seats, Reach::Regions)) else {
-        let message = "no vote has moved: the servers that answer allow no choice that survives more".to_owned();
+        let message = "no vote has moved: no other choice among the reachable servers tolerates more failures".to_owned();
         return Ok(JsonResponse(MemberAnswer { message, node }));
     };
     compatibility::unsupported_demotion(&state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;

@@ -43,9 +43,7 @@ pub(crate) async fn why(
     RawQuery(query): RawQuery,
 ) -> Result<JsonResponse<WhyAnswer>, ApiError> {
     if caller.principal.namespace.is_some() && parameters.app.is_none() {
-        return Err(
-            principal::cluster_scope_denied(&caller.principal, "why a URL or a request is answered as it is", "ask about an app").into()
-        );
+        return Err(principal::cluster_scope_denied(&caller.principal, "the app behind a URL or a request", "ask about an app").into());
     }
     match (&parameters.url, &parameters.app, &parameters.request) {
         (Some(url), None, None) => {
@@ -107,7 +105,7 @@ async fn add_issuer(context: &ServerContext, state_view: &StateView, answer: &mu
     let addresses: Vec<String> = found.into_iter().flatten().flatten().map(|address| address.ip().to_string()).collect();
     let addresses = if addresses.is_empty() { "no address".to_owned() } else { addresses.join(", ") };
     for step in answer.steps.iter_mut().filter(|step| step.name == "issuer") {
-        step.text.push_str(&format!("; for the server `{host}` has {addresses}"));
+        step.text.push_str(&format!("; on the server, `{host}` resolves to {addresses}"));
     }
 }
 
@@ -136,7 +134,11 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
     why::recent_requests::add_failed_requests(answer, subject, serving, &entries);
     if let Some(coverage) = coverage {
         let (name, within) = (&subject.app.name, subject.app.namespace.within());
-        add_coverage(answer, &coverage, format!("`shoal logs {name}{within} --status 5xx --all-nodes` lists the failed requests of all"));
+        add_coverage(
+            answer,
+            &coverage,
+            format!("`shoal logs {name}{within} --status 5xx --all-nodes` lists the failed requests of all nodes"),
+        );
     }
     let Some(used) = UsedData::of(state_view, subject) else { return };
     let state = context.state();

@@ -50,7 +50,10 @@ impl AllowedHosts {
         }
         let does = if method.is_safe() { "asks" } else { "tries to change" };
         let message = format!("a page of {} {does} this cluster", origin.unwrap_or("another site"));
-        Err((StatusCode::FORBIDDEN, ErrorDetail::new(HOST_REJECTED, message, "pages of other sites may not; use the `shoal` program")))
+        Err((
+            StatusCode::FORBIDDEN,
+            ErrorDetail::new(HOST_REJECTED, message, "cross-site requests are not allowed; use the `shoal` program"),
+        ))
     }
 
     fn allows(&self, host: &str) -> bool {

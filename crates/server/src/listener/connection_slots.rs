@@ -84,7 +84,7 @@ impl ConnectionSlots {
                 tracing::warn!(
                     by = who.as_str(),
                     connections.max = self.max,
-                    "connection limit reached; evicting connections of the client with the most"
+                    "connection limit reached; evicting from the client with the most connections"
                 );
             }
         }

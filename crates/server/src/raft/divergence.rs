@@ -156,7 +156,7 @@ impl DivergenceDetector {
             let reported = match leadership {
                 Leadership::Leading { .. } => self.propose_hash(report.clone()).await,
                 Leadership::Following { leader, .. } => self.send_hash(leader.id, &report).await,
-                Leadership::Unknown => Err(ApiError::no_leader("no server leads at the moment")),
+                Leadership::Unknown => Err(ApiError::no_leader("there is currently no leader")),
             };
             match reported {
                 Ok(()) => return,

@@ -211,10 +211,10 @@ impl MembershipController {
         let (what, id, outcome) = match step {
             MembershipStep::AddLearner(id) => {
                 let address = state.node(id).map(|node| node.addresses.peer.clone()).unwrap_or_default();
-                ("added a server without a vote", id, consensus.add_learner(Peer { id: id.0, address }).await)
+                ("added a server as a non-voter", id, consensus.add_learner(Peer { id: id.0, address }).await)
             }
-            MembershipStep::Promote(id) => ("gave a server a vote", id, consensus.promote(id.0).await),
-            MembershipStep::Demote(id) => ("took the vote of a server", id, consensus.demote(id.0).await),
+            MembershipStep::Promote(id) => ("promoted a server to voter", id, consensus.promote(id.0).await),
+            MembershipStep::Demote(id) => ("demoted a server to non-voter", id, consensus.demote(id.0).await),
             MembershipStep::Remove(id) => ("removed a member", id, consensus.remove(id.0).await),
         };
         match &outcome {

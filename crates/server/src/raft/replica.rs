@@ -54,7 +54,7 @@ impl Replica {
         match &*self.consensus.leadership().borrow() {
             Leadership::Leading { .. } => Ok(None),
             Leadership::Following { leader, .. } => Ok(Some(leader.id)),
-            Leadership::Unknown => Err(ApiError::no_leader("no server leads at the moment")),
+            Leadership::Unknown => Err(ApiError::no_leader("there is currently no leader")),
         }
     }
 }

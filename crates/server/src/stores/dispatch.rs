@@ -209,7 +209,7 @@ impl StoreService {
             }
             let left = until.saturating_duration_since(Instant::now());
             if let Ok(Err(_)) = timeout(DELAYED_CHECK_EVERY.min(left), applied.changed()).await {
-                return Err(StoreError::Unavailable("this server stops".to_owned()));
+                return Err(StoreError::Unavailable("this server is shutting down".to_owned()));
             }
         }
     }

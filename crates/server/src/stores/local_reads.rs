@@ -63,7 +63,7 @@ impl StoreService {
 }
 
 fn behind() -> StoreError {
-    StoreError::Unavailable("no majority of the servers answers, and the one in this region has not reached `since`".to_owned())
+    StoreError::Unavailable("no majority of the servers answers, and the server in this region has not reached `since`".to_owned())
 }
 
 fn too_old(age: Duration, limit: Millis) -> StoreError {

@@ -167,7 +167,7 @@ pub(crate) async fn transfer_as_leader(member: &StorageMember, to: NodeId) -> Re
     let reason = match consensus.transfer_leadership(Some(to.0), TRANSFER_MAX).await {
         Ok(()) if member.leader(&consensus).is_none_or(|leader| leader == to.0) => return Ok(()),
         Ok(()) => "another server was elected".to_owned(),
-        Err(TransferError::InvalidTarget { .. }) => format!("{name} has no vote among them yet"),
+        Err(TransferError::InvalidTarget { .. }) => format!("{name} is not a voter of the storage group yet"),
         Err(error) => chain(&error),
     };
     Err(ApiError::new(Code::E0407, reason, "try again in a moment"))

@@ -81,7 +81,7 @@ async fn tend(member: &StorageMember, open: Arc<OpenDatabase>) -> Login {
             let (parts, has_successor) = held_by(member, &open.login);
             let has_deletions = member.declared().claims.places_with_deletions().contains(&Some(open.login.url.clone()));
             let has_more =
-                do_chores(member, &open, &parts).await.inspect_err(|error| tracing::debug!(%error, "cannot look after a database yet"));
+                do_chores(member, &open, &parts).await.inspect_err(|error| tracing::debug!(%error, "cannot run database maintenance yet"));
             if !parts.is_empty() || has_more == Ok(true) {
                 needed_at = Instant::now();
             } else if has_successor || !has_deletions || needed_at.elapsed() >= DATABASE_CLEANUP_MAX {

@@ -5,7 +5,7 @@ use model::{Code, id::AppId, problem::Problem};
 use super::{JoinTokenError, Refused};
 use crate::namespace_policy::PolicyViolation;
 
-const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list what there is";
+const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list the existing objects";
 
 impl Refused {
     /// Like `E0401`.
@@ -86,7 +86,7 @@ impl Refused {
                 format!("name the Secret `{}` in every route of the host; a new certificate is a new version of that Secret", at.secret)
             }
             Self::CertificateConflict(_) => "leave `tls` out: the host already has a certificate".to_owned(),
-            Self::UnknownApp { app } => format!("`shoal get apps{}` lists what there is", app.namespace.within()),
+            Self::UnknownApp { app } => format!("`shoal get apps{}` lists the existing apps", app.namespace.within()),
             Self::UnknownRevision { app, oldest, newest, .. } => {
                 format!("{oldest} to {newest} are kept: `shoal rollout history {}`", argument(app))
             }
@@ -94,11 +94,11 @@ impl Refused {
                 let known: Vec<_> = known.iter().map(|name| format!("`{name}`")).collect();
                 format!("name one of {}: `shoal describe app {}`", known.join(", "), argument(&component.app))
             }
-            Self::NoEarlierRevision { app, .. } => format!("name one: `shoal rollout history {}` lists them", argument(app)),
+            Self::NoEarlierRevision { app, .. } => format!("specify a revision: `shoal rollout history {}` lists them", argument(app)),
             Self::NoSuchStage { app, .. } => format!("`shoal rollout status {}` shows its stage", argument(app)),
             Self::TooManyRuns { job, .. } | Self::UnknownRun { job, .. } => format!("`shoal job ls {}` lists its runs", argument(job)),
-            Self::RunOpen { timer } => format!("wait for its end: `shoal why {}` shows it", argument(&timer.component.app)),
-            Self::AlreadyWanted { app, .. } => format!("name another: `shoal rollout history {}` lists them", argument(app)),
+            Self::RunOpen { timer } => format!("wait for the run: `shoal why {}` shows its status", argument(&timer.component.app)),
+            Self::AlreadyWanted { app, .. } => format!("specify another revision: `shoal rollout history {}` lists them", argument(app)),
             Self::Conflict { app, .. } => {
                 let read = format!("shoal get app {} -o yaml", argument(app));
                 format!("read it again (`{read}`), merge your change and apply that, or leave `resourceVersion` out")
@@ -109,11 +109,12 @@ impl Refused {
             Self::UnknownObject { .. } => LISTS.to_owned(),
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),
             Self::InUse { .. } => {
-                "deploy without it first, or wait for a deleted app to go; history goes away after 50 newer revisions".to_owned()
+                "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions"
+                    .to_owned()
             }
             Self::MissingReference { .. } => "apply it first, in the same namespace, or in the same file as the app".to_owned(),
             Self::PolicyViolated { app, .. } => {
-                format!("ask for less, or ask an admin to raise the ceiling: `shoal get namespace {} -o yaml`", app.namespace)
+                format!("request less, or ask an admin to raise the limit: `shoal get namespace {} -o yaml`", app.namespace)
             }
             Self::Protected { .. } | Self::ObjectProtected { .. } => "set `metadata.protected: false`, apply, then delete".to_owned(),
             Self::LimitReached { .. } => "delete what is no longer needed, or split it".to_owned(),
@@ -122,27 +123,27 @@ impl Refused {
             Self::AlreadyFounded { .. } => "a cluster is founded once, by its first server on an empty data directory".to_owned(),
             Self::NotFounded { .. } => "the first server founds the cluster when it starts: try again in a moment".to_owned(),
             Self::NameTaken { name, .. } => format!(
-                "choose another name with `--name`; when `{name}` is lost for good, start this node with `--replace {name}`, or remove \
-                 the lost one with `shoal node remove {name} --lost`"
+                "choose another name with `--name`; when `{name}` is permanently lost, start this node with `--replace {name}`, or \
+                 remove the lost node with `shoal node remove {name} --lost`"
             ),
             Self::KeyTaken { .. } => "start the node with an empty data directory: a copy has the identity of another node".to_owned(),
             Self::JoinDenied { reason: JoinTokenError::WrongRole { node, .. }, .. } => {
-                format!("`shoal join-token create {node}` on a server makes one")
+                format!("`shoal join-token create {node}` on a server creates a token")
             }
             Self::JoinDenied { .. } => {
-                "`shoal join-token create server` or `shoal join-token create worker` on a server makes a new one".to_owned()
+                "`shoal join-token create server` or `shoal join-token create worker` on a server creates a new token".to_owned()
             }
             Self::ReplacementLacksRole { name, .. } => {
                 format!("start it with every role of the lost node, or remove the lost node: `shoal node remove {name} --lost`")
             }
             Self::SchemaTooOld { .. } => "start the node with the version of shoal that the servers run: `shoal version`".to_owned(),
             Self::RotationInProgress { .. } => "`shoal ca show` lists the nodes it waits for".to_owned(),
-            Self::UnknownNode { .. } => "`shoal get nodes` lists what there is".to_owned(),
+            Self::UnknownNode { .. } => "`shoal get nodes` lists the existing nodes".to_owned(),
             Self::LastServer { .. } => "join another server first; to end a cluster, stop it".to_owned(),
-            Self::UnknownToken { .. } => "`shoal join-token list` and `shoal token list` show what there is".to_owned(),
-            Self::IdempotencyKeyReused { .. } => "make a new key for every new request".to_owned(),
+            Self::UnknownToken { .. } => "`shoal join-token list` and `shoal token list` show the existing tokens".to_owned(),
+            Self::IdempotencyKeyReused { .. } => "generate a new key for every new request".to_owned(),
             Self::TooManyIdempotencyKeys { .. } => "send it again in a minute, under the same key, and fewer changes at a time".to_owned(),
-            Self::TokenExists { .. } => "ask again: ids are made at random".to_owned(),
+            Self::TokenExists { .. } => "try again: ids are generated randomly".to_owned(),
         }
     }
 }

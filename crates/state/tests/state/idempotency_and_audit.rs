@@ -48,7 +48,7 @@ fn refuses_a_key_used_for_another_change() {
     expect![[r#"
         E0416 the idempotency key `k` was used for another request within the last day
         at  
-        help: make a new key for every new request
+        help: generate a new key for every new request
     "#]]
     .assert_eq(&support::text(&refused));
     for key in ["", &"k".repeat(129)] {

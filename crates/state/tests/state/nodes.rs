@@ -94,7 +94,7 @@ fn joining_consumes_one_use_of_the_token() {
     expect![[r#"
         E0412 joining node `c`: its join token is used up
         at  
-        help: `shoal join-token create server` or `shoal join-token create worker` on a server makes a new one
+        help: `shoal join-token create server` or `shoal join-token create worker` on a server creates a new token
     "#]]
     .assert_eq(&text(&refused));
     let id = cluster.state.node_named("b").map(|node| node.id).expect("the node joined");
@@ -132,7 +132,7 @@ fn refuses_a_known_name_with_another_key() {
     expect![[r#"
         E0411 joining node `a`: node-1 has that name, and another key
         at  
-        help: choose another name with `--name`; when `a` is lost for good, start this node with `--replace a`, or remove the lost one with `shoal node remove a --lost`
+        help: choose another name with `--name`; when `a` is permanently lost, start this node with `--replace a`, or remove the lost node with `shoal node remove a --lost`
     "#]]
     .assert_eq(&text(&refused));
 }

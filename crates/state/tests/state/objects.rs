@@ -50,7 +50,7 @@ fn puts_compares_and_deletes_a_config() {
     expect![[r#"
         E0402 Config `settings` does not exist
         at  
-        help: `shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list what there is
+        help: `shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list the existing objects
     "#]]
     .assert_eq(&text(&cluster.request(gone()).expect_err("the Config is deleted")));
 }
@@ -117,14 +117,14 @@ fn refuses_to_delete_a_secret_in_use() {
     expect![[r#"
         E0417 Secret `api` is still in use: r1 of app `hello` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to go; history goes away after 50 newer revisions
+        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
     "#]]
     .assert_eq(&text(&cluster.request(delete_secret("api")).expect_err("the Secret is in use")));
     let dropped = cluster.request(secret("api", SecretKind::Opaque, &["old"])).expect_err("the key is in use");
     expect![[r#"
         E0417 the key `token` of Secret `api` is still in use: r1 of app `hello` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to go; history goes away after 50 newer revisions
+        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
     "#]]
     .assert_eq(&text(&dropped));
     let other = cluster.request(secret("api", SecretKind::Tls, &["token"]));
@@ -238,18 +238,18 @@ fn refuses_a_deploy_that_violates_the_namespace_policy() {
         deployed
         E0418 deploying `team/a` exceeds a ceiling of namespace `team`: the host `team.test` is not among those it may use: *.team.test
         at spec.components.web.routes 
-        help: ask for less, or ask an admin to raise the ceiling: `shoal get namespace team -o yaml`
+        help: request less, or ask an admin to raise the limit: `shoal get namespace team -o yaml`
         E0418 deploying `team/a` exceeds a ceiling of namespace `team`: the destination `http://x.b.test:80` is not within what it may reach: https://*.b.test:443
         at spec.components.web.egress.allow 
-        help: ask for less, or ask an admin to raise the ceiling: `shoal get namespace team -o yaml`
+        help: request less, or ask an admin to raise the limit: `shoal get namespace team -o yaml`
         E0418 deploying `team/a` exceeds a ceiling of namespace `team`: the interface `wasi:config/store@0.2.0` is not among those it may import: wasi:keyvalue
         at spec.components.web.source 
-        help: ask for less, or ask an admin to raise the ceiling: `shoal get namespace team -o yaml`
+        help: request less, or ask an admin to raise the limit: `shoal get namespace team -o yaml`
         deployed
         deployed
         E0418 deploying `team/c` exceeds a ceiling of namespace `team`: with it there are 3 apps, and its quota is 2
         at  
-        help: ask for less, or ask an admin to raise the ceiling: `shoal get namespace team -o yaml`
+        help: request less, or ask an admin to raise the limit: `shoal get namespace team -o yaml`
     "#]].assert_eq(&outcomes.concat());
     // The second worker doubles the instances and exceeds the quota. Changes without more instances still pass, a new
     // app does not.
@@ -330,7 +330,7 @@ fn refuses_to_delete_a_namespace_with_objects() {
     expect![[r#"
         E0417 Namespace `team` is still in use: Config `team/settings` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to go; history goes away after 50 newer revisions
+        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
     "#]]
     .assert_eq(&text(&cluster.request(delete()).expect_err("the namespace contains a Config")));
     cluster.request(Change::DeleteConfig(DeleteObject { id: object("team/settings"), expected_version: None })).expect("deletes");

@@ -47,7 +47,7 @@ async fn dispatch(bucket: &dyn KeyValue, request: DataRequest<'_>) -> Result<Res
         }
         // RFC 9110, 14.5: the piece must not be taken for the whole value.
         ("PUT", false) if request.headers.contains_key(header::CONTENT_RANGE) => {
-            return Err(invalid("a value is written whole: send it without `Content-Range`"));
+            return Err(invalid("partial writes are not supported: send the value without `Content-Range`"));
         }
         ("PUT" | "POST" | "DELETE", false) if is_weak_match(request.headers) => {
             let message = "the condition does not hold: a weak ETag never matches in `If-Match`";

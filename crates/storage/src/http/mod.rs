@@ -33,8 +33,12 @@ pub fn error_response(error: &StoreError) -> Response<Bytes> {
 }
 
 fn method_not_allowed(what: &str, method: &str, allowed: &'static str) -> Response<Bytes> {
-    let mut response =
-        problem(StatusCode::METHOD_NOT_ALLOWED, Code::E0408, &format!("a {what} does not take {method}"), &format!("it takes {allowed}"));
+    let mut response = problem(
+        StatusCode::METHOD_NOT_ALLOWED,
+        Code::E0408,
+        &format!("a {what} does not support {method}"),
+        &format!("allowed methods: {allowed}"),
+    );
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(allowed));
     response
 }

@@ -112,7 +112,7 @@ fn no_request_ignores_a_condition_or_a_range() {
         PUT /a =whole
           201 "1"
         PUT /a content-range:bytes =piece
-          400 - "E0408" "a value is written whole: send it without `Content-Range`"
+          400 - "E0408" "partial writes are not supported: send the value without `Content-Range`"
         PUT /a if-match:W/"1" =weak
           412 - "E0403" "the condition does not hold: a weak ETag never matches in `If-Match`"
         DELETE /a if-match:W/"1"
@@ -219,7 +219,7 @@ fn refuses_what_it_would_have_to_ignore() {
         POST /a =1
           400 - "E0408" "POST adds to a number and needs ?add=1; PUT sets a value"
         PATCH /a
-          405 - "E0408" "a bucket does not take PATCH"
+          405 - "E0408" "a bucket does not support PATCH"
         DELETE /
           400 - "E0408" "name a key in the path, or delete all keys with ?all=true"
         GET /?wait=1s

@@ -98,11 +98,11 @@ async fn a_canary_step_keeps_its_remaining_time_when_the_clock_is_set() {
         Some(release["endsAt"].as_str()?.parse::<api::time::Time>().ok()?.millis().cast_signed() / 1_000)
     };
     let first = end_of_step().expect("the step has a hold");
-    assert!(!node.log().contains("the clock of this machine was set"));
+    assert!(!node.log().contains("the system clock was changed"));
     for (steps, offset) in [(1, 2 * HOUR), (2, -HOUR)] {
         clock.set(offset);
         eventually("the corrected end of the step", || async { end_of_step().filter(|end| end.abs_diff(first + offset) <= 1) }).await;
-        until_logged(&node, "the clock of this machine was set", steps).await;
+        until_logged(&node, "the system clock was changed", steps).await;
         assert_eq!(raw::get(&node.http, "hello.localhost", "/").await.expect("a response").status, 200);
     }
 }

@@ -265,7 +265,7 @@ async fn charts_have_the_earlier_traffic_of_all_nodes_and_a_failing_component_is
     click(&browser, "[data-app=hello]").await;
     until_shown(&browser, "traffic", "No requests in the last 15 minutes").await;
     cluster.nodes.truncate(1);
-    until_shown(&browser, "traffic-note", "Without the requests of").await;
+    until_shown(&browser, "traffic-note", "Excludes the requests of").await;
     assert_eq!(browser.console_errors().await, [""; 0]);
 }
 

@@ -72,7 +72,7 @@ async fn denied_egress_logs_the_rule_that_allows_it() {
         &format!("      egress: {{allow: [\"http://{api}\", \"http://{http}\", \"http://0.0.0.0:{}\"]}}\n", port_of(&api)),
     ));
     let closed = closed.expect(0).err;
-    assert_eq!(closed.matches("the cluster itself is run there").count(), 2, "{closed}");
+    assert_eq!(closed.matches("the cluster itself uses that address").count(), 2, "{closed}");
     until_answered(&node, &format!("/?url=http://{http}/"), 404, "").await;
     for host in ["127.0.0.1", "0.0.0.0"] {
         until_answered(&node, &format!("/?url=http://{host}:{}/v1/apps", port_of(&api)), 502, "HttpRequestDenied").await;

@@ -86,7 +86,7 @@ async fn does_not_forward_a_forwarded_call_again() {
     let (follower, by) = (&cluster.nodes[(leader + 1) % 3], &cluster.nodes[(leader + 2) % 3]);
     let (status, error) = forward_write(by, follower, "twice", 10_000).await;
     assert_eq!((status, error["code"].as_str()), (503, Some("E0422")), "the call was forwarded again, or executed by a follower");
-    assert!(error["message"].as_str().is_some_and(|text| text.contains("forwarded request does not lead")), "{error}");
+    assert!(error["message"].as_str().is_some_and(|text| text.contains("forwarded request is not the leader")), "{error}");
     assert_eq!(forward_write(by, &cluster.nodes[leader], "once", 10_000).await.0, 200);
     let configs = cluster.nodes[0].shoal(&["get", "configs", "-o", "name"]).expect(0).out;
     assert!(configs.contains("once") && !configs.contains("twice"), "{configs}");

@@ -128,7 +128,7 @@ fn refuses_route_whose_certificate_lacks_the_host() {
     let other = format!("0 E0513 {AT} the certificate of the Secret `web` is for `other.test`, `*.other.test`, and not for `shop.test`");
     assert_eq!(world.problems(&[&app(ROUTE), &secret("web", &["other.test", "*.other.test"])]), [other]);
     let refused = format!(
-        "0 E0513 {AT} the certificate of the Secret `web` is for `a.test`, and not for `shop.test`; clients refuse `*.test` (a wildcard needs two labels behind it)"
+        "0 E0513 {AT} the certificate of the Secret `web` is for `a.test`, and not for `shop.test`; clients refuse `*.test` (a wildcard must be followed by at least two labels)"
     );
     assert_eq!(world.problems(&[&app(ROUTE), &secret("web", &["a.test", "*.test"])]), [refused]);
     assert_eq!(world.problems(&[&secret("web", &["192.0.2.1"]), &app("{host: 192.0.2.1, tls: {secret: web}}")]), [""; 0]);

@@ -34,7 +34,7 @@ pub fn add_memory(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
         answer.steps.push(step(
             "memory",
             WhyState::Passes,
-            format!("an instance of {id} uses up to {used}, books {booked} and may use {limit}"),
+            format!("an instance of {id} uses up to {used}, reserves {booked} and may use {limit}"),
         ));
     }
 }
@@ -53,7 +53,7 @@ fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight:
         None => (format!("`resources.maxInFlight` allows an instance {max_in_flight}"), "`resources.maxInFlight`"),
     };
     let (size, more) = match scale {
-        Some((ScaleV1::Auto { max, .. }, size)) if size < *max => ("the autoscaler adds instances where there is room", String::new()),
+        Some((ScaleV1::Auto { max, .. }, size)) if size < *max => ("the autoscaler adds instances where there is capacity", String::new()),
         Some((ScaleV1::Auto { .. }, _)) => ("`scale.max` allows no more instances", "raise `scale.max`, or ".to_owned()),
         Some((ScaleV1::Fixed { .. }, _)) => ("the number of instances is fixed", "raise `scale.replicas`, or ".to_owned()),
         Some((ScaleV1::PerNode, _)) | None => {

@@ -89,7 +89,7 @@ impl UsedData {
         let (id, declared) = self.consumers.get_key_value(&crate::admission::stores::id_of(part, state)?)?;
         let (name, own) =
             storage.topic_stats(*id, now).consumers.into_iter().find(|(name, own)| own.lag > 0 && !declared.contains(name))?;
-        let text = format!("the {part} fills up: it keeps {} for `{name}`, which nothing declares", counted(own.lag));
+        let text = format!("the {part} is filling up: it keeps {} for `{name}`, which no app declares", counted(own.lag));
         let help = "apply that consumer again, or discard its backlog:   shoal store unknown".to_owned();
         Some(WhyStep { help: Some(help), ..step("storage", WhyState::Warns, text) })
     }

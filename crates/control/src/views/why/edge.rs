@@ -27,10 +27,10 @@ pub fn add_issuer(answer: &mut WhyAnswer, view: &StateView, host: &str, obstacle
         (Some(obstacle), ..) => (format!("{held}{obstacle}"), None),
         (None, Some(failure), next) => {
             let next = next.map_or_else(|| "due now".to_owned(), |next| format!("at {next}"));
-            let text = format!("{held}the order at {} failed: {}; the next one is {next}", Time::from(failure.at), failure.message);
+            let text = format!("{held}the order at {} failed: {}; the next attempt is {next}", Time::from(failure.at), failure.message);
             let help = match acme::cause_of(failure) {
                 AcmeFailureCause::Deferred { .. } => "wait: the issuer limits orders, or is busy".to_owned(),
-                AcmeFailureCause::Validation => format!("`{host}` must lead to port 80 of the nodes, for every one of its addresses"),
+                AcmeFailureCause::Validation => format!("every address of `{host}` must point to port 80 of the nodes"),
                 _ => format!("check `acme` of the Cluster, and that the servers reach {directory}"),
             };
             (text, Some(help))

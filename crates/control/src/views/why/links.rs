@@ -33,7 +33,7 @@ pub fn of_link(state_view: &StateView, url: &str, name: &Name, namespace: &Name)
     }));
     let verdict = if links.is_empty() {
         let text = format!("no component of the namespace `{namespace}` has a link `{name}`");
-        let help = format!("in the component that is to call it, write   links: {{http: {{{name}: {{to: COMPONENT}}}}}}");
+        let help = format!("in the calling component, write   links: {{http: {{{name}: {{to: COMPONENT}}}}}}");
         steps.push(WhyStep { help: Some(help), ..step("link", WhyState::Warns, text.clone()) });
         format!("{inside}; {text}")
     } else {

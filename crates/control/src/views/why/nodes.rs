@@ -22,7 +22,7 @@ pub fn add_faults(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
         let (mut text, mut help) = (format!("{component} is on {found}"), fault.kind.remedy());
         if fault.suspects.contains(&(component.clone(), placement.revision)) {
             text.push_str(&format!("; {component} {SUSPECT_MESSAGE}"));
-            help = "scale the suspects in `shoal events` to 0, one at a time; a new revision or `shoal node drain` moves it";
+            help = "scale the suspected components in `shoal events` to 0, one at a time; a new revision or `shoal node drain` moves it";
         }
         let state = if served.contains(component) { WhyState::Warns } else { WhyState::Blocks };
         add_step(answer, state, text, help);

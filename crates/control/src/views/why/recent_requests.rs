@@ -88,7 +88,7 @@ fn refusal_step(asked: &WhySubject, latest: &[&AccessLine]) -> Option<WhyStep> {
     let refused: Vec<_> = latest.iter().filter(|line| is_refusal(line.status)).collect();
     let last = refused.first().filter(|_| Tally { answered: latest.len() as u32, failed: refused.len() as u32 }.is_nearly_all())?;
     let text =
-        format!("{} of the last {} requests were turned away, the latest with {} at {}", refused.len(), latest.len(), last.status, last.at);
+        format!("{} of the last {} requests were rejected, the latest with {} at {}", refused.len(), latest.len(), last.status, last.at);
     let help = format!("`shoal logs {}{} --status 4xx` lists them", asked.app.name, asked.app.namespace.within());
     Some(WhyStep { code: last.code.clone(), help: Some(help), ..step("answers", WhyState::Warns, text) })
 }
@@ -125,7 +125,7 @@ fn failure_step(fate: RequestFailure, component: &ComponentId, lines: &[&AccessL
             (", as all instances were busy", format!("raise {scale}, its `resources.maxInFlight`, or `resources.queue`"))
         }
         (RequestFailure::NoInstance | RequestFailure::NoRoom | RequestFailure::NodeMemory, Some(code)) => {
-            ("", format!("`shoal explain {code}` has the causes"))
+            ("", format!("`shoal explain {code}` lists the causes"))
         }
         _ => ("", log_hint(component, lines, entries)),
     };
@@ -145,10 +145,10 @@ fn log_hint(component: &ComponentId, lines: &[&AccessLine], entries: &[LogEntry]
     let absent: Vec<_> = absent.collect();
     let logs = format!("`shoal logs {}/{}{}", component.app.name, component.component, component.app.namespace.within());
     match (readable, absent.as_slice()) {
-        (Some(line), _) => format!("{logs} --request {}` has why", line.request_id),
+        (Some(line), _) => format!("{logs} --request {}` shows the cause", line.request_id),
         (None, []) => format!("{logs} --status 5xx` lists them"),
         (None, nodes) => {
-            format!("its log lines are missing with node {}: `shoal get nodes` shows whether it reports", nodes.join(", "))
+            format!("its log lines on node {} are unavailable: `shoal get nodes` shows whether it reports", nodes.join(", "))
         }
     }
 }
@@ -194,7 +194,7 @@ mod tests {
         let (verdict, steps) = failures(&asked("team/hello/web", None), &entries);
         assert_eq!(verdict, "web answers it; of the last 4 requests 2 failed");
         let share = "2 of the last 4 requests failed, the latest to team/hello/web with 504 at 2026-01-01T00:00:09.000Z, details: E0306";
-        assert_eq!(steps, [format!("{share} [E0505] `shoal logs hello/web -n team --request id9` has why")]);
+        assert_eq!(steps, [format!("{share} [E0505] `shoal logs hello/web -n team --request id9` shows the cause")]);
         assert_eq!(failures(&asked("team/hello/web", Some(2)), &entries).0, "web answers it; of the last 2 requests 1 failed");
         assert_eq!(failures(&asked("team/hello/web", None), &entries[..2]), ("web answers it".to_owned(), Vec::new()));
     }
@@ -218,7 +218,7 @@ mod tests {
                        2026-01-01T00:00:06.000Z [E0504] raise `scale.max` of component `web` (or `shoal scale hello/web=N -n team`), its \
                        `resources.maxInFlight`, or `resources.queue`";
         let unserved = "1 of the last 5 requests found no instance, the latest to team/hello/web with 503 at 2026-01-01T00:00:07.000Z \
-                        [E0503] `shoal explain E0503` has the causes";
+                        [E0503] `shoal explain E0503` lists the causes";
         assert_eq!(steps, [refused, unserved]);
         let one = failures(&asked("team/hello/web", Some(1)), &entries).0;
         assert_eq!(one, "web answers it; of the last 4 requests 3 were refused (E0504)", "any instance might have taken them");
@@ -232,12 +232,12 @@ mod tests {
             steps.first().and_then(|step| step.split_once("] ")).map(|(_, help)| help.to_owned()).expect("a step")
         };
         let absent = LogEntry::Absent { node: "c".to_owned(), reason: "it is away".to_owned() };
-        let missing = "its log lines are missing with node c: `shoal get nodes` shows whether it reports";
+        let missing = "its log lines on node c are unavailable: `shoal get nodes` shows whether it reports";
         assert_eq!(help(&[elsewhere(3), absent.clone()]), missing);
         assert_eq!(help(&[elsewhere(3)]), "`shoal logs hello/web -n team --status 5xx` lists them");
         let line = json!({"type": "line", "at": "2026-01-01T00:00:02.000Z", "component": "team/hello/web", "revision": 2, "stream": "host",
             "requestId": "id2", "text": "it trapped"});
         let line: LogEntry = serde_json::from_value(line).expect("the shape of the API");
-        assert_eq!(help(&[elsewhere(3), elsewhere(2), absent, line]), "`shoal logs hello/web -n team --request id2` has why");
+        assert_eq!(help(&[elsewhere(3), elsewhere(2), absent, line]), "`shoal logs hello/web -n team --request id2` shows the cause");
     }
 }

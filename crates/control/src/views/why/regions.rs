@@ -39,7 +39,10 @@ pub fn add_regions(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubjec
         steps.extend(component.into_iter().flat_map(|component| explained.local_reads(component)));
     }
     for region in state.regions().filter(|region| is_cut_off(state, &observed, region)) {
-        let text = format!("no worker of region {} reports: it is lost, or serves only what it has", RegionName(region));
+        let text = format!(
+            "no worker of region {} reports: the region is down, or is disconnected and keeps serving its current instances",
+            RegionName(region)
+        );
         steps.push(WhyStep { help: Some("`shoal get nodes` shows since when".to_owned()), ..step("regions", WhyState::Warns, text) });
     }
     answer.steps.extend(steps);
@@ -67,7 +70,7 @@ impl Explained<'_> {
         if has_one || !is_asked && mode != RegionMode::All || is_cut_off(self.state, self.observed, region) {
             return None;
         }
-        let ask = format!("to have one there, write   placement: {{regions: load}}   in component `{}`", id.component);
+        let ask = format!("to run an instance there, write   placement: {{regions: load}}   in component `{}`", id.component);
         let (state, cause, help) = match mode {
             RegionMode::Stay(reason) => (WhyState::Passes, format!("it does not follow the load, as {reason}"), Some(ask)),
             RegionMode::Any => (WhyState::Passes, "its `placement` or `scale` does not follow the load".to_owned(), None),
@@ -94,10 +97,13 @@ impl Explained<'_> {
                 Some(format!("raise `scale.{field}` of component `{name}`")),
             ),
             () if !nodes.iter().any(|node| capacity.free_for(node.id, &self.workload).covers(self.workload.need)) => {
-                ("no node there has room for it".to_owned(), Some(format!("join a worker {}", RegionName(region).flag())))
+                ("no node there has capacity for it".to_owned(), Some(format!("join a worker {}", RegionName(region).flag())))
             }
-            () if !self.workload.revision.frozen.rebalances(name) => ("with `rebalance: false` none moves there".to_owned(), None),
-            () => ("none has started there yet".to_owned(), Some("`shoal events` shows one that starts or fails".to_owned())),
+            () if !self.workload.revision.frozen.rebalances(name) => ("with `rebalance: false` no instance moves there".to_owned(), None),
+            () => (
+                "no instance has started there yet".to_owned(),
+                Some("`shoal events` shows whether an instance is starting or has failed".to_owned()),
+            ),
         };
         (cause, help)
     }

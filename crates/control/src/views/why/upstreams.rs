@@ -56,7 +56,7 @@ fn target_steps(
     let state = if is_routed && working.is_empty() { WhyState::Blocks } else { WhyState::Warns };
     let failed = failures.iter().map(|failure| WhyStep {
         code: Some(failure.code.clone()),
-        help: Some(format!("`shoal explain {}` has the causes", failure.code)),
+        help: Some(format!("`shoal explain {}` lists the causes", failure.code)),
         ..step("target", state, format!("{id} of {}: {}", revision.number, failure.sentence()))
     });
     let healthy = working.iter().filter(|target| failures.iter().all(|failure| failure.target != **target));

@@ -14,10 +14,10 @@ fn warns_about_egress_rules_without_effect() {
     };
     assert_eq!(output("\"https://api.example\", \"http://127.0.0.1:7070\", \"http://169.254.169.254\"", &["127.0.0.1:7071"]), "");
     expect![[r#"
-        E0313 spec.components.web.egress.allow: `http://hello.localhost:8080` in `egress.allow` of component `web` has no effect: all it leads to is loopback, and reached only by a rule for exactly the address
+        E0313 spec.components.web.egress.allow: `http://hello.localhost:8080` in `egress.allow` of component `web` has no effect: everything it matches is loopback, which requires a rule for the exact address
           name the address itself, such as http://127.0.0.1:8080 or http://[::1]:8080
-        E0313 spec.components.web.egress.allow: `http://127.0.0.1:7070` in `egress.allow` of component `web` has no effect: the cluster itself is run there, and no rule opens that
-          take it out
+        E0313 spec.components.web.egress.allow: `http://127.0.0.1:7070` in `egress.allow` of component `web` has no effect: the cluster itself uses that address, and no rule can allow it
+          remove the rule
     "#]]
     .assert_eq(&output("\"http://hello.localhost:8080\", \"http://127.0.0.1:7070\"", &["127.0.0.1:7070"]));
 }

@@ -7,14 +7,14 @@ fn rejects_file_without_documents() {
     check(
         "",
         expect![[r#"
-        error[E0101]: app.yaml holds no document
+        error[E0101]: app.yaml contains no document
           = help: a manifest starts with   apiVersion: shoal.dev/v1
     "#]],
     );
     check(
         "# nothing but a comment\n---\n---\n",
         expect![[r#"
-        error[E0101]: app.yaml holds no document
+        error[E0101]: app.yaml contains no document
           = help: a manifest starts with   apiVersion: shoal.dev/v1
     "#]],
     );
@@ -63,7 +63,7 @@ fn yaml_syntax_error_has_line() {
           |
         4 | spec: {}
           |     ^ reading stopped here
-          = help: mend the indentation, quotes or brackets around this place
+          = help: fix the indentation, quotes or brackets near this position
     "#]],
     );
     check(
@@ -74,7 +74,7 @@ fn yaml_syntax_error_has_line() {
           |
         3 | metadata: {}
           | ^ reading stopped here
-          = help: mend the indentation, quotes or brackets around this place
+          = help: fix the indentation, quotes or brackets near this position
     "#]],
     );
     check(
@@ -96,13 +96,13 @@ fn yaml_syntax_error_has_line() {
           |
         2 | kind: App: x
           |          ^ reading stopped here
-          = help: quote a text that holds `: `, or mend the indentation
+          = help: quote a string that contains `: `, or fix the indentation
     "#]],
     );
     check(
         "apiVersion: !!str shoal.dev/v1\n",
         expect![[r#"
-        error[E0101]: YAML tags mean nothing in a manifest
+        error[E0101]: YAML tags are not supported in a manifest
          --> app.yaml:1:13
           |
         1 | apiVersion: !!str shoal.dev/v1
@@ -113,7 +113,7 @@ fn yaml_syntax_error_has_line() {
     check(
         "apiVersion: *version\n",
         expect![[r#"
-        error[E0101]: `*version` repeats a value that nothing before it names `&version`
+        error[E0101]: the alias `*version` has no preceding anchor `&version`
          --> app.yaml:1:13
           |
         1 | apiVersion: *version
@@ -123,7 +123,7 @@ fn yaml_syntax_error_has_line() {
     check(
         "a: &a [*a]\n",
         expect![[r#"
-        error[E0101]: an alias stands inside the value it repeats
+        error[E0101]: an alias is used inside its own anchor
          --> app.yaml:1:8
           |
         1 | a: &a [*a]
@@ -133,7 +133,7 @@ fn yaml_syntax_error_has_line() {
     check(
         "? [a, b]\n: c\n",
         expect![[r#"
-        error[E0101]: a key is a list or a map, and keys are text
+        error[E0101]: a key is a list or a map, but keys must be strings
          --> app.yaml:1:3
           |
         1 | ? [a, b]
@@ -147,21 +147,21 @@ fn rejects_duplicate_keys() {
     check(
         &hello("{source: ./a.wasm, source: ./b.wasm, env: {A: 1, A: 2, A: 3}}"),
         expect![[r#"
-        error[E0104]: the key `source` stands here twice
+        error[E0104]: the key `source` is defined twice
          --> app.yaml:6:29
           |
         6 |     web: {source: ./a.wasm, source: ./b.wasm, env: {A: 1, A: 2, A: 3}}
           |                             ^^^^^^ first set on line 6
           = help: keep one of them
 
-        error[E0104]: the key `A` stands here twice
+        error[E0104]: the key `A` is defined twice
          --> app.yaml:6:59
           |
         6 |     web: {source: ./a.wasm, source: ./b.wasm, env: {A: 1, A: 2, A: 3}}
           |                                                           ^ first set on line 6
           = help: keep one of them
 
-        error[E0104]: the key `A` stands here twice
+        error[E0104]: the key `A` is defined twice
          --> app.yaml:6:65
           |
         6 |     web: {source: ./a.wasm, source: ./b.wasm, env: {A: 1, A: 2, A: 3}}
@@ -181,7 +181,7 @@ fn rejects_yaml_alias_bomb() {
     check(
         &bomb,
         expect![[r#"
-        error[E0108]: app.yaml has more than 100000 values once its aliases are written out
+        error[E0108]: app.yaml has more than 100000 values once its aliases are expanded
          --> app.yaml:5:45
           |
         5 | a4: &a4 [*a3, *a3, *a3, *a3, *a3, *a3, *a3, *a3, *a3, *a3]
@@ -191,7 +191,7 @@ fn rejects_yaml_alias_bomb() {
     );
     let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(100_000), vec!["*a"; 1_000].join(", "));
     let output = outcome(&long, None, &[]);
-    assert!(output.starts_with("error[E0108]: app.yaml has more than 4194304 bytes once its aliases are written out"), "{output}");
+    assert!(output.starts_with("error[E0108]: app.yaml has more than 4194304 bytes once its aliases are expanded"), "{output}");
 }
 
 #[test]
@@ -222,13 +222,13 @@ fn limits_nesting_and_size() {
         &format!("a: {}\n", "x".repeat(2 << 20)),
         expect![[r#"
         error[E0108]: app.yaml has 2097156 bytes, and a manifest has at most 1048576
-          = help: split it into several files; data belongs into files beside the manifest
+          = help: split it into several files; data belongs in files next to the manifest
     "#]],
     );
     check(
         &format!("a: [{}]\n", "1,".repeat(200_000)),
         expect![[r#"
-        error[E0108]: app.yaml has more than 100000 values once its aliases are written out
+        error[E0108]: app.yaml has more than 100000 values once its aliases are expanded
          --> app.yaml:1:199999
           |
         1 | …1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,…
@@ -285,7 +285,7 @@ fn kubernetes_kinds_suggest_an_equivalent() {
           |
         2 | kind: Deployment
           |       ^^^^^^^^^^ a Kubernetes kind
-          = help: here it is an App: `spec.components.NAME` with a `source` instead of containers and an image; documents start with   apiVersion: shoal.dev/v1
+          = help: the equivalent in shoal is an App: `spec.components.NAME` with a `source` instead of containers and an image; documents start with   apiVersion: shoal.dev/v1
     "#]],
     );
     check(
@@ -307,7 +307,7 @@ fn kubernetes_kinds_suggest_an_equivalent() {
           |
         2 | kind: Ingress
           |       ^^^^^^^ a Kubernetes kind
-          = help: here it is `routes` of a component: {host, path}; documents start with   apiVersion: shoal.dev/v1
+          = help: the equivalent in shoal is `routes` of a component: {host, path}; documents start with   apiVersion: shoal.dev/v1
     "#]],
     );
     check(
@@ -318,7 +318,7 @@ fn kubernetes_kinds_suggest_an_equivalent() {
               |
             2 | kind: Deployment
               |       ^^^^^^^^^^ a Kubernetes kind
-              = help: here it is an App: `spec.components.NAME` with a `source` instead of containers and an image; documents start with   apiVersion: shoal.dev/v1
+              = help: the equivalent in shoal is an App: `spec.components.NAME` with a `source` instead of containers and an image; documents start with   apiVersion: shoal.dev/v1
         "#]],
     );
     check(
@@ -329,7 +329,7 @@ fn kubernetes_kinds_suggest_an_equivalent() {
           |
         1 | kind: Pod
           |       ^^^ a Kubernetes kind
-          = help: here it is an App with one component; documents start with   apiVersion: shoal.dev/v1
+          = help: the equivalent in shoal is an App with one component; documents start with   apiVersion: shoal.dev/v1
     "#]],
     );
     check(
@@ -525,7 +525,7 @@ fn reports_problems_of_all_documents() {
                |
             17 | metadata: {name: [
                |                  ^ reading stopped here
-               = help: mend the indentation, quotes or brackets around this place
+               = help: fix the indentation, quotes or brackets near this position
 
             error[E0103]: `source` of component `web` must be the path of a file or a digest, and this is the number 1
               --> app.yaml:24:19
@@ -549,7 +549,7 @@ fn rejects_duplicate_app_names() {
     check(
         &format!("{}---\n{}", hello("{source: ./a.wasm}"), hello("{source: ./b.wasm}")),
         expect![[r#"
-        error[E0104]: the App `hello` stands here twice
+        error[E0104]: the App `hello` is defined twice
           --> app.yaml:10:18
            |
         10 | metadata: {name: hello}

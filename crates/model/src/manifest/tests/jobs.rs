@@ -67,8 +67,8 @@ fn refusals_name_the_cause_and_the_remedy() {
         ("parallelism: 4", ["above its `completions` of 1", "completions: 4"]),
         ("timeout: 8d", ["`spec.timeout` is 8d", "1ms to 7d"]),
         ("schedule: {cron: '0 0 3 * * *'}", ["`schedule.cron` of the Job has 6 fields", "there are no seconds"]),
-        ("schedule: {cron: '0 0 30 2 *'}", ["a day that never comes", "`L` is the last day"]),
-        ("schedule: {cron: '@daily', timeZone: Berlin}", ["no known zone", "write Europe/Berlin"]),
+        ("schedule: {cron: '0 0 30 2 *'}", ["a date that does not exist", "`L` is the last day"]),
+        ("schedule: {cron: '@daily', timeZone: Berlin}", ["not a known time zone", "write Europe/Berlin"]),
         ("links: {http: {api: {to: api}}}", ["names no other app", "APP/COMPONENT"]),
         ("resources: {memory: 5Gi}", ["`resources.memory` of the Job is 5Gi", "at most 4Gi"]),
         ("resources: {maxInFlight: 5}", ["unknown field `maxInFlight`", "job.yaml"]),
@@ -78,5 +78,5 @@ fn refusals_name_the_cause_and_the_remedy() {
         assert!(output.matches("error[").count() == 1 && expected.iter().all(|part| output.contains(part)), "{fields}: {output}");
     }
     let both = format!("{}---\n{}", job("").replace("report", "hello"), hello("{source: ./a.wasm}"));
-    assert!(outcome(&both, None, &[]).contains("stands here twice"));
+    assert!(outcome(&both, None, &[]).contains("is defined twice"));
 }

@@ -74,7 +74,7 @@ fn rejects_invalid_config_data() {
         4 | spec: {data: {a b: 1, c: {}, d: [1], e: {fromFile: x, fromEnv: Y}}}
           |                                 ^^^ expected text, or a map of fromFile, fromEnv
 
-        error[E0112]: `fromFile` and `fromEnv` of `spec.data.e` exclude each other
+        error[E0112]: `fromFile` and `fromEnv` of `spec.data.e` are mutually exclusive
          --> app.yaml:4:55
           |
         4 | spec: {data: {a b: 1, c: {}, d: [1], e: {fromFile: x, fromEnv: Y}}}
@@ -96,7 +96,7 @@ fn rejects_invalid_config_data() {
          --> app.yaml:4:8
           |
         4 | spec: {values: {a: 1}}
-          |        ^^^^^^ not a field of this
+          |        ^^^^^^ unknown field
           = help: the fields are data
     "#]],
     );
@@ -146,7 +146,7 @@ fn secret_debug_output_hides_values() {
          --> app.yaml:4:14
           |
         4 | spec: {type: password, data: {a: b}}
-          |              ^^^^^^^^ not one of the words
+          |              ^^^^^^^^ not an allowed value
           = help: write one of opaque, tls, registry, apiKeys
     "#]],
     );
@@ -159,7 +159,10 @@ fn secret_debug_output_hides_values() {
 fn warns_about_plaintext_secrets() {
     for (data, expected) in [
         ("{a: {fromFile: ./a}, b: {fromEnv: B}}", None),
-        ("{a: {fromFile: ./a}, password: hunter2, pin: 1234}", Some("values of the Secret `one` stand in the manifest: password, pin")),
+        (
+            "{a: {fromFile: ./a}, password: hunter2, pin: 1234}",
+            Some("values of the Secret `one` are written in the manifest: password, pin"),
+        ),
     ] {
         let Document::Secret(secret) = one(&document("Secret", &format!("{{data: {data}}}"))) else { panic!("it is a Secret") };
         assert_eq!(open_secret(&secret).map(|output| output.message).as_deref(), expected, "{data}");
@@ -240,7 +243,7 @@ fn parses_namespace_quota_and_allowlists() {
               |
             4 | spec: {hosts: ["https://a", b_c.test], limits: {memory: 1Gi}, registries: [ghcr.io], interfaces: {allowed: [wasi]}}
               |                                                         ^^^
-              = help: one sandbox may have 1Mi to 256Mi, which is all that its instance has by default: write a larger `instanceMemory` beside it
+              = help: one sandbox may have 1Mi to 256Mi, which is the memory limit of its instance by default: also raise `instanceMemory`
 
             error[E0107]: `spec.registries` is retired
              --> app.yaml:4:63
@@ -261,7 +264,7 @@ fn parses_namespace_quota_and_allowlists() {
     check(
         &inside,
         expect![[r#"
-        error[E0106]: the Namespace `one` lies in no namespace
+        error[E0106]: the Namespace `one` cannot have a namespace
          --> app.yaml:3:34
           |
         3 | metadata: {name: one, namespace: team}
@@ -379,7 +382,7 @@ fn rejects_invalid_config_and_secret_references() {
               |                        ^^^^^^^ not a name
               = help: write `no-name`: use lower-case letters, digits and `-`, starting and ending with a letter or digit, at most 63 characters
 
-            error[E0112]: `TOKEN` of component `web` is a secret and stands in `env` too
+            error[E0112]: `TOKEN` of component `web` is a secret and is also set in `env`
               --> app.yaml:10:17
                |
             10 |       secrets: {TOKEN: {secret: api, key: a b}, A=B: {secret: api, key: c, version: 0}, C: {key: d}}
@@ -421,7 +424,7 @@ fn rejects_invalid_config_and_secret_references() {
                |                                                                               ^^^^ no longer part of the format
                = help: write   tls: auto   and name the issuer in `acme` of the Cluster
 
-            error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` exclude each other
+            error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` are mutually exclusive
               --> app.yaml:11:79
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
@@ -432,7 +435,7 @@ fn rejects_invalid_config_and_secret_references() {
               --> app.yaml:11:110
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                                                                                              ^^ not one of the words
+               |                                                                                                              ^^ not an allowed value
                = help: write off, auto or {secret: NAME}
         "#]],
     );
@@ -446,7 +449,7 @@ fn rejects_duplicate_names_within_a_kind() {
     check(
         &format!("{config}---\n{config}"),
         expect![[r#"
-        error[E0104]: the Config `one` stands here twice
+        error[E0104]: the Config `one` is defined twice
          --> app.yaml:8:18
           |
         8 | metadata: {name: one}
@@ -463,7 +466,7 @@ fn validates_canonical_object_json() {
     let output =
         config_from_canonical(value).map_err(|problems| render(&problems, |_| None, false)).expect_err("a server reads no variables");
     expect![[r#"
-        error[E0106]: `c` of the Config stands in a file or a variable, and a server reads none
+        error[E0106]: `c` of the Config refers to a file or a variable, which a server cannot read
           --> spec.data.c
           = help: read it and send the value
     "#]]

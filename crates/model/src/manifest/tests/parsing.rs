@@ -142,7 +142,7 @@ fn substitutes_variables() {
           |
         5 |   vars: {name: {default: hello}, host: {}, count: {default: 2}}
           |                                  ^^^^ no default, and none was given
-          = help: give it one: --var host=VALUE, or host: {default: VALUE}
+          = help: set a value: --var host=VALUE, or host: {default: VALUE}
 
         error[E0103]: `reuse.sandboxes` of component `web` must be a whole number, and this is `many`
           --> app.yaml:10:26
@@ -169,12 +169,12 @@ fn rejects_undeclared_variables() {
           |                       ^^^^^^^^^^^^^ not declared
           = help: did you mean ${var.host}?
 
-        error[E0106]: `${var.` opens a variable whose name does not end
+        error[E0106]: `${var.` starts a variable reference that is not closed
          --> app.yaml:9:44
           |
         9 |       routes: [{host: "${var.hots}", path: "${var."}]
           |                                            ^^^^^^^^
-          = help: write ${var.NAME}, or $${var. for the text itself
+          = help: write ${var.NAME}, or $${var. for the literal text
 
         error[E0111]: the variable `quux` is not declared under `spec.vars`
           --> app.yaml:10:25
@@ -194,7 +194,7 @@ fn limits_size_of_substituted_variables() {
         "x".repeat(100_000)
     );
     let output = outcome(&text, None, &[]);
-    assert!(output.contains("error[E0108]: with its variables written out"), "{output}");
+    assert!(output.contains("error[E0108]: with its variables expanded"), "{output}");
 }
 
 #[test]
@@ -265,7 +265,7 @@ fn limits_size_of_merged_defaults() {
         "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: a}}\nspec:\n  defaults: {{args: [{args}]}}\n  components:\n{components}"
     );
     let output = outcome(&text, None, &[]);
-    assert!(output.contains("error[E0108]: `spec.defaults` written out for 60 components"), "{output}");
+    assert!(output.contains("error[E0108]: `spec.defaults` expanded for 60 components"), "{output}");
 }
 
 #[test]
@@ -320,17 +320,17 @@ fn overlay_errors_point_to_overlay() {
     "#]]
     .assert_eq(&outcome(&base, Some("spec: {components: {web: {scale: {replicas: many}}}}\n"), &[]));
     expect![[r#"
-        error[E0106]: the overlay's document `helo` fits no document below it
+        error[E0106]: the overlay's document `helo` matches no base document
          --> overlay.yaml:1:18
           |
         1 | metadata: {name: helo}
-          |                  ^^^^ nothing to lay it on
+          |                  ^^^^ no matching base document
           = help: did you mean `hello`?
     "#]]
     .assert_eq(&outcome(&base, Some("metadata: {name: helo}\n"), &[]));
     let two = format!("{base}---\n{}", base.replace("hello", "other"));
     expect![[r#"
-        error[E0105]: the overlay's document fits several documents below it
+        error[E0105]: the overlay's document matches several base documents
          --> overlay.yaml:1:1
           |
         1 | spec: {}
@@ -391,7 +391,7 @@ fn validates_canonical_app_json() {
     "#]]
     .assert_eq(&refused(&|value| web(value, "scale", serde_json::json!({"replicas": 5_000}))));
     expect![[r#"
-        error[E0106]: the source of component `web` is the file `./a.wasm`, and a server reads no files
+        error[E0106]: the source of component `web` is the file `./a.wasm`, but a server cannot read local files
           --> spec.components.web.source
           = help: upload the file and send its digest: sha256:…
     "#]]
@@ -405,7 +405,7 @@ fn validates_canonical_app_json() {
     expect![[r#"
         error[E0106]: `resources.memory` of component `web` is 1
           --> spec.components.web.resources.memory
-          = help: one sandbox may have 1Mi to 256Mi, which is all that its instance has
+          = help: one sandbox may have 1Mi to 256Mi, which is the memory limit of its instance
     "#]]
     .assert_eq(&refused(&|value| value["spec"]["components"]["web"]["resources"]["memory"] = 1.into()));
     let large = |value: &mut serde_json::Value, memory: u64| {
@@ -415,14 +415,14 @@ fn validates_canonical_app_json() {
     expect![[r#"
         error[E0106]: `resources.memory` of component `web` is 5Gi
           --> spec.components.web.resources.memory
-          = help: write at most 4Gi, all that a guest can name
+          = help: write at most 4Gi, the address space of a guest
     "#]]
     .assert_eq(&refused(&|value| large(value, 5 << 30)));
     assert!(refused(&|value| large(value, 4 << 30)).contains("memory: 4Gi"), "a node takes as much");
     let canonical = expect![[r#"
         error[E0106]: `routes[0]` of component `web` is not in canonical form
           --> spec.components.web.routes[0]
-          = help: host and header names in lower case, methods in upper case, sorted and once each; no `https` that follows from `tls`
+          = help: host and header names in lower case, methods in upper case, sorted and without duplicates; no `https` that follows from `tls`
     "#]];
     canonical.assert_eq(&refused(&|value| value["spec"]["components"]["web"]["routes"][0]["host"] = "A.com".into()));
     canonical.assert_eq(&refused(&|value| value["spec"]["components"]["web"]["routes"][0]["https"] = "both".into()));

@@ -32,7 +32,7 @@ fn rules_are_printed_as_written() {
 fn wrong_rules_get_one_error_with_a_remedy() {
     let many = format!("placement: {{antiAffinity: [{}]}}", ["other/db"; 65].join(", "));
     for (fields, message, help) in [
-        ("placement: {spread: [zone, zone]}", "has a word twice", "at most once"),
+        ("placement: {spread: [zone, zone]}", "has a duplicate entry", "at most once"),
         ("placement: {spread: [rack]}", "must be one of node, zone, region", "help"),
         ("placement: {affinity: [dbb]}", "names `dbb`, and the app has no such component", "did you mean `db`?"),
         ("placement: {antiAffinity: [hello/users]}", "the app has no such component", "APP/COMPONENT"),
@@ -41,13 +41,13 @@ fn wrong_rules_get_one_error_with_a_remedy() {
         ("placement: {affinity: [db], antiAffinity: [hello/db]}", "`antiAffinity` keeps the two apart", "remove one"),
         ("placement: {tolerations: [{key: team=db}]}", "`team=db` is not the key of a taint", "{key: team, value: db}"),
         ("placement: {priority: 1001}", "it must be 0 to 1000", "help"),
-        ("placement: {spread: [zone]}, scale: {perNode: true}", "exclude each other", "no node to prefer"),
-        ("placement: {regions: all}, scale: {perNode: true}", "exclude each other", "no node to prefer"),
-        ("placement: {regions: load, spread: [region]}", "exclude each other", "both choose the regions"),
-        ("links: {store: {a: {to: s, bucket: b, maxAge: 1m}}}", "needs `reads: local`", "other reads have every acknowledged write"),
+        ("placement: {spread: [zone]}, scale: {perNode: true}", "are mutually exclusive", "no node to prefer"),
+        ("placement: {regions: all}, scale: {perNode: true}", "are mutually exclusive", "no node to prefer"),
+        ("placement: {regions: load, spread: [region]}", "are mutually exclusive", "both choose the regions"),
+        ("links: {store: {a: {to: s, bucket: b, maxAge: 1m}}}", "needs `reads: local`", "other reads always see every acknowledged write"),
         ("links: {store: {a: {to: s, bucket: b, reads: local, maxAge: 1s}}}", "maxAge` of component `web` is 1s", "5s or more"),
         ("resources: {cpu: 0}", "`resources.cpu` of component `web` is 0", "write 1m to 1024"),
-        (&many, "has 65 entries, and at most 64 fit", "one label or taint"),
+        (&many, "has 65 entries, and the limit is 64", "one label or taint"),
     ] {
         let output = with(fields);
         assert_eq!(output.matches("error[").count(), 1, "{output}");

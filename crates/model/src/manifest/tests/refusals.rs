@@ -32,7 +32,7 @@ fn unknown_field_error_suggests_similar_name() {
              --> app.yaml:6:64
               |
             6 |     web: {source: ./a.wasm, rotues: [], replicas: 2, image: x, quux: 1}
-              |                                                                ^^^^ not a field of this
+              |                                                                ^^^^ unknown field
               = help: the fields are source, upstream, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
         "#]],
     );
@@ -70,8 +70,8 @@ fn unknown_field_error_suggests_similar_name() {
          --> app.yaml:7:9
           |
         7 |     b: {<<: *a}
-          |         ^^ merge keys are not read
-          = help: say once what all components share: spec: {defaults: {…}}
+          |         ^^ merge keys are not supported
+          = help: put shared settings in defaults: spec: {defaults: {…}}
     "#]],
     );
 }
@@ -86,8 +86,8 @@ fn rejects_yaml_merge_keys() {
               --> app.yaml:10:9
                |
             10 |         <<: *env
-               |         ^^ merge keys are not read
-               = help: say once what all components share: spec: {defaults: {…}}
+               |         ^^ merge keys are not supported
+               = help: put shared settings in defaults: spec: {defaults: {…}}
         "#]],
     );
     let config = |inside: &str| format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: &all {{name: a}}\n{inside}");
@@ -101,7 +101,7 @@ fn rejects_yaml_merge_keys() {
     ] {
         let refused = outcome(&text, None, &[]);
         assert_eq!(refused.matches("error[").count(), 1, "{refused}");
-        assert!(refused.contains("merge keys are not read") && refused.contains(&format!("app.yaml:{line}:")), "{refused}");
+        assert!(refused.contains("merge keys are not supported") && refused.contains(&format!("app.yaml:{line}:")), "{refused}");
     }
     assert!(!outcome(&app("env: {\"<<\": text}\n"), None, &[]).contains("error["), "it may be an ordinary key");
 }
@@ -290,7 +290,7 @@ fn wrong_type_error_shows_correct_syntax() {
               |
             6 |     web: {source: ./a.wasm, env: {A: }, scale: 3, routes: {host: a.localhost}}
               |                                    ^ expected text
-              = help: for the empty text write A: ""
+              = help: for an empty string write A: ""
 
             error[E0103]: `scale` of component `web` must be a map of replicas, min, max, target, …, and this is the number 3
              --> app.yaml:6:48
@@ -414,12 +414,12 @@ fn out_of_range_error_shows_range() {
               |                                                ^^ out of range
               = help: write a whole number, 1 to 1000000
 
-            error[E0106]: `A=B` cannot name an environment variable
+            error[E0106]: `A=B` is not a valid environment variable name
              --> app.yaml:6:59
               |
             6 |     web: {source: ./a.wasm, reuse: {sandboxes: -1}, env: {"A=B": x}, resources: {memory: 64MB, cpu: lots}}
               |                                                           ^^^^^
-              = help: a name has no `=`
+              = help: a name cannot contain `=`
 
             error[E0106]: `resources.memory` of component `web`: `64MB` is not a size
              --> app.yaml:6:90
@@ -428,12 +428,12 @@ fn out_of_range_error_shows_range() {
               |                                                                                          ^^^^ invalid
               = help: write a whole number and Ki, Mi, Gi (or k, M, G): 64Mi
 
-            error[E0106]: `resources.cpu` of component `web`: `lots` is not an amount of processor
+            error[E0106]: `resources.cpu` of component `web`: `lots` is not a CPU quantity
              --> app.yaml:6:101
               |
             6 |     web: {source: ./a.wasm, reuse: {sandboxes: -1}, env: {"A=B": x}, resources: {memory: 64MB, cpu: lots}}
               |                                                                                                     ^^^^ invalid
-              = help: write thousandths of a core, or cores: 250m, 1, 0.5
+              = help: write millicores or cores: 250m, 1, 0.5
         "#]],
     );
     let names = "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {name: Hello_World, namespace: -a, labels: {\"a b\": c}}\nspec:\n  components:\n    \
@@ -462,7 +462,7 @@ fn out_of_range_error_shows_range() {
               |                                                       ^^^^^
               = help: use letters, digits, `-`, `_`, `.` and `/`
 
-            error[E0106]: `Web_1` cannot name an entry of `spec.components`
+            error[E0106]: `Web_1` is not a valid name for an entry of `spec.components`
              --> app.yaml:6:5
               |
             6 |     Web_1: {source: ./a.wasm}
@@ -477,7 +477,7 @@ fn rejects_mutually_exclusive_fields() {
     check(
         &hello("{source: ./a.wasm, scale: {replicas: 1, perNode: false}}"),
         expect![[r#"
-        error[E0112]: `replicas` and `perNode` of `scale` of component `web` exclude each other
+        error[E0112]: `replicas` and `perNode` of `scale` of component `web` are mutually exclusive
          --> app.yaml:6:50
           |
         6 |     web: {source: ./a.wasm, scale: {replicas: 1, perNode: false}}
@@ -510,9 +510,9 @@ fn rejects_file_below_a_file() {
     let digest = format!("sha256:{}", "0".repeat(64));
     for (files, expected) in [
         ("{from: ./x, to: /x}, {from: DIGEST, to: /x/y}", "kind: App"),
-        ("{from: DIGEST, to: /x}, {from: DIGEST, to: /x/y}", "`files[1]` of component `web` stands at `/x/y`, inside the file /x"),
-        ("{from: ./a, to: /x/y/z}, {from: DIGEST, to: /x}", "`files[0]` of component `web` stands at `/x/y/z`, inside the file /x"),
-        ("{from: DIGEST, to: /x/}", "`files[0]` of component `web` stands at `/x/`, a directory"),
+        ("{from: DIGEST, to: /x}, {from: DIGEST, to: /x/y}", "`files[1]` of component `web` is mounted at `/x/y`, inside the file /x"),
+        ("{from: ./a, to: /x/y/z}, {from: DIGEST, to: /x}", "`files[0]` of component `web` is mounted at `/x/y/z`, inside the file /x"),
+        ("{from: DIGEST, to: /x/}", "`files[0]` of component `web` is mounted at `/x/`, a directory"),
     ] {
         let text = hello(&format!("{{source: ./a.wasm, files: [{}]}}", files.replace("DIGEST", &digest)));
         let output = outcome(&text, None, &[]);
@@ -532,7 +532,7 @@ fn validates_health_checks_and_node_selectors() {
               |
             6 |     web: {source: ./a.wasm, health: {http: {path: health, interval: 1ms, timeout: 2h}}, placement: {nodeSelector: {"a b": c}, priority: 3}}
               |                                                   ^^^^^^ invalid
-              = help: write a path like /health, in visible ASCII; anything else as %XX
+              = help: write a path like /health, in visible ASCII; encode other characters as %XX
 
             error[E0106]: `health.http.interval` of component `web` is 1ms
              --> app.yaml:6:69

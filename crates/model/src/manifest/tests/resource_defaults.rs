@@ -96,7 +96,7 @@ fn resource_conflict_names_both_sources() {
               |
             7 |     web: {source: ./a.wasm, resources: {memory: 200Mi}}
               |                                                 ^^^^^
-              = help: one sandbox may have 1Mi to 100Mi, which is all that its instance has by `limits` of the Namespace `team`: write a larger `instanceMemory` beside it
+              = help: one sandbox may have 1Mi to 100Mi, which is the memory limit of its instance by `limits` of the Namespace `team`: also raise `instanceMemory`
         "#]],
     );
     check(
@@ -108,7 +108,7 @@ fn resource_conflict_names_both_sources() {
               |
             7 |     web: {source: ./a.wasm, resources: {instanceMemory: 90Mi}}
               |                                                         ^^^^
-              = help: one sandbox has 100Mi by `limits` of the Namespace `team`: write at least that, or a smaller `memory` beside it
+              = help: one sandbox has 100Mi by `limits` of the Namespace `team`: set at least that amount, or also lower `memory`
         "#]],
     );
     check(
@@ -120,7 +120,7 @@ fn resource_conflict_names_both_sources() {
               |
             7 |     web: {source: ./a.wasm, resources: {memory: 300Mi}}
               |                                                 ^^^^^
-              = help: one sandbox may have 1Mi to 256Mi, which is all that its instance has by default: write a larger `instanceMemory` beside it
+              = help: one sandbox may have 1Mi to 256Mi, which is the memory limit of its instance by default: also raise `instanceMemory`
         "#]],
     );
     // With the limit of the namespace it would have been wrong, and the component sets another.
@@ -139,7 +139,7 @@ fn rejects_invalid_namespace_limits() {
               |
             4 | spec: {limits: {memory: 1Gi, timeout: 2h, cpu: 2, maxInFlight: 0}}
               |                         ^^^
-              = help: one sandbox may have 1Mi to 256Mi, which is all that its instance has by default: write a larger `instanceMemory` beside it
+              = help: one sandbox may have 1Mi to 256Mi, which is the memory limit of its instance by default: also raise `instanceMemory`
 
             error[E0106]: `spec.limits.timeout` is 2h
              --> app.yaml:4:39
@@ -164,7 +164,7 @@ fn rejects_invalid_namespace_limits() {
               |
             4 | spec: {limits: {instanceMemory: 32Mi}}
               |                                 ^^^^
-              = help: one sandbox has 64Mi by default: write at least that, or a smaller `memory` beside it
+              = help: one sandbox has 64Mi by default: set at least that amount, or also lower `memory`
         "#]],
     );
 }

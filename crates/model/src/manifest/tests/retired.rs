@@ -147,7 +147,7 @@ fn suggestions_leave_out_retired_fields() {
          --> app.yaml:7:13
           |
         7 |   rollout: {deadlin: 5m}
-          |             ^^^^^^^ not a field of this
+          |             ^^^^^^^ unknown field
           = help: the fields are strategy, steps, watch, gate, autoRollback
     "#]],
     );
@@ -158,7 +158,7 @@ fn suggestions_leave_out_retired_fields() {
          --> app.yaml:6:37
           |
         6 |     web: {source: ./a.wasm, scale: {rps: 5}}
-          |                                     ^^^ not a field of this
+          |                                     ^^^ unknown field
           = help: the fields are replicas, min, max, target, stabilize, perNode
     "#]],
     );
@@ -180,7 +180,7 @@ fn warns_about_defaults_that_promise_what_does_not_happen() {
         &rolled_out("{maxSurge: 25%, healthyAfter: 1s, deadline: 5m}"),
         expect![[r#"
         E0107 `spec.rollout.maxSurge` is retired and has no effect: a new revision starts all its instances at once, beside the old ones
-          remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room
+          remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity
         E0107 `spec.rollout.healthyAfter` is retired and has no effect: an instance counts as soon as it is ready
           remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long
         E0107 `spec.rollout.deadline` is retired and has no effect: a rollout that makes no progress keeps waiting, and does not fail
@@ -190,23 +190,23 @@ fn warns_about_defaults_that_promise_what_does_not_happen() {
     check_warnings(
         &manifest("Scale", "tolerance: 10%, idleAfter: 60s, stabilize: {down: 5m}"),
         expect![[r#"
-        E0107 `scale.tolerance` of component `web` is retired and has no effect: the margin around the target is built in, and is no fixed share
+        E0107 `scale.tolerance` of component `web` is retired and has no effect: the margin around the target is built in, and is not a fixed percentage
           remove it: the number of instances has a margin built in, and `stabilize.down` delays scaling down
-        E0107 `scale.idleAfter` of component `web` is retired and has no effect: `stabilize.down` counts, which is 5m
+        E0107 `scale.idleAfter` of component `web` is retired and has no effect: `stabilize.down` applies instead, which is 5m
           remove it
     "#]],
     );
     check_warnings(
         &manifest("Route", "retry: {attempts: 2}"),
         expect![[r#"
-        E0107 `routes[1].retry` of component `web` is retired and has no effect: the gateway retries by fixed rules, which have other attempts and no budget
+        E0107 `routes[1].retry` of component `web` is retired and has no effect: the gateway retries by fixed rules, with a different number of attempts and no retry budget
           remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client
     "#]],
     );
     check_warnings(
         &(hello("{source: ./a.wasm}") + "  defaults: {scale: {tolerance: 10%}}\n"),
         expect![[r#"
-        E0107 `scale.tolerance` of component `web` is retired and has no effect: the margin around the target is built in, and is no fixed share
+        E0107 `scale.tolerance` of component `web` is retired and has no effect: the margin around the target is built in, and is not a fixed percentage
           remove it: the number of instances has a margin built in, and `stabilize.down` delays scaling down
     "#]],
     );

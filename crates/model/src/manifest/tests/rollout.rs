@@ -80,7 +80,7 @@ fn rejects_wrong_steps() {
         ],
         expect![[r#"
             E0106 step 2 of `spec.rollout` falls from 50 to 10 percent
-              write 50 or more; each weight is the whole share
+              write 50 or more; each weight is the total percentage, not an increment
             E0106 `spec.rollout.steps[1].weight` is 101, and it must be 0 to 100
               write a whole number, 0 to 100
             E0105 `spec.rollout.steps[1]` has no `weight`
@@ -89,7 +89,7 @@ fn rejects_wrong_steps() {
               write   strategy: canary   or remove `steps`
             E0106 `spec.rollout` has `steps`, which only a canary follows
               write   strategy: canary   or remove `steps`
-            E0106 `spec.rollout` has 21 steps, and at most 20 fit
+            E0106 `spec.rollout` has 21 steps, and the limit is 20
               write fewer steps with longer holds
         "#]],
     );
@@ -115,7 +115,7 @@ fn rejects_values_out_of_range() {
               write 0% to 100%
             E0106 `spec.rollout.gate.errors` is 1000%
               write 0% to 100%
-            E0103 `spec.rollout.gate.errors` must be a share like 20%, and this is the number 5
+            E0103 `spec.rollout.gate.errors` must be a percentage like 20%, and this is the number 5
             E0106 `spec.rollout.gate.factor` is 0, and it must be 1 to 1000000
               write a whole number, 1 to 1000000
             E0106 `spec.rollout.gate.requests` is 0, and it must be 1 to 1000
@@ -134,7 +134,7 @@ fn rejects_other_strategies() {
         &["{strategy: recreate}", "{strategy: recreat}", "{strategy: bluegreen}"],
         expect![[r#"
         E0107 the value `recreate` of `spec.rollout.strategy` is retired
-          write   strategy: rolling   which needs no extra room: on a full node a new instance takes over the memory of an old one
+          write   strategy: rolling   which needs no extra capacity: on a full node a new instance takes over the memory of an old one
         E0106 `spec.rollout.strategy` is `recreat`, and it must be one of rolling, canary, blueGreen
           write one of rolling, canary, blueGreen
         E0106 `spec.rollout.strategy` is `bluegreen`, and it must be one of rolling, canary, blueGreen

@@ -52,7 +52,7 @@ fn validates_routes() {
           |
         6 |     web: {source: ./hello.wasm, routes: [{host: "a.com:8080", path: v1, rewrite: "/a?b", timeout: 0s, idleTimeout: 2d, maxBody: 1Ti}]}
           |                                                                                  ^^^^^^ invalid
-          = help: a path holds no query and no fragment
+          = help: a path cannot contain a query or a fragment
 
         error[E0106]: `timeout: 0s` is out of range in a route of component `web`
          --> app.yaml:6:99
@@ -84,28 +84,28 @@ fn validates_routes() {
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, path: "/v1/*", methods: ["G T", connect], headers: {host: b, X-Forwarded-For: c, "a b": d}}]}
               |                                                              ^^^^^^^ invalid
-              = help: a path is a prefix by itself: /v1 matches /v1/…; write no `*`
+              = help: a path is already a prefix: /v1 matches /v1/…; remove the `*`
 
-            error[E0106]: `routes[0].methods[0]` of component `web` is `G T`, which no route can take
+            error[E0106]: `routes[0].methods[0]` of component `web` is `G T`, which a route cannot match
              --> app.yaml:6:81
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, path: "/v1/*", methods: ["G T", connect], headers: {host: b, X-Forwarded-For: c, "a b": d}}]}
               |                                                                                 ^^^^^ invalid
-              = help: write GET, POST and the like
+              = help: write a method such as GET or POST
 
-            error[E0106]: `routes[0].methods[1]` of component `web` is `connect`, which no route can take
+            error[E0106]: `routes[0].methods[1]` of component `web` is `connect`, which a route cannot match
              --> app.yaml:6:88
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, path: "/v1/*", methods: ["G T", connect], headers: {host: b, X-Forwarded-For: c, "a b": d}}]}
               |                                                                                        ^^^^^^^ invalid
-              = help: remove it: the gateway is no tunnel
+              = help: remove it: the gateway does not support tunneling
 
             error[E0106]: the header `x-forwarded-for` cannot be matched in a route of component `web`
              --> app.yaml:6:98
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, path: "/v1/*", methods: ["G T", connect], headers: {host: b, X-Forwarded-For: c, "a b": d}}]}
               |                                                                                                  ^^^^^^^ invalid
-              = help: the gateway writes it itself
+              = help: the gateway sets this header
 
             error[E0106]: the header `host` cannot be matched in a route of component `web`
              --> app.yaml:6:108
@@ -153,11 +153,11 @@ fn header_names_are_case_insensitive() {
     check(
         &routed("[{host: a.com, headers: {X-A: \"1\", x-a: \"2\"}}]"),
         expect![[r#"
-        error[E0104]: `X-A` and `x-a` are one header in a route of component `web`
+        error[E0104]: `X-A` and `x-a` are the same header in a route of component `web`
          --> app.yaml:6:76
           |
         6 |     web: {source: ./hello.wasm, routes: [{host: a.com, headers: {X-A: "1", x-a: "2"}}]}
-          |                                                                            ^^^ the same in another case
+          |                                                                            ^^^ differs only in case
           = help: keep one of them
     "#]],
     );
@@ -172,7 +172,7 @@ fn route_tls_is_off_or_references_secret() {
              --> app.yaml:6:61
               |
             6 |     web: {source: ./hello.wasm, routes: [{host: a.com, tls: cert}, {host: b.com, tls: {}}, {host: c.com, tls: {secret: }}]}
-              |                                                             ^^^^ not one of the words
+              |                                                             ^^^^ not an allowed value
               = help: write off, auto or {secret: NAME}
 
             error[E0105]: `routes[1].tls` of component `web` is empty
@@ -200,7 +200,7 @@ fn rejects_colliding_routes() {
     check(
         text,
         expect![[r#"
-        error[E0401]: `routes[1]` of component `b` matches the same as `routes[0]` of component `a`: a.com/
+        error[E0401]: `routes[1]` of component `b` matches the same requests as `routes[0]` of component `a`: a.com/
           --> app.yaml:11:17
            |
         11 |         - host: A.com

@@ -55,7 +55,7 @@ fn rejects_invalid_scale_with_help() {
         ("{min: 1, max: 6, target: {concurrency: 50%}, stabilize: {down: 30s}}", ""),
         ("{min: 7, max: 6}", "`scale.min` of component `web` is 7, above its `max` of 6"),
         ("{min: 1, target: {concurrency: 500}}", "`scale.target.concurrency` of component `web` is 500"),
-        ("{replicas: 2, min: 1}", "`replicas` and `min` of `scale` of component `web` exclude each other"),
+        ("{replicas: 2, min: 1}", "`replicas` and `min` of `scale` of component `web` are mutually exclusive"),
         ("{min: 1, target: {rps: 50}}", "`scale.target.rps` of component `web` is retired"),
         ("{perNode: true}", ""),
     ] {
@@ -83,10 +83,10 @@ fn validates_then_rejects_unsupported_kinds() {
              --> app.yaml:9:14
               |
             9 | spec: {type: apiKey, data: {keys: {fromFile: ./a, fromEnv: B}}}
-              |              ^^^^^^ not one of the words
+              |              ^^^^^^ not an allowed value
               = help: did you mean `apiKeys`?
 
-            error[E0112]: `fromFile` and `fromEnv` of `spec.data.keys` exclude each other
+            error[E0112]: `fromFile` and `fromEnv` of `spec.data.keys` are mutually exclusive
              --> app.yaml:9:51
               |
             9 | spec: {type: apiKey, data: {keys: {fromFile: ./a, fromEnv: B}}}
@@ -105,21 +105,21 @@ fn large_manifest_reports_unsupported_fields() {
           |
         6 |   rollout: {maxSurge: 1, autoRollback: true}
           |             ^^^^^^^^ no longer part of the format
-          = help: remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra room
+          = help: remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity
 
         error[E0107]: `links.wasi:keyvalue` of component `api` is retired
           --> app.yaml:18:9
            |
         18 |         wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: read}}
            |         ^^^^^^^^^^^^^ no longer part of the format
-           = help: write `store` in its place
+           = help: write `store` instead
 
         error[E0107]: `links.shoal:messaging` of component `api` is retired
           --> app.yaml:19:9
            |
         19 |         shoal:messaging: {telemetry: {to: telemetry, topics: [positions]}}
            |         ^^^^^^^^^^^^^^^ no longer part of the format
-           = help: write `queue` in its place
+           = help: write `queue` instead
 
         error[E0107]: `triggers.messages.group` of component `processor` is retired
           --> app.yaml:27:64
@@ -133,7 +133,7 @@ fn large_manifest_reports_unsupported_fields() {
            |
         28 |       links: {wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: write}}}
            |               ^^^^^^^^^^^^^ no longer part of the format
-           = help: write `store` in its place
+           = help: write `store` instead
 
         error[E0107]: `scale.target.queueLag` of component `processor` is retired
           --> app.yaml:29:41

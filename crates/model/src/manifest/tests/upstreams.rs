@@ -80,7 +80,7 @@ fn fields_without_effect_are_refused() {
     ] {
         check_refused(&format!("{UPSTREAM}, {field}"), "would have no effect");
     }
-    check_refused(&format!("{UPSTREAM}, source: ./a.wasm"), "exclude each other");
+    check_refused(&format!("{UPSTREAM}, source: ./a.wasm"), "are mutually exclusive");
 }
 
 #[test]

@@ -207,7 +207,7 @@ async fn explains_failed_orders_and_orders_again_when_the_cluster_changes() {
 
     pebble.balancer.mode.send_replace(Mode::Elsewhere);
     node.apply(&issuer(&pebble.directory, "ops")).expect(0);
-    check_has(&until_why(&node, HOST, "the issuer said").await, &["404", "(unauthorized)", "the next one is at", "port 80"]);
+    check_has(&until_why(&node, HOST, "the issuer said").await, &["404", "(unauthorized)", "the next attempt is at", "port 80"]);
     check_has(&words(&node.shoal(&["events"]).expect(0)), &["CertificateFailed", "(unauthorized)"]);
     let metrics = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;
     assert!(metrics.contains("shoal_acme_orders_failed_total ") && !metrics.contains("shoal_acme_orders_failed_total 0"), "{metrics}");
@@ -365,5 +365,5 @@ async fn a_busy_issuer_is_asked_again_when_it_says() {
     node.apply(&auto("shop")).expect(0);
     let said = until_why(&node, HOST, "too many (rateLimited)").await;
     let time = said.split("takes no order before ").nth(1).and_then(|rest| rest.split(';').next()).expect(&said);
-    check_has(&said, &[&format!("the next one is at {time}"), "wait: the issuer"]);
+    check_has(&said, &[&format!("the next attempt is at {time}"), "wait: the issuer"]);
 }
