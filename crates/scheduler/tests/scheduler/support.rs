@@ -168,11 +168,11 @@ impl TestCluster {
         self.apply(command)
     }
 
-    /// Another `version` gives another revision.
+    /// Another `version` gives another revision. A component with the name `upstream` is an upstream.
     pub fn deploy(&mut self, app: &AppId, version: u8, components: &[TestComponent]) -> Result<Applied, Refused> {
         let component = |component: &TestComponent| ComponentSpecV1 {
             name: component.name.parse().expect("a name"),
-            digest: Digest([version; 32]),
+            digest: if component.name == "upstream" { model::upstream::UPSTREAM_DIGEST } else { Digest([version; 32]) },
             replicas: component.replicas,
             instance_memory_bytes: component.memory,
             cpu_millis: self.rules.get(&component.name).and_then(|rules| rules.get("cpu")?.as_u64()).map_or(100, |millis| millis as u32),
