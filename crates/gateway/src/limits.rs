@@ -81,9 +81,6 @@ pub const ACCESS_PATH_BYTES_MAX: usize = 1024;
 /// Clients whose rate limits a gateway remembers, in less than 8 MiB. Those that were not seen for longest start anew.
 pub const RATE_KEYS_MAX: usize = 100_000;
 
-/// Bytes of a JSON Web Token. Those with many groups have some kilobytes.
-pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
-
 /// How far the clock of an issuer may differ from ours.
 pub const TOKEN_SKEW_SECONDS: u64 = 60;
 

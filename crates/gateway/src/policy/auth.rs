@@ -5,12 +5,12 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc};
 use data_encoding::BASE64URL_NOPAD;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use ring::digest::{SHA256, digest};
+use web_token::Unverified;
 
 use super::{
     cors::{self, Cors},
     issuer_keys::IssuerKeys,
     jwt::{self, JwtAuth},
-    token::Unverified,
 };
 use crate::{
     refusal::{Refusal, Unauthorized},

@@ -8,8 +8,8 @@ use std::{
 
 use serde_json::Value;
 use tokio::sync::watch;
+use web_token::{Claims, Key, Unverified};
 
-use super::token::{Claims, Key, Unverified};
 use crate::limits::{ISSUER_FAILURES_OF_A_RELEASE, ISSUER_KEYS_MAX, TOKEN_KEYS_TRIED_MAX, VERIFIED_TOKEN_BYTES_MAX};
 
 /// The public keys of one issuer, shared by its routes and their tables.

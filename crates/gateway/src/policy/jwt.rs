@@ -3,11 +3,9 @@
 use std::{sync::Arc, time::SystemTime};
 
 use model::policy::Jwt;
+use web_token::{Claims, ParseError, Unverified};
 
-use super::{
-    issuer_keys::IssuerKeys,
-    token::{Claims, Unverified},
-};
+use super::issuer_keys::IssuerKeys;
 use crate::{
     limits::TOKEN_SKEW_SECONDS,
     refusal::{Refusal, Unauthorized},
@@ -27,7 +25,7 @@ impl JwtAuth {
         if let Some(claims) = keys.as_ref().and_then(|keys| keys.recall(token)) {
             return Ok(self.check(&claims).map(|()| claims)?);
         }
-        let (parsed, keys) = (Unverified::parse(token)?, keys.ok_or(Refusal::NoKeys)?);
+        let (parsed, keys) = (Unverified::parse(token).map_err(unauthorized)?, keys.ok_or(Refusal::NoKeys)?);
         self.check(&parsed.claims)?;
         Ok(keys.verify(token, parsed).ok_or(Unauthorized::Signature)?)
     }
@@ -42,6 +40,14 @@ impl JwtAuth {
             () if !claims.audiences.iter().any(is_own) => Err(Unauthorized::Audience),
             () => Ok(()),
         }
+    }
+}
+
+fn unauthorized(error: ParseError) -> Unauthorized {
+    match error {
+        ParseError::Malformed => Unauthorized::Malformed,
+        ParseError::Algorithm => Unauthorized::Algorithm,
+        ParseError::Claims => Unauthorized::Claims,
     }
 }
 

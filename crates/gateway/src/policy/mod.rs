@@ -15,7 +15,6 @@ pub(crate) mod jwt;
 mod overrides;
 pub(crate) mod rate_limit;
 mod readings;
-mod token;
 
 use std::{net::IpAddr, sync::Arc};
 

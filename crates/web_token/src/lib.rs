@@ -1,4 +1,6 @@
-//! A JSON Web Token and a key of its issuer. `jsonwebtoken` reads their formats, and ring checks the signature. Pure.
+//! JSON Web Tokens and the public keys of their issuers. `jsonwebtoken` parses the formats, and ring verifies signatures.
+//!
+//! Does no I/O and reads no clock: callers fetch the keys, and check issuer, audience and time. Start with [`Unverified`].
 
 use http::HeaderValue;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, jwk::Jwk};
@@ -6,39 +8,50 @@ use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPubli
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{limits::TOKEN_BYTES_MAX, refusal::Unauthorized};
+/// The maximum size of a token. Tokens with many groups have several kilobytes.
+pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error("it is not a signed JSON Web Token")]
+    Malformed,
+    #[error("its algorithm is not RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA")]
+    Algorithm,
+    #[error("it lacks one of the claims iss, aud and exp")]
+    Claims,
+}
 
 /// What a token says, which is true only if its signature is.
 #[derive(Debug)]
-pub(crate) struct Claims {
-    pub(crate) issuer: String,
-    pub(crate) audiences: Vec<String>,
-    pub(crate) subject: Option<HeaderValue>,
+pub struct Claims {
+    pub issuer: String,
+    pub audiences: Vec<String>,
+    pub subject: Option<HeaderValue>,
     /// In seconds since 1970, as `not_before`.
-    pub(crate) expires: u64,
-    pub(crate) not_before: u64,
+    pub expires: u64,
+    pub not_before: u64,
     /// All claims in base64url, as the token has them.
-    pub(crate) encoded: HeaderValue,
+    pub encoded: HeaderValue,
     /// The digest of the key that has signed it, once that is known.
-    pub(crate) signer: [u8; 32],
+    pub signer: [u8; 32],
 }
 
 /// A token whose signature is not checked yet.
-pub(crate) struct Unverified<'a> {
-    pub(crate) claims: Claims,
+pub struct Unverified<'a> {
+    pub claims: Claims,
     header: Header,
     signed: &'a [u8],
     signature: Vec<u8>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Key {
+pub struct Key {
     id: Option<String>,
     /// A key for RSA need not name one. No token can choose an algorithm of another kind of key.
     algorithm: Option<Algorithm>,
     key: DecodingKey,
     /// Of its numbers, so it is the same in every set.
-    pub(crate) digest: [u8; 32],
+    pub digest: [u8; 32],
 }
 
 #[derive(Deserialize)]
@@ -84,11 +97,11 @@ fn is_rsa(algorithm: Algorithm) -> bool {
 }
 
 impl<'a> Unverified<'a> {
-    pub(crate) fn parse(token: &'a [u8]) -> Result<Self, Unauthorized> {
+    pub fn parse(token: &'a [u8]) -> Result<Self, ParseError> {
         let header = (token.len() <= TOKEN_BYTES_MAX).then(|| jsonwebtoken::decode_header(token).ok()).flatten();
-        let header = header.filter(|header| header.crit.is_none()).ok_or(Unauthorized::Malformed)?;
-        scheme(header.alg).ok_or(Unauthorized::Algorithm)?;
-        let [_, claims, signature] = token.split(|byte| *byte == b'.').collect::<Vec<_>>()[..] else { return Err(Unauthorized::Malformed) };
+        let header = header.filter(|header| header.crit.is_none()).ok_or(ParseError::Malformed)?;
+        scheme(header.alg).ok_or(ParseError::Algorithm)?;
+        let [_, claims, signature] = token.split(|byte| *byte == b'.').collect::<Vec<_>>()[..] else { return Err(ParseError::Malformed) };
         Ok(Self {
             claims: Claims::parse(claims)?,
             header,
@@ -97,13 +110,18 @@ impl<'a> Unverified<'a> {
         })
     }
 
-    pub(crate) fn names(&self, key: &Key) -> bool {
+    /// Identifies the token. Excludes the signature, because anyone can turn a valid ECDSA signature into a second valid signature.
+    pub fn digest(&self) -> [u8; 32] {
+        model::id::Digest::of(self.signed).0
+    }
+
+    pub fn names(&self, key: &Key) -> bool {
         let Header { alg, kid, .. } = &self.header;
         key.algorithm.map_or(is_rsa(*alg), |own| own == *alg) && (kid.is_none() || key.id.is_none() || key.id == *kid)
     }
 
     /// `key` is one that it [names](Self::names).
-    pub(crate) fn is_signed_by(&self, key: &Key) -> bool {
+    pub fn is_signed_by(&self, key: &Key) -> bool {
         match (scheme(self.header.alg), key.key.kind()) {
             (Some(Scheme::Rsa(parameters)), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 // Some issuers write the sign byte of the modulus, which ring refuses.
@@ -119,34 +137,39 @@ impl<'a> Unverified<'a> {
 }
 
 impl Claims {
-    fn parse(encoded: &[u8]) -> Result<Self, Unauthorized> {
-        let value = |text: &[u8]| HeaderValue::from_bytes(text).map_err(|_| Unauthorized::Malformed);
-        let claims: Registered = serde_json::from_slice(&decode(encoded)?).map_err(|_| Unauthorized::Malformed)?;
+    /// All claims as a JSON object.
+    pub fn to_json(&self) -> Value {
+        decode(self.encoded.as_bytes()).ok().and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default()
+    }
+
+    fn parse(encoded: &[u8]) -> Result<Self, ParseError> {
+        let value = |text: &[u8]| HeaderValue::from_bytes(text).map_err(|_| ParseError::Malformed);
+        let claims: Registered = serde_json::from_slice(&decode(encoded)?).map_err(|_| ParseError::Malformed)?;
         let audiences = match (claims.aud, claims.client_id) {
             (Some(Audience::Several(all)), _) => all,
             (Some(Audience::One(one)), _) | (None, Some(Value::String(one))) => vec![one],
-            (None, _) => return Err(Unauthorized::Claims),
+            (None, _) => return Err(ParseError::Claims),
         };
         let subject = match claims.sub {
             None => None,
             Some(Value::String(name)) => Some(value(name.as_bytes())?),
             // A larger number is rounded, and would name another user.
             Some(Value::Number(number)) if !number.is_f64() => Some(value(number.to_string().as_bytes())?),
-            Some(_) => return Err(Unauthorized::Malformed),
+            Some(_) => return Err(ParseError::Malformed),
         };
-        let (issuer, expires) = claims.iss.zip(claims.exp).ok_or(Unauthorized::Claims)?;
+        let (issuer, expires) = claims.iss.zip(claims.exp).ok_or(ParseError::Claims)?;
         let not_before = claims.nbf.unwrap_or_default().round() as u64;
         Ok(Self { issuer, audiences, subject, expires: expires.round() as u64, not_before, encoded: value(encoded)?, signer: [0; 32] })
     }
 }
 
-fn decode(part: &[u8]) -> Result<Vec<u8>, Unauthorized> {
-    data_encoding::BASE64URL_NOPAD.decode(part).map_err(|_| Unauthorized::Malformed)
+fn decode(part: &[u8]) -> Result<Vec<u8>, ParseError> {
+    data_encoding::BASE64URL_NOPAD.decode(part).map_err(|_| ParseError::Malformed)
 }
 
 impl Key {
     /// `None` for a key for encryption, or for another algorithm.
-    pub(crate) fn parse(json: &Value) -> Option<Self> {
+    pub fn parse(json: &Value) -> Option<Self> {
         let mut json = json.clone();
         for (_, number) in json.as_object_mut()?.iter_mut().filter(|(name, _)| ["n", "e", "x", "y"].contains(&name.as_str())) {
             // Some issuers write plain base64.
