@@ -61,7 +61,7 @@ pub struct Operation {
 }
 
 /// Paths without authentication.
-pub const OPEN_PATHS: [&str; 4] = ["/healthz", "/readyz", "/openapi.json", "/v1/version"];
+pub const OPEN_PATHS: [&str; 5] = ["/healthz", "/readyz", "/openapi.json", "/v1/version", v1::LOGIN_PATH];
 
 /// The OpenAPI document.
 pub fn document<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Value {
@@ -182,7 +182,7 @@ fn list(shape: Shape, schemas: &mut Map<String, Value>) -> Value {
     let name = format!("{}List", (shape.name)());
     let version = json!({"type": "integer", "minimum": 0, "description": "The log index of the list."});
     let next = json!({"type": "string", "description": "The value of `after` for the next page. Absent on the last page."});
-    let total = json!({"type": "integer", "minimum": 0, "description": "The items of all pages, on the first of several pages of nodes or instances."});
+    let total = json!({"type": "integer", "minimum": 0, "description": "The total number of items. Present on the first of several pages of nodes or instances."});
     let properties =
         json!({"resourceVersion": version, "total": total, "items": {"type": "array", "items": refer(shape, schemas)}, "next": next});
     let schema = json!({"type": "object", "required": ["resourceVersion", "items"], "properties": properties});

@@ -7,6 +7,7 @@ use crate::kinds::{
     common::Metadata,
     shape::{Shape, record, record_of},
 };
+use crate::login::{LOGIN_RULE, LoginRule};
 use crate::signature::{SIGNER, Signer};
 
 /// The name of the one Cluster.
@@ -29,15 +30,17 @@ pub struct Cluster {
 }
 
 record! {
-    /// What holds for the whole cluster. A field that is left out has its default again.
+    /// Cluster-wide settings. An omitted field is reset to its default.
     #[derive(Default)]
     pub CLUSTER "ClusterSpec" as ClusterSpec {
         /// The issuer of certificates for `tls: auto`.
         "acme": record_of!(ACME) => optional acme: Option<Acme>,
-        /// Addresses or networks of proxies whose forwarding headers are believed. `--trusted-proxies` replaces the list on its node.
+        /// Addresses or networks of proxies whose forwarding headers are trusted. `--trusted-proxies` replaces the list on its node.
         "trustedProxies": Shape::List(&Shape::Text) => optional trusted_proxies: Vec<String>,
-        /// Keys of cosign. A namespace that one of them covers runs only components that one of them has signed.
+        /// Cosign public keys. A namespace that these keys cover runs only components signed with one of its keys.
         "signatures": Shape::List(&Shape::Record(&SIGNER)) => optional signatures: Vec<Signer>,
+        /// Rules that exchange OpenID Connect ID tokens for short-lived API tokens. The first matching rule applies.
+        "logins": Shape::List(&Shape::Record(&LOGIN_RULE)) => optional logins: Vec<LoginRule>,
         /// Registries by host.
         "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the command line pulls `source: oci://…`, with the login of `docker login`"),
         /// Where logs and traces are sent.
@@ -51,9 +54,9 @@ record! {
     /// An issuer of certificates. The cluster agrees to its terms when it opens an account.
     #[derive(Default)]
     pub ACME "Acme" as Acme {
-        /// Whom it may write to.
+        /// The contact address of the account.
         "email": Shape::Text => optional email: Option<String>,
-        /// The URL of its ACME directory; left out, Let's Encrypt.
+        /// The URL of its ACME directory; by default, Let's Encrypt.
         "directory": Shape::Text => optional directory: Option<String>,
     }
 }

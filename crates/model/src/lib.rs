@@ -1,7 +1,7 @@
-//! The words of Shoal: ids, the kinds a manifest may hold, how they are parsed and what may be wrong with them.
+//! The data model: identifiers, manifest kinds, and their parsing and validation.
 //!
-//! Owns every name that users and crates share. Must never do I/O, read a clock, or know how anything is decided, stored, run or sent.
-//! Start with [`id`] for names, [`app`] for what a manifest means, [`manifest`] for how text becomes an app, [`problem`] for how bad input is reported.
+//! Defines the types that users and crates share. It does no I/O, reads no clock, and is independent of scheduling, storage and transport.
+//! Start with [`id`] for identifiers, [`app`] for the App type, [`manifest`] for the parser, and [`problem`] for error reports.
 
 #![warn(missing_docs)]
 
@@ -23,6 +23,7 @@ pub mod job;
 pub mod kinds;
 pub mod limits;
 pub mod links;
+pub mod login;
 pub mod machine_name;
 pub mod manifest;
 pub mod node_fault;

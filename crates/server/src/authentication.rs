@@ -22,21 +22,24 @@ use control::admission::{
 use model::{
     Code,
     id::{Timestamp, TokenId},
+    problem::chain,
 };
-use state::State as ClusterState;
+use state::{ApiTokenRecord, State as ClusterState};
 use transport::{ApiToken, TokenHash};
 
 use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
-    limits::{IDEMPOTENCY_KEY_BYTES_MAX, TOKEN_CHECK_EVERY},
+    limits::{IDEMPOTENCY_KEY_BYTES_MAX, READ_BARRIER_MAX, TOKEN_CHECK_EVERY},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
     raft::replica::Replica,
 };
 
 /// Name in the history for the local owner when the client sends none.
 pub(crate) const LOCAL_OWNER: &str = "local owner";
+
+const NEW_TOKEN_HELP: &str = "log in again with `shoal login`, or ask an admin for a new token";
 
 /// Authenticates a request.
 ///
@@ -75,10 +78,14 @@ pub(crate) fn authenticate(source: RequestSource, headers: &HeaderMap, state: &C
             Ok(caller)
         }
         None if matches!(source, RequestSource::OtherUser(_)) => Err(other_user_error(source)),
-        None if source == RequestSource::Proxy => {
-            Err(unauthorized("the request came through a proxy, and has no token", "send one; an admin makes it with   shoal token create"))
-        }
-        None => Err(unauthorized("the request has no token", "log in with   shoal login URL   or set SHOAL_TOKEN")),
+        None if source == RequestSource::Proxy => Err(unauthorized(
+            "the request came through a proxy, and has no token",
+            "send a token; an admin creates it with   shoal token create",
+        )),
+        None => Err(unauthorized(
+            "the request has no token",
+            "log in with   shoal login URL   or set SHOAL_TOKEN; in GitHub Actions, grant `id-token: write`",
+        )),
     }
 }
 
@@ -101,7 +108,7 @@ pub(crate) fn encode_caller(caller: &Caller) -> Vec<u8> {
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_HEADER) else { return Ok(None) };
     let text = value.to_str().ok().filter(|text| !text.is_empty() && text.len() <= IDEMPOTENCY_KEY_BYTES_MAX);
-    let wrong = || ApiError::new(Code::E0408, "the Idempotency-Key is empty, too long or not text", "send a random one, such as a UUID");
+    let wrong = || ApiError::new(Code::E0408, "the Idempotency-Key is empty, too long or not text", "send a random key, such as a UUID");
     text.map(|text| Some(text.to_owned())).ok_or_else(wrong)
 }
 
@@ -116,13 +123,17 @@ fn bearer_token(headers: &HeaderMap) -> Result<Option<ApiToken>, ApiError> {
         .map_err(|error| unauthorized(&format!("the token cannot be read: {error}"), "copy the complete token again"))
 }
 
+/// The record with the ID and the secret of `token`, even if it has expired.
+pub(crate) fn token_record<'a>(token: &ApiToken, state: &'a ClusterState) -> Option<&'a ApiTokenRecord> {
+    let record = state.api_token(&token.id.to_string().parse().ok()?)?;
+    (token.hash() == TokenHash::from_bytes(record.secret_hash)).then_some(record)
+}
+
 fn verify_token(token: &ApiToken, state: &ClusterState, now: Timestamp) -> Result<(TokenId, Principal), ApiError> {
-    let known = token.id.to_string().parse().ok().and_then(|id| state.api_token(&id));
     // The same message for an unknown id and a wrong secret, so that guessing reveals nothing.
-    let known = known.filter(|known| token.hash() == TokenHash::from_bytes(known.secret_hash));
-    let Some(known) = known else { return Err(unauthorized("this token is not known", "ask an admin for another one")) };
+    let Some(known) = token_record(token, state) else { return Err(unauthorized("this token is not known", NEW_TOKEN_HELP)) };
     if known.is_expired(now) {
-        return Err(unauthorized(&format!("the token `{}` has expired", known.id), "ask an admin for another one"));
+        return Err(unauthorized(&format!("the token `{}` has expired", known.id), NEW_TOKEN_HELP));
     }
     Ok((known.id.clone(), Principal { name: known.name.clone(), role: api_role(known.role), namespace: known.namespace.clone() }))
 }
@@ -130,10 +141,10 @@ fn verify_token(token: &ApiToken, state: &ClusterState, now: Timestamp) -> Resul
 /// The error for a local user who is not the owner and sends no token.
 fn other_user_error(source: RequestSource) -> ApiError {
     let who = match source {
-        RequestSource::OtherUser(Some(user)) => format!("user {user} of this machine is not the one the server runs as"),
+        RequestSource::OtherUser(Some(user)) => format!("user {user} of this machine is not the user that the server runs as"),
         _ => "the local user of this connection is unknown".to_owned(),
     };
-    let help = "log in with   shoal login URL   or set SHOAL_TOKEN; or ask as the user the server runs as, or as root:   \
+    let help = "log in with   shoal login URL   or set SHOAL_TOKEN; or run the command as the user the server runs as, or as root:   \
                 sudo shoal --data-dir DIR …";
     unauthorized(&format!("{who}, and the request has no token"), help)
 }
@@ -148,7 +159,7 @@ pub(crate) fn api_role(role: state::command::ApiRole) -> ApiRole {
 
 /// E0423 for a token that was valid when the request arrived.
 pub(crate) fn token_revoked() -> ApiError {
-    unauthorized("this token was revoked", "ask an admin for another one")
+    unauthorized("this token was revoked", NEW_TOKEN_HELP)
 }
 
 fn unauthorized(why: &str, help: &str) -> ApiError {
@@ -168,7 +179,7 @@ where
     }
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
-    let known = authenticate(source, request.headers(), &context.replica.consensus.state().0, clock::now());
+    let known = authenticate_current(&context, source, request.headers()).await;
     let authorized = known.as_ref().map_err(Clone::clone);
     let authorized = authorized.and_then(|caller| {
         Ok(principal::authorize(&caller.principal, required, &format!("send `{method} {path}`")).map(|()| caller.clone())?)
@@ -184,12 +195,32 @@ where
     if let Some(error) = response.extensions().get::<ApiError>().filter(|error| is_authorization_error(error)) {
         let who = known.as_ref().map_or("unknown", |caller| &caller.principal.name);
         let code = error.code();
-        tracing::warn!(by = who, from = %source, http.method = %method, url.path = path, error.code = code, "a caller without the right was refused");
+        tracing::warn!(by = who, from = %source, http.method = %method, url.path = path, error.code = code, "rejected an unauthorized caller");
     }
     match known {
         Ok(caller) => context.stream_slots.limit_stream(caller.token.clone(), response, token_ended(context.replica.clone(), caller)),
         Err(_) => response,
     }
+}
+
+/// A login token is used immediately, possibly at a server that has not applied it yet, and its ID token cannot be exchanged again.
+/// A cluster with login rules therefore refuses an unknown token only after this server has caught up with the leader.
+async fn authenticate_current(context: &ServerContext, source: RequestSource, headers: &HeaderMap) -> Result<Caller, ApiError> {
+    {
+        let state = &context.replica.consensus.state().0;
+        let result = authenticate(source, headers, state, clock::now());
+        if result.is_ok() || !has_unknown_token(headers, state) || state.cluster_spec().logins.is_empty() {
+            return result;
+        }
+    }
+    let slot = tokio::time::timeout(READ_BARRIER_MAX, context.logins.unknown_token_slots.acquire()).await;
+    let _slot = slot.map_err(|_| ApiError::new(Code::E0407, "too many requests have an unknown token", "try again in a moment"))?;
+    context.replica.consensus.read_barrier(READ_BARRIER_MAX).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
+    authenticate(source, headers, &context.state(), clock::now())
+}
+
+fn has_unknown_token(headers: &HeaderMap, state: &ClusterState) -> bool {
+    matches!(bearer_token(headers), Ok(Some(token)) if token_record(&token, state).is_none())
 }
 
 /// Other refusals, such as a permission that is not accepted yet, are normal operation and not logged.

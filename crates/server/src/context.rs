@@ -13,12 +13,15 @@ use control::views::{app_cache::AppCache, assignment::AssignmentSources, live_re
 use model::app::App;
 use scheduler::ObservedState;
 use state::{Revision, SecretRecord, State};
+use tokio::sync::Semaphore;
 use transport::{ClusterKey, LiveCredentials};
 
 use crate::{
     artifact_replication::ArtifactReplicator,
     batch::{BatchWriter, WriteQueue},
     clock,
+    issuer_keys::IssuerKeys,
+    limits::{LOGIN_WRITES_MAX, UNKNOWN_TOKEN_WAITS_MAX},
     listener::token_slots::TokenSlots,
     load::LoadForwarder,
     metrics::Metrics,
@@ -72,6 +75,7 @@ pub(crate) struct ServerContext {
     pub(crate) stream_slots: TokenSlots,
     /// What clients have spent under rate limits, on the leader.
     pub(crate) rates: Mutex<RateLedger>,
+    pub(crate) logins: Logins,
     pub(crate) rejected_joins: RateLimitedCounter,
     pub(crate) rejected_writes: RateLimitedCounter,
 }
@@ -117,6 +121,27 @@ impl ServerContext {
             metrics: self.metrics.clone(),
             queue: self.write_queue.clone(),
         })
+    }
+}
+
+/// Bounds the work that callers without a valid token can cause through logins.
+pub(crate) struct Logins {
+    pub(crate) issuer_keys: IssuerKeys,
+    /// For logins that are being written or forwarded.
+    pub(crate) write_slots: Semaphore,
+    /// For requests with an unknown token that wait for the current state.
+    pub(crate) unknown_token_slots: Semaphore,
+    pub(crate) rejected: RateLimitedCounter,
+}
+
+impl Default for Logins {
+    fn default() -> Self {
+        Self {
+            issuer_keys: IssuerKeys::default(),
+            write_slots: Semaphore::new(LOGIN_WRITES_MAX),
+            unknown_token_slots: Semaphore::new(UNKNOWN_TOKEN_WAITS_MAX),
+            rejected: RateLimitedCounter::default(),
+        }
     }
 }
 

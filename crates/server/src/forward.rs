@@ -69,7 +69,7 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
 
 /// How a request reaches the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum LeaderRoute {
+pub(crate) enum LeaderRoute {
     /// This server leads.
     Local,
     /// The id of the leader.
@@ -78,13 +78,13 @@ enum LeaderRoute {
     Unavailable(&'static str),
 }
 
-fn leader_route(leadership: &Leadership, forwarded: bool) -> LeaderRoute {
+pub(crate) fn leader_route(leadership: &Leadership, forwarded: bool) -> LeaderRoute {
     match leadership {
         Leadership::Leading { .. } => LeaderRoute::Local,
         // A second hop would only follow a leader that changes.
-        _ if forwarded => LeaderRoute::Unavailable("the server that received the forwarded request does not lead"),
+        _ if forwarded => LeaderRoute::Unavailable("the server that received the forwarded request is not the leader"),
         Leadership::Following { leader, .. } => LeaderRoute::Forward(leader.id),
-        Leadership::Unknown => LeaderRoute::Unavailable("no server leads at the moment"),
+        Leadership::Unknown => LeaderRoute::Unavailable("there is currently no leader"),
     }
 }
 
@@ -219,7 +219,7 @@ pub(crate) fn forwarded_request(request: Request, left: Duration) -> Result<Requ
     Ok(Request::from_parts(parts, body))
 }
 
-async fn forward_to_leader(
+pub(crate) async fn forward_to_leader(
     context: &Arc<ServerContext>,
     leader: u64,
     path: &str,

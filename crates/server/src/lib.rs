@@ -24,6 +24,7 @@ mod error;
 mod extract;
 mod forward;
 mod handlers;
+mod issuer_keys;
 mod jobs;
 mod leader;
 mod leading;
@@ -269,7 +270,6 @@ async fn start(
     let (writes, waiting) = mpsc::channel(WRITES_WAITING_MAX);
     let member = Arc::new(StorageMember::new(replica.clone(), peers.clone(), apps.clone(), Databases::new(cluster_key.clone())));
     let stores = Arc::new(StoreService { member, metrics: metrics.clone() });
-    let store_client = stores.client();
     let sources = Sources { apps: apps.clone(), cluster_key: cluster_key.clone(), artifacts: artifacts.clone() };
     let context = Arc::new(ServerContext {
         started,
@@ -288,10 +288,11 @@ async fn start(
         upload_slots: TokenSlots::new(artifacts::limits::UPLOADS_MAX),
         stream_slots: TokenSlots::new(listener::limits::STREAMS_MAX),
         rates: Default::default(),
+        logins: Default::default(),
         rejected_joins: RateLimitedCounter::default(),
         rejected_writes: RateLimitedCounter::default(),
+        store_client: stores.client(),
         stores,
-        store_client,
         node_autoscaler_seen: Default::default(),
         settings,
         metrics,

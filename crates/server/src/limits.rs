@@ -186,6 +186,33 @@ pub const ARTIFACT_FETCH_MAX: Duration = Duration::from_secs(20);
 /// Bytes of the name of an API token: a line of a table.
 pub const TOKEN_NAME_BYTES_MAX: usize = 128;
 
+/// The body of a login, which anyone can send: an ID token and two short fields.
+pub const LOGIN_BODY_BYTES_MAX: usize = web_token::TOKEN_BYTES_MAX + 1_024;
+
+/// Logins that are written concurrently. Further logins wait, so that they cannot fill the write queue.
+pub const LOGIN_WRITES_MAX: usize = 4;
+
+/// Concurrent read barriers for unknown tokens, which anyone can send.
+pub const UNKNOWN_TOKEN_WAITS_MAX: usize = 16;
+
+/// The minimum length of `retrySecret`: 128 bits in hexadecimal.
+pub const RETRY_SECRET_BYTES_MIN: usize = 32;
+
+/// How long the keys of an issuer are cached, and therefore how long a withdrawn key is still accepted.
+pub const ISSUER_KEYS_FRESH: Duration = Duration::from_secs(300);
+
+/// How long cached keys are used while their issuer is unreachable.
+pub const ISSUER_KEYS_STALE_MAX: Duration = Duration::from_secs(3_600);
+
+/// The minimum interval between two fetches from an issuer. Anyone can trigger a fetch with an unknown key ID.
+pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(2);
+
+/// The timeout of a fetch. A login may wait for two fetches within `HANDLER_MAX`.
+pub const ISSUER_FETCH_MAX: Duration = Duration::from_secs(8);
+
+/// The keys that are tried for a token without a key ID. Each key costs a signature verification.
+pub const ISSUER_KEYS_TRIED_MAX: usize = 4;
+
 /// Interval between searches of all revisions for missing artifacts: a lost file, or a server that returns with one, is found that soon.
 pub const MISSING_ARTIFACTS_RETRY: Duration = Duration::from_secs(60);
 
@@ -276,8 +303,8 @@ pub const SNAPSHOT_MISSING_MAX: usize = 500;
 /// Concurrent snapshots: each blocks a thread while its client reads.
 pub const SNAPSHOTS_SENT_MAX: usize = 2;
 
-/// Longest wait for the client of a snapshot to read: a stalled disk or a lost connection. The client itself gives up sooner.
-pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for the client of a snapshot to read. A client that uploads to S3 stops reading while it retries a part.
+pub const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(300);
 
 /// Bytes of one part of a streamed snapshot.
 pub const SNAPSHOT_PIECE_BYTES: usize = 64 << 10;

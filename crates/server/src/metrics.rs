@@ -37,6 +37,9 @@ pub(crate) struct Metrics {
     pub(crate) joins_refused: Counter,
     /// Changes that were rejected and not written.
     pub(crate) writes_refused: Counter,
+    pub(crate) logins_accepted: Counter,
+    pub(crate) logins_refused: Counter,
+    pub(crate) logins_failed: Counter,
     pub(crate) store_reads: Counter,
     pub(crate) store_writes: Counter,
     pub(crate) store_writes_refused: Counter,
@@ -107,19 +110,23 @@ impl Metrics {
         let help = "Releases that this server rolled back as the leader, because they failed their gate";
         registry.register("release_rollbacks", help, self.rollbacks.clone());
         registry.register("cron_runs_succeeded", "Runs of cron triggers that succeeded under this leader", self.cron_succeeded.clone());
-        registry.register("cron_runs_failed", "Runs of cron triggers that failed for good under this leader", self.cron_failed.clone());
-        registry.register("cron_skips", "How often this leader let scheduled times pass without a run", self.cron_skipped.clone());
+        registry.register("cron_runs_failed", "Runs of cron triggers that failed permanently under this leader", self.cron_failed.clone());
+        registry.register("cron_skips", "Times that this leader skipped scheduled runs", self.cron_skipped.clone());
         registry.register("job_runs_succeeded", "Runs of Jobs that succeeded under this leader", self.runs_succeeded.clone());
         registry.register("job_runs_failed", "Runs of Jobs that failed under this leader", self.runs_failed.clone());
         registry.register("job_tasks_succeeded", "Tasks of Jobs that succeeded under this leader", self.tasks_succeeded.clone());
         let help = "Certificates that this server got from the issuer as the leader";
         registry.register("acme_certificates_issued", help, self.certificates_issued.clone());
         registry.register("acme_orders_failed", "Orders of certificates that failed on this server", self.certificates_failed.clone());
-        let help = "Hosts with `tls: auto` that have no valid certificate of the issuer; 0 on a server that does not lead";
+        let help = "Hosts with `tls: auto` that have no valid certificate of the issuer; 0 on a server that is not the leader";
         registry.register("acme_certificates_missing", help, self.certificates_missing.clone());
         let help = "Joins of nodes that were rejected";
         registry.register("joins_refused", help, self.joins_refused.clone());
         registry.register("writes_refused", "Changes that were rejected and not written", self.writes_refused.clone());
+        registry.register("logins_accepted", "ID tokens that were exchanged for an API token", self.logins_accepted.clone());
+        registry.register("logins_refused", "ID tokens that were refused", self.logins_refused.clone());
+        let help = "Logins that failed because the issuer or the leader was unavailable, or a limit was reached";
+        registry.register("logins_failed", help, self.logins_failed.clone());
         registry.register("store_reads", "Reads and lists of Stores that this server answered", self.store_reads.clone());
         registry.register("store_writes", "Writes to Stores through this server", self.store_writes.clone());
         let help = "Requests to write to a Store or a Queue that were refused, for example by a condition or a full bucket or topic";

@@ -30,8 +30,9 @@ use crate::{
     extract::JsonResponse,
     forward,
     handlers::{
-        apply, apps, artifacts, authority, capacity, cluster, events, health, history, jobs, join, logs, members, metrics, node, nodes,
-        peer, queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch, why,
+        apply, apps, artifacts, authority, capacity, cluster, events, health, history, jobs, join, login, logs, members, metrics, node,
+        nodes, peer, queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch,
+        why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -127,7 +128,7 @@ fn job_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::GET, "/v1/jobs", "List Jobs in pages: pass `next` as `after` for the next one", get(apps::list_jobs))
             .query(shape::<apps::Page>())
             .response(Content::List(shape::<v1::AppView>())),
-        Endpoint::new(Method::GET, JOB, "Read a Job with its runs; the paths of an app watch and delete it", get(jobs::read))
+        Endpoint::new(Method::GET, JOB, "Read a Job with its runs; use the app endpoints to watch and delete it", get(jobs::read))
             .response(Content::Json(shape::<v1::AppView>())),
         Endpoint::new(Method::POST, RUNS, "Start a run of a Job", post(jobs::run))
             .query(shape::<v1::RunQuery>())
@@ -141,7 +142,7 @@ fn job_endpoints() -> Vec<Endpoint> {
         )
         .request(Content::Json(shape::<v1::OutputRequest>()))
         .response(Content::Json(shape::<v1::RunOutput>())),
-        Endpoint::new(Method::POST, DETACH, "Let an attached run go on without its reader", post(jobs::detach))
+        Endpoint::new(Method::POST, DETACH, "Detach a run from its reader", post(jobs::detach))
             .request(Content::Json(shape::<v1::CancelRequest>()))
             .response(Content::Json(shape::<v1::RunView>())),
         Endpoint::new(Method::POST, CANCEL, "Cancel a run of a Job", post(jobs::cancel))
@@ -155,7 +156,7 @@ fn write_endpoints() -> Vec<Endpoint> {
     vec![
         Endpoint::new(Method::HEAD, ARTIFACT, "Whether an artifact is stored", head(artifacts::head)),
         Endpoint::new(Method::PUT, ARTIFACT, "Store an artifact", put(artifacts::put)).request(Content::Bytes),
-        Endpoint::new(Method::POST, "/v1/plan", "What an apply would do", post(apply::plan))
+        Endpoint::new(Method::POST, "/v1/plan", "Preview an apply", post(apply::plan))
             .request(Content::Json(shape::<v1::PlanRequest>()))
             .response(Content::Json(shape::<v1::PlanAnswer>())),
         Endpoint::new(Method::POST, "/v1/apply", "Apply documents: all of them or none", post(apply::apply))
@@ -217,15 +218,15 @@ fn member_endpoints() -> Vec<Endpoint> {
         Endpoint::new(
             Method::GET,
             "/v1/authority",
-            "The authority that signs node certificates, and the status of its rotation",
+            "The CA that signs node certificates, and the status of its rotation",
             get(authority::read),
         )
         .response(Content::Json(shape::<v1::AuthorityView>())),
-        Endpoint::new(Method::POST, "/v1/authority/rotate", "Replace the authority", post(authority::rotate))
+        Endpoint::new(Method::POST, "/v1/authority/rotate", "Rotate the CA", post(authority::rotate))
             .response(Content::Json(shape::<v1::AuthorityView>())),
-        Endpoint::new(Method::POST, "/v1/members/{name}/promote", "Give a server a vote", post(votes::promote))
+        Endpoint::new(Method::POST, "/v1/members/{name}/promote", "Promote a server to voter", post(votes::promote))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
-        Endpoint::new(Method::POST, "/v1/members/{name}/demote", "Take the vote of a server", post(votes::demote))
+        Endpoint::new(Method::POST, "/v1/members/{name}/demote", "Demote a server to non-voter", post(votes::demote))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
         Endpoint::new(Method::POST, "/v1/cluster/spread", "Spread the votes over regions and zones", post(votes::spread))
             .response(Content::Json(shape::<v1::MemberAnswer>())),
@@ -255,6 +256,11 @@ fn member_endpoints() -> Vec<Endpoint> {
             .response(Content::List(shape::<v1::ApiTokenView>())),
         Endpoint::new(Method::DELETE, TOKEN, "Revoke an API token", delete(tokens::revoke_api_token))
             .response(Content::Json(shape::<v1::WriteAnswer>())),
+        Endpoint::new(Method::GET, v1::LOGIN_PATH, "List the identity providers for the device flow", get(login::providers))
+            .response(Content::List(shape::<v1::LoginProvider>())),
+        Endpoint::new(Method::POST, v1::LOGIN_PATH, "Exchange an ID token for an API token", post(login::exchange))
+            .request(Content::Json(shape::<v1::LoginRequest>()))
+            .response(Content::Json(shape::<v1::LoginAnswer>())),
         Endpoint::new(Method::GET, "/v1/whoami", "The authenticated caller", get(tokens::whoami))
             .response(Content::Json(shape::<v1::Principal>())),
     ]
@@ -300,6 +306,14 @@ fn value_endpoints() -> Vec<Endpoint> {
             .query(shape::<v1::SnapshotQuery>())
             .response(Content::Bytes),
         Endpoint::new(Method::POST, "/v1/snapshot/saved", "Reset the age of the last backup on this server", post(snapshot::note_saved)),
+        Endpoint::new(Method::GET, api::key_export::PATH, "Whether the cluster key has been exported", get(snapshot::key_export::status))
+            .response(Content::Json(shape::<api::key_export::KeyStatus>())),
+        Endpoint::new(
+            Method::POST,
+            api::key_export::PATH,
+            "Record that the cluster key has been exported",
+            post(snapshot::key_export::record),
+        ),
         Endpoint::new(Method::GET, "/v1/audit", "The audit log of requested changes, the oldest first", get(values::audit))
             .query(shape::<v1::AuditQuery>())
             .response(Content::List(shape::<v1::AuditView>())),
@@ -367,7 +381,7 @@ fn queue_endpoints() -> Vec<Endpoint> {
             .response(Content::Json(shape::<v1::PublishAnswer>())),
         Endpoint::new(Method::DELETE, MESSAGES_PATH, "Delete all messages of a topic", delete(queues::purge))
             .response(Content::Json(shape::<v1::MessageCount>())),
-        Endpoint::new(Method::POST, RETRY, "Give dead letters back to the consumers that failed on them", post(queues::retry))
+        Endpoint::new(Method::POST, RETRY, "Redeliver dead letters to the consumers that failed on them", post(queues::retry))
             .request(Content::Json(shape::<v1::RetryRequest>()))
             .response(Content::Json(shape::<v1::MessageCount>())),
     ]
@@ -383,7 +397,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
     vec![
         Endpoint::new(Method::POST, JOIN_PATH, "Add a node with a join token", post(join::join)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(peer::renew)),
-        Endpoint::new(Method::POST, api::rate::PEER_RATE_PATH, "What clients have spent at a gateway", post(rate::charge)),
+        Endpoint::new(Method::POST, api::rate::PEER_RATE_PATH, "Rate limit usage at a gateway", post(rate::charge)),
         Endpoint::new(Method::POST, STANDING_PATH, "The status of a node in the state", post(peer::standing)),
         // No deadline: the last part of a snapshot is answered after it was restored, and the sender has its own deadline.
         Endpoint::new(Method::POST, CONSENSUS_PATH, "A consensus message", post(peer::consensus)).request(Content::Bytes),
@@ -396,10 +410,11 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::POST, STORAGE_TRANSFER_PATH, "Move the leader of the storage group", post(storage_protocol::transfer)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
+        Endpoint::new(Method::POST, api::key_export::PEER_PATH, "Share the record of a key export", post(snapshot::key_export::merge)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),
         Endpoint::new(Method::POST, REPORTS_PATH, "Forwarded worker reports", post(peer::reports)),
         Endpoint::new(Method::POST, LOADS_PATH, "Forwarded load reports", post(peer::loads)),
-        Endpoint::new(Method::POST, MEMBER_PATH, "Changed facts of a node", post(peer::member)),
+        Endpoint::new(Method::POST, MEMBER_PATH, "Changed attributes of a node", post(peer::member)),
         Endpoint::new(Method::POST, bootstrap::founding::discovery::PATH, "The addresses of the servers", post(peer::addresses)),
         Endpoint::new(Method::POST, history::PATH, "Whether the leader's log has a position", post(history::contains)),
         Endpoint::new(Method::POST, ATTEST_PATH, "The state hash of a member", post(peer::report_state_hash)),
@@ -423,7 +438,7 @@ fn node_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, REPORT_PATH, "The status of all placements", post(node::report)),
         Endpoint::new(Method::GET, WORKERS_PATH, "How many workers follow this server", get(node::workers)),
         Endpoint::new(Method::POST, LOAD_PATH, "The load of components on the node", post(node::load)),
-        Endpoint::new(Method::POST, api::rate::RATE_PATH, "What clients have spent under rate limits", post(rate::report)),
+        Endpoint::new(Method::POST, api::rate::RATE_PATH, "Rate limit usage of clients", post(rate::report)),
         Endpoint::new(Method::POST, RENEW_PATH, "Renew a certificate with the same key", post(node::renew)),
         Endpoint::new(Method::POST, STORE_WRITE_PATH, "A batch of writes to stores", post(storage_protocol::write)),
         Endpoint::new(Method::POST, PULL_PATH, "A pull of messages", post(storage_protocol::pull)),
@@ -507,11 +522,11 @@ fn router(context: &Arc<ServerContext>, endpoints: Vec<Endpoint>, is_public: boo
     }
     router
         .fallback(|request: Request| async move {
-            ApiError::new(Code::E0402, format!("there is no {}", request.uri().path()), "/openapi.json lists what there is").into_response()
+            ApiError::new(Code::E0402, format!("there is no {}", request.uri().path()), "/openapi.json lists the endpoints").into_response()
         })
         .method_not_allowed_fallback(|request: Request| async move {
-            let message = format!("{} does not take {}", request.uri().path(), request.method());
-            ApiError::new(Code::E0408, message, "/openapi.json lists what there is").status(StatusCode::METHOD_NOT_ALLOWED)
+            let message = format!("{} does not support {}", request.uri().path(), request.method());
+            ApiError::new(Code::E0408, message, "/openapi.json lists the endpoints").status(StatusCode::METHOD_NOT_ALLOWED)
         })
         .with_state(context.clone())
 }

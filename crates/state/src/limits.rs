@@ -36,6 +36,18 @@ pub const JOIN_TOKENS_MAX: usize = 1_000;
 /// One per person and pipeline of a large company. Every request looks one up.
 pub const API_TOKENS_MAX: usize = 10_000;
 
+/// Unexpired logins of one subject. A GitHub matrix has up to 256 jobs, which share a subject.
+pub const LOGINS_PER_SUBJECT_MAX: usize = 500;
+
+/// Unexpired logins of one rule, so that its users cannot exhaust the capacity of other rules.
+pub const LOGINS_PER_RULE_MAX: usize = 2_000;
+
+/// Unexpired logins in total. The remainder of [`API_TOKENS_MAX`] stays available for `shoal token create`.
+pub const LOGINS_MAX: usize = 5_000;
+
+/// Additional logins that only admins can use.
+pub const LOGINS_ADMIN_RESERVE: usize = 1_000;
+
 /// They are shown as a table and matched one after the other.
 pub const LABELS_PER_NODE_MAX: usize = 64;
 

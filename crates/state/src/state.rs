@@ -16,8 +16,8 @@ use crate::{
     limits::{AUDIT_MAX, EVENTS_MAX},
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, JobRecord,
-        JoinTokenRecord, Ledger, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup, StoreRecord,
-        Timeline, Timer,
+        JoinTokenRecord, Ledger, LoginRecord, NamespaceRecord, NodeRecord, Placement, QueueRecord, Revision, SecretRecord, StorageGroup,
+        StoreRecord, Timeline, Timer,
     },
     reported_hashes::ReportedHashes,
     ring_buffer::RingBuffer,
@@ -35,6 +35,8 @@ pub struct State {
     pub(crate) nodes: Table<NodeRecord>,
     pub(crate) join_tokens: Table<JoinTokenRecord>,
     pub(crate) api_tokens: Table<ApiTokenRecord>,
+    /// By the digest of the ID token.
+    pub(crate) logins: RedBlackTreeMapSync<[u8; 32], LoginRecord>,
     pub(crate) apps: Table<AppRecord>,
     pub(crate) revisions: Table<Revision>,
     pub(crate) placements: Table<Placement>,
@@ -81,6 +83,7 @@ impl State {
             nodes: Table::empty(),
             join_tokens: Table::empty(),
             api_tokens: Table::empty(),
+            logins: RedBlackTreeMapSync::new_sync(),
             apps: Table::empty(),
             revisions: Table::empty(),
             placements: Table::empty(),

@@ -28,21 +28,21 @@ const CHECKSUM_CHARACTERS: usize = 4;
 /// Never contains parts of the token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("this is not a join token; one begins with SHOAL1-s- or SHOAL1-w- and is printed by `shoal join-token create`")]
+    #[error("this is not a join token; a join token begins with SHOAL1-s- or SHOAL1-w- and is printed by `shoal join-token create`")]
     NotJoinToken,
-    #[error("this is not an API token; one begins with shoal_ and is printed by `shoal token create`")]
+    #[error("this is not an API token; an API token begins with shoal_ and is printed by `shoal token create`")]
     NotApiToken,
-    #[error("this is not a formation token; one begins with SHOAL1-f- and is printed by `shoal formation-token create`")]
+    #[error("this is not a formation token; a formation token begins with SHOAL1-f- and is printed by `shoal formation-token create`")]
     NotFormationToken,
     /// A formation token in place of a join token.
-    #[error("this is a formation token: it goes with --expect and --peers, and cannot be used to join an existing cluster")]
+    #[error("this is a formation token: it is used with --expect and --peers, and cannot be used to join an existing cluster")]
     IsFormationToken,
     /// A later version made the token.
-    #[error("this join token was made by a newer version of shoal; this one reads SHOAL1 tokens")]
+    #[error("this join token was created by a newer version of shoal; this version reads SHOAL1 tokens")]
     NewerVersion,
     #[error("the token is incomplete: it has {found} characters instead of {expected}; copy it again")]
     Length { found: usize, expected: usize },
-    #[error("the token has a typing error: its last four characters do not fit the rest; copy it again")]
+    #[error("the token has a typo: the checksum in its last four characters does not match; copy it again")]
     Checksum,
     #[error("the token cannot be read: {0}")]
     InvalidPart(#[from] InvalidText),
@@ -256,6 +256,14 @@ pub struct ApiToken {
 impl ApiToken {
     pub fn create() -> Self {
         Self { id: TokenId::random(), secret: Secret::random() }
+    }
+
+    /// The same token for the same `seed`, which must be unpredictable.
+    pub fn from_seed(seed: [u8; 32]) -> Self {
+        Self {
+            id: TokenId(std::array::from_fn(|index| seed[16 + index])),
+            secret: Secret::from_bytes(std::array::from_fn(|index| seed[index])),
+        }
     }
 
     /// For storage and comparison.

@@ -11,6 +11,7 @@ mod jobs;
 mod lines;
 mod lists;
 mod local_server;
+mod login;
 mod node;
 mod peer;
 mod public_api;
@@ -37,6 +38,6 @@ pub use self::{
     query::{append, escape},
     server_address::Server,
     stale_reads::StaleAnswer,
-    token::{InvalidToken, Token},
+    token::{InvalidToken, Token, TokenFuture, TokenSource},
     watch::{Watch, WatchOutput},
 };

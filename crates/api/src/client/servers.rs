@@ -25,8 +25,9 @@ use super::{
 };
 use crate::{
     limits::CALL_MAX,
+    openapi::OPEN_PATHS,
     peer::IDEMPOTENCY_HEADER,
-    v1::{ErrorBody, NAME_HEADER},
+    v1::{ErrorBody, ErrorDetail, NAME_HEADER},
 };
 
 /// The server has no leader. Nothing was written.
@@ -107,6 +108,38 @@ impl Servers {
     where
         F: Future<Output = Result<A, ClientError>>,
     {
+        self.with_renewal(call, |_| false).await
+    }
+
+    /// As [`Self::first_reachable`], for a call that may return status 401 as a success. If a server rejects a renewable token, the
+    /// call is repeated once with a new token.
+    pub(super) async fn with_renewal<A, F>(&self, call: impl Fn(Server) -> F, is_unauthorized: fn(&A) -> bool) -> Result<A, ClientError>
+    where
+        F: Future<Output = Result<A, ClientError>>,
+    {
+        let mut rejected: Option<Token> = None;
+        loop {
+            let obtained = self.token.as_ref().and_then(Token::source).map(|source| source.obtain(rejected.clone()));
+            let sent = match obtained {
+                Some(obtained) => Some(obtained.await.map_err(login_error)?),
+                None => None,
+            };
+            let result = self.try_in_turn(&call).await;
+            let is_rejected = match &result {
+                Ok(answer) => is_unauthorized(answer),
+                Err(error) => matches!(error, ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }),
+            };
+            if !is_rejected || sent.is_none() || rejected.is_some() {
+                return result;
+            }
+            rejected = sent;
+        }
+    }
+
+    async fn try_in_turn<A, F>(&self, call: impl Fn(Server) -> F) -> Result<A, ClientError>
+    where
+        F: Future<Output = Result<A, ClientError>>,
+    {
         let start = self.preferred.load(Ordering::Relaxed);
         let mut unreachable = Vec::new();
         for step in 0..self.all.len() {
@@ -142,6 +175,7 @@ impl Servers {
         let patient_until = Instant::now() + self.patience;
         // Servers return the first result for a repeated key.
         let key = (!method.is_safe()).then(|| HeaderValue::from_str(&uuid::Uuid::now_v7().to_string()).expect("a UUID is a header"));
+        let is_open = OPEN_PATHS.contains(&path);
         let known = self.stale_reads.as_ref().filter(|_| method == Method::GET);
         let path = known.map_or_else(|| path.to_owned(), |known| known.path(path));
         let path = path.as_str();
@@ -166,7 +200,7 @@ impl Servers {
                     Ok((server, answer))
                 }
             };
-            let ended = self.first_reachable(send).await;
+            let ended = if is_open { self.try_in_turn(send).await } else { self.with_renewal(send, is_unauthorized).await };
             let doubtful = !method.is_safe() && is_in_doubt(&ended);
             let wait = match &ended {
                 _ if doubtful && creates_secret(path) => None,
@@ -201,6 +235,16 @@ impl Servers {
             }
         }
     }
+}
+
+fn is_unauthorized((_, answer): &(Server, Answer)) -> bool {
+    answer.status == StatusCode::UNAUTHORIZED
+}
+
+/// A failure to obtain a token. The call itself was not sent.
+fn login_error(error: ErrorDetail) -> ClientError {
+    let status = if error.code == Code::E0423.as_str() { StatusCode::UNAUTHORIZED } else { StatusCode::SERVICE_UNAVAILABLE };
+    ClientError::Refused { status, error: Box::new(error) }
 }
 
 /// Whether the response contains a new secret. Servers do not store it, so a retry would create a second one.

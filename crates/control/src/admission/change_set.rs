@@ -217,7 +217,9 @@ fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Ch
     let version = known.map(|known| known.version).unwrap_or_default();
     let Cluster { metadata, spec } = cluster;
     let put = PutCluster { metadata: objects::described(metadata), spec: spec.to_text(), expected_version: metadata.resource_version };
-    (ObjectDifference { kind: Kind::Cluster, name: CLUSTER_NAME.to_owned(), version, changes }, Some(Change::PutCluster(put)))
+    let rules = spec.logins.iter().map(|rule| rule.digest()).collect();
+    let change = if spec.logins.is_empty() { Change::PutCluster(put) } else { Change::PutClusterWithLogins(put, rules) };
+    (ObjectDifference { kind: Kind::Cluster, name: CLUSTER_NAME.to_owned(), version, changes }, Some(change))
 }
 
 /// The Cluster object; the default with version 0 until one is applied.
@@ -233,7 +235,7 @@ fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
         return compatibility::unsupported_cpu_limit(state, namespace);
     }
     let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);
-    let help = "start every server with the version of shoal that this one runs, one after the other, then apply it again";
+    let help = "upgrade all servers to this server's version of shoal, one at a time, then apply it again";
     Some(Problem::new(Code::E0414, message).at("spec.limits").label("newer than a server").help(help))
 }
 

@@ -98,9 +98,11 @@ pub fn serves_sites(state: &State) -> bool {
 /// E0414 while a node would ignore the Cluster.
 pub fn unsupported_cluster(state: &State, spec: &model::cluster::ClusterSpec) -> Option<Problem> {
     let signatures = || older_node(state, "`signatures`", version_gates::SIGNATURES).filter(|_| !spec.signatures.is_empty());
+    let logins = || older_node(state, "`logins`", version_gates::LOGINS).filter(|_| !spec.logins.is_empty());
     older_node(state, "the Cluster", version_gates::CLUSTER)
         .map(|problem| problem.at("kind"))
         .or_else(|| Some(signatures()?.at("spec.signatures")))
+        .or_else(|| Some(logins()?.at("spec.logins")))
 }
 
 /// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.
@@ -125,10 +127,10 @@ fn older_node(state: &State, what: &str, gate: VersionGate) -> Option<Problem> {
 /// E0414 while a server cannot read the commands that steer a release.
 pub fn unsupported_steering(state: &State) -> Option<Problem> {
     let server = version_gates::STEERING.older_node(state)?;
-    let message = format!("steering a release needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
+    let message = format!("controlling a release needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
     Some(
         Problem::new(Code::E0414, message)
-            .help("until the upgrade is done a rollout has no stages, and `shoal rollout undo` takes it back"),
+            .help("until the upgrade is done a rollout has no stages, and `shoal rollout undo` rolls it back"),
     )
 }
 

@@ -10,6 +10,7 @@ mod finding;
 mod host;
 mod http_syntax;
 mod job;
+mod logins;
 mod objects;
 mod operation;
 mod overlay;
@@ -126,7 +127,7 @@ pub fn merge_with_file_vars(
     for file in bases {
         let read = yaml::read(file.text, file.name);
         if read.documents.is_empty() && read.problems.is_empty() {
-            let problem = Problem::new(Code::E0101, format!("{} holds no document", file.name));
+            let problem = Problem::new(Code::E0101, format!("{} contains no document", file.name));
             problems.push(problem.help("a manifest starts with   apiVersion: shoal.dev/v1"));
         }
         trees.extend(read.documents);
@@ -168,7 +169,7 @@ fn finish(
             let places = Places::of(&tree);
             let span = places.span("metadata.name");
             if let Some(other) = names.insert((document.name_scope(), document.id()), span.clone()) {
-                let message = format!("the {} `{}` stands here twice", document.kind(), document.id());
+                let message = format!("the {} `{}` is defined twice", document.kind(), document.id());
                 let label = other.map(|other| format!("also named at {}:{}", other.file, other.line)).unwrap_or_default();
                 let problem = Problem::new(Code::E0104, message).at("metadata.name").label(label).span(span);
                 problems.push(problem.help("give one of them another name"));
@@ -183,7 +184,7 @@ fn finish(
     let cut = problems.len().saturating_sub(limits::PROBLEMS_MAX);
     if cut > 0 {
         problems.truncate(limits::PROBLEMS_MAX);
-        problems.push(Problem::new(Code::E0108, format!("{cut} more problems are not shown")).help("mend those above first"));
+        problems.push(Problem::new(Code::E0108, format!("{cut} more problems are not shown")).help("fix the problems above first"));
     }
     Problems(problems).into_result(parsed)
 }

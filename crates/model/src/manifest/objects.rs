@@ -53,7 +53,7 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
     check.metadata(&namespace.metadata);
     let (name, spec) = (&namespace.metadata.name, &namespace.spec);
     if namespace.metadata.namespace.as_str() != DEFAULT_NAMESPACE {
-        let problem = Problem::new(Code::E0106, format!("the Namespace `{name}` lies in no namespace"));
+        let problem = Problem::new(Code::E0106, format!("the Namespace `{name}` cannot have a namespace"));
         check.add(problem.help("remove `namespace`"), "metadata.namespace".to_owned());
     }
     for (index, text) in spec.hosts.iter().flatten().enumerate() {
@@ -86,7 +86,7 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
     ];
     for (path, count) in counts.into_iter().filter(|(_, count)| *count > limits::CEILING_ENTRIES_MAX) {
         let problem = Problem::new(Code::E0106, format!("`{path}` has {count} entries"));
-        check.add(problem.help(format!("at most {} fit; use wildcards", limits::CEILING_ENTRIES_MAX)), path.to_owned());
+        check.add(problem.help(format!("the limit is {}; use wildcards", limits::CEILING_ENTRIES_MAX)), path.to_owned());
     }
     check.findings
 }
@@ -101,17 +101,17 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
     if metadata.name.as_str() != CLUSTER_NAME {
         wrong(
             "metadata.name".to_owned(),
-            format!("there is one Cluster, and it is not called `{}`", metadata.name),
+            format!("the Cluster is a singleton and cannot be named `{}`", metadata.name),
             "write   name: cluster",
         );
     }
     if metadata.namespace.as_str() != DEFAULT_NAMESPACE {
-        wrong("metadata.namespace".to_owned(), "the Cluster lies in no namespace".to_owned(), "remove `namespace`");
+        wrong("metadata.namespace".to_owned(), "the Cluster cannot have a namespace".to_owned(), "remove `namespace`");
     }
     let directory = spec.acme_directory();
     if !Url::parse(directory).is_some_and(|url| url.is_secure()) || directory.len() > limits::PATH_BYTES_MAX {
         let help = "write the https:// address that the issuer names for ACME clients";
-        wrong("spec.acme.directory".to_owned(), format!("`{}` is not the URL of a directory", clip(directory)), help);
+        wrong("spec.acme.directory".to_owned(), format!("`{}` is not the URL of an ACME directory", clip(directory)), help);
     }
     let is_part = |part: &str| {
         (1..=limits::HOST_BYTES_MAX).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_graphic() && !b"@,?:<>".contains(&byte))
@@ -129,13 +129,14 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
     }
     if spec.trusted_proxies.len() > limits::CEILING_ENTRIES_MAX {
         let message =
-            format!("`trustedProxies` has {} entries, and at most {} fit", spec.trusted_proxies.len(), limits::CEILING_ENTRIES_MAX);
+            format!("`trustedProxies` has {} entries, and the limit is {}", spec.trusted_proxies.len(), limits::CEILING_ENTRIES_MAX);
         wrong("spec.trustedProxies".to_owned(), message, "use larger networks");
     }
     for index in (0..spec.signatures.len()).filter(|index| spec.signatures[*index].point().is_none()) {
         let help = "write the text of cosign.pub, which `cosign generate-key-pair` makes";
-        wrong(format!("spec.signatures[{index}].key"), format!("`signatures[{index}].key` is no public ECDSA P-256 key in PEM"), help);
+        wrong(format!("spec.signatures[{index}].key"), format!("`signatures[{index}].key` is not a public ECDSA P-256 key in PEM"), help);
     }
+    super::logins::check_rules(&mut check, &spec.logins);
     check.findings
 }
 
@@ -195,7 +196,7 @@ pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, P
     let mut problems: Vec<Problem> = namespace(&read).into_iter().map(|finding| finding.problem).collect();
     if read.spec.egress.as_ref().is_some_and(|rules| !rules.is_sorted_by(|one, other| one < other)) {
         let problem = Problem::new(Code::E0106, format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));
-        problems.push(problem.at("spec.egress").help("sorted and once each"));
+        problems.push(problem.at("spec.egress").help("sort the entries and remove duplicates"));
     }
     Problems(problems).into_result(read)
 }
@@ -215,7 +216,7 @@ fn canonical<T: DeserializeOwned>(kind: Kind, value: serde_json::Value) -> Resul
 fn unread(kind: Kind, data: &std::collections::BTreeMap<String, ValueSource>) -> impl Iterator<Item = Problem> {
     data.iter().filter(|(_, value)| value.text().is_none()).map(move |(key, _)| {
         let problem =
-            Problem::new(Code::E0106, format!("`{}` of the {kind} stands in a file or a variable, and a server reads none", clip(key)));
+            Problem::new(Code::E0106, format!("`{}` of the {kind} refers to a file or a variable, which a server cannot read", clip(key)));
         problem.at(format!("spec.data.{key}")).help("read it and send the value")
     })
 }
@@ -233,7 +234,7 @@ fn data(check: &mut Check, name: &str, data: &std::collections::BTreeMap<String,
                 check.add(problem.help(format!("a value has at most {one} bytes")), path);
             }
             ValueSource::Text(text) if text.contains('\0') => {
-                let problem = Problem::new(Code::E0106, format!("`{}` of the {name} holds a zero byte", clip(key)));
+                let problem = Problem::new(Code::E0106, format!("`{}` of the {name} contains a NUL byte", clip(key)));
                 check.add(problem.help("remove it"), path);
             }
             ValueSource::Missing {} => {
@@ -246,7 +247,7 @@ fn data(check: &mut Check, name: &str, data: &std::collections::BTreeMap<String,
     let bytes: usize = data.iter().map(|(key, value)| key.len() + value.text().map_or(0, str::len)).sum();
     if bytes > all {
         let problem = Problem::new(Code::E0106, format!("the {name} has {bytes} bytes"));
-        check.add(problem.help(format!("at most {all} fit; split it")), "spec.data".to_owned());
+        check.add(problem.help(format!("the limit is {all}; split it")), "spec.data".to_owned());
     }
 }
 

@@ -94,6 +94,11 @@ pub(crate) async fn create_api_token(
     let now = clock::now();
     let expires_at = token_expiry(now, request.ttl.0, API_TOKEN_LIFE_MAX.as_millis())?;
     check_token_name(&request.name)?;
+    let rules = context.state().cluster_spec().logins;
+    if let Some(rule) = rules.iter().find(|rule| request.name.starts_with(&format!("{}:", rule.name))) {
+        let message = format!("token names that start with `{}:` are reserved for that login rule", rule.name);
+        return Err(ApiError::new(Code::E0408, message, "choose another name"));
+    }
     let token = ApiToken::create();
     let id = token_id(&token.id)?;
     let change = CreateApiToken {
@@ -115,6 +120,8 @@ pub(crate) async fn create_api_token(
         Ok(socket) if socket.ip().is_loopback() => format!("shoal login http://{address}"),
         _ => format!("shoal login https://{address} --ca-digest {}", authority::pinned_digest(&context)),
     };
+    // Without the option, the command would start single sign-on.
+    let command = if rules.iter().any(|rule| rule.device_flow.is_some()) { format!("{command} --token-file -") } else { command };
     Ok(JsonResponse(NewApiToken { token: token.to_string(), id: id.to_string(), expires_at: expires_at.into(), command }))
 }
 

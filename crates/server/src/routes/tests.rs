@@ -18,7 +18,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 43] = [
+const AUDITED: [(&str, &str, AuditTrail); 45] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -43,6 +43,7 @@ const AUDITED: [(&str, &str, AuditTrail); 43] = [
     ("POST", "/v1/authority/rotate", AuditTrail::Change),
     ("POST", "/v1/join-tokens", AuditTrail::Change),
     ("DELETE", "/v1/join-tokens/{id}", AuditTrail::Change),
+    ("POST", "/v1/login", AuditTrail::Change),
     ("POST", "/v1/tokens", AuditTrail::Change),
     ("DELETE", "/v1/tokens/{id}", AuditTrail::Change),
     ("PUT", "/v1/namespaces/{namespace}/configs/{name}", AuditTrail::Change),
@@ -61,6 +62,7 @@ const AUDITED: [(&str, &str, AuditTrail); 43] = [
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry", AuditTrail::Nothing("messages are data of apps")),
     ("GET", "/v1/snapshot", AuditTrail::Intent),
     ("POST", "/v1/snapshot/saved", AuditTrail::Nothing("it changes only a metric")),
+    ("POST", "/v1/snapshot/key-export", AuditTrail::Intent),
     ("GET", "/v1/secrets", AuditTrail::Nothing("it shows no value")),
 ];
 

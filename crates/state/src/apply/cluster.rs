@@ -1,6 +1,6 @@
 //! Writes and reads the Cluster object, the account at its issuer and the orders that failed.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use model::{cluster::ClusterSpec, id::Timestamp};
 
@@ -41,7 +41,12 @@ impl State {
         self.acme_failures.keys().map(String::as_str)
     }
 
-    pub(super) fn put_cluster(&mut self, user: &UserCommand, put: &PutCluster) -> Result<Applied, Refused> {
+    pub(super) fn put_cluster(
+        &mut self,
+        user: &UserCommand,
+        put: &PutCluster,
+        login_rules: &BTreeSet<[u8; 32]>,
+    ) -> Result<Applied, Refused> {
         let object = "the Cluster";
         refuse_version_conflict(object, put.expected_version, self.settings().map(|known| known.version))?;
         refuse_long_metadata(object, &put.metadata)?;
@@ -53,6 +58,7 @@ impl State {
             Some(_) => PutOutcome::Changed,
             None => PutOutcome::Created,
         };
+        self.revoke_logins_except(user, login_rules)?;
         let (metadata, spec) = (put.metadata.clone(), put.spec.clone());
         self.settings = Some(Arc::new(ClusterSettings { metadata, spec, changed_at: user.at, version: self.index }));
         self.record_event(user.at, EventKind::ClusterChanged, None, "cluster".to_owned(), format!("by {}", truncated(&user.by)));

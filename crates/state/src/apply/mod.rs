@@ -8,6 +8,7 @@ mod cluster;
 mod cron;
 mod jobs;
 mod ledger;
+mod logins;
 mod node_removal;
 mod nodes;
 mod objects;

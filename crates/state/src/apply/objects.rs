@@ -162,7 +162,7 @@ impl State {
         if known.metadata.protected {
             return Err(Refused::ObjectProtected { object });
         }
-        if let Some(by) = self.any_object_in(&delete.name) {
+        if let Some(by) = self.any_object_in(&delete.name, user.at) {
             return Err(Refused::InUse { object, by });
         }
         self.namespaces.remove(&delete.name);
@@ -171,14 +171,20 @@ impl State {
     }
 
     /// Describes an object in `namespace`, if there is one.
-    fn any_object_in(&self, namespace: &Name) -> Option<String> {
+    fn any_object_in(&self, namespace: &Name, now: model::id::Timestamp) -> Option<String> {
         let inside = |id: &&ObjectId| id.namespace == *namespace;
         let app = self.apps.values().find(|app| app.id.namespace == *namespace).map(|app| format!("app `{}`", app.id));
         let config = || self.configs.values().map(|config| &config.id).find(inside).map(|id| format!("Config `{id}`"));
         let secret = || self.secrets.values().map(|secret| &secret.id).find(inside).map(|id| format!("Secret `{id}`"));
         let store = || self.stores.values().map(|store| &store.id).find(inside).map(|id| format!("Store `{id}`"));
         let queue = || self.queues.values().map(|queue| &queue.id).find(inside).map(|id| format!("Queue `{id}`"));
-        let held = || self.api_tokens.values().find(|token| token.namespace.as_ref() == Some(namespace));
+        // Logins leave many expired tokens behind.
+        let ignores_expired = self.has_schema(crate::command::LOGIN_SCHEMA);
+        let held = || {
+            self.api_tokens
+                .values()
+                .find(|token| token.namespace.as_ref() == Some(namespace) && !(ignores_expired && token.is_expired(now)))
+        };
         app.or_else(config).or_else(secret).or_else(store).or_else(queue).or_else(|| held().map(|token| format!("token `{}`", token.id)))
     }
 

@@ -22,6 +22,8 @@ mod stores;
 mod tokens;
 mod values;
 
+use std::collections::BTreeSet;
+
 use model::{
     cron::TimerId,
     history::TimelineId,
@@ -48,7 +50,7 @@ pub use self::{
     state_hash::ReportStateHash,
     stop_cause::StopCause,
     stores::{BucketLimits, ProviderV1, PutQueue, PutStore, StorageGroupStep, TopicLimits},
-    tokens::{ApiRole, CreateApiToken, CreateJoinToken, RevokeApiToken, RevokeJoinToken},
+    tokens::{ApiRole, CreateApiToken, CreateJoinToken, CreateLoginToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
 };
 
@@ -138,6 +140,9 @@ pub const TYPED_CAUSES_SCHEMA: u32 = 17;
 
 /// The first schema whose workers run upstreams.
 pub const UPSTREAM_SCHEMA: u32 = 17;
+
+/// The first schema with `logins` of the Cluster.
+pub const LOGIN_SCHEMA: u32 = 17;
 
 /// The first schema in which leaders record their timelines.
 pub const TIMELINE_SCHEMA: u32 = 17;
@@ -279,6 +284,10 @@ pub enum Change {
     StartAttachedRun(StartRun),
     /// That reader has left. Written from schema 16 on.
     DetachRun(CancelRun),
+    /// As `PutCluster`, with the digests of its login rules. Written from schema 17 on.
+    PutClusterWithLogins(PutCluster, BTreeSet<[u8; 32]>),
+    /// Written from schema 17 on.
+    CreateLoginToken(CreateLoginToken),
 }
 
 impl Change {
@@ -296,7 +305,7 @@ impl Change {
             Self::Undo(_) | Self::UndoScaled(_) => "undo",
             Self::SteerRollout(steer) => steer.action.verb(),
             Self::DeleteApp(_) => "delete",
-            Self::CreateJoinToken(_) | Self::CreateApiToken(_) => "create",
+            Self::CreateJoinToken(_) | Self::CreateApiToken(_) | Self::CreateLoginToken(_) => "create",
             Self::RevokeJoinToken(_) | Self::RevokeApiToken(_) => "revoke",
             Self::RemoveNode(_) => "remove",
             Self::PutConfig(_)
@@ -304,6 +313,7 @@ impl Change {
             | Self::PutNamespace(_)
             | Self::PutLimits(_)
             | Self::PutCluster(_)
+            | Self::PutClusterWithLogins(..)
             | Self::PutStore(_)
             | Self::PutQueue(_)
             | Self::PutProvidedStore(..)
@@ -372,7 +382,8 @@ impl Change {
             | Self::CancelRun(CancelRun { job, .. }) => format!("job/{job}"),
             Self::DiscardData(DiscardData { name, .. }) => format!("data/{name}"),
             Self::AdoptPart(AdoptPart { object, name, .. }) => format!("data/{object}/{name}"),
-            Self::PutCluster(_) => "cluster".to_owned(),
+            Self::CreateLoginToken(login) => format!("token/{}", login.token.id),
+            Self::PutCluster(_) | Self::PutClusterWithLogins(..) => "cluster".to_owned(),
             Self::RotateAuthority(_) => "authority".to_owned(),
         }
     }

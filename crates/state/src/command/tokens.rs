@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use model::id::{Name, Timestamp, TokenId};
+use model::id::{Index, Name, Timestamp, TokenId};
 use serde::{Deserialize, Serialize};
 
 use super::nodes::NodeRole;
@@ -41,6 +41,22 @@ pub struct CreateApiToken {
     pub namespace: Option<Name>,
     /// `None` means that the token never expires.
     pub expires_at: Option<Timestamp>,
+}
+
+/// Creates an API token in exchange for an ID token that the leader has verified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateLoginToken {
+    pub token: CreateApiToken,
+    /// The digest of the ID token, which can be exchanged only once.
+    pub id_token: [u8; 32],
+    /// When both tokens have expired.
+    pub keep_until: Timestamp,
+    /// The digest of the rule that matched.
+    pub rule: [u8; 32],
+    /// The digest of issuer and subject.
+    pub subject: [u8; 32],
+    /// The version of the Cluster that contains the rule.
+    pub cluster_version: Index,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,17 @@ pub struct ApiTokenRecord {
     pub version: Index,
 }
 
+/// An exchanged ID token. The record outlives a revoked API token, so that the ID token cannot be exchanged again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginRecord {
+    pub token: TokenId,
+    /// The digest of the rule that issued the API token.
+    pub rule: [u8; 32],
+    /// The digest of issuer and subject.
+    pub subject: [u8; 32],
+    pub keep_until: Timestamp,
+}
+
 impl ApiTokenRecord {
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)

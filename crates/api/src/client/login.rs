@@ -1,0 +1,51 @@
+//! Calls for logins, and for the local proxy of the dashboard.
+
+use http::{Method, Response, StatusCode};
+use model::{Code, id::Name};
+
+use super::{
+    connection::{self, ResponseBody},
+    error::ClientError,
+    public_api::Client,
+    server_address::Server,
+};
+use crate::v1::{LOGIN_PATH, List, LoginAnswer, LoginProvider, LoginRequest};
+
+/// Retries after a server could not fetch the keys of the issuer. Servers pause between their fetches.
+const LOGIN_RETRIES_MAX: usize = 3;
+
+impl Client {
+    /// The identity providers for people. A server before 0.4 has none.
+    pub async fn login_providers(&self) -> Result<Vec<LoginProvider>, ClientError> {
+        match self.get::<List<LoginProvider>>(LOGIN_PATH).await {
+            Err(error) if error.code() == Code::E0402.as_str() => Ok(Vec::new()),
+            result => result.map(|list| list.items),
+        }
+    }
+
+    /// Exchanges an ID token for an API token.
+    pub async fn login(&self, id_token: String, rule: Option<Name>) -> Result<LoginAnswer, ClientError> {
+        // Serves only as a source of 128 random bits.
+        let retry_secret = Some(transport::ApiToken::create().to_string());
+        let request = LoginRequest { id_token, rule, retry_secret };
+        for _ in 0..LOGIN_RETRIES_MAX {
+            match self.post(LOGIN_PATH, &request).await {
+                Err(error) if error.code() == Code::E0407.as_str() => self.skip_server(),
+                result => return result,
+            }
+        }
+        self.post(LOGIN_PATH, &request).await
+    }
+
+    /// Sends an authenticated GET request, and returns the response as a stream regardless of its status.
+    pub async fn get_raw(&self, path: &str) -> Result<Response<ResponseBody>, ClientError> {
+        let send = |server: Server| async move {
+            let mut request = connection::request(&server, Method::GET, path, None)?;
+            if let Some(token) = &self.servers.token {
+                token.sign(request.headers_mut());
+            }
+            server.send(request).await
+        };
+        self.servers.with_renewal(send, |response: &Response<ResponseBody>| response.status() == StatusCode::UNAUTHORIZED).await
+    }
+}

@@ -1,0 +1,257 @@
+//! Decides which login rule admits an ID token, and what it grants. The server verifies the signature between
+//! [`candidate_rules`] and [`matching_rule`].
+
+use api::v1::ErrorDetail;
+use model::{
+    Code,
+    id::{Digest, Index, Name, Timestamp},
+    login::{LoginRole, LoginRule},
+};
+use serde_json::Value;
+use state::command::{ApiRole, CreateApiToken, CreateLoginToken};
+use transport::ApiToken;
+use web_token::{Claims, ParseError, Unverified};
+
+/// The tolerated difference between the clocks of issuer and server.
+const SKEW_SECONDS: u64 = 60;
+
+/// The state remembers an ID token until it expires. In GitLab, an ID token is valid until the timeout of its job.
+const VALIDITY_DAYS_MAX: u64 = 7;
+
+/// How long an expired ID token is remembered, in case the clock of the next leader is behind.
+const RETENTION_SECONDS: u64 = 600;
+
+/// The maximum length of a claim in a name or a message.
+const CLAIM_CHARACTERS_MAX: usize = 100;
+
+/// The maximum number of rules that a refusal explains.
+const EXPLAINED_RULES_MAX: usize = 5;
+
+/// The claims for the repository and the run in GitHub Actions and GitLab, and the term for a run.
+const RUN_CLAIMS: [(&str, &str, &str); 2] = [("repository", "run_id", "run"), ("project_path", "job_id", "job")];
+
+/// Why an ID token gives no access. Never contains the values that a rule requires.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoginRefusal {
+    #[error(transparent)]
+    Unreadable(#[from] ParseError),
+    #[error("there is no login rule `{0}`")]
+    UnknownRule(Name),
+    #[error("no login rule accepts its issuer `{0}`")]
+    Issuer(String),
+    #[error("no login rule accepts its audience `{0}`")]
+    Audience(String),
+    #[error("it has no claim `sub`")]
+    Subject,
+    #[error("it has expired")]
+    Expired,
+    #[error("it is not valid yet")]
+    Early,
+    #[error("it is valid for more than {VALIDITY_DAYS_MAX} days")]
+    LongLived,
+    #[error("its signature matches no key of the issuer")]
+    Signature,
+    #[error("its claims match no login rule: {0}")]
+    Claims(String),
+    #[error("it was already exchanged")]
+    Replayed,
+}
+
+impl From<LoginRefusal> for ErrorDetail {
+    fn from(refusal: LoginRefusal) -> Self {
+        let help = match refusal {
+            LoginRefusal::Unreadable(_) | LoginRefusal::Signature | LoginRefusal::Subject => "send an unmodified OpenID Connect ID token",
+            LoginRefusal::Expired => "get a new ID token; a CI job can log in early with `shoal whoami`",
+            LoginRefusal::Early => "check the clocks of the server and the issuer",
+            LoginRefusal::LongLived => "request an ID token with a shorter lifetime",
+            LoginRefusal::Replayed => "get a new ID token; if a CI job outlasts its login, raise `ttl` of the login rule",
+            _ => "ask an admin to check `logins` in   shoal get cluster -o yaml",
+        };
+        Self::new(Code::E0423, format!("the ID token was refused: {refusal}"), help)
+    }
+}
+
+/// The rules for the issuer and the audience of a token that is valid at `now`, in order.
+///
+/// # Errors
+/// There is no such rule, or the token is not valid at `now`.
+pub fn candidate_rules<'a>(
+    rules: &'a [LoginRule],
+    requested: Option<&Name>,
+    claims: &Claims,
+    now: Timestamp,
+) -> Result<Vec<&'a LoginRule>, LoginRefusal> {
+    let mut rules: Vec<_> = rules.iter().filter(|rule| requested.is_none_or(|name| *name == rule.name)).collect();
+    if let Some(name) = requested.filter(|_| rules.is_empty()) {
+        return Err(LoginRefusal::UnknownRule(name.clone()));
+    }
+    rules.retain(|rule| rule.issuer == claims.issuer);
+    if rules.is_empty() {
+        return Err(LoginRefusal::Issuer(printable(&claims.issuer)));
+    }
+    rules.retain(|rule| claims.audiences.contains(&rule.audience));
+    let now = now.0 / 1_000;
+    let issued_at = claims.to_json()["iat"].as_f64().unwrap_or_default() as u64;
+    if rules.is_empty() {
+        return Err(LoginRefusal::Audience(printable(&claims.audiences.join(", "))));
+    }
+    if claims.subject.is_none() {
+        return Err(LoginRefusal::Subject);
+    }
+    if claims.expires.saturating_add(SKEW_SECONDS) < now {
+        return Err(LoginRefusal::Expired);
+    }
+    if claims.not_before.max(issued_at) > now + SKEW_SECONDS {
+        return Err(LoginRefusal::Early);
+    }
+    if claims.expires > now + SKEW_SECONDS + VALIDITY_DAYS_MAX * 86_400 {
+        return Err(LoginRefusal::LongLived);
+    }
+    Ok(rules)
+}
+
+/// The first rule whose required claims are all present.
+///
+/// # Errors
+/// The first mismatch of each rule.
+pub fn matching_rule<'a>(rules: &[&'a LoginRule], claims: &Value) -> Result<&'a LoginRule, LoginRefusal> {
+    let mut reasons = Vec::new();
+    for &rule in rules {
+        // A job can choose any audience, and may carry the claims of the person who triggered it.
+        if rule.device_flow.is_some() && job_name(claims).is_some() {
+            reasons.push(format!("`{}` is for people, not for CI jobs", rule.name));
+            continue;
+        }
+        match rule.claims.iter().find_map(|(name, pattern)| mismatch(claims, name, pattern)) {
+            Some(reason) => reasons.push(format!("`{}` {reason}", rule.name)),
+            None => return Ok(rule),
+        }
+    }
+    reasons.truncate(EXPLAINED_RULES_MAX);
+    Err(LoginRefusal::Claims(reasons.join("; ")))
+}
+
+/// The command that issues `token` under `rule`, which is part of the Cluster at `cluster_version`.
+pub fn grant(rule: &LoginRule, cluster_version: Index, id_token: &Unverified<'_>, token: &ApiToken, now: Timestamp) -> CreateLoginToken {
+    let claims = id_token.claims.to_json();
+    let expires_at = now.0.saturating_add(rule.ttl.0);
+    let token = CreateApiToken {
+        id: token.id.to_string().parse().expect("a generated token ID is valid"),
+        secret_hash: token.hash().to_bytes(),
+        // The prefix keeps a user from choosing the name of another rule's user, or of the local owner.
+        name: format!("{}:{}", rule.name, caller_name(&claims)),
+        role: match rule.role {
+            LoginRole::Viewer => ApiRole::Viewer,
+            LoginRole::Deployer => ApiRole::Deployer,
+            LoginRole::Admin => ApiRole::Admin,
+        },
+        namespace: rule.namespace.clone(),
+        expires_at: Some(Timestamp(expires_at)),
+    };
+    CreateLoginToken {
+        token,
+        id_token: id_token.digest(),
+        keep_until: Timestamp(id_token.claims.expires.saturating_add(RETENTION_SECONDS).saturating_mul(1_000).max(expires_at)),
+        rule: rule.digest(),
+        subject: Digest::of(format!("{} {}", rule.issuer, claims["sub"]).as_bytes()).0,
+        cluster_version,
+    }
+}
+
+fn mismatch(claims: &Value, name: &str, pattern: &str) -> Option<String> {
+    // Auth0 uses URLs as names, and Keycloak nests roles in `realm_access.roles`.
+    let Some(value) = claims.get(name).or_else(|| name.split('.').try_fold(claims, |parent, key| parent.get(key))) else {
+        // Entra ID replaces more than 200 groups by a reference.
+        let cause = if claims["_claim_names"].get(name).is_some() { "the issuer omitted because it is too long" } else { "is missing" };
+        return Some(format!("requires the claim `{name}`, which {cause}"));
+    };
+    if name == "email" && !has_verified_email(claims) {
+        return Some("requires an address with `email_verified`".to_owned());
+    }
+    let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let matches = |text: String| pattern.strip_suffix('*').map_or(text == pattern, |prefix| text.starts_with(prefix));
+    (!values.iter().filter_map(scalar).any(matches)).then(|| format!("does not accept {name} = {}", printable(&value.to_string())))
+}
+
+/// The repository and the run of a CI job, or the name of a person.
+fn caller_name(claims: &Value) -> String {
+    let email = text_claim(claims, "email").filter(|_| has_verified_email(claims));
+    job_name(claims)
+        .or(email)
+        .or_else(|| text_claim(claims, "preferred_username"))
+        .or_else(|| text_claim(claims, "sub"))
+        .unwrap_or_default()
+}
+
+fn job_name(claims: &Value) -> Option<String> {
+    RUN_CLAIMS
+        .into_iter()
+        .find_map(|(repository, run, term)| Some(format!("{} {term} {}", text_claim(claims, repository)?, text_claim(claims, run)?)))
+}
+
+fn text_claim(claims: &Value, name: &str) -> Option<String> {
+    scalar(&claims[name]).map(|text| printable(&text)).filter(|text| !text.is_empty())
+}
+
+fn has_verified_email(claims: &Value) -> bool {
+    scalar(&claims["email_verified"]).as_deref() == Some("true")
+}
+
+/// Issuers differ in whether they quote numbers and booleans.
+fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(CLAIM_CHARACTERS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claims_match_in_the_forms_that_providers_send() {
+        for (claims, name, pattern, expected) in [
+            (json!({"repository_id": "74"}), "repository_id", "74", None),
+            (json!({"repository_id": "741"}), "repository_id", "74", Some("does not accept")),
+            (json!({"runner_id": 1}), "runner_id", "1", None),
+            (json!({"ref": "refs/tags/v1"}), "ref", "refs/tags/*", None),
+            (json!({"ref": "refs/heads/refs/tags/v1"}), "ref", "refs/tags/*", Some("does not accept")),
+            (json!({"ref": "*"}), "ref", "main", Some("does not accept")),
+            (json!({"environment": null}), "environment", "*", Some("does not accept")),
+            (json!({"groups": ["Everyone", "ops"]}), "groups", "ops", None),
+            (json!({"groups": ["devops"]}), "groups", "ops", Some("does not accept")),
+            (json!({}), "groups", "ops", Some("is missing")),
+            (json!({"_claim_names": {"groups": "src1"}}), "groups", "ops", Some("too long")),
+            (json!({"realm_access": {"roles": ["ops"]}}), "realm_access.roles", "ops", None),
+            (json!({"https://acme.example/roles": ["ops"]}), "https://acme.example/roles", "ops", None),
+            (json!({"email": "a@b", "email_verified": true}), "email", "a@b", None),
+            (json!({"email": "a@b", "email_verified": "true"}), "email", "a@b", None),
+            (json!({"email": "a@b"}), "email", "a@b", Some("email_verified")),
+        ] {
+            let reason = mismatch(&claims, name, pattern);
+            assert_eq!(reason.is_some(), expected.is_some(), "{claims}: {reason:?}");
+            assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{claims}");
+        }
+    }
+
+    #[test]
+    fn the_name_identifies_the_run_or_the_person() {
+        for (claims, expected) in [
+            (json!({"sub": "1", "repository": "acme/shop", "run_id": "9"}), "acme/shop run 9"),
+            (json!({"sub": "1", "project_path": "acme/shop", "job_id": "302"}), "acme/shop job 302"),
+            (json!({"sub": "1", "email": "ana@acme.example", "email_verified": true}), "ana@acme.example"),
+            (json!({"sub": "1", "email": "ceo@acme.example", "preferred_username": "a\nna"}), "ana"),
+            (json!({"sub": 17}), "17"),
+        ] {
+            assert_eq!(caller_name(&claims), expected);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Exchanges an ID token for an API token. Anyone can call this endpoint, so the receiving server verifies the ID token before it
+//! uses the write queue or its connection to the leader. The leader verifies a forwarded request again.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use api::v1::{ApiRole, ErrorDetail, LOGIN_PATH, List, LoginAnswer, LoginProvider, LoginRequest, Principal};
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use control::{
+    admission::{caller::Caller, proposal::ChangeRequest},
+    login::{self, LoginRefusal},
+};
+use model::{Code, login::LoginRule};
+use state::command::Change;
+use tokio::time::Instant;
+use transport::ApiToken;
+use web_token::Unverified;
+
+use crate::{
+    api_error::ApiError,
+    authentication, clock,
+    context::ServerContext,
+    extract::{JsonResponse, parse_json, read_json_body},
+    forward::{self, LeaderRoute},
+    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, RETRY_SECRET_BYTES_MIN},
+    listener::request_source::RequestSource,
+};
+
+pub(crate) async fn providers(State(context): State<Arc<ServerContext>>) -> JsonResponse<List<LoginProvider>> {
+    let state = context.state();
+    let items = state.cluster_spec().logins.into_iter().filter_map(|LoginRule { name, issuer, audience, device_flow, .. }| {
+        let flow = device_flow?;
+        Some(LoginProvider { rule: name, issuer, client_id: audience, client_secret: flow.public_client_secret, scopes: flow.scopes })
+    });
+    let resource_version = state.settings().map(|settings| settings.version).unwrap_or_default();
+    JsonResponse(List { resource_version, items: items.collect(), next: None })
+}
+
+pub(crate) async fn exchange(State(context): State<Arc<ServerContext>>, request: Request) -> Result<Response, ApiError> {
+    let source = request.extensions().get::<RequestSource>().copied().unwrap_or(RequestSource::OtherUser(None));
+    let address = match source {
+        RequestSource::Server => authentication::authenticate(source, request.headers(), &context.state(), clock::now())?.source_address,
+        RequestSource::Tls(address) => address.ip().to_string(),
+        _ => String::new(),
+    };
+    let request: LoginRequest = parse_json(&read_json_body(request, LOGIN_BODY_BYTES_MAX).await?)?;
+    let is_forwarded = source == RequestSource::Server;
+    let result = log_in(&context, &request, &address, is_forwarded).await;
+    if let Err(error) = &result
+        && let Some(count) = context.logins.rejected.count(Instant::now())
+    {
+        tracing::warn!(count, from = address, error = error.message(), "logins were refused; showing the most recent");
+    }
+    let response = result.into_response();
+    match response.status() {
+        _ if is_forwarded => 0,
+        StatusCode::OK => context.metrics.logins_accepted.inc(),
+        StatusCode::UNAUTHORIZED | StatusCode::BAD_REQUEST => context.metrics.logins_refused.inc(),
+        _ => context.metrics.logins_failed.inc(),
+    };
+    Ok(response)
+}
+
+async fn log_in(context: &Arc<ServerContext>, request: &LoginRequest, address: &str, is_forwarded: bool) -> Result<Response, ApiError> {
+    let id_token = Unverified::parse(request.id_token.trim().as_bytes()).map_err(|error| refused(error.into()))?;
+    let token = api_token(context, request, &id_token)?;
+    // Repeats only if the Cluster changes during the login.
+    loop {
+        let (rules, version) = context.state().settings().map(|known| (known.spec().logins, known.version)).unwrap_or_default();
+        let rule = verified_rule(context, &rules, request, &id_token).await?;
+        if let Some(result) = recorded_result(context, &id_token, &token) {
+            return result;
+        }
+        let _slot = context.logins.write_slots.acquire().await.expect("the semaphore is never closed");
+        let now = clock::now();
+        let grant = login::grant(rule, version, &id_token, &token, now);
+        let principal = Principal { name: grant.token.name.clone(), role: ApiRole::Viewer, namespace: None };
+        let caller = Caller { principal, by_token: true, token: None, source_address: address.to_owned(), idempotency_key: None };
+        let route = forward::leader_route(&context.replica.consensus.leadership().borrow(), is_forwarded);
+        match route {
+            LeaderRoute::Local => {}
+            LeaderRoute::Forward(leader) => return forward_login(context, leader, caller, request).await,
+            LeaderRoute::Unavailable(reason) => return Err(ApiError::no_leader(reason)),
+        }
+        let written = context.write_queue.write(ChangeRequest::change(&caller, "", now, Change::CreateLoginToken(grant))).await;
+        if let Some(result) = recorded_result(context, &id_token, &token) {
+            return result;
+        }
+        match written {
+            Err(error) if error.code() == Code::E0403 && context.state().settings().is_some_and(|known| known.version != version) => {}
+            Err(error) if error.code() == Code::E0405 => {
+                return Err(ApiError::new(Code::E0405, error.message(), "wait until earlier logins expire, and reuse each API token"));
+            }
+            Err(error) => return Err(error),
+            Ok(_) => return Err(ApiError::in_doubt("this server has not applied the login yet")),
+        }
+    }
+}
+
+/// With a retry secret, every server derives the same API token. A client can then recover from a lost response, while the ID token
+/// alone remains useless.
+fn api_token(context: &ServerContext, request: &LoginRequest, id_token: &Unverified<'_>) -> Result<ApiToken, ApiError> {
+    let Some(secret) = &request.retry_secret else { return Ok(ApiToken::create()) };
+    if secret.len() < RETRY_SECRET_BYTES_MIN {
+        let help = format!("send at least {RETRY_SECRET_BYTES_MIN} random characters, or omit the field");
+        return Err(ApiError::new(Code::E0408, "`retrySecret` is too short", help));
+    }
+    let input = [b"shoal login".as_slice(), id_token.digest().as_slice(), secret.as_bytes()].concat();
+    Ok(ApiToken::from_seed(context.cluster_key.fingerprint(&input)))
+}
+
+/// The first rule that matches `id_token`, and whose issuer has signed it.
+async fn verified_rule<'a>(
+    context: &ServerContext,
+    rules: &'a [LoginRule],
+    request: &LoginRequest,
+    id_token: &Unverified<'_>,
+) -> Result<&'a LoginRule, ApiError> {
+    let mut candidates = login::candidate_rules(rules, request.rule.as_ref(), &id_token.claims, clock::now()).map_err(refused)?;
+    let mut signed_by: BTreeMap<_, _> = candidates.iter().map(|rule| (rule.key_source(), false)).collect();
+    for (source, is_signed) in &mut signed_by {
+        *is_signed = context.logins.issuer_keys.verify(rules, source, id_token).await.map_err(|error| {
+            let message = format!("cannot fetch the keys of {}: {error}", source.issuer);
+            ApiError::new(Code::E0407, message, "try again, and check that the servers can reach the issuer")
+        })?;
+    }
+    candidates.retain(|rule| signed_by[&rule.key_source()]);
+    if candidates.is_empty() {
+        return Err(refused(LoginRefusal::Signature));
+    }
+    login::matching_rule(&candidates, &id_token.claims.to_json()).map_err(refused)
+}
+
+/// If `id_token` was exchanged: the answer if it was exchanged for `token`, and otherwise a refusal.
+fn recorded_result(context: &ServerContext, id_token: &Unverified<'_>, token: &ApiToken) -> Option<Result<Response, ApiError>> {
+    let state = context.state();
+    state.has_login(&id_token.digest()).then(|| {
+        let record = authentication::token_record(token, &state);
+        let (record, expires_at) =
+            record.and_then(|record| Some((record, record.expires_at?))).ok_or_else(|| refused(LoginRefusal::Replayed))?;
+        let principal =
+            Principal { name: record.name.clone(), role: authentication::api_role(record.role), namespace: record.namespace.clone() };
+        let answer = LoginAnswer { token: token.to_string(), expires_at: expires_at.into(), principal };
+        Ok(([(header::CACHE_CONTROL, "no-store")], JsonResponse(answer)).into_response())
+    })
+}
+
+async fn forward_login(context: &Arc<ServerContext>, leader: u64, caller: Caller, request: &LoginRequest) -> Result<Response, ApiError> {
+    let body = Body::from(serde_json::to_vec(request).expect("wire types have string keys only"));
+    let request = Request::post(LOGIN_PATH).header(header::CONTENT_TYPE, "application/json").extension(caller).body(body);
+    let request = request.expect("path and header are constants");
+    forward::forward_to_leader(context, leader, LOGIN_PATH, request, Instant::now() + HANDLER_MAX).await
+}
+
+fn refused(refusal: LoginRefusal) -> ApiError {
+    ErrorDetail::from(refusal).into()
+}
