@@ -1,9 +1,11 @@
-//! The commands of `shoal` that are clients of the API. Must never run a node or know the rules of the cluster, which belong to the server.
+//! The `shoal` commands that are API clients. This crate does not run a node, and leaves all cluster logic to the server.
 //!
-//! Start in [`commands`], which has a file per command. [`input`] reads what users name, [`session`] reaches the cluster, [`output`] formats its answers.
+//! Start in [`commands`], which has a file per command. [`input`] reads manifests and arguments, [`session`] connects to the cluster, and
+//! [`output`] formats the responses.
 
 pub mod commands;
 pub mod context;
+pub mod dashboard;
 pub mod discovery;
 pub mod failure;
 pub mod globals;
@@ -11,6 +13,7 @@ pub mod inline_logs;
 pub mod input;
 pub mod interrupt;
 pub mod node_autoscaler;
+mod oidc;
 pub mod output;
 pub mod reconnect;
 mod release_verdict;

@@ -30,16 +30,18 @@ pub struct Reconnect<'a> {
     session: &'a Session,
     /// When the stream last went silent.
     silent_since: Option<Instant>,
+    is_reported: bool,
 }
 
 impl<'a> Reconnect<'a> {
     pub fn new(session: &'a Session) -> Self {
-        Self { session, silent_since: None }
+        Self { session, silent_since: None, is_reported: false }
     }
 
     /// Resets the retry timeout, because an item arrived.
     pub fn reset(&mut self) {
         self.silent_since = None;
+        self.is_reported = false;
     }
 
     /// Waits before the stream is opened again at the next server. `broke` is why it ended; a server that ended it is
@@ -52,13 +54,15 @@ impl<'a> Reconnect<'a> {
             return Err(refused.into());
         }
         let now = Instant::now();
-        let since = *self.silent_since.get_or_insert_with(|| {
+        let since = self.silent_since.unwrap_or(now);
+        // A server that ends a stream, as it does when a login expires, is not silent.
+        self.silent_since = broke.is_some().then_some(since);
+        if !std::mem::replace(&mut self.is_reported, true) {
             self.session.terminal.hint(match &broke {
                 Some(refused @ ClientError::Refused { .. }) => format!("{refused}; retrying"),
                 _ => "connection lost; resuming".to_owned(),
             });
-            now
-        });
+        }
         if let Some(error) = broke
             && now.duration_since(since) >= RETRY_TIMEOUT
         {

@@ -31,6 +31,7 @@ use crate::{
     discovery,
     failure::{Exit, Failure},
     globals::Globals,
+    oidc::{job::JobLogin, person::PersonLogin, renewal},
     output::age,
     terminal::Terminal,
 };
@@ -145,7 +146,26 @@ impl Session {
     /// # Errors
     /// The options, the environment or the contexts are invalid.
     pub fn resolve_cluster(&self) -> Result<ResolvedCluster, Failure> {
+        let mut resolved = self.resolve_options()?;
+        if env_text("SHOAL_TOKEN").is_none() {
+            let client = || Client::with_servers(resolved.addresses.clone()).with_patience(RETRY_TIMEOUT);
+            if let Some(job) = JobLogin::detect(env_text, &resolved.addresses, resolved.token.is_some())? {
+                resolved.token = Some(renewal::renewable(job, client()));
+            } else if let Some(person) = resolved.token.as_ref().and_then(PersonLogin::find) {
+                resolved.token = Some(renewal::renewable(person, client()));
+            }
+        }
+        Ok(resolved)
+    }
+
+    fn resolve_options(&self) -> Result<ResolvedCluster, Failure> {
         connection_options(&self.globals).resolve(self.contexts.as_ref().unwrap_or(&Contexts::default()))
+    }
+
+    fn has_token_in_environment(&self) -> bool {
+        let has_job =
+            |resolved: ResolvedCluster| matches!(JobLogin::detect(env_text, &resolved.addresses, resolved.token.is_some()), Ok(Some(_)));
+        env_text("SHOAL_TOKEN").is_some() || self.resolve_options().is_ok_and(has_job)
     }
 
     /// The namespace of `-n`, or `default`.
@@ -156,11 +176,11 @@ impl Session {
     /// Adopts the namespace of a token from the environment that is limited to one. Ignores errors: the command reports
     /// them itself.
     pub async fn adopt_token_namespace(&mut self) {
-        if self.globals.namespace.is_some() || env_text("SHOAL_TOKEN").is_none() {
+        if self.globals.namespace.is_some() || !self.has_token_in_environment() {
             return;
         }
         let Ok(client) = self.client().await else { return };
-        let principal = client.clone().with_patience(Duration::ZERO).whoami().await;
+        let principal = client.clone().allow_stale(|_| {}).whoami().await;
         self.globals.namespace = principal.ok().and_then(|principal| principal.namespace);
     }
 
@@ -355,7 +375,7 @@ fn probe(server: &Server) -> std::io::Result<()> {
     }
 }
 
-fn env_text(variable: &str) -> Option<String> {
+pub(crate) fn env_text(variable: &str) -> Option<String> {
     std::env::var(variable).ok().filter(|value| !value.is_empty())
 }
 

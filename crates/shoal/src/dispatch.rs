@@ -8,7 +8,7 @@ use cli::{
         apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, engines, events, explain, get, http, init,
         inspect, job, lint, logs, new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why, wit,
     },
-    context,
+    context, dashboard,
     failure::{Exit, Outcome},
     globals::Globals,
     session::Session,
@@ -53,7 +53,7 @@ enum Command {
     Init(init::InitArgs),
     /// Run the build commands of the components.
     Build(build::BuildArgs),
-    /// Turn a program for Node.js, Python or Go into a component.
+    /// Turn a Node.js, Python or Go program into a component.
     Componentize(componentize::ComponentizeArgs),
     /// List, install or build the engines for JavaScript and Python.
     Engines(engines::EnginesArgs),
@@ -90,7 +90,7 @@ enum Command {
     /// Run Jobs, and show and cancel their runs.
     #[command(subcommand)]
     Job(job::JobCommand),
-    /// Run a cron trigger now, and end with its result.
+    /// Run a cron trigger now, and exit with its result.
     Trigger(trigger::TriggerArgs),
     /// Wait until an app is ready or deleted.
     Wait(wait::WaitArgs),
@@ -100,13 +100,15 @@ enum Command {
     Events(events::EventsArgs),
     /// Show the current resource usage of nodes, apps and instances.
     Top(top::TopArgs),
-    /// Show the status and history of a rollout, steer its release, or undo it.
+    /// Show the status and history of a rollout, control its release, or undo it.
     Rollout(rollout::RolloutArgs),
     /// Explain why an app, a URL or a request does not work.
     Why(why::WhyArgs),
     /// Send a request to a component through the gateway.
     Http(http::HttpArgs),
-    /// Save a cluster and your token for it.
+    /// Open the dashboard of the cluster in a browser.
+    Dashboard(dashboard::DashboardArgs),
+    /// Log in to a cluster through your identity provider, or with a token.
     Login(context::login::LoginArgs),
     /// List saved clusters, and select the one that commands use.
     Context(context::ContextArgs),
@@ -120,7 +122,7 @@ enum Command {
     Queue(data::queue::QueueArgs),
     /// Manage the servers that store the cluster state: voters, learners and the leader.
     Member(cluster::member::MemberArgs),
-    /// Show or rotate the authority that signs the nodes' certificates.
+    /// Show or rotate the certificate authority (CA) that signs node certificates.
     Ca(cluster::ca::CaArgs),
     /// Manage the nodes of the cluster.
     Node(cluster::node::NodeArgs),
@@ -135,10 +137,10 @@ enum Command {
     /// Save the state of the cluster to a file, or restore it.
     #[cfg(feature = "node")]
     Snapshot(snapshot::SnapshotArgs),
-    /// Restart the cluster from this machine after most servers are lost for good.
+    /// Restart the cluster from this machine after most servers are permanently lost.
     #[cfg(feature = "node")]
     Recover(recover::RecoverArgs),
-    /// Check whether this machine and its network are fit for a cluster.
+    /// Check whether this machine and its network are suitable for a cluster.
     #[cfg(feature = "node")]
     Doctor(doctor::DoctorArgs),
     /// Show size, language, imports and exports of a .wasm file.
@@ -220,7 +222,7 @@ impl Command {
             Self::Plan(_) | Self::Diff(_) | Self::Get(_) | Self::Top(_) | Self::Events(_) | Self::Wait(_) | Self::Logs(_) => true,
             #[cfg(feature = "node")]
             Self::Snapshot(_) | Self::Doctor(_) => true,
-            Self::Version(_) | Self::Job(job::JobCommand::Logs(_) | job::JobCommand::Wait(_)) => true,
+            Self::Dashboard(_) | Self::Version(_) | Self::Job(job::JobCommand::Logs(_) | job::JobCommand::Wait(_)) => true,
             Self::Store(args) => args.is_non_mutating(),
             Self::Queue(args) => args.is_non_mutating(),
             Self::Rollout(args) => args.is_non_mutating(),
@@ -333,6 +335,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Rollout(args) => rollout::run(args, session).await,
         Command::Why(args) => why::run(args, session).await,
         Command::Http(args) => http::run(args, session).await,
+        Command::Dashboard(args) => dashboard::run(args, session).await,
         Command::Login(args) => context::login::run(args, session).await,
         Command::Context(args) => context::run(args, session),
         Command::Whoami(args) => cluster::whoami::run(args, session).await,

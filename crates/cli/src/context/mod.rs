@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use self::config_file::{Context, Contexts};
 use crate::{
     failure::{Exit, Failure, Outcome},
+    oidc::person,
     output::{
         format::{Format, Listing},
         table::Table,
@@ -65,7 +66,7 @@ pub fn run(args: ContextArgs, session: &Session) -> Outcome {
             terminal.hint("next: shoal whoami");
         }
         ContextCommand::Rm { name } => {
-            contexts.get(&name)?;
+            person::forget(contexts.get(&name)?);
             contexts.all.remove(&name);
             let was_current = contexts.current.take_if(|current| *current == name).is_some();
             contexts.save(&path)?;

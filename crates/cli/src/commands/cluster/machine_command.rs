@@ -98,6 +98,7 @@ impl MachineCommand {
         let (output, output_writer) = io::pipe()?;
         let mut command = Command::new(&self.program);
         command.arg(name).env("SHOAL_NODE_NAME", name).env_remove("SHOAL_TOKEN").env_remove("SHOAL_JOIN_TOKEN");
+        command.env_remove("SHOAL_ID_TOKEN").env_remove("SHOAL_ID_TOKEN_FILE");
         command.stdin(Stdio::null()).stdout(output_writer.try_clone()?).stderr(output_writer).process_group(0);
         if let Some(Invitation { token, join, region }) = invitation {
             // A token is far smaller than the buffer of a pipe.
