@@ -17,6 +17,7 @@ mod idle;
 mod jobs;
 mod limits;
 mod links;
+mod login;
 mod logs;
 mod manual;
 mod node_memory;

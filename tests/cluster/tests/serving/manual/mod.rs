@@ -2,6 +2,7 @@
 
 mod existing_services;
 mod terminal;
+mod tutorial;
 
 use std::{
     fs,
@@ -43,15 +44,17 @@ const ONE_NODE: [&str; 18] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 15] = [
+const OTHER_PAGES: [(&str, &str); 17] = [
     ("docs/benchmarks.md", "a quiet machine"),
     ("docs/compatibility.md", "the programs of others"),
     ("docs/languages/engines.md", "the archive of a release"),
     ("docs/languages/go.md", "a project of the reader"),
     ("docs/languages/javascript.md", "a project of the reader"),
     ("docs/languages/python.md", "a project of the reader"),
+    ("docs/operate/backup-s3.md", "a bucket"),
     ("docs/operate/egress.md", "an authority of the reader"),
     ("docs/operate/install.md", "three machines"),
+    ("docs/operate/login.md", "an identity provider"),
     ("docs/operate/machines.md", "a provider of machines"),
     ("docs/operate/postgresql.md", "a database"),
     ("docs/operate/regions.md", "several machines"),
@@ -62,7 +65,7 @@ const OTHER_PAGES: [(&str, &str); 15] = [
 ];
 
 /// A line with one of these needs other machines, root, a person, or another program. It is left out.
-const LEFT_OUT: [&str; 15] = [
+const LEFT_OUT: [&str; 16] = [
     "cargo ",
     "sudo ",
     "systemctl ",
@@ -72,6 +75,7 @@ const LEFT_OUT: [&str; 15] = [
     "10.0.0.1",
     "--data-dir /var/lib/shoal",
     "--otlp",
+    "shoal dashboard",
     "asks for the value",
     "python3 -m websockets",
     "/v1/watch",
@@ -159,7 +163,7 @@ fn every_page_with_commands_is_run_or_has_a_reason() {
             let is_listed = FIRST_STEPS
                 .into_iter()
                 .chain(ONE_NODE)
-                .chain([EXISTING_SERVICES])
+                .chain([EXISTING_SERVICES, tutorial::PAGE])
                 .chain(OTHER_PAGES.map(|(page, _)| page))
                 .any(|listed| listed == page);
             assert!(!page.ends_with(".md") || is_listed || commands(&page).is_empty(), "{page} has commands that no test runs");

@@ -1,0 +1,7 @@
+//! Logins with OpenID Connect: the exchange, CI jobs, people, and the dashboard proxy.
+
+mod exchange;
+mod fixture;
+mod issuer;
+mod jobs;
+mod people;

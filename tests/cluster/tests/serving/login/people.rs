@@ -1,0 +1,131 @@
+//! `shoal login` and `shoal dashboard`.
+
+use std::{
+    fs,
+    path::Path,
+    process::{Command, Stdio},
+    sync::atomic::Ordering::SeqCst,
+};
+
+use cluster_tests::{DEADLINE, browser::Browser, raw};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncRead, BufReader},
+    process::Child,
+    time::timeout,
+};
+
+use super::{
+    fixture::{Remote, check, check_concurrently, rule},
+    issuer::Issuer,
+};
+use crate::guests::parity::cache_directory;
+
+fn spawn(command: Command) -> Child {
+    tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap()
+}
+
+/// The URL at the end of the first line.
+async fn printed_url(stream: Option<impl AsyncRead + Unpin>) -> String {
+    let line = timeout(DEADLINE, BufReader::new(stream.unwrap()).lines().next_line()).await.unwrap().unwrap().expect("a line");
+    line[line.find("http://").unwrap_or_else(|| panic!("no URL in `{line}`"))..].to_owned()
+}
+
+/// Starts npm's `oidc-provider`. Its packages are kept between runs.
+fn start_provider() -> Option<Child> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../oidc");
+    let files = ["package.json", "package-lock.json", "provider.ts"];
+    let contents = files.map(|name| fs::read(source.join(name)).unwrap());
+    let directory = cache_directory().join(format!("oidc-{}", &model::id::Digest::of(&contents.concat()).hex()[..16]));
+    fs::create_dir_all(&directory).unwrap();
+    let lock = fs::File::create(directory.join("lock")).unwrap();
+    lock.lock().unwrap();
+    let npm =
+        |words: &str| Command::new("npm").args(words.split(' ')).current_dir(&directory).status().is_ok_and(|status| status.success());
+    if !directory.join("provider.js").exists() {
+        files.iter().zip(&contents).for_each(|(name, content)| fs::write(directory.join(name), content).unwrap());
+        if !npm("ci --silent --ignore-scripts --no-audit --no-fund") {
+            test_support::skip("needs Node.js 20 and the npm registry");
+            return None;
+        }
+        assert!(npm("run --silent build"));
+    }
+    let mut command = Command::new("node");
+    command.arg(directory.join("provider.js")).stdout(Stdio::piped());
+    Some(spawn(command))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_logs_in_at_a_real_provider_and_opens_the_dashboard() {
+    let Some(browser) = Browser::start().await else { return };
+    let Some(mut provider) = start_provider() else { return };
+    let issuer = printed_url(provider.stdout.as_mut()).await;
+    let rules = ["ops", "developers"].map(|group| rule(group, &issuer, &format!("claims: {{groups: {group}}}, deviceFlow: {{}}")));
+    let remote = Remote::start(&rules.join(", ")).await;
+    let mut login = spawn(remote.command(&format!("login {} --ca-digest {} --sso", remote.url, remote.ca_digest)));
+    browser.open(&printed_url(login.stderr.as_mut()).await).await;
+    for field in ["[name=confirm]", "[name=password]", "[value=consent]"] {
+        browser.wait_for(&format!("document.readyState === 'complete' && !!document.querySelector('input{field}')")).await;
+        browser.run("for (const input of document.querySelectorAll('[required]')) input.value = 'ana'; document.forms[0].submit()").await;
+    }
+    let output = timeout(DEADLINE, login.wait_with_output()).await.unwrap().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "developers:ana@acme.example: deployer of namespace team\n", "{output:?}");
+    check(&mut remote.command("apply -f config.yaml"), 0, "");
+    remote.check_audit("developers:ana@acme.example");
+
+    // The provider rotates refresh tokens, and ends the session if a refresh token is used twice.
+    remote.revoke_token();
+    check_concurrently(&mut remote.command("whoami"));
+
+    let mut dashboard = spawn(remote.command("dashboard --no-browser"));
+    let url = printed_url(dashboard.stdout.as_mut()).await;
+    remote.revoke_token();
+    browser.console_errors().await;
+    browser.open(&url).await;
+    browser.wait_for("document.getElementById('user').textContent.includes('ana@acme.example, deployer in team')").await;
+    assert_eq!(browser.run("return sessionStorage.length").await, 0);
+    assert_eq!(browser.console_errors().await, [""; 0]);
+    let address = url.split('/').nth(2).unwrap();
+    assert_eq!(raw::get(address, address, "/v1/whoami").await.unwrap().status, 403);
+
+    remote.set_rules("");
+    let output = timeout(DEADLINE, dashboard.wait_with_output()).await.unwrap().unwrap();
+    assert!(output.status.code() == Some(7) && String::from_utf8_lossy(&output.stderr).contains("shoal login"), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_is_renewed_or_says_what_to_do() {
+    let issuer = Issuer::start().await;
+    let rules =
+        ["first", "staff"].map(|name| rule(name, &issuer.url, "claims: {groups: developers}, deviceFlow: {publicClientSecret: public}"));
+    let remote = Remote::start(&rules.join(", ")).await;
+    let job_token = issuer.token(&serde_json::json!({"groups": ["developers"]}));
+    let run = |words: &str, code: i32, text: &str| check(&mut remote.command(words), code, text);
+    run(&format!("login {} --ca-digest {} --name prod --rule staff", remote.url, remote.ca_digest), 0, "AB-CD");
+    check(remote.command("whoami").env("SHOAL_ID_TOKEN", job_token), 7, "not for CI jobs");
+
+    issuer.is_down.store(true, SeqCst);
+    run("whoami", 0, "staff:ana");
+    remote.revoke_token();
+    run("whoami", 10, "is unavailable");
+    issuer.is_down.store(false, SeqCst);
+    run("whoami", 0, "staff:ana");
+
+    issuer.is_user_disabled.store(true, SeqCst);
+    remote.revoke_token();
+    run("whoami", 7, "shoal login --context prod");
+    run("login --context prod", 7, "the user is disabled");
+    issuer.is_user_disabled.store(false, SeqCst);
+    run("login --context prod", 0, "staff:ana");
+
+    assert!(remote.as_owner("token create emergency --role admin -o json").contains("--token-file -"));
+    run("context rm prod", 0, "");
+    assert_eq!(
+        fs::read_dir(remote.node.data().with_file_name("shoal").join("logins"))
+            .unwrap()
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with("person-"))
+            .count(),
+        0,
+        "no refresh token remains"
+    );
+}
