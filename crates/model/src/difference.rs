@@ -49,8 +49,10 @@ fn walk(path: &str, before: &Value, after: &Value, changes: &mut Vec<Change>) {
     if before == after {
         return;
     }
+    // `deviceFlow: {}` has an effect without any field.
+    let is_switched = path.ends_with("].deviceFlow") && before.is_null() != after.is_null();
     match (before, after) {
-        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) => {
+        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if !is_switched => {
             let keys: BTreeSet<&String> =
                 [before, after].into_iter().filter_map(Value::as_object).flat_map(|fields| fields.keys()).collect();
             for key in keys {

@@ -31,7 +31,7 @@ record! {
         /// The lifetime of the API token, at most 24h.
         "ttl": Shape::Duration; default("1h") => ttl: Millis,
         /// Lets people log in with `shoal login`. Write `{}` for the defaults.
-        "deviceFlow": record_of!(DEVICE_FLOW) => optional device_flow: Option<DeviceFlow>,
+        "deviceFlow": record_of!(DEVICE_FLOW); printed() => optional device_flow: Option<DeviceFlow>,
     }
 }
 

@@ -73,7 +73,13 @@ impl PersonLogin {
 
     fn read(&self) -> Result<SavedLogin, ErrorDetail> {
         let saved = login_file::read(&self.file_name).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        saved.ok_or_else(|| ErrorDetail::new(Code::E0423, "the saved login was removed or is damaged", "log in again:   shoal login"))
+        saved.ok_or_else(|| {
+            ErrorDetail::new(
+                Code::E0423,
+                "the saved login was replaced, removed or damaged",
+                "restart the command; if that fails, run   shoal login",
+            )
+        })
     }
 }
 

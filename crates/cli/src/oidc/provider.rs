@@ -154,11 +154,11 @@ impl Provider {
     }
 }
 
-/// Treats a server error as a failed request, so that the device flow keeps polling.
+/// Treats a server error or a rate limit as a failed request, so that the device flow keeps polling.
 async fn send(request: HttpRequest) -> std::io::Result<HttpResponse> {
     let response = outbound::Client::default().send(request.map(Bytes::from)).await;
     let response = response.map_err(|error: RequestError| std::io::Error::other(chain(&error)))?;
-    if response.status().is_server_error() {
+    if response.status().is_server_error() || response.status() == http::StatusCode::TOO_MANY_REQUESTS {
         return Err(std::io::Error::other(format!("status {}", response.status())));
     }
     Ok(response.map(Vec::from))

@@ -137,6 +137,17 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_device_flow_is_printed_and_compared() {
+        let printed = |fields: Value| {
+            let metadata = json!({"name": "cluster", "namespace": "default", "labels": {}, "annotations": {}, "protected": false});
+            let cluster = json!({"metadata": metadata, "spec": {"logins": [rule(&fields)]}});
+            crate::manifest::cluster_to_value(&serde_json::from_value(cluster).expect("a Cluster"))
+        };
+        let changes = crate::difference::document_changes(printed(json!({"deviceFlow": {}})), printed(json!({})));
+        assert_eq!(changes.iter().map(|change| change.path.as_str()).collect::<Vec<_>>(), ["spec.logins[0].deviceFlow"]);
+    }
+
+    #[test]
     fn invalid_fields_are_refused() {
         for (fields, expected) in [
             (json!({"issuer": "http://id.example"}), "not an https:// URL"),

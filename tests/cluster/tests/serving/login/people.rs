@@ -61,6 +61,8 @@ async fn a_person_logs_in_at_a_real_provider_and_opens_the_dashboard() {
     let issuer = printed_url(provider.stdout.as_mut()).await;
     let rules = ["ops", "developers"].map(|group| rule(group, &issuer, &format!("claims: {{groups: {group}}}, deviceFlow: {{}}")));
     let remote = Remote::start(&rules.join(", ")).await;
+    remote.node.write("printed.yaml", &remote.as_owner("get cluster -o yaml"));
+    remote.as_owner("apply -f printed.yaml");
     let mut login = spawn(remote.command(&format!("login {} --ca-digest {} --sso", remote.url, remote.ca_digest)));
     browser.open(&printed_url(login.stderr.as_mut()).await).await;
     for field in ["[name=confirm]", "[name=password]", "[value=consent]"] {
