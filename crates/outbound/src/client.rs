@@ -1,4 +1,4 @@
-//! One request on a connection of its own: these requests are rare, and an idle connection would only be one more thing to break.
+//! An HTTP/1.1 client. Each request has its own connection, unless the caller asks for [`Client::keep_alive`].
 
 use std::{
     fmt, io,
@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Uri, header, uri::Scheme};
 use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http1::SendRequest;
 use hyper_util::{
     client::proxy::matcher::{Intercept, Matcher},
     rt::TokioIo,
@@ -18,7 +19,7 @@ use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, lookup_host},
-    task::spawn_blocking,
+    task::{JoinSet, spawn_blocking},
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
@@ -47,6 +48,28 @@ pub struct Client {
     filter: Option<AddressFilter>,
 }
 
+/// Reuses its connection while requests go to the same server. A request that fails on a reused connection is sent again on a
+/// new connection, so the server may receive it twice.
+#[derive(Debug)]
+pub struct KeepAliveClient {
+    client: Client,
+    idle: Option<(Origin, Connection)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Origin {
+    is_tls: bool,
+    host: String,
+    port: u16,
+}
+
+#[derive(Debug)]
+struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    /// Closes the connection when dropped.
+    _driver: JoinSet<hyper::Result<()>>,
+}
+
 /// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
@@ -54,15 +77,15 @@ pub enum RequestError {
     Url(Uri),
     #[error("looking up {host}")]
     Lookup { host: String, source: io::Error },
-    #[error("{host} leads to {address}, which is {why}")]
+    #[error("{host} resolves to {address}, which is {why}")]
     Denied { host: String, address: SocketAddr, why: &'static str },
     #[error("connecting to {host}")]
     Connect { host: String, source: io::Error },
-    #[error("setting up TLS with {host}; the authority of a private one belongs into SSL_CERT_FILE")]
+    #[error("setting up TLS with {host}; if it uses a private CA, add the CA certificate to SSL_CERT_FILE")]
     Tls { host: String, source: io::Error },
     #[error("reading the response of {host}")]
     Response { host: String, source: Box<dyn std::error::Error + Send + Sync> },
-    #[error("{host} has not answered within {REQUEST_MAX:?}")]
+    #[error("{host} did not respond within {REQUEST_MAX:?}")]
     Timeout { host: String },
 }
 
@@ -76,27 +99,24 @@ impl Client {
     ///
     /// # Errors
     /// The server cannot be reached or trusted, or its response is too long or too late.
-    pub async fn send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
-        let uri = request.uri().clone();
-        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
-        let authority =
-            uri.authority().filter(|authority| (is_tls || uri.scheme() == Some(&Scheme::HTTP)) && !authority.as_str().contains('@'));
-        let Some(authority) = authority else { return Err(RequestError::Url(uri)) };
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
-        let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| RequestError::Url(uri.clone()))?);
-        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
-        *request.uri_mut() = uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
-        let send = async {
-            let stream = self.connect(&host, port, PROXIES.intercept(&uri).filter(|_| is_tls)).await?;
-            let exchanged = if is_tls {
-                exchange(secure(stream, &host).await.map_err(|source| RequestError::Tls { host: host.clone(), source })?, request).await
-            } else {
-                exchange(stream, request).await
-            };
-            exchanged.map_err(|source| RequestError::Response { host: host.clone(), source })
+    pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
+        self.keep_alive().send(request).await
+    }
+
+    /// A client for frequent requests to one server.
+    pub fn keep_alive(&self) -> KeepAliveClient {
+        KeepAliveClient { client: self.clone(), idle: None }
+    }
+
+    async fn open(&self, origin: &Origin, uri: &Uri) -> Result<Connection, RequestError> {
+        let host = &origin.host;
+        let stream = self.connect(host, origin.port, PROXIES.intercept(uri).filter(|_| origin.is_tls)).await?;
+        let opened = if origin.is_tls {
+            Connection::start(secure(stream, host).await.map_err(|source| RequestError::Tls { host: host.clone(), source })?).await
+        } else {
+            Connection::start(stream).await
         };
-        timeout(REQUEST_MAX, send).await.unwrap_or_else(|_| Err(RequestError::Timeout { host: host.clone() }))
+        opened.map_err(|error| RequestError::Connect { host: host.clone(), source: io::Error::other(error) })
     }
 
     async fn connect(&self, host: &str, port: u16, proxy: Option<Intercept>) -> Result<TcpStream, RequestError> {
@@ -113,7 +133,7 @@ impl Client {
             match timeout(2 * CONNECT_MAX, tunnel(&proxy, &host(), port)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
                 Ok(stream) => return Ok(stream),
                 // A server in the own network need not be in `NO_PROXY`.
-                Err(error) if addresses.is_ok() => tracing::warn!(host = host(), %error, "the proxy fails; connecting without it"),
+                Err(error) if addresses.is_ok() => tracing::warn!(host = host(), %error, "the proxy failed; connecting without it"),
                 Err(error) => {
                     return Err(RequestError::Connect { host: format!("{} through HTTPS_PROXY", host()), source: io::Error::other(error) });
                 }
@@ -133,6 +153,55 @@ impl Client {
             }
         }
         Err(error)
+    }
+}
+
+impl KeepAliveClient {
+    /// Sends `request`, which has an absolute URL, and reads the whole response.
+    ///
+    /// # Errors
+    /// The same as [`Client::send`].
+    pub async fn send(&mut self, mut request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
+        let uri = request.uri().clone();
+        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
+        let authority =
+            uri.authority().filter(|authority| (is_tls || uri.scheme() == Some(&Scheme::HTTP)) && !authority.as_str().contains('@'));
+        let Some(authority) = authority else { return Err(RequestError::Url(uri)) };
+        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let origin = Origin { is_tls, host: host.clone(), port: authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 }) };
+        request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| RequestError::Url(uri.clone()))?);
+        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
+        *request.uri_mut() = uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
+        timeout(REQUEST_MAX, self.send_to(origin, &uri, request)).await.unwrap_or(Err(RequestError::Timeout { host }))
+    }
+
+    async fn send_to(&mut self, origin: Origin, uri: &Uri, request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
+        if let Some((_, mut connection)) = self.idle.take().filter(|(connected, _)| *connected == origin)
+            && let Ok(response) = connection.exchange(request.clone()).await
+        {
+            self.idle = Some((origin, connection));
+            return Ok(response);
+        }
+        let mut connection = self.client.open(&origin, uri).await?;
+        let response = connection.exchange(request).await.map_err(|source| RequestError::Response { host: origin.host.clone(), source })?;
+        self.idle = Some((origin, connection));
+        Ok(response)
+    }
+}
+
+impl Connection {
+    async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
+        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let mut driver = JoinSet::new();
+        // An error of the connection also reaches the sender.
+        driver.spawn(connection);
+        Ok(Self { sender, _driver: driver })
+    }
+
+    async fn exchange(&mut self, request: Request<Bytes>) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
+        self.sender.ready().await?;
+        let (head, body) = self.sender.send_request(request.map(Full::new)).await?.into_parts();
+        Ok(Response::from_parts(head, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
     }
 }
 
@@ -168,23 +237,6 @@ async fn secure(stream: TcpStream, host: &str) -> io::Result<impl AsyncRead + As
     TlsConnector::from(config).connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await
 }
 
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send,
-    request: Request<Bytes>,
-) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let response = async move {
-        let (head, body) = sender.send_request(request.map(Full::new)).await?.into_parts();
-        Ok(Response::from_parts(head, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
-    };
-    let mut response = std::pin::pin!(response);
-    tokio::select! {
-        response = &mut response => response,
-        // The response has the error of the connection, or its rest.
-        _ = connection => response.await,
-    }
-}
-
 impl fmt::Debug for Client {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Client").finish_non_exhaustive()
@@ -212,6 +264,27 @@ mod tests {
         let result = client.send(request).await.map(|response| response.body().len()).map_err(|error| error.to_string());
         server.abort();
         result
+    }
+
+    #[tokio::test]
+    async fn keep_alive_reuses_a_connection_and_replaces_a_closed_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let request = Request::get(format!("http://{}/", listener.local_addr().expect("bound"))).body(Bytes::new()).expect("a request");
+        let server = tokio::spawn(async move {
+            for connection in ["a", "b"] {
+                let (mut stream, _) = listener.accept().await?;
+                for _ in 0..2 {
+                    let _ = stream.read(&mut [0; 1024]).await?;
+                    stream.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{connection}").as_bytes()).await?;
+                }
+            }
+            io::Result::Ok(())
+        });
+        let mut client = Client::default().keep_alive();
+        for connection in ["a", "a", "b", "b"] {
+            assert_eq!(client.send(request.clone()).await.expect("a response").into_body(), connection);
+        }
+        server.abort();
     }
 
     #[tokio::test]

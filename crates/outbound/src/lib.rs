@@ -1,12 +1,13 @@
-//! HTTP requests of the program itself to servers outside the cluster, such as issuers of certificates and tokens.
+//! HTTP requests from Shoal itself to servers outside the cluster, such as certificate and token issuers.
 //!
-//! Owns the trusted certificates of the machine, and a client with limits for size and time. Must never decide which destination is
-//! allowed: its caller does.
+//! This crate loads the system CA store and provides a client with size limits and timeouts. The caller decides which destinations are
+//! allowed.
 
 mod client;
+pub mod issuer;
 mod retry_after;
 mod roots;
 
-pub use client::{AddressFilter, Client, RequestError};
+pub use client::{AddressFilter, Client, KeepAliveClient, RequestError};
 pub use retry_after::{retry_after, retry_wait};
 pub use roots::{root_certificates, tls_config};
