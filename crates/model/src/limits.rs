@@ -86,6 +86,12 @@ pub const SANDBOX_MEMORY_MIN: crate::quantity::Bytes = crate::quantity::Bytes(1 
 /// Most memory of one sandbox: all that a guest of 32 bits can name. A node refuses more.
 pub const SANDBOX_MEMORY_MAX: Bytes = Bytes(4 << 30);
 
+/// Open sockets per sandbox: more than a connection pool keeps by default.
+pub const SANDBOX_SOCKETS_MAX: u32 = 32;
+
+/// Outgoing connections of one revision of a component on one node: an eighth of the node's limit.
+pub const COMPONENT_CONNECTIONS_MAX: u32 = 256;
+
 /// Most memory of one instance: more than any machine of today gives one process, and far from where sums of them would overflow.
 pub const INSTANCE_MEMORY_MAX: Bytes = Bytes(1 << 40);
 

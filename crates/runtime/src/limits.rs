@@ -281,7 +281,7 @@ pub(crate) const EGRESS_IN_FLIGHT_OF_SANDBOX_MAX: usize = 32;
 pub(crate) const LINK_DEPTH_MAX: u8 = 8;
 
 /// Open connections per component, idle ones included. Above half of it, connections are not kept idle.
-pub(crate) const EGRESS_CONNECTIONS_MAX: usize = 256;
+pub(crate) const EGRESS_CONNECTIONS_MAX: usize = model::limits::COMPONENT_CONNECTIONS_MAX as usize;
 
 /// Open connections of all components. Each is a file; a process has 65,536 of them when configured, 4,096 by default.
 pub(crate) const EGRESS_CONNECTIONS_OF_NODE_MAX: usize = 2_048;
@@ -368,7 +368,7 @@ pub(crate) const REUSE_TURNS_MAX: u32 = 16;
 
 /// Open sockets per sandbox: more than a connection pool keeps by default. They also count towards the connections of
 /// the component and the node.
-pub(crate) const SOCKETS_OF_SANDBOX_MAX: usize = 32;
+pub(crate) const SOCKETS_OF_SANDBOX_MAX: usize = model::limits::SANDBOX_SOCKETS_MAX as usize;
 
 /// Host memory that each open socket is charged with: its pending write.
 pub(crate) const SOCKET_RETAINED_BYTES: usize = 64 << 10;

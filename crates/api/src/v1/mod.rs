@@ -11,6 +11,7 @@ mod effect;
 mod error;
 mod job;
 mod log;
+mod login;
 mod member;
 mod objects;
 mod page;
@@ -43,6 +44,7 @@ pub use effect::{Effect, SecretKey};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};
 pub use job::{CancelRequest, JobStatus, RunRequest, RunState, RunView, TaskFailureView};
 pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream, OTHER_NODES};
+pub use login::{LOGIN_PATH, LoginAnswer, LoginProvider, LoginRequest};
 pub use member::{
     ApiRole, ApiTokenRequest, ApiTokenView, AuditQuery, AuditView, ClusterView, JoinRole, JoinTokenRequest, JoinTokenView, MemberAnswer,
     MemberRole, MemberView, NewApiToken, NewJoinToken, Principal, SnapshotQuery, SurvivalView, TransferRequest,
@@ -52,7 +54,7 @@ pub use objects::{
     SecretView, SettingsView, ValueAnswer, WriteAnswer,
 };
 pub use page::{InstanceQuery, NodeQuery, Page};
-pub use plan::{ArtifactFacts, CompileNeed, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
+pub use plan::{ArtifactFacts, CompileNeed, ConnectionBound, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
 pub use queue::{
     ConsumerView, DeadLetterView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,
     RetryRequest, TopicView,

@@ -30,11 +30,11 @@ pub struct PlanRequest {
     /// Facts about artifacts that the server may not have.
     #[serde(default)]
     pub artifacts: Vec<ArtifactFacts>,
-    /// Cosign signatures of the components, where the Cluster demands them.
+    /// Cosign signatures of the components, where the Cluster requires them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<Object>)]
     pub signatures: Vec<model::signature::Signature>,
-    /// Values of Secrets that count only where none is stored.
+    /// Default values of Secrets, used only for keys without a stored value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub defaults: Vec<SecretKey>,
 }
@@ -128,10 +128,31 @@ pub struct PlannedObject {
     pub files: Vec<PlannedFile>,
     /// Gained and lost permissions.
     pub permissions: Vec<PermissionChange>,
+    /// One entry per component with a `tcp` egress rule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub connections: Vec<ConnectionBound>,
     /// Warnings.
     #[serde(default)]
     #[schema(schema_with = crate::schema::problems)]
     pub warnings: Vec<Problem>,
+}
+
+/// The maximum number of TCP connections of one revision of a component, or of one run of a Job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConnectionBound {
+    /// The component.
+    #[schema(value_type = String)]
+    pub component: Name,
+    /// Whether the numbers apply to each node, because the component has `scale.perNode`.
+    pub per_node: bool,
+    /// The maximum number of instances.
+    pub instances: u32,
+    /// The maximum number of sandboxes of all instances, each with its own connection pool; absent if the manifest sets no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sandboxes: Option<u64>,
+    /// The maximum number of open connections, regardless of pool sizes.
+    pub connections: u64,
 }
 
 /// The planned node of an instance.

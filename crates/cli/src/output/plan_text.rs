@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    Change, CompileNeed, Direction, Effect, Outcome, PermissionChange, PlanAnswer, PlannedFile, PlannedObject, PlannedPlacement,
-    PlannedValue,
+    Change, CompileNeed, ConnectionBound, Direction, Effect, Outcome, PermissionChange, PlanAnswer, PlannedFile, PlannedObject,
+    PlannedPlacement, PlannedValue,
 };
 use inspect::estimate;
 use model::{id::AppId, problem::Problem, rollout::RolloutSpec};
@@ -43,6 +43,7 @@ pub fn plan(answer: &PlanAnswer, rollouts: &BTreeMap<AppId, RolloutSpec>, shape:
         lines.push(app_head(object, shape));
         lines.extend(object.changes.iter().filter(|_| object.outcome != Outcome::Created).flat_map(|one| change(one, color)).map(indent));
         lines.extend(permissions(object, color).into_iter().map(indent));
+        lines.extend(object.connections.iter().map(|bound| connections(bound, object.is_job)).map(indent));
         lines.extend(object.compile.iter().map(compile).map(indent));
         lines.extend(files(object).into_iter().map(indent));
         lines.extend(placements(object, rollouts.get(&object.app)).into_iter().map(indent));
@@ -135,6 +136,17 @@ fn permissions(object: &PlannedObject, color: bool) -> Vec<String> {
         lines.push("  new permissions: apply needs --accept-permissions".to_owned());
     }
     lines
+}
+
+fn connections(bound: &ConnectionBound, is_job: bool) -> String {
+    let scope = match (is_job, bound.per_node) {
+        (true, _) => " per run",
+        (false, true) => " per node",
+        (false, false) => "",
+    };
+    let pools = bound.sandboxes.map(|sandboxes| format!(", or {sandboxes} × its pool size")).unwrap_or_default();
+    let release = if is_job { "" } else { "; during a release both revisions connect" };
+    format!("{} can open at most {} TCP connections{scope}{pools}{release}", bound.component, bound.connections)
 }
 
 fn compile(need: &CompileNeed) -> String {

@@ -8,6 +8,7 @@ pub mod caller;
 pub mod change_set;
 pub mod compatibility;
 pub mod conflict_retry;
+mod connection_bounds;
 pub mod data_changes;
 pub mod dead_letter_rings;
 pub mod documents;

@@ -18,6 +18,7 @@ use state::{
 
 pub use crate::admission::parse_revision::ParseRevision;
 use crate::admission::{
+    connection_bounds,
     documents::{StoredArtifacts, ValidatedApp},
     permissions,
 };
@@ -91,6 +92,7 @@ pub fn plan_answer(context: PlanContext<'_>, checked: &[ValidatedApp], applied: 
             compile: artifacts_to_compile(before, stored, observed, checked),
             files: files(stored, checked),
             permissions: permissions::changes(stored, current.as_ref(), checked),
+            connections: connection_bounds::of_app(&wanted),
             warnings: Vec::new(),
         });
     }
