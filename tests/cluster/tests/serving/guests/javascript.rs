@@ -110,7 +110,7 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("exit", false, "{ last: true }"),
         ("reject", false, "at reject (job.ts:"),
         ("refusals", true, "ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
-        ("hash", false, "processor time"),
+        ("hash", false, "CPU time"),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));
         assert!((ran.code == 0) == succeeds && format!("{}{}", ran.out, ran.err).contains(said), "{ran:?}");
@@ -153,7 +153,14 @@ async fn check_preloading(node: &Node, project: &Path) {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let closed = socket.local_addr().unwrap().to_string();
+    let refusing = std::net::SocketAddr::from((std::net::Ipv6Addr::LOCALHOST, port(&peer).parse::<u16>().unwrap()));
+    let _refusing = tokio::net::TcpSocket::new_v6().and_then(|socket| socket.bind(refusing).map(|()| socket));
+    let mut allow = [&closed, &peer].map(|address| [format!("http://{address}"), format!("tcp://{address}")]).concat();
+    allow.push(format!("tcp://{refusing}"));
     for (name, obstacle) in [
+        ("refused", Some(format!("could not reach localhost:{}", port(&closed)))),
+        ("fallback", None),
+        ("denied", None),
         ("timers", None),
         ("network", None),
         ("refresh", Some("uses the network and leaves a timer (preload.ts:".to_owned())),
@@ -169,7 +176,7 @@ async fn check_preloading(node: &Node, project: &Path) {
             "reuse": {"mode": "concurrent", "maxRequests": 1},
             "files": [{"from": "./public", "to": "/app/public"}],
             "env": {"TOP_LEVEL": name, "PEER": peer, "CLOSED": closed},
-            "egress": {"allow": [format!("http://{closed}"), format!("http://{peer}"), format!("tcp://{peer}")]},
+            "egress": {"allow": allow},
             "routes": [{"host": host}],
         });
         let app = json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": name}, "spec": {"components": {"web": web}}});
@@ -215,6 +222,7 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
         )
         .unwrap();
     }
+    crate::guests::lifecycle::check_javascript(&node).await;
 }
 
 #[test]

@@ -52,6 +52,7 @@ async fn programs_run_as_on_cpython() {
     parity::keep_code(&node, "python");
     a_job_ends_as_a_process_would_and_within_its_limits(&node);
     preloading::check(&node, "").await;
+    crate::guests::lifecycle::check_python(&node).await;
     let (project, _turn) = parity::copy_of(PARITY);
     the_same_sources_answer_alike(&node, &project, &["wsgi", "asgi"]).await;
 }
@@ -119,7 +120,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         ("raise", false, &["File \"/app/job.py\", line", "KeyError: 0"]),
         ("refusals", true, &refusals),
         ("tls", true, &["collected: True", "reason: SSL CALLBACK_FAILED"]),
-        ("hash", false, &["processor time"]),
+        ("hash", false, &["CPU time"]),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| format!("{}{}", ran.out, ran.err).contains(text)), "{ran:?}");
