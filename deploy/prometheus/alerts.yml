@@ -7,14 +7,14 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No server answers Prometheus."
+          summary: "Prometheus cannot scrape any server."
 
       - alert: ShoalNoLeader
         expr: max(shoal_member_has_leader) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Traffic goes on, and nothing can be changed: shoal member list"
+          summary: "Traffic continues, but no changes can be made: shoal member list"
 
       - alert: ShoalStoresWithoutLeader
         expr: max(shoal_store_has_leader) == 0 and count(shoal_store_leads) > 0
@@ -36,7 +36,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Much of the time some node cannot serve: shoal events"
+          summary: "Nodes are frequently unable to serve: shoal events"
 
       - alert: ShoalServerDown
         expr: up == 0 and on (job, instance) last_over_time(shoal_member_votes[7d])
@@ -126,7 +126,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The next lost server stops all writes: shoal member list"
+          summary: "Losing another server will stop all writes: shoal member list"
 
       - alert: ShoalFrequentElections
         expr: increase(shoal_member_elections_total[15m]) > 3
@@ -139,7 +139,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} is far behind the log."
+          summary: "{{ $labels.member }} has a large replication lag."
 
       - alert: ShoalNodeCertificateNotRenewed
         expr: >-
@@ -147,31 +147,40 @@ groups:
           or shoal_worker_certificate_not_after_seconds - time() < 6 * 3600
         labels: {severity: critical}
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends within six hours."
+          summary: "A certificate of {{ $labels.instance }} expires within six hours."
 
       - alert: ShoalSiteCertificateNotRenewed
         expr: time() > shoal_gateway_certificate_renew_by_seconds
         labels: {severity: warning}
         annotations:
-          summary: "The certificate {{ $labels.name }} ends soon."
+          summary: "The certificate {{ $labels.name }} expires soon."
 
       - alert: ShoalCertificateMissing
         expr: max(shoal_acme_certificates_missing) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The issuer gives no certificate: shoal why https://HOST"
+          summary: "A certificate could not be issued: shoal why https://HOST"
+
+      - alert: ShoalLogExportFailing
+        expr: >-
+          increase(shoal_worker_log_export_dropped_total[10m]) > 0
+          or (shoal_worker_log_export_pending > 0 and increase(shoal_worker_log_export_sent_total[2m]) == 0)
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Logs of {{ $labels.instance }} do not reach the collector: the node's own log has the cause."
 
       - alert: ShoalLacksNodes
         expr: max(shoal_capacity_nodes_wanted) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Instances wait for room, and `shoal node autoscale` does not run, fails, or is at --max."
+          summary: "Instances wait for capacity, and `shoal node autoscale` does not run, fails, or is at --max."
 
       - alert: ShoalSnapshotFailing
         expr: shoal_log_snapshot_failing == 1 or shoal_store_snapshot_failing == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The log of {{ $labels.instance }} grows: check its disk."
+          summary: "The Raft log of {{ $labels.instance }} is growing because snapshots fail: check its disk."

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::{guest_queue::LogRate, limits::FILE_BYTES_MAX};
+use crate::{file_key::LogKind, guest_queue::LogRate, limits::FILE_BYTES_MAX};
 
 /// The configuration of a [`crate::LogStore`].
 #[derive(Debug, Clone)]
@@ -15,11 +15,13 @@ pub struct LogConfig {
     pub file_bytes_max: u64,
     /// The rate limit per component.
     pub rate: LogRate,
+    /// The kinds of lines that are also written to an [`crate::ExportQueue`].
+    pub exported: Vec<LogKind>,
 }
 
 impl LogConfig {
     /// The default file size in `directory`.
     pub fn new(directory: PathBuf, node: String, rate: LogRate) -> Self {
-        Self { directory, node, file_bytes_max: FILE_BYTES_MAX, rate }
+        Self { directory, node, file_bytes_max: FILE_BYTES_MAX, rate, exported: Vec::new() }
     }
 }

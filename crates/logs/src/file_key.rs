@@ -11,5 +11,15 @@ pub enum LogKind {
     Access,
 }
 
+impl LogKind {
+    /// The name in paths and metric labels.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Lines => "lines",
+            Self::Access => "access",
+        }
+    }
+}
+
 /// The file of a component, or of requests without one.
 pub(crate) type FileKey = (Option<ComponentId>, LogKind);

@@ -1,12 +1,13 @@
 //! Guest logs and access logs, in size-limited files per component that outlive the instance.
 //!
-//! Owns the files and the one thread that writes them. Producers never wait: when a component exceeds its rate limit or
-//! the thread lags, lines are dropped, and their number is written instead. Must never know the reader of a log. Start
-//! with [`LogStore`].
+//! This crate manages the files and the single thread that writes them. Producers never wait: when a component exceeds its rate limit or
+//! the thread lags, lines are dropped, and their number is written instead. It does not depend on who reads a log. Start with
+//! [`LogStore`].
 
 mod access_queue;
 mod config;
 mod directories;
+mod export_queue;
 mod file_key;
 mod filter;
 mod follow_buffer;
@@ -19,6 +20,7 @@ mod store;
 mod writer;
 
 pub use config::LogConfig;
+pub use export_queue::{ExportBatch, ExportCounts, ExportQueue};
 pub use file_key::LogKind;
 pub use filter::LogFilter;
 pub use guest_queue::LogRate;

@@ -6,6 +6,15 @@ use std::time::Duration;
 /// access log.
 pub const FILE_BYTES_MAX: u64 = 8 << 20;
 
+/// Disk space of one export queue: four minutes of a component at both default rate limits, including the metadata of each line.
+pub const EXPORT_BYTES_MAX: u64 = 128 << 20;
+
+/// Lines per exported batch: the limit of Datadog's log intake.
+pub const EXPORT_BATCH_LINES_MAX: u64 = 1_000;
+
+/// Size at which a batch is closed. Its request can be twice as large, and stays below 1 MiB, the default limit of nginx.
+pub const EXPORT_BATCH_BYTES: u64 = 384 << 10;
+
 /// Open log files; beyond it the least recently written one is closed.
 pub const FILES_OPEN_MAX: usize = 256;
 

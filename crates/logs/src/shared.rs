@@ -1,9 +1,9 @@
-//! The state that producers share with the writer thread: queues and counters of dropped lines. Must never touch a file.
+//! The state that producers share with the writer thread: queues and counters of dropped lines.
 
 use std::{
     collections::BTreeMap,
     sync::{
-        Mutex,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -12,9 +12,15 @@ use model::id::ComponentId;
 
 use crate::{
     access_queue::AccessQueue,
+    config::LogConfig,
+    export_queue::ExportQueue,
     file_key::{FileKey, LogKind},
-    guest_queue::{GuestQueues, LogRate},
+    guest_queue::GuestQueues,
+    limits::EXPORT_BYTES_MAX,
 };
+
+/// The directory of the export queues. Not a valid namespace, because names have no underscore.
+const EXPORT_DIRECTORY: &str = "_export";
 
 #[derive(Debug)]
 pub(crate) struct Shared {
@@ -28,18 +34,22 @@ pub(crate) struct Shared {
     /// Dropped access lines since the last report, by component. Locked only when the queue is full.
     access_unreported: Mutex<BTreeMap<Option<ComponentId>, u64>>,
     pub(crate) access_dropped: AtomicU64,
+    /// One queue per kind, so that a flood of requests cannot displace the output of guests.
+    pub(crate) export_queues: BTreeMap<LogKind, Arc<ExportQueue>>,
 }
 
 impl Shared {
-    pub(crate) fn new(rate: LogRate) -> Self {
+    pub(crate) fn new(config: &LogConfig) -> Self {
+        let open = |kind: LogKind| ExportQueue::open(config.directory.join(EXPORT_DIRECTORY).join(kind.as_str()), EXPORT_BYTES_MAX);
         Self {
             writer_asleep: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             access_queue: AccessQueue::default(),
-            guest_queues: GuestQueues::new(rate),
+            guest_queues: GuestQueues::new(config.rate),
             lines_dropped: AtomicU64::new(0),
             access_unreported: Mutex::default(),
             access_dropped: AtomicU64::new(0),
+            export_queues: config.exported.iter().map(|&kind| (kind, Arc::new(open(kind)))).collect(),
         }
     }
 

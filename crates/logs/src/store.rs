@@ -2,7 +2,7 @@
 
 use std::{
     cell::RefCell,
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     io,
     sync::{
         Arc,
@@ -18,6 +18,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
     config::LogConfig,
+    export_queue::ExportQueue,
+    file_key::LogKind,
     filter::LogFilter,
     limits::{QUERIES_MAX, QUERY_SLOTS_MAX, TEXT_BYTES_MAX},
     shared::Shared,
@@ -40,7 +42,7 @@ impl LogStore {
     pub fn start(config: LogConfig) -> io::Result<Self> {
         std::fs::create_dir_all(&config.directory)?;
         let (commands, commands_waiting) = sync_channel(QUERIES_MAX);
-        let shared = Arc::new(Shared::new(config.rate));
+        let shared = Arc::new(Shared::new(&config));
         let node = config.node.clone();
         let writer = Writer::new(config, shared.clone(), commands_waiting);
         let writer = std::thread::Builder::new().name("logs".into()).spawn(move || writer.run())?;
@@ -114,11 +116,25 @@ impl LogStore {
         self.shared.guest_queues.retain(assigned);
     }
 
+    /// The queues of the kinds in [`LogConfig::exported`].
+    pub fn export_queues(&self) -> &BTreeMap<LogKind, Arc<ExportQueue>> {
+        &self.shared.export_queues
+    }
+
+    /// Waits until all lines queued before the call are written.
+    pub async fn flush(&self) {
+        self.ask_writer(|reply| Command::Flush { reply }).await;
+    }
+
     /// The files that `filter` selects, and a follower for later lines; `None` when too many queries wait or the writer
     /// ended.
     pub(crate) async fn snapshot(&self, filter: Arc<LogFilter>) -> Option<Snapshot> {
+        self.ask_writer(|reply| Command::Snapshot { filter, reply }).await
+    }
+
+    async fn ask_writer<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
         let (reply, answer) = oneshot::channel();
-        self.commands.as_ref()?.try_send(Command::Snapshot { filter, reply }).ok()?;
+        self.commands.as_ref()?.try_send(command(reply)).ok()?;
         if let Some(writer) = &self.writer {
             writer.thread().unpark();
         }

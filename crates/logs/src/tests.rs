@@ -19,6 +19,7 @@ pub(crate) fn line(component: &str, at: u64, request: Option<&str>, text: &str) 
         node: String::new(),
         stream: LogStream::Stdout,
         request_id: request.map(str::to_owned),
+        trace_id: None,
         text: text.to_owned(),
     }
 }

@@ -1,7 +1,7 @@
 //! The writer thread. Owns the log files and the order of lines; must never block a producer.
 //!
 //! It polls every 20 ms while lines arrive, so that producers need no system call to wake it. After a second without
-//! lines it sleeps until it is woken, so that an idle node uses no processor time.
+//! lines it sleeps until it is woken, so that an idle node uses no CPU time.
 
 use std::{
     collections::HashMap,
@@ -43,6 +43,7 @@ pub(crate) struct Snapshot {
 
 pub(crate) enum Command {
     Snapshot { filter: Arc<LogFilter>, reply: oneshot::Sender<Snapshot> },
+    Flush { reply: oneshot::Sender<()> },
 }
 
 pub(super) struct Writer {
@@ -130,6 +131,7 @@ impl Writer {
         for (component, count, bytes) in lines.runs() {
             let key = (component.clone(), LogKind::Access);
             self.append(&key, count, |file| file.append_all(bytes));
+            self.export(LogKind::Access, bytes);
             if self.followers.is_followed() {
                 let entries = bytes.split(|byte| *byte == b'\n').filter_map(|line| Some((serde_json::from_slice(line).ok()?, line.len())));
                 entries.for_each(|(entry, bytes)| self.followers.push(entry, bytes));
@@ -172,10 +174,17 @@ impl Writer {
         }
         let line = std::mem::take(&mut self.buffer);
         self.append(&key, 1, |file| file.append(&line));
+        self.export(key.1, &line);
         if self.followers.is_followed() {
             self.followers.push(entry, line.len());
         }
         self.buffer = line;
+    }
+
+    fn export(&self, kind: LogKind, lines: &[u8]) {
+        if let Some(queue) = self.shared.export_queues.get(&kind) {
+            queue.append(lines);
+        }
     }
 
     /// Appends `lines` lines to a file, or counts them as dropped.
@@ -202,6 +211,7 @@ impl Writer {
     }
 
     fn flush(&mut self) {
+        self.shared.export_queues.values().for_each(|queue| queue.flush());
         let now = Instant::now();
         let mut failed = Vec::new();
         for (key, open) in self.open.iter_mut().filter(|(_, open)| open.dirty) {
@@ -229,15 +239,16 @@ impl Writer {
     }
 
     fn handle_command(&mut self, command: Command) {
-        let Command::Snapshot { filter, reply } = command;
         self.report_dropped(Duration::ZERO);
         self.flush();
-        let mut files = Vec::new();
-        for path in self.paths(&filter) {
-            files.extend(rotating_file::snapshot(&path));
+        // The caller may have stopped waiting for the reply.
+        match command {
+            Command::Flush { reply } => _ = reply.send(()),
+            Command::Snapshot { filter, reply } => {
+                let files = self.paths(&filter).iter().flat_map(|path| rotating_file::snapshot(path)).collect();
+                let _ = reply.send(Snapshot { files, follower: self.followers.follow() });
+            }
         }
-        // The client may have disconnected.
-        let _ = reply.send(Snapshot { files, follower: self.followers.follow() });
     }
 
     /// The files that may contain selected lines.
@@ -262,10 +273,7 @@ impl Writer {
 }
 
 fn path_of(root: &Path, (component, kind): &FileKey) -> PathBuf {
-    let file = match kind {
-        LogKind::Lines => "lines.ndjson",
-        LogKind::Access => "access.ndjson",
-    };
+    let file = format!("{}.ndjson", kind.as_str());
     match component {
         Some(component) => directory_of(root, component).join(file),
         None => root.join(UNROUTED).join(file),

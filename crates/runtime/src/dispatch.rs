@@ -64,7 +64,8 @@ impl Program {
     {
         let begin = Instant::now();
         let Ok(ended) = tokio::time::timeout(limit, attempt.ended()).await else {
-            return Err(self.timeout_error(limit, context.is_check, &SandboxLog::new(self.log(), Some(context.request_id))));
+            let log = SandboxLog::for_request(self.log(), &context.request_id, context.trace.as_ref());
+            return Err(self.timeout_error(limit, context.is_check, &log));
         };
         ended?;
         let begun = self.begin(request, context, limit.saturating_sub(begin.elapsed()))?;
@@ -104,7 +105,7 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let log = SandboxLog::new(self.log(), Some(Arc::clone(&context.request_id)));
+        let log = SandboxLog::for_request(self.log(), &context.request_id, context.trace.as_ref());
         if let Some(usage) = context.usage.take() {
             log.set_usage(usage);
         }

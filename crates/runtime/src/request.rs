@@ -53,6 +53,15 @@ pub struct Trace {
     pub depth: u8,
 }
 
+/// The 32 hexadecimal digits of a trace id.
+pub type TraceId = [u8; 32];
+
+impl Trace {
+    pub(crate) fn id(&self) -> Option<TraceId> {
+        self.parent.as_bytes().get(3..35)?.try_into().ok()
+    }
+}
+
 /// The scheme of the client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {

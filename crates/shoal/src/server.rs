@@ -20,7 +20,7 @@ const DEFAULT_HTTPS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFI
 #[derive(Debug, Args)]
 #[command(after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: /var/lib/shoal].")]
 pub struct ServerArgs {
-    /// The address of the API; other than on loopback it requires TLS and a token. Port 0 selects a free port.
+    /// The address of the API; a non-loopback address requires TLS and a token. Port 0 selects a free port.
     #[arg(long, env = "SHOAL_API", value_name = "ADDRESS", default_value = "127.0.0.1:7070", value_parser = parse_listen_address)]
     api: SocketAddr,
     /// The address for other nodes, always with TLS; port 0 selects a free port.
@@ -47,10 +47,10 @@ pub struct ServerArgs {
     /// Take over the name and the role of this lost server, with a new id.
     #[arg(long, env = "SHOAL_REPLACE", value_name = "NODE", requires = "join", conflicts_with = "expect")]
     replace: Option<String>,
-    /// The API address for others [default: the address it listens on].
+    /// The API address to advertise [default: the address it listens on].
     #[arg(long, env = "SHOAL_ADVERTISE_API", value_name = "HOST[:PORT]")]
     advertise_api: Option<String>,
-    /// The peer address for others [default: the address from which this machine reaches others].
+    /// The peer address to advertise [default: the address from which this machine reaches other nodes].
     #[arg(long, env = "SHOAL_ADVERTISE_PEER", value_name = "HOST[:PORT]")]
     advertise_peer: Option<String>,
     #[command(flatten)]
@@ -91,11 +91,11 @@ pub struct CommonNodeArgs {
     /// port.
     #[arg(long, env = "SHOAL_MESH", value_name = "ADDRESS", default_value = "0.0.0.0:7072", value_parser = parse_listen_address)]
     mesh: SocketAddr,
-    /// The host of this node for others, for every port without its own flag [default: the address from which this
-    /// machine reaches others].
+    /// The host to advertise for every port that has no flag of its own [default: the address from which this machine reaches other
+    /// nodes].
     #[arg(long, env = "SHOAL_ADVERTISE", value_name = "HOST")]
     advertise: Option<String>,
-    /// The mesh address for others.
+    /// The mesh address to advertise.
     #[arg(long, env = "SHOAL_ADVERTISE_MESH", value_name = "HOST[:PORT]")]
     advertise_mesh: Option<String>,
     /// The failure domain of the node: a rack or a data center.
@@ -110,7 +110,7 @@ pub struct CommonNodeArgs {
     /// Several labels at once; --label overrides them.
     #[arg(long = "labels", env = "SHOAL_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
     label_list: Vec<(String, String)>,
-    /// Keeps away all components without this taint in `placement.tolerations`; can be repeated.
+    /// A taint: only components that list it in `placement.tolerations` run on this node; can be repeated.
     #[arg(long = "taint", env = "SHOAL_TAINTS", value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = parse_taint)]
     taints: Vec<(String, String)>,
     /// The address of the gateway; port 0 selects a free port.
@@ -150,7 +150,7 @@ pub struct CommonNodeArgs {
     #[command(flatten)]
     guest_log: GuestLogArgs,
     #[command(flatten)]
-    traces: TraceArgs,
+    otlp: OtlpArgs,
     /// The format of the node's own log on stderr: text or JSON.
     #[arg(long, env = "SHOAL_LOG_FORMAT", value_enum, default_value = "text")]
     log_format: LogFormat,
@@ -177,19 +177,41 @@ impl GuestLogArgs {
 }
 
 #[derive(Debug, Clone, Args)]
-pub struct TraceArgs {
+pub struct OtlpArgs {
     /// An OTLP/HTTP collector for traces, such as http://127.0.0.1:4318 [default: no traces].
     #[arg(long, env = "SHOAL_OTLP", value_name = "URL")]
     otlp: Option<worker::Collector>,
-    /// The share of traces that is recorded, from 0 to 1.
+    /// The fraction of traces that is recorded, from 0 to 1.
     #[arg(long, env = "SHOAL_OTLP_RATIO", value_name = "SHARE", default_value = "1")]
     otlp_ratio: worker::Ratio,
+    /// A file of headers for the trace collector, one `Name: value` per line.
+    #[arg(long, env = "SHOAL_OTLP_HEADERS_FILE", value_name = "FILE", requires = "otlp", value_parser = read_headers)]
+    otlp_headers_file: Option<worker::CollectorHeaders>,
+    /// An OTLP/HTTP collector for the output of components and Jobs [default: logs stay on the node].
+    #[arg(long, env = "SHOAL_OTLP_LOGS", value_name = "URL")]
+    otlp_logs: Option<worker::Collector>,
+    /// A file of headers for the log collector, one `Name: value` per line.
+    #[arg(long, env = "SHOAL_OTLP_LOGS_HEADERS_FILE", value_name = "FILE", requires = "otlp_logs", value_parser = read_headers)]
+    otlp_logs_headers_file: Option<worker::CollectorHeaders>,
+    /// Also send access logs to the log collector.
+    #[arg(long, env = "SHOAL_OTLP_ACCESS_LOGS", requires = "otlp_logs", value_parser = clap::builder::BoolishValueParser::new())]
+    otlp_access_logs: bool,
 }
 
-impl TraceArgs {
-    pub fn settings(self) -> Option<worker::TraceSettings> {
-        self.otlp.map(|collector| worker::TraceSettings { collector, ratio: self.otlp_ratio })
+impl OtlpArgs {
+    pub fn settings(self) -> worker::OtlpSettings {
+        let headers = self.otlp_headers_file.unwrap_or_default();
+        let traces = self.otlp.map(|collector| worker::TraceSettings { collector, headers, ratio: self.otlp_ratio });
+        let headers = self.otlp_logs_headers_file.unwrap_or_default();
+        let logs = self.otlp_logs.map(|collector| worker::LogExportSettings { collector, headers, access: self.otlp_access_logs });
+        worker::OtlpSettings { traces, logs }
     }
+}
+
+/// The file is read here because the worker process has no access to it.
+fn read_headers(path: &str) -> Result<worker::CollectorHeaders, Box<dyn std::error::Error + Send + Sync>> {
+    let text = model::syntax::text::decode(std::fs::read(path)?).map_err(|error| format!("{error}; {}", error.help(path)))?;
+    Ok(text.parse()?)
 }
 
 /// # Errors
@@ -243,8 +265,8 @@ pub fn worker_options(args: WorkerArgs, globals: &Globals) -> Result<ServerOptio
 fn apply_replace(options: &mut ServerOptions, replaced: Option<String>, name: Option<String>) -> Result<(), Failure> {
     if let Some(replaced) = &replaced {
         if name.is_some_and(|name| name != *replaced) {
-            let message = format!("--replace {replaced} takes over the name `{replaced}`, and --name gives another");
-            return Err(Failure::usage(message, "leave --name out"));
+            let message = format!("--replace {replaced} takes over the name `{replaced}`, and --name sets a different name");
+            return Err(Failure::usage(message, "remove --name"));
         }
         options.name.clone_from(replaced);
     }
@@ -286,7 +308,7 @@ impl CommonNodeArgs {
             ready_file: self.ready_file,
             trusted_proxies: self.trusted_proxies,
             guest_log: self.guest_log.rate(),
-            traces: self.traces.settings(),
+            otlp: self.otlp.settings(),
             retention: RetentionOptions {
                 unload_after: self.unload_after,
                 code_bytes_max: self.code_bytes.map_or(upkeep.code_bytes_max, |bytes| bytes.0),
@@ -310,7 +332,7 @@ fn read_join_token(file: Option<&Path>, data: &Path) -> Result<Option<String>, F
     match std::fs::read_to_string(file) {
         Ok(text) => Ok(Some(text.trim().to_owned())),
         Err(_) if supervisor::is_member(data) => Ok(None),
-        Err(error) => Err(Failure::usage(format!("cannot read the token in {}: {error}", file.display()), "name a file that you may read")),
+        Err(error) => Err(Failure::usage(format!("cannot read the token in {}: {error}", file.display()), "name a readable file")),
     }
 }
 
@@ -323,7 +345,7 @@ pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
 /// A URL would fail as a host name only after endless retries.
 fn parse_host(text: &str) -> Result<String, String> {
     match text.split_once("://") {
-        Some(_) => Err("write the host alone, and its port when servers do not listen for other nodes on 7071".to_owned()),
+        Some(_) => Err("write HOST, or HOST:PORT if the servers' peer port is not 7071".to_owned()),
         None => Ok(text.to_owned()),
     }
 }
@@ -349,7 +371,7 @@ mod tests {
         #[command(flatten)]
         guest_log: GuestLogArgs,
         #[command(flatten)]
-        traces: TraceArgs,
+        otlp: OtlpArgs,
     }
 
     #[test]
@@ -394,13 +416,26 @@ mod tests {
     }
 
     #[test]
-    fn traces_need_a_collector() {
-        let traces = |words: &[&str]| TestCli::try_parse_from([&["shoal"], words].concat()).map(|line| line.traces.settings());
-        assert_eq!(traces(&["--otlp-ratio", "0.5"]).ok(), Some(None));
-        let set = traces(&["--otlp", "http://127.0.0.1:4318", "--otlp-ratio", "0.5"]).expect("valid arguments").expect("a collector");
-        assert_eq!((set.collector.to_string().as_str(), set.ratio), ("http://127.0.0.1:4318/v1/traces", worker::Ratio(500_000)));
-        let refused = traces(&["--otlp", "https://collector"]).expect_err("no TLS").to_string();
-        assert!(refused.contains("run a collector on this machine"), "{refused}");
+    fn traces_logs_and_access_logs_are_enabled_separately() {
+        let parse = |flags: &str| TestCli::try_parse_from(format!("shoal {flags}").split(' ')).map(|line| line.otlp.settings());
+        for (flags, ratio, access) in [
+            ("--otlp-ratio 0.5", None, None),
+            ("--otlp http://127.0.0.1:4318 --otlp-ratio 0.5", Some(500_000), None),
+            ("--otlp-logs https://collector", None, Some(false)),
+            ("--otlp-logs https://collector --otlp-access-logs", None, Some(true)),
+        ] {
+            let settings = parse(flags).expect(flags);
+            assert_eq!(settings.traces.map(|traces| traces.ratio.0), ratio, "{flags}");
+            assert_eq!(settings.logs.map(|logs| logs.access), access, "{flags}");
+        }
+        for (flags, message) in [
+            ("--otlp https://collector --otlp-access-logs", "--otlp-logs <URL>"),
+            ("--otlp-logs https://collector --otlp-headers-file /dev/null", "--otlp <URL>"),
+            ("--otlp-logs https://collector --otlp-logs-headers-file /missing", "No such file"),
+        ] {
+            let error = parse(flags).expect_err(flags).to_string();
+            assert!(error.contains(message), "{error}");
+        }
     }
 
     #[test]

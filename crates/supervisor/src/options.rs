@@ -125,8 +125,8 @@ pub struct ServerOptions {
     pub trusted_proxies: Vec<String>,
     /// The rate limit for the log of one component.
     pub guest_log: worker::LogRate,
-    /// The trace collector, if any.
-    pub traces: Option<worker::TraceSettings>,
+    /// Where traces and logs are sent.
+    pub otlp: worker::OtlpSettings,
     /// Limits for caches in memory and on disk.
     pub retention: RetentionOptions,
     /// Logging of the node's processes.

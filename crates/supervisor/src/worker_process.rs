@@ -37,7 +37,7 @@ impl WorkerConfig {
             closed: closed(node),
             advertise_https: node.options.advertise_https,
             guest_log: node.options.guest_log,
-            traces: node.options.traces.clone(),
+            otlp: node.options.otlp.clone(),
             drain_max: worker::INSTANCE_DRAIN_MAX,
             unload_after: node.options.retention.unload_after,
             crash_loop: node.crashes.borrow().describe_loop(),

@@ -1,10 +1,10 @@
-//! The node agent: runs what the control plane assigns, publishes the routing table of its own gateway, reports, keeps
-//! logs.
+//! The node agent: runs what the control plane assigns, publishes the routing table of its own gateway, reports status, and stores logs.
 //!
-//! Connects gateway and runtime in one process, and nodes with each other. The control plane decides where something
-//! runs; the worker serves without one. Start with [`run`], then `agent/mod.rs` (the main loop), `assignment/next_step.rs` (the pure
-//! decision) and `requests/instance_service.rs` (a request reaches its instance). `assignment/endpoints.rs` has the instances of other
-//! nodes, `mesh/client.rs` sends requests to them, and `mesh/server.rs` receives theirs.
+//! It connects the gateway and the runtime in one process, and connects nodes to each other. The control plane decides where instances
+//! run; the worker keeps serving when the control plane is unavailable. Start with [`run`], then `agent/mod.rs` (the main loop),
+//! `assignment/next_step.rs` (the pure decision) and `requests/instance_service.rs` (a request reaches its instance).
+//! `assignment/endpoints.rs` has the instances of other nodes, `mesh/client.rs` sends requests to them, and `mesh/server.rs` receives
+//! theirs.
 
 mod agent;
 mod assignment;
@@ -56,7 +56,7 @@ pub use directories::Directories;
 pub use logs::LogRate;
 pub use run_error::RunError;
 pub use settings::{Config, Settings};
-pub use telemetry::spans::{Collector, InvalidCollector, Ratio, TraceSettings};
+pub use telemetry::otlp::settings::{Collector, CollectorHeaders, InvalidCollector, LogExportSettings, OtlpSettings, Ratio, TraceSettings};
 
 use agent::{
     Agent,
@@ -87,10 +87,10 @@ use requests::{
 use supervisor_link::SupervisorLink;
 use telemetry::{
     component_metrics::ComponentMetrics,
+    exporters::Exporters,
     housekeeping::Housekeeping,
     load::LoadReporter,
     metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics},
-    span_exporter::Tracing,
     spans::Spans,
     traffic_history::TrafficHistory,
     usage::{UsageReader, UsageSources},
@@ -109,6 +109,7 @@ pub fn run(config: Config, stop: CancellationToken) -> LocalBoxFuture<'static, R
 async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let directories = Directories::new(&config.settings.data);
     let logs = LogConfig::new(directories.logs(), config.settings.node.clone(), config.settings.guest_log);
+    let logs = LogConfig { exported: config.settings.otlp.exported_logs(), ..logs };
     let logs = Arc::new(LogStore::start(logs).map_err(|source| RunError::Io { attempt: "open the logs", source })?);
     let settings = runtime::Settings {
         restricted_sockets: config.settings.cluster_sockets.clone(),
@@ -163,8 +164,8 @@ where
     let certificates = watch::Sender::new(Arc::default());
     let tls = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
     let traffic = gateway::Metrics::register(&mut registry);
-    let tracing = settings.traces.as_ref().map(|traces| Tracing::start(traces, &settings.node, &mut registry));
-    let spans = tracing.as_ref().map(|tracing| tracing.spans.clone());
+    let exporters = Exporters::start(&settings.otlp, &settings.node, logs.clone(), &mut registry);
+    let spans = exporters.spans.clone();
     let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
@@ -196,7 +197,7 @@ where
     let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
     let result = worker.until_drained(run_gateway(server, opening, &mut tasks, stop), rest).await;
     tasks.shutdown().await;
-    Tracing::end(tracing).await;
+    exporters.finish().await;
     worker.finish(result)
 }
 
@@ -532,7 +533,7 @@ fn bind_gateway<S: gateway::BackendService>(
         backend: service,
         trusted_proxies: parse_networks(&settings.trusted_proxies)?,
         limits: gateway::Limits { drain_max: WORKER_DRAIN_MAX, ..gateway::Limits::for_memory(memory.total_bytes()) },
-        own_spans: settings.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
+        own_spans: settings.otlp.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
         access_log: Arc::new(telemetry::access_log::AccessLogWriter { logs, spans }),
         metrics,
     };

@@ -193,26 +193,35 @@ pub const SPAN_BATCH_MAX: usize = 1_024;
 /// How long a batch of spans is collected before it is sent: short enough to look at a live trace.
 pub const SPAN_BATCH_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Timeout for sending a batch; the queue fills meanwhile and then drops spans.
-pub const SPAN_SEND_MAX: Duration = Duration::from_secs(10);
-
 /// Attempts to send one batch: with the delays below, a collector may restart or throttle for 15 s.
 pub const SPAN_ATTEMPTS_MAX: u32 = 6;
 
-/// Delay before the first retry of a batch; each further one is twice as long.
-pub const SPAN_RETRY_WAIT_MIN: Duration = Duration::from_millis(500);
+/// Delay before the first retry of a batch; it doubles with each further retry.
+pub const OTLP_BACKOFF_MIN: Duration = Duration::from_millis(500);
+
+/// Longest delay between retries, and thus until export resumes after an outage.
+pub const OTLP_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// Longest `Retry-After` of the collector that is obeyed; the queue fills meanwhile.
-pub const SPAN_RETRY_WAIT_MAX: Duration = Duration::from_secs(60);
+pub const OTLP_RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// Bytes of the collector's response that are read.
-pub const SPAN_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Bytes of a collector's error message that are logged.
+pub const OTLP_MESSAGE_BYTES_MAX: usize = 400;
+
+/// Size of a headers file: more than servers accept by default.
+pub const OTLP_HEADERS_BYTES_MAX: usize = 16 << 10;
 
 /// Interval between two log lines about a failing collector.
-pub const SPAN_ERROR_LOG_EVERY: Duration = Duration::from_secs(30);
+pub const OTLP_ERROR_LOG_EVERY: Duration = Duration::from_secs(30);
 
-/// Timeout for the last spans when the worker exits.
-pub const LAST_SPANS_MAX: Duration = Duration::from_secs(2);
+/// How long log lines are collected for a batch: the default of the OpenTelemetry SDKs.
+pub const LOG_BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Retries of a batch that a working collector refuses: enough to get past one faulty replica behind a load balancer.
+pub const LOG_REFUSAL_RETRIES: u32 = 3;
+
+/// Timeout for the last spans and log lines when the worker exits.
+pub const LAST_EXPORT_MAX: Duration = Duration::from_secs(2);
 
 /// Events that are kept while the control plane is unreachable: about as many as a restart of a full node causes.
 pub const EVENTS_KEPT_MAX: usize = 64;
@@ -332,9 +341,6 @@ pub const ISSUER_FETCH_EVERY: Duration = Duration::from_secs(300);
 
 /// Least time between two fetches for tokens with unknown keys. Such tokens wait for the fetch.
 pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(3);
-
-/// Redirects of one request to an issuer: enough for a last slash and a new version.
-pub const ISSUER_REDIRECTS_MAX: usize = 3;
 
 /// Longest time after a failed fetch.
 pub const ISSUER_RETRY_MAX: Duration = Duration::from_secs(60);

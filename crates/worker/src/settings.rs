@@ -11,7 +11,7 @@ use api::peer::Introduction;
 use logs::LogRate;
 use serde::{Deserialize, Serialize};
 
-use crate::{assignment::secret_handoff::SecretHandoff, telemetry::spans::TraceSettings};
+use crate::{assignment::secret_handoff::SecretHandoff, telemetry::otlp::settings::OtlpSettings};
 
 /// Settings of a worker as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,9 +44,9 @@ pub struct Settings {
     pub closed: Vec<String>,
     /// The rate limit for the log of one component.
     pub guest_log: LogRate,
-    /// Where traces are sent; none when absent.
+    /// Where traces and logs are sent.
     #[serde(default)]
-    pub traces: Option<TraceSettings>,
+    pub otlp: OtlpSettings,
     /// How long an instance that stops may finish its requests.
     pub drain_max: Duration,
     /// Code without a request for this long is unloaded; zero keeps it loaded.

@@ -327,7 +327,7 @@ impl WorkerFixture {
             closed_ports: Vec::new(),
             closed: vec!["own.test:7071".into()],
             guest_log: LogRate::standard(),
-            traces: None,
+            otlp: crate::OtlpSettings::default(),
             drain_max: Duration::from_millis(100),
             unload_after: UNLOAD_AFTER,
             crash_loop: None,

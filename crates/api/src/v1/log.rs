@@ -110,6 +110,9 @@ pub struct LogLine {
     /// The id of the current request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
+    /// The trace id of that request, 32 hex digits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<String>,
     /// Without the line end.
     pub text: String,
 }
@@ -188,6 +191,7 @@ mod tests {
             node: "one".into(),
             stream: LogStream::Stderr,
             request_id: None,
+            trace_id: None,
             text: "boom".into(),
         };
         let text = serde_json::to_string(&LogEntry::Line(line.clone())).expect("plain data");

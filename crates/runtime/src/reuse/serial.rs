@@ -186,7 +186,7 @@ impl ActiveSandbox {
             Vacancy::Start(member, claim) => (member, claim),
         };
         let waited = params.waited + params.limit.saturating_sub(left);
-        let request_log = SandboxLog::new(program.log(), Some(Arc::clone(&params.request_id)));
+        let request_log = SandboxLog::for_request(program.log(), &params.request_id, params.trace.as_ref());
         let reserve = program.reserve_memory(member.ordinal, left.saturating_sub(begin.elapsed()), waited, &request_log);
         let reserve = pin!(program.metrics.count_wait(reserve));
         let (reservation, _) = tokio::select! {
@@ -228,7 +228,7 @@ impl ActiveSandbox {
                 is_start: self.instance.is_none(),
             }));
         }
-        self.log.set_request_id(Some(request_id));
+        self.log.set_request(Some(request_id), trace.as_ref());
         let (sender, answer) = oneshot::channel();
         let host = self.sandbox.store.data_mut();
         host.memory.clear_denial();
@@ -264,7 +264,7 @@ impl ActiveSandbox {
     /// Prepares the sandbox for the next request. None when it was never started or has expired.
     fn into_warm(self, pool: &SandboxPool) -> Option<WarmSandbox> {
         let Self { sandbox, instance, meter, log, born, requests, counted, member, .. } = self;
-        log.set_request_id(None);
+        log.set_request(None, None);
         pool.recycle_if_expired(WarmSandbox { sandbox, instance: instance?, meter, log, born, requests, counted, member })
     }
 

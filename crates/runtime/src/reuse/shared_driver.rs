@@ -269,7 +269,7 @@ impl DriverRun {
         let ran = ran.map_err(wasmtime::Error::from).flatten().flatten();
         warm.requests = requests.into_inner();
         let Err(error) = ran else {
-            warm.log.set_request_id(None);
+            warm.log.set_request(None, None);
             let rest = pool.recycle_if_expired(warm);
             let driver_run = Arc::clone(&self);
             let on_exit = move || driver_run.pool.park_shared(&driver_run.program, &driver_run.shared_sandbox, rest);
@@ -280,7 +280,7 @@ impl DriverRun {
             Err(_) => shared_sandbox.find_failed_request(std::iter::empty()),
         };
         if let Some(failed_request) = &failed_request {
-            warm.log.set_request_id(Some(Arc::clone(&failed_request.request_id)));
+            warm.log.set_request(Some(Arc::clone(&failed_request.request_id)), failed_request.trace.as_ref());
         }
         let error = warm.sandbox.failure(&error);
         let _ = shared_sandbox.failure.set(SandboxFailure { failed_request, error: error.clone(), reason: "another request in it failed" });
@@ -338,7 +338,7 @@ impl DriverRun {
                 if may_take && let Some(job) = pool.dequeue(shared_sandbox) {
                     // A guest may still work for an answered request; its log lines must not get the id of this one.
                     let is_alone = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
-                    warm.log.set_request_id(is_alone.then(|| Arc::clone(&job.pending.request_id)));
+                    warm.log.set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
                     if let Some(request) = self.begin_request(service, accessor, job, &warm)? {
                         running.push(request);
                     }
@@ -517,7 +517,7 @@ impl Drop for GuestDriver {
         if !self.finished {
             let failed_request = shared_sandbox.find_failed_request(std::iter::empty());
             let (error, reason) = if shared_sandbox.meter.is_exhausted() {
-                (SandboxError::CpuTime { limit: shared_sandbox.meter.limit() }, "another request in it used up its processor time")
+                (SandboxError::CpuTime { limit: shared_sandbox.meter.limit() }, "another request in it used up its CPU time")
             } else {
                 (SandboxError::Ended { reason: ENDED_BY_NODE }, ENDED_BY_NODE)
             };

@@ -41,7 +41,7 @@ const DEFAULT_LOG_FILTER: &str = "warn,server::raft::startup_probe=error,chunked
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: ./.shoal]; the next start continues with it, and with the ports that no flag selected."
+    after_help = "The data directory is --data-dir or SHOAL_DATA_DIR [default: ./.shoal]; the next start reuses its data, and any ports that were chosen automatically."
 )]
 pub struct DevArgs {
     /// A manifest, a component, a Spin app (spin.toml or oci://…) or a directory (its app.yaml or spin.toml, else served as a web site)
@@ -73,7 +73,7 @@ pub struct DevArgs {
     #[command(flatten)]
     guest_log: server::GuestLogArgs,
     #[command(flatten)]
-    traces: server::TraceArgs,
+    otlp: server::OtlpArgs,
     /// The filter for the node's own log, such as info,worker=debug [env: SHOAL_LOG] [default: warn].
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
@@ -251,7 +251,7 @@ fn save_ports(mut ports: Ports, args: &DevArgs, ready: &ReadyInfo, data: &Path, 
         }
     }
     if let Err(error) = ports.store(data) {
-        terminal.hint(format!("warning: the next start may take other ports, because {} cannot be written: {error}", data.display()));
+        terminal.hint(format!("warning: the next start may use different ports, because {} cannot be written: {error}", data.display()));
     }
 }
 
@@ -284,7 +284,7 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
         ready_file: args.ready_file.clone(),
         trusted_proxies: Vec::new(),
         guest_log: args.guest_log.rate(),
-        traces: args.traces.clone().settings(),
+        otlp: args.otlp.clone().settings(),
         retention: RetentionOptions::default(),
         log: LogOptions { format: LogFormat::Text, filter: Some(log) },
     }

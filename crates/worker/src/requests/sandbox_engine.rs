@@ -372,7 +372,7 @@ impl Engine for SandboxEngine {
                 TaskOutcome::NoRoom
             }
             Err(error) => TaskOutcome::Failed {
-                how: format!("was ended ({} {})", error.code(), error.task_message().lines().next().unwrap_or_default()),
+                how: format!("was terminated ({} {})", error.code(), error.task_message().lines().next().unwrap_or_default()),
             },
         }
     }
@@ -467,6 +467,7 @@ pub(crate) fn log_line(line: LogRecord) -> LogLine {
             LogSource::Host => LogStream::Host,
         },
         request_id: line.request_id.map(|id| id.as_ref().to_owned()),
+        trace_id: line.trace_id.map(|digits| String::from_utf8_lossy(&digits).into_owned()),
         text: line.text,
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
-use logs::LogStore;
+use logs::{ExportCounts, LogStore};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -50,6 +50,33 @@ impl Collector for SpanMetrics {
             "Spans dropped because the queue was full or the collector failed",
             self.counts.dropped(),
         )
+    }
+}
+
+/// Metrics of log export, by the kind of line.
+#[derive(Debug)]
+pub struct LogExportMetrics {
+    pub logs: Arc<LogStore>,
+}
+
+impl Collector for LogExportMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut family = |name: &str, help: &str, metric_type: MetricType, select: fn(ExportCounts) -> u64| -> fmt::Result {
+            let mut metric = encoder.encode_descriptor(name, help, None, metric_type)?;
+            for (kind, queue) in self.logs.export_queues() {
+                let labels = [("kind", kind.as_str())];
+                let value = select(queue.counts());
+                let mut series = metric.encode_family(&labels)?;
+                match metric_type {
+                    MetricType::Counter => series.encode_counter::<NoLabelSet, _, f64>(&value, None)?,
+                    _ => series.encode_gauge(&i64::try_from(value).unwrap_or(i64::MAX))?,
+                }
+            }
+            Ok(())
+        };
+        family("worker_log_export_sent", "Log lines accepted by the collector", MetricType::Counter, |counts| counts.sent)?;
+        family("worker_log_export_dropped", "Log lines that will not reach the collector", MetricType::Counter, |counts| counts.dropped)?;
+        family("worker_log_export_pending", "Log lines waiting for export", MetricType::Gauge, |counts| counts.pending)
     }
 }
 
@@ -103,14 +130,19 @@ impl Collector for SandboxMetrics {
         gauge(out, "worker_node_memory_capacity", "Memory that all sandboxes may hold", Some(&Unit::Bytes), memory.capacity_bytes)?;
         gauge(out, "worker_node_memory_held", "Memory that all sandboxes hold", Some(&Unit::Bytes), memory.held_bytes)?;
         counter(out, "worker_node_memory_refusals", "Sandboxes that did not start because the node had no memory", memory.refusals)?;
-        counter(out, "worker_node_memory_ended", "Running sandboxes ended because the node had no memory to lend", memory.ended)?;
+        counter(
+            out,
+            "worker_node_memory_ended",
+            "Running sandboxes terminated because they exceeded their reservation and the node was out of memory",
+            memory.ended,
+        )?;
         counter(out, "worker_cpu_exhausted", "Guests stopped at their CPU time limit", figures.cpu_exhausted)?;
-        counter(out, "worker_host_limits", "Guests that reached a limit of the host", figures.host_limits)?;
+        counter(out, "worker_host_limits", "Guests that reached a host limit", figures.host_limits)?;
         counter(out, "worker_slow_lane", "Guests that ran in the background pool", figures.moved_to_background)?;
         counter(out, "worker_slots_exhausted", "Requests rejected because all sandbox slots were in use", figures.exhaustions)?;
         counter(out, "worker_bad_responses", "Guests with a missing or invalid response", figures.bad_responses)?;
         counter(out, "worker_sandbox_start_failures", "Sandboxes that failed to start", figures.start_failures)?;
-        counter(out, "worker_overruns", "Guests stopped because they ran on after their response", figures.overruns)?;
+        counter(out, "worker_overruns", "Guests stopped because they kept running after their response", figures.overruns)?;
         gauge(out, "worker_tasks", "Background tasks of guests", None, figures.tasks as u64)?;
         if let Some(pool) = figures.pool {
             let warm = u64::try_from(pool.warm_bytes).unwrap_or(u64::MAX);

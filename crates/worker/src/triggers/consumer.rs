@@ -121,7 +121,7 @@ impl<S, P> ConsumerContext<S, P> {
         registry: &mut Registry,
     ) -> Arc<Self> {
         let repeated = Family::<_, Counter>::default();
-        registry.register("worker_deliveries_repeated", "Deliveries of messages that failed and used up no attempt", repeated.clone());
+        registry.register("worker_deliveries_repeated", "Failed message deliveries that did not count as an attempt", repeated.clone());
         let context = Self { pulls: Pulls::new(transport), abort: CancellationToken::new(), stores, gateway, prober, logs, repeated };
         Cause::ALL.into_iter().for_each(|cause| context.count(cause, 0));
         Arc::new(context)
@@ -240,7 +240,10 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
 
     fn note_outage(&self, id: u64, why: &str, request_id: Option<String>) {
         self.context.count(Cause::Outage, 1);
-        self.log(format!("message {id} of {}/{} failed, and comes again: {why}", self.trigger.from, self.trigger.topic), request_id);
+        self.log(
+            format!("message {id} of {}/{} failed, and will be redelivered: {why}", self.trigger.from, self.trigger.topic),
+            request_id,
+        );
     }
 
     /// Runs the message until it has an answer that is its own, each time more isolated. Also returns the id of the last request.
@@ -251,11 +254,11 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         let mut isolation = self.isolated().get(&delivery.id).copied().unwrap_or(Isolation::Shared);
         if crashes > 0 {
             isolation = if crashes >= CRASHES_SUSPECT { Isolation::Alone } else { isolation };
-            self.log(format!("{} comes again after a crash of its worker ({crashes} of {CRASHES_MAX})", name()), None);
+            self.log(format!("{} is redelivered after a crash of its worker ({crashes} of {CRASHES_MAX})", name()), None);
         }
         loop {
             let Some(outcome) = self.context.abort.run_until_cancelled(self.run_in_turn(delivery, isolation)).await else {
-                self.log(format!("{} was not finished when its node stopped, and comes again", name()), None);
+                self.log(format!("{} was not finished when its node stopped, and will be redelivered", name()), None);
                 return (Answer::NotDelivered, None);
             };
             let Some(Outcome { answer, failure, request_id }) = outcome else { return (Answer::NotDelivered, None) };
@@ -299,8 +302,11 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         let Ok(mut request) =
             delivery::request(&self.trigger, &host, delivery, &Time(delivery.message.arrival(delivery.id).at).to_string())
         else {
-            let answer =
-                Answer::Response { status: StatusCode::BAD_REQUEST, retry_after: None, text: "no request can carry it".to_owned() };
+            let answer = Answer::Response {
+                status: StatusCode::BAD_REQUEST,
+                retry_after: None,
+                text: "it cannot be converted to an HTTP request".to_owned(),
+            };
             return Outcome { answer, failure: None, request_id: None };
         };
         request.extensions_mut().insert(DeliveryAttempt(delivery.attempt));
@@ -358,7 +364,9 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         let MessageTrigger { from, topic, dead_letter, .. } = &self.trigger;
         let (attempt, fate) = match (settlement, dead_letter) {
             (Settlement::Done, _) => return None,
-            (Settlement::Retry { attempt, delay_ms }, _) => (attempt, format!("comes again in {:.1} s", *delay_ms as f64 / 1_000.0)),
+            (Settlement::Retry { attempt, delay_ms }, _) => {
+                (attempt, format!("will be redelivered in {:.1} s", *delay_ms as f64 / 1_000.0))
+            }
             (Settlement::Fail { attempt, .. }, Some(dead)) => (attempt, format!("goes to {from}/{dead}")),
             (Settlement::Fail { attempt, .. }, None) => {
                 (attempt, "is dropped; `deadLetter` in `triggers.messages` would keep it".to_owned())
@@ -376,6 +384,7 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
             node: String::new(),
             stream: LogStream::Host,
             request_id,
+            trace_id: None,
             text,
         };
         self.context.logs.push_line(line);

@@ -101,6 +101,7 @@ impl UpstreamContext {
             node: String::new(),
             stream: LogStream::Host,
             request_id: request_id.map(str::to_owned),
+            trace_id: None,
             text,
         });
     }

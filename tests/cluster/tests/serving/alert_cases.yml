@@ -21,6 +21,18 @@ tests:
       - {eval_time: 24m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
       - {eval_time: 28m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: [{value: 1}]}
 
+  - name: log export works, stalls, and later drops lines
+    interval: 1m
+    input_series:
+      - {series: 'shoal_worker_log_export_pending{instance="a"}', values: 5x40}
+      - {series: 'shoal_worker_log_export_sent_total{instance="a"}', values: 0+10x10 100x9 110+10x20}
+      - {series: 'shoal_worker_log_export_dropped_total{instance="a"}', values: 0x30 7x10}
+    promql_expr_test:
+      - {eval_time: 10m, expr: 'count(ALERTS{alertname="ShoalLogExportFailing", alertstate="firing"})', exp_samples: []}
+      - {eval_time: 18m, expr: 'count(ALERTS{alertname="ShoalLogExportFailing", alertstate="firing"})', exp_samples: [{value: 1}]}
+      - {eval_time: 28m, expr: 'count(ALERTS{alertname="ShoalLogExportFailing", alertstate="firing"})', exp_samples: []}
+      - {eval_time: 36m, expr: 'count(ALERTS{alertname="ShoalLogExportFailing", alertstate="firing"})', exp_samples: [{value: 1}]}
+
   - name: later failures
     interval: 1m
     input_series:

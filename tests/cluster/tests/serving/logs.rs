@@ -1,5 +1,7 @@
 //! `shoal logs` of a component, with the real binary.
 
+mod export;
+
 use cluster_tests::{eventually, guest, node::Node, raw};
 
 #[tokio::test(flavor = "multi_thread")]

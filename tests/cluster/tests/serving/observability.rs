@@ -54,7 +54,7 @@ fn names_on(page: &str) -> BTreeSet<String> {
 }
 
 /// Current value of `series` in the metrics of `node`.
-async fn metric(node: &Node, series: &str) -> Option<u64> {
+pub async fn metric(node: &Node, series: &str) -> Option<u64> {
     let page = raw::get(&node.metrics, "localhost", "/metrics").await.ok()?.body;
     page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
@@ -150,7 +150,7 @@ async fn reports_requests_spans_and_resource_usage() {
 async fn documents_every_metric_and_drops_series_of_deleted_apps() {
     cluster_tests::shared_code::disable();
     let (url, _spans) = collector().await;
-    let node = Node::start_in(tempfile::tempdir().unwrap(), &["--otlp", &url]).await;
+    let node = Node::start_in(tempfile::tempdir().unwrap(), &["--otlp", &url, "--otlp-logs", &url]).await;
     node.apply(&hello()).expect(0);
     raw::get(&node.http, "hello.localhost", "/").await.unwrap();
     let page = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;

@@ -1,71 +1,40 @@
-//! Sends spans to the collector. Owns the connection, the batches and their retries, which follow OTLP/HTTP; spans
-//! that the collector does not accept in the end are dropped and counted.
+//! Sends spans to the collector in batches, with the retries of OTLP/HTTP. Spans that the collector does not accept in the end are
+//! dropped and counted.
 
 use std::{
-    io,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
-use api::time::Time;
 use bytes::Bytes;
-use http::{HeaderMap, Request, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
-use hyper_util::rt::TokioIo;
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use outbound::RequestError;
+use tokio::{sync::mpsc, time::Instant};
+use tokio_util::sync::CancellationToken;
 
 use super::{
     otlp,
-    settings::Collector,
     span::{Span, SpanCounts},
 };
 use crate::{
-    clock::now,
-    limits::{
-        SPAN_ANSWER_BYTES_MAX, SPAN_ATTEMPTS_MAX, SPAN_BATCH_MAX, SPAN_BATCH_WAIT_MAX, SPAN_ERROR_LOG_EVERY, SPAN_RETRY_WAIT_MAX,
-        SPAN_RETRY_WAIT_MIN, SPAN_SEND_MAX,
+    limits::{SPAN_ATTEMPTS_MAX, SPAN_BATCH_MAX, SPAN_BATCH_WAIT_MAX},
+    telemetry::otlp::{
+        client::{CollectorClient, ExportError},
+        settings::TraceSettings,
     },
 };
 
 #[derive(Debug)]
 pub struct Exporter {
-    collector: Collector,
+    client: CollectorClient,
     node: String,
     waiting: mpsc::Receiver<Span>,
     counts: Arc<SpanCounts>,
-    connection: Option<Connection>,
-    logged_at: Option<Instant>,
-}
-
-#[derive(Debug)]
-struct Connection {
-    sender: SendRequest<Full<Bytes>>,
-    _driver: AbortOnDropHandle<()>,
-}
-
-/// A batch was not accepted, or only in part.
-#[derive(Debug, thiserror::Error)]
-enum SendError {
-    #[error("cannot reach it")]
-    Unreachable(#[from] io::Error),
-    #[error("the connection broke")]
-    Broken(#[from] hyper::Error),
-    #[error("it answered {status}")]
-    Refused { status: StatusCode, retry_after: Option<Duration> },
-    #[error("it rejected {spans} spans: {message}")]
-    Rejected { spans: u64, message: String },
-    #[error("it did not answer in time")]
-    TimedOut,
 }
 
 impl Exporter {
-    pub(super) fn new(collector: Collector, node: String, waiting: mpsc::Receiver<Span>, counts: Arc<SpanCounts>) -> Self {
-        Self { collector, node, waiting, counts, connection: None, logged_at: None }
+    pub(super) fn new(settings: &TraceSettings, node: String, waiting: mpsc::Receiver<Span>, counts: Arc<SpanCounts>) -> Self {
+        let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/traces", "application/json");
+        Self { client, node, waiting, counts }
     }
 
     /// Sends spans until `stop`, then those that remain.
@@ -108,116 +77,44 @@ impl Exporter {
         batch.clear();
         let mut attempts = 0;
         let error = loop {
-            let Err(error) = self.attempt(&body).await else {
+            let Err(error) = self.client.post(body.clone(), otlp::rejected_spans).await else {
                 self.counts.sent.fetch_add(count, Relaxed);
                 return;
             };
             attempts += 1;
-            match error.retry_delay(attempts).filter(|_| !stop.is_cancelled()) {
+            match retry_delay(&error, attempts).filter(|_| !stop.is_cancelled()) {
                 Some(delay) => _ = stop.run_until_cancelled(tokio::time::sleep(delay)).await,
                 None => break error,
             }
         };
-        let dropped = if let SendError::Rejected { spans, .. } = &error { count.min(*spans) } else { count };
-        self.counts.sent.fetch_add(count - dropped, Relaxed);
-        self.counts.dropped.fetch_add(dropped, Relaxed);
-        self.log_error(&error);
-    }
-
-    async fn attempt(&mut self, body: &Bytes) -> Result<(), SendError> {
-        let mut sent = self.send_with_timeout(body.clone()).await;
-        // The collector may have closed an idle connection, or have been restarted.
-        if matches!(sent, Err(SendError::Broken(_))) {
-            self.connection = None;
-            sent = self.send_with_timeout(body.clone()).await;
-        }
-        if !matches!(sent, Ok(()) | Err(SendError::Rejected { .. })) {
-            self.connection = None;
-        }
-        sent
-    }
-
-    async fn send_with_timeout(&mut self, body: Bytes) -> Result<(), SendError> {
-        timeout(SPAN_SEND_MAX, self.exchange(body)).await.unwrap_or(Err(SendError::TimedOut))
-    }
-
-    async fn exchange(&mut self, body: Bytes) -> Result<(), SendError> {
-        if self.connection.as_ref().is_none_or(|connection| connection.sender.is_closed()) {
-            self.connection = Some(Connection::open(&self.collector).await?);
-        }
-        let connection = self.connection.as_mut().expect("it was opened above");
-        connection.sender.ready().await?;
-        let request = Request::post(&self.collector.path)
-            .header(header::HOST, &self.collector.authority)
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(Full::new(body))
-            .expect("the collector's path was read from a URL");
-        let (head, body) = connection.sender.send_request(request).await?.into_parts();
-        // The body is read to its end, so that the connection can be reused.
-        let body = Limited::new(body, SPAN_ANSWER_BYTES_MAX).collect().await.ok();
-        if body.is_none() {
-            self.connection = None;
-        }
-        if !head.status.is_success() {
-            return Err(SendError::Refused { status: head.status, retry_after: retry_after(&head.headers) });
-        }
-        match body.and_then(|body| otlp::rejected_spans(&body.to_bytes())) {
-            Some((spans, message)) => Err(SendError::Rejected { spans, message }),
-            None => Ok(()),
-        }
-    }
-
-    /// Logs the error at a limited rate.
-    fn log_error(&mut self, error: &SendError) {
-        if self.logged_at.is_none_or(|at| at.elapsed() > SPAN_ERROR_LOG_EVERY) {
-            self.logged_at = Some(Instant::now());
-            tracing::warn!(error = %model::problem::chain(error), collector = %self.collector, "dropped spans");
-        }
+        self.counts.sent.fetch_add(error.accepted(count), Relaxed);
+        self.counts.dropped.fetch_add(count - error.accepted(count), Relaxed);
+        self.client.log_error(&error, "dropped spans");
     }
 }
 
-impl SendError {
-    /// The delay before the next attempt, after `attempts` have failed; none when the batch is given up. A collector
-    /// that did not answer in time may have the spans.
-    fn retry_delay(&self, attempts: u32) -> Option<Duration> {
-        let asked = match self {
-            Self::Unreachable(_) | Self::Broken(_) => None,
-            Self::Refused { status, retry_after } if matches!(status.as_u16(), 429 | 502 | 503 | 504) => *retry_after,
-            Self::Refused { .. } | Self::Rejected { .. } | Self::TimedOut => return None,
-        };
-        let backoff = SPAN_RETRY_WAIT_MIN * (1 << (attempts - 1));
-        (attempts < SPAN_ATTEMPTS_MAX).then(|| asked.unwrap_or(backoff).min(SPAN_RETRY_WAIT_MAX))
-    }
-}
-
-/// Seconds, or a date.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get(header::RETRY_AFTER)?.to_str().ok()?.trim();
-    let until = || Time::of_http_date(text).map(|time| Duration::from_millis(time.0.millis_since(now())));
-    text.parse().ok().map(Duration::from_secs).or_else(until)
-}
-
-impl Connection {
-    async fn open(collector: &Collector) -> Result<Self, SendError> {
-        // The other half of the timeout is for sending the batch.
-        let stream = transport::connect_tcp(&collector.authority, SPAN_SEND_MAX / 2).await?;
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let driver = tokio::spawn(async move {
-            // The sender gets the same error.
-            let _ = connection.await;
-        });
-        Ok(Self { sender, _driver: AbortOnDropHandle::new(driver) })
-    }
+/// The delay before the next attempt, after `attempts` have failed; none when the batch is dropped. A collector that did not
+/// respond in time may have the spans.
+fn retry_delay(error: &ExportError, attempts: u32) -> Option<Duration> {
+    let is_temporary = match error {
+        ExportError::Request(error) => !matches!(error, RequestError::Timeout { .. }),
+        _ => error.is_temporary_status(),
+    };
+    (is_temporary && attempts < SPAN_ATTEMPTS_MAX).then(|| error.backoff(attempts))
 }
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     #[test]
     fn retries_with_backoff_or_as_the_collector_asks() {
-        let delays_ms = |error: SendError| (1..).map_while(|attempts| Some(error.retry_delay(attempts)?.as_millis())).collect::<Vec<_>>();
-        let refused = |status, seconds: Option<u64>| SendError::Refused {
+        let delays_ms =
+            |error: ExportError| (1..).map_while(|attempts| Some(retry_delay(&error, attempts)?.as_millis())).collect::<Vec<_>>();
+        let refused = |status, seconds: Option<u64>| ExportError::Status {
+            message: String::new(),
             status: StatusCode::from_u16(status).unwrap(),
             retry_after: seconds.map(Duration::from_secs),
         };
@@ -225,10 +122,11 @@ mod tests {
         for status in [429, 502, 503, 504] {
             assert_eq!(delays_ms(refused(status, None)), backoff, "{status}");
         }
-        assert_eq!(delays_ms(SendError::Unreachable(io::ErrorKind::ConnectionRefused.into())), backoff);
+        let unreachable = RequestError::Connect { host: String::new(), source: std::io::ErrorKind::ConnectionRefused.into() };
+        assert_eq!(delays_ms(unreachable.into()), backoff);
         assert_eq!(delays_ms(refused(429, Some(3))), [3_000; 5]);
         assert_eq!(delays_ms(refused(503, Some(86_400))), [60_000; 5]);
-        for error in [refused(400, Some(1)), refused(500, None), SendError::TimedOut] {
+        for error in [refused(400, Some(1)), refused(500, None), RequestError::Timeout { host: String::new() }.into()] {
             assert!(delays_ms(error).is_empty());
         }
     }

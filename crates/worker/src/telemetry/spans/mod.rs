@@ -3,7 +3,6 @@
 
 mod export;
 mod otlp;
-mod settings;
 mod span;
 
 use std::{
@@ -20,10 +19,9 @@ use runtime::RequestUsage;
 use tokio::sync::mpsc;
 
 pub use export::Exporter;
-pub use settings::{Collector, InvalidCollector, Ratio, TraceSettings};
 pub use span::SpanCounts;
 
-use crate::limits::SPANS_WAITING_MAX;
+use crate::{limits::SPANS_WAITING_MAX, telemetry::otlp::settings::TraceSettings};
 use span::{Span, Value};
 
 /// Records spans. Cheap to clone.
@@ -47,7 +45,7 @@ impl Spans {
     pub fn new(settings: &TraceSettings, node: &str) -> (Self, Exporter) {
         let (queue, waiting) = mpsc::channel(SPANS_WAITING_MAX);
         let counts = Arc::new(SpanCounts::default());
-        let exporter = Exporter::new(settings.collector.clone(), node.to_owned(), waiting, counts.clone());
+        let exporter = Exporter::new(settings, node.to_owned(), waiting, counts.clone());
         (Self { queue, counts }, exporter)
     }
 

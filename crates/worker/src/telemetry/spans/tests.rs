@@ -10,6 +10,7 @@ use tokio::{net::TcpListener, sync::mpsc as channel};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::*;
+use crate::telemetry::otlp::settings::{CollectorHeaders, Ratio};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -39,7 +40,7 @@ impl Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let collector = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let serving = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        let settings = TraceSettings { collector, ratio: Ratio(1_000_000) };
+        let settings = TraceSettings { collector, headers: CollectorHeaders::default(), ratio: Ratio(1_000_000) };
         Self { settings, requests, _serving: AbortOnDropHandle::new(serving) }
     }
 
@@ -171,7 +172,11 @@ fn reads_partial_success() {
 #[tokio::test]
 async fn unreachable_collector_drops_spans() {
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let settings = TraceSettings { collector: format!("http://{closed}").parse().unwrap(), ratio: Ratio(1_000_000) };
+    let settings = TraceSettings {
+        collector: format!("http://{closed}").parse().unwrap(),
+        headers: CollectorHeaders::default(),
+        ratio: Ratio(1_000_000),
+    };
     let (spans, exporter) = Spans::new(&settings, "one");
     spans.request(&record(&target(), trace(true), 200, None));
     let stop = CancellationToken::new();

@@ -36,7 +36,8 @@ impl<R: TaskRunner> AttemptOutput<R> {
     /// A line of the host.
     pub(super) fn note(&self, text: String) {
         let ProgramKey { component, revision } = self.program.clone();
-        self.write(LogRecord { component, revision, stream: LogSource::Host, request_id: Some(self.id.clone()), text }, &[], false);
+        let request_id = Some(self.id.clone());
+        self.write(LogRecord { component, revision, stream: LogSource::Host, request_id, trace_id: None, text }, &[], false);
     }
 
     pub(super) fn last_lines(&self) -> String {

@@ -1,0 +1,296 @@
+//! Lines that wait on disk for an exporter, in one file per batch.
+//!
+//! The writer thread appends to `open.ndjson`, which becomes `SEQUENCE-LINES.ndjson` when it is full or the exporter asks for it. The
+//! file is deleted after its export, so the directory is the whole state and survives a restart. Every line is counted once: as
+//! pending, sent or dropped.
+
+use std::{
+    collections::VecDeque,
+    fs::{self, File},
+    io::{self, BufWriter, Write as _},
+    path::{Path, PathBuf},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use api::v1::LogEntry;
+use tokio::sync::Notify;
+
+use crate::limits::{EXPORT_BATCH_BYTES, EXPORT_BATCH_LINES_MAX};
+
+const OPEN_FILE: &str = "open.ndjson";
+
+/// A bounded queue with one consumer. When it is full, the oldest batch is dropped.
+#[derive(Debug)]
+pub struct ExportQueue {
+    directory: PathBuf,
+    bytes_max: u64,
+    files: Mutex<Files>,
+    written: Notify,
+    /// The pending lines that are in the open file.
+    open_lines: AtomicU64,
+    pending: AtomicU64,
+    sent: AtomicU64,
+    dropped: AtomicU64,
+}
+
+/// A batch that was taken from the queue. Pass it to [`ExportQueue::finish`] or [`ExportQueue::put_back`].
+#[derive(Debug, Default)]
+pub struct ExportBatch {
+    sequence: u64,
+    lines: u64,
+    bytes: u64,
+}
+
+/// Numbers of lines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ExportCounts {
+    /// In the queue, or being sent.
+    pub pending: u64,
+    /// Accepted by the collector since the process started.
+    pub sent: u64,
+    /// Lost since the process started.
+    pub dropped: u64,
+}
+
+#[derive(Debug, Default)]
+struct Files {
+    /// Oldest first.
+    closed: VecDeque<ExportBatch>,
+    open: ExportBatch,
+    writer: Option<BufWriter<File>>,
+}
+
+impl ExportQueue {
+    /// Continues with the batches that an earlier process left in `directory`.
+    pub(crate) fn open(directory: PathBuf, bytes_max: u64) -> Self {
+        let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+        let mut closed: Vec<_> = entries.filter_map(|entry| ExportBatch::from_file(&entry.path())).collect();
+        closed.sort_unstable_by_key(|batch| batch.sequence);
+        let rest = fs::read(directory.join(OPEN_FILE)).unwrap_or_default();
+        let sequence = closed.last().map_or(0, |batch| batch.sequence + 1);
+        let open = ExportBatch { sequence, lines: split_lines(&rest).count() as u64, bytes: rest.len() as u64 };
+        let queue = Self {
+            directory,
+            bytes_max,
+            pending: AtomicU64::new(closed.iter().map(|batch| batch.lines).sum::<u64>() + open.lines),
+            files: Mutex::new(Files { closed: closed.into(), open, writer: None }),
+            written: Notify::new(),
+            open_lines: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
+            dropped: AtomicU64::new(0),
+        };
+        queue.close_batch(&mut queue.lock());
+        queue
+    }
+
+    /// Does not block.
+    pub fn counts(&self) -> ExportCounts {
+        ExportCounts { pending: self.pending.load(Relaxed), sent: self.sent.load(Relaxed), dropped: self.dropped.load(Relaxed) }
+    }
+
+    /// Waits until at least one line is pending.
+    pub async fn wait_for_lines(&self) {
+        while self.pending.load(Relaxed) == 0 {
+            self.written.notified().await;
+        }
+    }
+
+    /// Waits until there is a batch that takes no further lines.
+    pub async fn wait_for_closed_batch(&self) {
+        while self.pending.load(Relaxed) <= self.open_lines.load(Relaxed) {
+            self.written.notified().await;
+        }
+    }
+
+    /// The oldest batch and its readable entries. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The file of the batch exists but cannot be read. The batch stays in the queue.
+    pub fn take(&self) -> io::Result<Option<(ExportBatch, Vec<LogEntry>)>> {
+        let mut files = self.lock();
+        if files.closed.is_empty() {
+            self.close_batch(&mut files);
+        }
+        let Some(batch) = files.closed.pop_front() else { return Ok(None) };
+        drop(files);
+        match fs::read(self.path(&batch)) {
+            Ok(bytes) => Ok(Some((batch, split_lines(&bytes).filter_map(|line| serde_json::from_slice(line).ok()).collect()))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Some((batch, Vec::new()))),
+            Err(error) => {
+                self.put_back(batch);
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns `batch` to the front of the queue. Blocks on the disk.
+    pub fn put_back(&self, batch: ExportBatch) {
+        self.lock().closed.push_front(batch);
+    }
+
+    /// Deletes `batch`, and counts all but `sent` of its lines as dropped. Blocks on the disk.
+    pub fn finish(&self, batch: ExportBatch, sent: u64) {
+        // If the file remains, the next process sends it again.
+        let _ = fs::remove_file(self.path(&batch));
+        self.sent.fetch_add(sent, Relaxed);
+        self.dropped.fetch_add(batch.lines.saturating_sub(sent), Relaxed);
+        self.pending.fetch_sub(batch.lines, Relaxed);
+    }
+
+    /// Appends one or more lines of JSON, buffered until [`Self::flush`].
+    pub(crate) fn append(&self, lines: &[u8]) {
+        let mut files = self.lock();
+        for line in split_lines(lines) {
+            if self.write_line(&mut files, line).is_err() {
+                self.dropped.fetch_add(1, Relaxed);
+                // No further line may follow a partly written line.
+                self.close_batch(&mut files);
+                continue;
+            }
+            self.open_lines.fetch_add(1, Relaxed);
+            self.pending.fetch_add(1, Relaxed);
+            files.open.lines += 1;
+            files.open.bytes += line.len() as u64 + 1;
+            if files.open.lines >= EXPORT_BATCH_LINES_MAX || files.open.bytes >= EXPORT_BATCH_BYTES {
+                self.close_batch(&mut files);
+            }
+        }
+    }
+
+    /// Writes buffered lines to the kernel, and wakes the exporter.
+    pub(crate) fn flush(&self) {
+        if let Some(writer) = &mut self.lock().writer {
+            // Lines that never reach the file are counted when their batch is finished.
+            let _ = writer.flush();
+        }
+        if self.pending.load(Relaxed) > 0 {
+            self.written.notify_one();
+        }
+    }
+
+    fn write_line(&self, files: &mut Files, line: &[u8]) -> io::Result<()> {
+        if files.writer.is_none() {
+            fs::create_dir_all(&self.directory)?;
+            files.writer = Some(BufWriter::with_capacity(32 << 10, File::create(self.directory.join(OPEN_FILE))?));
+        }
+        let writer = files.writer.as_mut().expect("it was opened above");
+        writer.write_all(line)?;
+        writer.write_all(b"\n")
+    }
+
+    fn close_batch(&self, files: &mut Files) {
+        // Dropping the writer flushes it.
+        files.writer = None;
+        if files.open.lines == 0 {
+            return;
+        }
+        self.open_lines.store(0, Relaxed);
+        let next = ExportBatch { sequence: files.open.sequence + 1, ..ExportBatch::default() };
+        let batch = std::mem::replace(&mut files.open, next);
+        match fs::rename(self.directory.join(OPEN_FILE), self.path(&batch)) {
+            Ok(()) => files.closed.push_back(batch),
+            Err(_) => self.finish(batch, 0),
+        }
+        while files.closed.iter().map(|batch| batch.bytes).sum::<u64>() > self.bytes_max
+            && let Some(oldest) = files.closed.pop_front()
+        {
+            self.finish(oldest, 0);
+        }
+    }
+
+    fn path(&self, batch: &ExportBatch) -> PathBuf {
+        self.directory.join(format!("{}-{}.ndjson", batch.sequence, batch.lines))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Files> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ExportBatch {
+    /// A number for the first line. Counting up from it gives the lines of consecutive batches increasing numbers.
+    pub fn position(&self) -> u64 {
+        self.sequence * EXPORT_BATCH_LINES_MAX
+    }
+
+    fn from_file(path: &Path) -> Option<Self> {
+        let (sequence, lines) = path.file_name()?.to_str()?.strip_suffix(".ndjson")?.split_once('-')?;
+        Some(Self { sequence: sequence.parse().ok()?, lines: lines.parse().ok()?, bytes: path.metadata().ok()?.len() })
+    }
+}
+
+fn split_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::{limits::EXPORT_BYTES_MAX, tests::line};
+
+    fn append(queue: &ExportQueue, numbers: Range<u64>) {
+        for number in numbers {
+            queue.append(&serde_json::to_vec(&LogEntry::Line(line("shop/web", number, None, "text"))).unwrap());
+        }
+        queue.flush();
+    }
+
+    #[track_caller]
+    fn check_export(queue: &ExportQueue, expected: Range<u64>, dropped: u64) {
+        let mut numbers = Vec::new();
+        let sent_before = queue.counts().sent;
+        while let Some((batch, entries)) = queue.take().unwrap() {
+            queue.finish(batch, entries.len() as u64);
+            numbers.extend(entries.iter().filter_map(|entry| if let LogEntry::Line(line) = entry { Some(line.at.0.0) } else { None }));
+        }
+        assert_eq!(numbers, Vec::from_iter(expected));
+        assert_eq!(queue.counts(), ExportCounts { pending: 0, sent: sent_before + numbers.len() as u64, dropped });
+        assert_eq!(fs::read_dir(&queue.directory).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn unfinished_batches_survive_a_failed_attempt_and_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue = ExportQueue::open(directory.path().to_owned(), EXPORT_BYTES_MAX);
+        append(&queue, 0..10);
+        queue.put_back(queue.take().unwrap().unwrap().0);
+        append(&queue, 10..20);
+        check_export(&queue, 0..20, 0);
+
+        append(&queue, 20..10_500);
+        queue.append(b"{\"torn by a crash");
+        assert!(queue.take().unwrap().is_some());
+        drop(queue);
+        let queue = ExportQueue::open(directory.path().to_owned(), EXPORT_BYTES_MAX);
+        append(&queue, 10_500..10_600);
+        check_export(&queue, 20..10_600, 1);
+    }
+
+    #[test]
+    fn a_full_queue_drops_and_counts_the_oldest_lines() {
+        let directory = tempfile::tempdir().unwrap();
+        // Holds two batches.
+        let queue = ExportQueue::open(directory.path().to_owned(), 300_000);
+        append(&queue, 0..5_000);
+        check_export(&queue, 3_000..5_000, 3_000);
+    }
+
+    #[test]
+    fn counts_lines_that_the_disk_loses_and_recovers() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("queue");
+        fs::write(&path, "not a directory").unwrap();
+        let queue = ExportQueue::open(path.clone(), EXPORT_BYTES_MAX);
+        append(&queue, 0..5);
+        fs::remove_file(&path).unwrap();
+        append(&queue, 5..1_005);
+        fs::remove_dir_all(&path).unwrap();
+        append(&queue, 1_005..1_010);
+        check_export(&queue, 1_005..1_010, 1_005);
+    }
+}

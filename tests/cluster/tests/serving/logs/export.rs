@@ -1,0 +1,180 @@
+//! Log export over HTTPS to tests/otlp/collector.py, which decodes every request with the official OTLP definitions.
+
+use std::{
+    fs,
+    future::ready,
+    io::{BufRead as _, BufReader},
+    os::unix::fs::PermissionsExt as _,
+    process::{Child, Command, Stdio},
+};
+
+use cluster_tests::{
+    eventually, guest,
+    node::{Node, server_command},
+    postgres::find_program,
+    raw,
+    store::{app, until_metric},
+};
+use http_body_util::Full;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{
+    guests::parity::{self, run},
+    observability::metric,
+};
+
+const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+
+struct Collector {
+    url: String,
+    process: Child,
+    directory: TempDir,
+}
+
+impl Collector {
+    fn start() -> Option<Self> {
+        find_program("python3", "python3-venv")?;
+        let (project, _turn) = parity::copy_of("tests/otlp");
+        let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
+        run(Command::new("sh").args(["-c", install]).current_dir(&project)).expect(0);
+        let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let certificate = certified.cert.pem();
+        let identity = format!("{certificate}{}", certified.signing_key.serialize_pem());
+        let directory = parity::directory_with(&[
+            ("mode", "200"),
+            ("events", ""),
+            ("ca.pem", &certificate),
+            ("server.pem", &identity),
+            ("log-headers", "API-Key: secret for logs\n"),
+            ("trace-headers", "API-Key: secret for traces\n"),
+        ]);
+        // The worker may run as another user.
+        fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let mut command = Command::new(project.join(".venv/bin/python"));
+        let mut process = command.arg(project.join("collector.py")).current_dir(&directory).stdout(Stdio::piped()).spawn().unwrap();
+        let port = BufReader::new(process.stdout.take().unwrap()).lines().next().expect("the collector starts").unwrap();
+        Some(Self { url: format!("https://127.0.0.1:{port}"), process, directory })
+    }
+
+    /// Starts a node that trusts the collector. `URL` in `flags` stands for the collector.
+    async fn node(&self, directory: TempDir, flags: &str) -> Node {
+        let mut command = server_command(&directory.path().join("data"), &directory.path().join("ready.json"));
+        command.args(flags.replace("URL", &self.url).split(' ')).current_dir(&self.directory);
+        command.env("SSL_CERT_FILE", self.directory.path().join("ca.pem"));
+        Node::spawn_with_shared_code(directory, command).await
+    }
+
+    fn set_mode(&self, mode: &str) {
+        let next = self.directory.path().join("next-mode");
+        fs::write(&next, mode).and_then(|()| fs::rename(&next, self.directory.path().join("mode"))).unwrap();
+    }
+
+    /// The events that have all of `fields`.
+    fn events(&self, fields: &Value) -> Vec<Value> {
+        let text = fs::read_to_string(self.directory.path().join("events")).unwrap();
+        let matches = |event: &Value| fields.as_object().unwrap().iter().all(|(key, value)| event[key] == *value);
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).filter(matches).collect()
+    }
+
+    async fn wait_for(&self, fields: Value) {
+        eventually(&fields.to_string(), || ready(self.events(&fields).pop())).await;
+    }
+}
+
+impl Drop for Collector {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Makes the guest log `LABEL reads` and a second line. Returns the request id.
+async fn request(node: &Node, label: &str) -> String {
+    let request = http::Request::get(format!("/read?{label}")).header("host", "exchanges.localhost");
+    let request = request.header("traceparent", format!("00-{TRACE}-b7ad6b7169203331-01")).body(Full::default()).unwrap();
+    let response = raw::send(&node.http, request).await.unwrap();
+    assert_eq!(response.status, 200, "{response:?}");
+    response.header("x-request-id").to_owned()
+}
+
+/// Waits until the queue is empty, and returns the number of dropped lines.
+async fn drain(node: &Node) -> u64 {
+    until_metric(node, "shoal_worker_log_export_pending{kind=\"lines\"} 0").await;
+    metric(node, "shoal_worker_log_export_dropped_total{kind=\"lines\"}").await.expect("the metric exists")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exports_output_and_access_logs_with_their_source_request_and_trace() {
+    let Some(collector) = Collector::start() else { return };
+    let flags = "--otlp URL --otlp-headers-file trace-headers --otlp-logs URL --otlp-logs-headers-file log-headers --otlp-access-logs";
+    let node = collector.node(tempfile::tempdir().unwrap(), flags).await;
+    for (mode, revision) in [("fresh", 1), ("serial", 2), ("concurrent", 3)] {
+        let manifest = node.write("app.yaml", &app("exchanges", &format!("reuse: {{mode: {mode}}}")));
+        run(node.command(&["apply", "--no-gate", "-f"]).arg(manifest)).expect(0);
+        let id = request(&node, mode).await;
+        for (stream, body) in [("stdout", format!("{mode} reads")), ("access", "GET exchanges.localhost/read 200".to_owned())] {
+            let record = json!({
+                "body": body, "shoal.stream": stream, "shoal.request_id": id, "trace": TRACE, "key": "secret for logs",
+                "service.name": "exchanges", "shoal.namespace": "default", "shoal.app": "exchanges", "shoal.component": "web",
+                "shoal.revision": revision,
+            });
+            collector.wait_for(record).await;
+        }
+    }
+    collector.wait_for(json!({"span": "gateway.request", "key": "secret for traces"})).await;
+    raw::get(&node.http, "unknown.localhost", "/").await.unwrap();
+    collector.wait_for(json!({"service.name": "shoal", "http.response.status_code": 404, "severity": 9})).await;
+
+    let instance = |stream: &str| collector.events(&json!({"shoal.stream": stream}))[0]["service.instance.id"].clone();
+    assert_ne!(instance("stdout"), instance("access"), "each queue needs its own stream in Loki");
+
+    let spec = format!("{{source: {}, suspend: true}}", guest("task").display());
+    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: report}}, spec: {spec}}}")).expect(0);
+    node.run("job run report -- count 2500").expect(0);
+    collector.wait_for(json!({"body": "2499"})).await;
+    let mut lines = collector.events(&json!({"shoal.app": "report", "shoal.stream": "stdout"}));
+    lines.sort_by_key(|line| line["time"].as_u64());
+    lines.dedup_by_key(|line| line["time"].as_u64());
+    let numbers: Vec<u32> = lines.iter().map(|line| line["body"].as_str().unwrap().parse().unwrap()).collect();
+    assert_eq!(numbers, Vec::from_iter(0..2_500), "timestamps are unique and keep the order");
+    assert_eq!(drain(&node).await, 0);
+    assert!(!node.log().contains("secret for"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keeps_lines_through_outages_and_crashes_and_counts_rejected_lines() {
+    let Some(collector) = Collector::start() else { return };
+    let node = collector.node(tempfile::tempdir().unwrap(), "--otlp URL").await;
+    node.apply(&app("exchanges", "")).expect(0);
+    request(&node, "private").await;
+    node.until_says("logs exchanges", "private reads").await;
+
+    let node = collector.node(node.cut_power(), "--otlp-logs URL").await;
+    let failures = ["503", "html", "400", "401", "hang"];
+    for mode in failures {
+        collector.set_mode(mode);
+        request(&node, mode).await;
+        collector.wait_for(json!({"mode": mode})).await;
+    }
+    request(&node, "undelayed").await;
+    node.until_says("logs exchanges", "undelayed saw").await;
+    let directory = node.cut_power();
+    collector.set_mode("200");
+    let node = collector.node(directory, "--otlp-logs URL").await;
+    assert_eq!(drain(&node).await, 0);
+    assert_eq!(collector.events(&json!({"shoal.stream": "stdout", "mode": "200"})).len(), 2 * (failures.len() + 1));
+    assert_eq!(metric(&node, "shoal_worker_log_export_sent_total{kind=\"lines\"}").await, Some(12));
+
+    // `partial` rejects one line per batch, and the two lines may be in different batches.
+    for (mode, dropped) in [("firewall", 2..=2), ("partial", 3..=4)] {
+        collector.set_mode(mode);
+        request(&node, mode).await;
+        collector.wait_for(json!({"body": format!("{mode} saw: 0 bytes")})).await;
+        assert!(dropped.contains(&drain(&node).await), "{mode}");
+    }
+    assert!(node.log().contains("403 Forbidden"), "{}", node.log());
+    for unwanted in [json!({"body": "private reads"}), json!({"shoal.stream": "access"})] {
+        assert!(collector.events(&unwanted).is_empty(), "{unwanted} was exported without its flag");
+    }
+}
