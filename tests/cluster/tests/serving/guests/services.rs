@@ -41,7 +41,7 @@ async fn plan_shows_the_connection_limit() {
         ("reuse: {mode: serial, sandboxes: 2}", " 6400 TCP connections, or 200 × "),
         ("scale: {replicas: 3}, reuse: {mode: serial, sandboxes: 20}", " 768 TCP connections, or 60 × "),
         ("scale: {replicas: 3}", " 768 TCP connections; "),
-        ("scale: {replicas: 3}, reuse: {sandboxes: 1}", " 768 TCP connections; "),
+        ("scale: {replicas: 3}, reuse: {mode: serial}", " 768 TCP connections; "),
         ("scale: {perNode: true}, reuse: {mode: serial, sandboxes: 1}", " 32 TCP connections per node, or 1 × "),
     ] {
         let output = plan_app(&format!("{egress}, {fields}"));

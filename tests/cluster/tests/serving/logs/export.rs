@@ -111,7 +111,7 @@ async fn exports_output_and_access_logs_with_their_source_request_and_trace() {
     let node = collector.node(tempfile::tempdir().unwrap(), flags).await;
     for (mode, revision) in [("fresh", 1), ("serial", 2), ("concurrent", 3)] {
         let manifest = node.write("app.yaml", &app("exchanges", &format!("reuse: {{mode: {mode}}}")));
-        run(node.command(&["apply", "--no-gate", "-f"]).arg(manifest)).expect(0);
+        run(node.command(&["apply", "--no-gate", "--accept-permissions", "-f"]).arg(manifest)).expect(0);
         let id = request(&node, mode).await;
         for (stream, body) in [("stdout", format!("{mode} reads")), ("access", "GET exchanges.localhost/read 200".to_owned())] {
             let record = json!({
