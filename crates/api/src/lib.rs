@@ -8,6 +8,7 @@
 mod call_queue;
 pub mod client;
 pub mod endpoints;
+pub mod key_export;
 pub mod limits;
 pub mod load;
 pub mod mesh;

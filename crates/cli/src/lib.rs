@@ -20,6 +20,7 @@ mod release_verdict;
 mod rollout_report;
 pub mod rollout_watch;
 pub mod run_watch;
+pub mod s3;
 pub mod session;
 pub mod spin;
 pub mod terminal;

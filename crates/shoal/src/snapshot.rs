@@ -1,22 +1,28 @@
-//! `shoal snapshot`: saves the cluster state to a file, and restores a data directory from it.
+//! `shoal snapshot`: saves the cluster state to a file or to S3, and restores a data directory from it.
 
+mod bucket;
+pub mod cluster_key;
 mod destination;
+mod source;
 
 use std::path::{Path, PathBuf};
 
-use api::v1::SnapshotQuery;
+use api::{client::Download, v1::SnapshotQuery};
 use clap::{Args, Subcommand};
 use cli::{
     failure::{Exit, Failure, Outcome},
     input::{confirm::require_confirmation, manifests::shell_quoted},
     output::views::bytes,
-    reconnect,
+    reconnect, s3,
     session::{self, Session},
 };
 use supervisor::{RestoreOptions, Restored};
 use tokio::{runtime::Handle, task::block_in_place};
 
-use self::destination::{Destination, SavedSnapshot};
+use self::{
+    bucket::BucketDestination,
+    destination::{Destination, Piece, SavedSnapshot},
+};
 
 /// A drill may run beside a node, which has the default ports.
 const DRILL_ADDRESSES: &str = " --http 127.0.0.1:8180 --api 127.0.0.1:0 --peer 127.0.0.1:0 --mesh 127.0.0.1:0 --metrics 127.0.0.1:0";
@@ -29,49 +35,77 @@ pub struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Save the state of the cluster to a file. Protect the file like the cluster.
+    /// Save the cluster state to a file, which is not encrypted, or to S3, encrypted with the cluster key.
     Save {
-        /// The file or named pipe to write, or `-` for standard output.
+        /// The file or named pipe to write, `-` for standard output, or s3://BUCKET/NAME (configured by the AWS_* variables).
         file: PathBuf,
         /// Include the artifacts, so that an empty cluster can run the restored apps.
         #[arg(long)]
         with_artifacts: bool,
-        /// Include the cluster's key, with which the file's secrets can be read. Only on a server's own machine.
+        /// Include the cluster key, which decrypts the secrets in the file. Only on a server, and not for S3.
         #[arg(long)]
         with_keys: bool,
+        /// The exported cluster key, to save to S3 from a machine that is not a server.
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
         /// Overwrite an existing file without asking.
         #[arg(short, long)]
         yes: bool,
     },
-    /// Create the data directory of a new cluster with one server from a file; start it with `shoal server` afterwards.
+    /// Create the data directory of a new cluster with one server from a snapshot; start it with `shoal server` afterwards.
     Restore {
-        /// The file.
+        /// The file, or s3://BUCKET/NAME. A URL that ends with a slash lists the newest objects instead.
         file: PathBuf,
-        /// A copy of control/cluster.key from any server of that cluster; not needed for a file that was saved with
-        /// --with-keys.
+        /// The exported cluster key, or a copy of a server's control/cluster.key. Not needed for a file saved with --with-keys.
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
-        /// Reject a file without artifacts; existing ones are always restored.
+        /// Reject a snapshot without artifacts. Artifacts in the snapshot are always restored.
         #[arg(long)]
         with_artifacts: bool,
-        /// Test the file while its cluster runs: components get no egress, so they reach no database or service of it.
+        /// Test the snapshot while its cluster runs: components get no egress, so they cannot reach production databases or services.
         #[arg(long)]
         drill: bool,
+    },
+    /// Export the cluster key, which is required to restore a snapshot. Only on a server.
+    ExportKey {
+        /// The file to create, or `-` for standard output.
+        file: PathBuf,
     },
 }
 
 pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
     match args.what {
-        SnapshotCommand::Save { file, with_artifacts, with_keys, yes } => {
-            save_command(&file, SnapshotQuery { artifacts: with_artifacts, keys: with_keys }, yes, session).await
+        SnapshotCommand::Save { file, with_artifacts, with_keys, key_file, yes } => {
+            let query = SnapshotQuery { artifacts: with_artifacts, keys: with_keys };
+            match s3::url(&file) {
+                Some(url) => save_to_bucket(url, query, key_file.as_deref(), session).await,
+                None if key_file.is_some() => {
+                    Err(Failure::usage("--key-file applies only to s3:// URLs", "omit it; a local file is not encrypted"))
+                }
+                None => save_to_file(&file, query, yes, session).await,
+            }
         }
+        SnapshotCommand::ExportKey { file } => cluster_key::export(&file, session).await,
         SnapshotCommand::Restore { file, key_file, with_artifacts, drill } => {
             restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts, is_drill: drill }, session)
         }
     }
 }
 
-async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Session) -> Outcome {
+async fn save_to_bucket(url: &str, query: SnapshotQuery, key_file: Option<&Path>, session: &Session) -> Outcome {
+    if query.keys {
+        return Err(Failure::usage("--with-keys cannot be used with S3: the cluster key is never uploaded", cluster_key::EXPORT_HELP));
+    }
+    let key = cluster_key::for_backup(key_file, session).await?;
+    let destination = block_in_place(|| BucketDestination::open(url, key))?;
+    let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
+    let saved = block_in_place(|| destination.save(&session.terminal, |size| next_piece(&mut download, size, session)))?;
+    report_saved(url, &saved, &download, session).await?;
+    session.terminal.hint("it is encrypted with the cluster key, and was read back and verified");
+    Ok(Exit::Done)
+}
+
+async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Session) -> Outcome {
     // Before the download begins, because a named pipe waits for its reader.
     let destination = block_in_place(|| Destination::open(file))?;
     let is_stdout = matches!(destination, Destination::Stdout(_));
@@ -93,11 +127,30 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
         );
         return Err(Failure::new(Exit::Error, message, "save to a new file, or from a server that has a leader"));
     }
-    let next_piece = |size: u64| -> Result<_, Failure> {
-        session.terminal.live(&format!("saving … {}", bytes(size)));
-        Ok(Handle::current().block_on(download.next())?.map(Vec::from))
-    };
-    let SavedSnapshot { size, about } = block_in_place(|| destination.save(file, next_piece))?;
+    let saved = block_in_place(|| destination.save(file, |size| next_piece(&mut download, size, session)))?;
+    let name = if is_stdout { "snapshot".to_owned() } else { file.display().to_string() };
+    report_saved(&name, &saved, &download, session).await?;
+    if saved.about.format == bootstrap::backup::FORMAT_WITH_STORES {
+        session
+            .terminal
+            .hint("it contains the data of all stores and queues without a provider, not encrypted: protect the file like the data");
+    }
+    session.terminal.hint(if saved.about.with_keys {
+        "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
+    } else {
+        "restoring it requires the cluster key: export it with   shoal snapshot export-key FILE   and store it separately"
+    });
+    Ok(Exit::Done)
+}
+
+fn next_piece(download: &mut Download, size: u64, session: &Session) -> Piece {
+    session.terminal.live(&format!("saving … {}", bytes(size)));
+    Ok(Handle::current().block_on(download.next())?.map(Vec::from))
+}
+
+/// Reports a verified snapshot to the user and, unless it is stale, to the server.
+async fn report_saved(name: &str, saved: &SavedSnapshot, download: &Download, session: &Session) -> Result<(), Failure> {
+    let SavedSnapshot { size, about } = saved;
     if let Some(stale) = download.stale() {
         session.terminal.eprint(format!(
             "warning: no leader confirmed this snapshot, so it may lack recent changes: it comes from {}, which last heard from a leader {} s ago",
@@ -109,30 +162,14 @@ async fn save_command(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
         let _ = session.client().await?.note_snapshot_saved().await;
     }
     let artifacts = about.artifacts.map(|count| format!(", {count} artifacts")).unwrap_or_default();
-    session.terminal.print(format!(
-        "{} saved: {}{artifacts}, entry {}, state {}",
-        if is_stdout { "snapshot".to_owned() } else { file.display().to_string() },
-        bytes(size),
-        about.index,
-        about.state_hash
-    ));
+    session.terminal.print(format!("{name} saved: {}{artifacts}, entry {}, state {}", bytes(*size), about.index, about.state_hash));
     if !about.missing.is_empty() {
         let list: Vec<String> = about.missing.iter().map(ToString::to_string).collect();
         session
             .terminal
             .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
     }
-    if about.format == bootstrap::backup::FORMAT_WITH_STORES {
-        session
-            .terminal
-            .hint("it contains the data of all stores and queues without a provider, not encrypted: protect the file like the data");
-    }
-    session.terminal.hint(if about.with_keys {
-        "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
-    } else {
-        "restoring it requires the key of the cluster: keep a copy of control/cluster.key of a server, apart from this file"
-    });
-    Ok(Exit::Done)
+    Ok(())
 }
 
 fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcome {
@@ -140,7 +177,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
         return Err(Failure::usage("no data directory is named", "name an empty one:   --data-dir DIR"));
     };
     session.terminal.live("restoring …");
-    let restored = block_in_place(|| supervisor::restore(file, &data, terms))?;
+    let restored = block_in_place(|| source::restore(file, &data, terms))?;
     let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, autoscaled, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {

@@ -1,10 +1,7 @@
 //! Commands for the data directory of a server that does not run: restoring a snapshot into it, and recovering the
 //! cluster from it. Owns the lock and the checks.
 
-use std::{
-    fs::{self, File},
-    path::Path,
-};
+use std::{fs, io::Read, path::Path};
 
 use bootstrap::founding::{
     recovery::{Recovery, SurvivingServer, SurvivorError},
@@ -21,12 +18,12 @@ use crate::{
 /// Files of a data directory that was opened but never used.
 const INITIAL_FILES: [&str; 3] = ["lock", "format", "children.lock"];
 
-/// Restores the snapshot `file` into the data directory `data`, which is created when it is missing.
+/// Restores the snapshot in `from` into the data directory `data`, which is created when it is missing. `file` names it in errors.
 ///
 /// # Errors
 /// A [`model::problem::Problem`] when the error has a code: E0602, E0603, E0607, E0612. The directory stays empty,
 /// except for the files that every start creates.
-pub fn restore(file: &Path, data: &Path, terms: &RestoreOptions<'_>) -> anyhow::Result<Restored> {
+pub fn restore(file: &Path, from: impl Read, data: &Path, terms: &RestoreOptions<'_>) -> anyhow::Result<Restored> {
     let refused = |why: String, remedy| to_problem(StartError::Restore { path: file.to_owned(), why, remedy });
     if let Some(name) = first_unknown_entry(data, |name| INITIAL_FILES.contains(&name))? {
         return Err(refused(
@@ -34,7 +31,6 @@ pub fn restore(file: &Path, data: &Path, terms: &RestoreOptions<'_>) -> anyhow::
             "restore into an empty directory:   --data-dir DIR",
         ));
     }
-    let from = File::open(file).map_err(|error| refused(error.to_string(), "name a file that `shoal snapshot save` wrote"))?;
     let directory = DataDirectory::open(data).map_err(to_problem)?;
     check_space(&directory.path).map_err(to_problem)?;
     directory.restrict_access().map_err(to_problem)?;
@@ -47,16 +43,16 @@ pub fn restore(file: &Path, data: &Path, terms: &RestoreOptions<'_>) -> anyhow::
 
 fn remedy(error: &RestoreError) -> &'static str {
     match error {
-        RestoreError::NoKey => {
-            "add   --key-file FILE   with a copy of control/cluster.key of any server of that cluster, or save with --with-keys"
-        }
+        RestoreError::NoKey => "add   --key-file FILE   with the exported key or a server's control/cluster.key, or save with --with-keys",
         RestoreError::NoArtifacts => {
-            "restore it without --with-artifacts and apply the apps again, or take a snapshot that was saved with them"
+            "restore it without --with-artifacts and apply the apps again, or use a snapshot that was saved with them"
         }
-        RestoreError::WrongKey(_) | RestoreError::Key(_) => "give the control/cluster.key of a server of the cluster that was saved",
+        RestoreError::WrongKey(_) | RestoreError::Key(_) => {
+            "use the exported key of the saved cluster, or control/cluster.key from one of its servers"
+        }
         RestoreError::Authority(_) => "check the clock of this machine, and restore again",
         RestoreError::Write(_) => "free space, or restore into another directory with   --data-dir DIR",
-        RestoreError::File(_) | RestoreError::State(_) | RestoreError::Damaged { .. } => "take another snapshot; nothing was restored",
+        RestoreError::File(_) | RestoreError::State(_) | RestoreError::Damaged { .. } => "use another snapshot; nothing was restored",
     }
 }
 
@@ -125,9 +121,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("file");
         let data = directory.path().join("data");
-        let refused = |data: &Path| format!("{:#}", restore(&file, data, &RestoreOptions::default()).expect_err("refused"));
-        assert!(refused(&data).contains("No such file"), "{}", refused(&data));
-        fs::write(&file, b"something else").expect("written");
+        let refused = |data: &Path| {
+            format!("{:#}", restore(&file, b"something else".as_slice(), data, &RestoreOptions::default()).expect_err("refused"))
+        };
         assert!(refused(&data).contains("not a snapshot"), "{}", refused(&data));
         assert!(refused(&data).contains("not a snapshot"), "a failed restore leaves an empty directory");
         fs::write(data.join("node.json"), b"{}").expect("written");

@@ -14,6 +14,7 @@ use super::{
     server_address::Server,
     stale_reads::StaleAnswer,
 };
+use crate::key_export::{self, KeyStatus};
 use crate::limits::{CALL_MAX, JSON_BYTES_MAX, STREAM_SILENCE_MAX};
 use crate::v1::SnapshotQuery;
 
@@ -91,6 +92,16 @@ impl Client {
     /// Tells a server that a backup is complete, for its metric.
     pub async fn note_snapshot_saved(&self) -> Result<(), ClientError> {
         self.call(Method::POST, "/v1/snapshot/saved", None).await
+    }
+
+    /// Whether the cluster key has been exported. Needs no leader.
+    pub async fn key_status(&self) -> Result<KeyStatus, ClientError> {
+        self.get(&format!("{}?consistency=stale", key_export::PATH)).await
+    }
+
+    /// Tells the cluster that a copy of its key was written.
+    pub async fn record_key_export(&self) -> Result<(), ClientError> {
+        self.call(Method::POST, key_export::PATH, None).await
     }
 
     async fn download(&self, server: Server, path: &str) -> Result<Download, ClientError> {

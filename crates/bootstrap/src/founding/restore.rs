@@ -15,7 +15,7 @@ use transport::{Authority, AuthorityDigest, Clock as _, ClusterId, ClusterKey, S
 use zeroize::Zeroizing;
 
 use crate::{
-    backup::{BackupError, BackupInfo, BackupPart, BackupReader, FORMAT_WITH_STORES, PartKind},
+    backup::{BackupError, BackupInfo, BackupPart, BackupReader, FORMAT_WITH_STORES, PartKind, key_export},
     founding::{
         cluster::{FoundingError, create_restored_authority, open_authority},
         files::FoundingAuthority,
@@ -38,15 +38,15 @@ pub enum RestoreError {
     #[error("the snapshot holds no artifacts")]
     NoArtifacts,
     /// The file has no cluster key, and none was given.
-    #[error("the snapshot holds no cluster key, and without it neither its secrets nor the authority that certifies nodes can be opened")]
+    #[error("the snapshot holds no cluster key, which is required to decrypt its secrets and its CA")]
     NoKey,
-    #[error("the cluster key that was given is not the one of this cluster")]
+    #[error("the given key belongs to another cluster")]
     WrongKey(#[source] FoundingError),
-    #[error("cannot create the authority of the restored cluster")]
+    #[error("cannot create the CA of the restored cluster")]
     Authority(#[source] FoundingError),
     #[error("cannot use the cluster key")]
     Key(#[from] SealError),
-    #[error("cannot write below the data directory")]
+    #[error("cannot write to the data directory")]
     Write(#[from] io::Error),
 }
 
@@ -145,7 +145,7 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         authority: authority.digest(),
         info: about,
     };
-    key.write(&control.join("cluster.key"))?;
+    install_key(&key, data, options)?;
     let recovery = Recovery {
         cluster: authority.cluster(),
         group: ClusterId::random(),
@@ -156,6 +156,15 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
     // Last, so that an interrupted restore does not start.
     recovery.write(data)?;
     Ok(restored)
+}
+
+fn install_key(key: &ClusterKey, data: &Path, options: &RestoreOptions<'_>) -> Result<(), RestoreError> {
+    key.write(&data.join("control/cluster.key"))?;
+    // A key file shows that the operator has a copy.
+    if options.key.is_some() {
+        key_export::record(data, key.id())?;
+    }
+    Ok(())
 }
 
 /// The authority of the restored cluster. The saved one only proves that `key` opens the secrets.

@@ -1,5 +1,7 @@
 //! Streams a snapshot of the cluster. `bootstrap::backup` defines the file format.
 
+pub(crate) mod key_export;
+
 use std::{
     fs::File,
     io::{self, BufWriter, Write},

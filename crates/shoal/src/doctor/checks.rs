@@ -1,13 +1,16 @@
 //! Evaluates the measurements: thresholds, and remedies for what exceeds them. Pure.
 
-use std::{path::PathBuf, time::Duration};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use api::{
     mesh::WorkerStatus,
     v1::{NodeAvailability, NodeFaultView, NodeState, NodeView},
 };
 use bootstrap::founding::latency_check::{DiskLatency, format_millis};
-use cli::output::{age, views::bytes};
+use cli::{
+    failure::io_error_text,
+    output::{age, views::bytes},
+};
 use runtime::SystemRequirements;
 use serde::Serialize;
 use supervisor::LandlockSupport;
@@ -68,7 +71,7 @@ pub struct Measurements {
 pub struct Disk {
     pub directory: PathBuf,
     /// Small writes, each with an fsync.
-    pub writes: Result<DiskLatency, String>,
+    pub writes: Result<DiskLatency, Arc<io::Error>>,
     /// Free bytes.
     pub free: Result<u64, String>,
 }
@@ -163,8 +166,10 @@ pub fn evaluate(measured: &Measurements, profile: Profile, own_version: &str) ->
 fn check_disk_writes(disk: &Disk, profile: supervisor::Profile) -> CheckResult {
     let place = disk.directory.display();
     match &disk.writes {
-        Err(why) => {
-            let help = if why.contains("No space") { "free some space there" } else { "run as the user the server runs as" };
+        Err(error) => {
+            let why = io_error_text(error);
+            let help =
+                if error.kind() == io::ErrorKind::StorageFull { "free some space there" } else { "run as the user the server runs as" };
             CheckResult::new(Status::Broken, "disk writes", format!("cannot write in {place}: {why}"), help)
         }
         Ok(DiskLatency { count, p50, p99 }) => {
@@ -412,7 +417,11 @@ mod tests {
         assert_eq!((status, remedy.as_str()), (Status::Warning, "sysctl -w vm.max_map_count=1048576"), "{found}");
         measured.system.file_rules = LandlockSupport::Missing;
         assert_eq!(check_result(&measured, Profile::Lan, "landlock").0, Status::Warning);
-        measured.disk = Some(Disk { directory: "/data".into(), writes: Err("permission denied".to_owned()), free: Err("?".to_owned()) });
+        measured.disk = Some(Disk {
+            directory: "/data".into(),
+            writes: Err(Arc::new(io::ErrorKind::PermissionDenied.into())),
+            free: Err("?".to_owned()),
+        });
         assert_eq!(check_result(&measured, Profile::Lan, "disk writes").0, Status::Broken);
     }
 

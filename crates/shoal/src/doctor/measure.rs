@@ -16,7 +16,7 @@ use api::{
     v1::ClusterView,
 };
 use bootstrap::founding::latency_check::{measure_disk_writes, measure_round_trip};
-use cli::{context::resolve::ResolvedCluster, discovery::io_reason, failure::io_error_text, output::age, session::error_chain};
+use cli::{context::resolve::ResolvedCluster, discovery::io_reason, output::age, session::error_chain};
 use rustix::process::{Resource, getrlimit};
 use supervisor::LandlockSupport;
 
@@ -29,7 +29,7 @@ const FULL_WORKER_SLOTS: u32 = 1_000;
 pub fn disk(directory: &Path) -> Disk {
     let directory = nearest_existing(directory);
     let free = rustix::fs::statvfs(&directory).map(|found| found.f_bavail.saturating_mul(found.f_frsize));
-    let writes = measure_disk_writes(&directory).map_err(|error| io_error_text(&error));
+    let writes = measure_disk_writes(&directory).map_err(Arc::new);
     Disk { writes, free: free.map_err(|error| error.to_string()), directory }
 }
 
@@ -112,6 +112,16 @@ pub async fn nodes(resolved: &ResolvedCluster) -> Vec<api::v1::NodeView> {
         }
     }
     Vec::new()
+}
+
+/// `None` when no server responds, the caller is not an admin, or the servers run 0.3.
+pub async fn key_status(resolved: &ResolvedCluster) -> Option<api::key_export::KeyStatus> {
+    for server in &resolved.addresses {
+        if let Ok(status) = client(resolved, server).key_status().await {
+            return Some(status);
+        }
+    }
+    None
 }
 
 /// `None` unless `directory` is that of a node without a control plane.

@@ -15,6 +15,7 @@ use cli::{
 use serde_json::json;
 
 use self::checks::{CheckResult, Measurements, Profile, Status};
+use crate::snapshot::cluster_key::EXPORT_HELP;
 
 #[derive(Debug, Args)]
 #[command(after_help = "The disk is measured in --data-dir or SHOAL_DATA_DIR; exit code 1 when something is broken.")]
@@ -52,7 +53,10 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
     let layout = directory.as_deref().map(measure::layout);
     let nodes = measure::nodes(&resolved).await;
     let measured = Measurements { nodes, worker, disk, layout, system: measure::system(), servers, members, leaderless: !leads };
-    let lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
+    let mut lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
+    if measured.servers.iter().any(|server| server.answer.is_ok()) {
+        lines.extend(measure::key_status(&resolved).await.as_ref().map(check_key_export));
+    }
     let terminal = &session.terminal;
     if args.output.is_some() {
         terminal.print(format!("{:#}", json!({ "checks": lines })));
@@ -66,6 +70,15 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         }
     }
     Ok(if lines.iter().any(|line| line.status == Status::Broken) { Exit::Error } else { Exit::Done })
+}
+
+fn check_key_export(key: &api::key_export::KeyStatus) -> CheckResult {
+    let (status, found, remedy) = if key.exported {
+        (Status::Ok, "has been exported", "")
+    } else {
+        (Status::Warning, "has not been exported: if all servers are lost, backups without the key cannot be restored", EXPORT_HELP)
+    };
+    CheckResult { status, check: "cluster key".to_owned(), found: format!("{} {found}", key.key_id), remedy: remedy.to_owned() }
 }
 
 /// One line for each check, with its remedy below.

@@ -33,7 +33,7 @@ pub(super) struct SavedSnapshot {
 }
 
 /// The next bytes of a snapshot; `None` at its end.
-type Piece = Result<Option<Vec<u8>>, Failure>;
+pub(super) type Piece = Result<Option<Vec<u8>>, Failure>;
 
 impl Destination {
     /// Blocks until a named pipe has a reader.
@@ -101,12 +101,9 @@ impl Destination {
 }
 
 /// Reads all pieces and verifies their checksum.
-fn verify(next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+pub(super) fn verify(next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
     let mut pieces = PieceReader { next, unread: VecDeque::new(), size: 0, failure: None };
-    let verified = BackupReader::open(&mut pieces).and_then(|mut reader| {
-        while reader.next_part()?.is_some() {}
-        Ok::<_, BackupError>(reader.about().clone())
-    });
+    let verified = read_to_end(&mut pieces);
     match (pieces.failure, verified) {
         (Some(failure), _) => Err(failure),
         (None, Ok(about)) => Ok(SavedSnapshot { size: pieces.size, about }),
@@ -115,6 +112,13 @@ fn verify(next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
             Err(Failure::from_problem(problem.help("try again; no backup was saved")))
         }
     }
+}
+
+/// Reads a snapshot and verifies its checksum.
+pub(super) fn read_to_end(from: impl Read) -> Result<BackupInfo, BackupError> {
+    let mut reader = BackupReader::open(from)?;
+    while reader.next_part()?.is_some() {}
+    Ok(reader.about().clone())
 }
 
 struct PieceReader<F> {

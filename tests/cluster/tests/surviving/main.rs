@@ -13,5 +13,6 @@ mod queues;
 mod recovery;
 mod released_data;
 mod restored_copy;
+mod s3_backups;
 mod stores;
 mod watch;

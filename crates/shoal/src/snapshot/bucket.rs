@@ -1,0 +1,72 @@
+//! Saves a snapshot to S3: encrypted, under a new name, and successfully only after it was read back.
+
+use std::io;
+
+use bootstrap::backup::{BackupError, BackupInfo, Decryptor, Encryptor};
+use cli::{
+    failure::{Exit, Failure},
+    s3::Object,
+    session::error_chain,
+    terminal::Terminal,
+};
+use model::{Code, problem::Problem};
+use transport::ClusterKey;
+
+use super::destination::{self, Piece, SavedSnapshot};
+
+pub(super) const SETTINGS_HELP: &str = "check the bucket, its permissions, AWS_REGION, AWS_ENDPOINT_URL and the credentials";
+
+pub(super) struct BucketDestination<'a> {
+    url: &'a str,
+    object: Object,
+    key: ClusterKey,
+}
+
+impl<'a> BucketDestination<'a> {
+    pub(super) fn open(url: &'a str, key: ClusterKey) -> Result<Self, Failure> {
+        let object = Object::open(url)?;
+        if object.is_prefix() {
+            let help = format!("add a name, such as {}/$(date -u +%Y%m%dT%H%M%SZ).backup", url.trim_end_matches('/'));
+            return Err(Failure::usage(format!("{url} does not name an object"), help));
+        }
+        Ok(Self { url, object, key })
+    }
+
+    /// Uploads the pieces of `next`, which receives the size so far.
+    pub(super) fn save(self, terminal: &Terminal, next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+        let url = self.url;
+        let saved = self.upload(next)?;
+        terminal.live("reading the snapshot back …");
+        let reason = match self.read_back() {
+            Ok(about) if about == saved.about => return Ok(saved),
+            Ok(_) => "it contains another snapshot".to_owned(),
+            Err(BackupError::Read(error)) => error.to_string(),
+            Err(error) => error_chain(&error),
+        };
+        let problem = Problem::new(Code::E0612, format!("{url} was uploaded, but reading it back failed: {reason}"));
+        Err(Failure::from_problem(problem.help("do not rely on this object; save again under a new name")))
+    }
+
+    fn upload(&self, mut next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+        let failed = |error: io::Error| {
+            let help = match error.kind() {
+                io::ErrorKind::AlreadyExists => "choose a new name: a backup in S3 is never overwritten, even with --yes".to_owned(),
+                io::ErrorKind::ConnectionAborted => "earlier backups are unchanged".to_owned(),
+                _ => format!("earlier backups are unchanged; {SETTINGS_HELP}"),
+            };
+            Failure::new(Exit::Error, format!("cannot upload {}: {error}", self.url), help)
+        };
+        let mut encryptor = self.object.upload().and_then(|upload| Encryptor::begin(upload, &self.key)).map_err(failed)?;
+        let saved = destination::verify(|size| {
+            let piece = next(size)?;
+            encryptor.append(piece.as_deref().unwrap_or_default()).map_err(failed)?;
+            Ok(piece)
+        })?;
+        encryptor.finish().map_err(failed)?.complete().map_err(failed)?;
+        Ok(saved)
+    }
+
+    fn read_back(self) -> Result<BackupInfo, BackupError> {
+        destination::read_to_end(Decryptor::open(self.object.download()?, &self.key)?)
+    }
+}

@@ -1,0 +1,90 @@
+//! What `shoal snapshot restore` reads: a file, which may be encrypted, or an object in S3, which must be.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
+use bootstrap::backup::{Decryptor, ENCRYPTED_MAGIC};
+use cli::{
+    failure::{Exit, Failure},
+    s3::{self, Object},
+};
+use model::{Code, problem::Problem};
+use supervisor::{RestoreOptions, Restored};
+
+use super::{bucket::SETTINGS_HELP, cluster_key};
+
+const KEY_HELP: &str = "use   --key-file FILE   with the file that `shoal snapshot export-key` wrote for the saved cluster";
+
+/// How many objects are suggested for a prefix.
+const LISTED_MAX: usize = 10;
+
+/// Keeps the first read error, which the parsers would report as a damaged snapshot even if the network caused it.
+struct Source {
+    from: Box<dyn Read>,
+    error: Option<io::Error>,
+}
+
+pub(super) fn restore(name: &Path, data: &Path, options: &RestoreOptions<'_>) -> Result<Restored, Failure> {
+    let mut source = Source { from: open(name, options.key)?, error: None };
+    let restored = supervisor::restore(name, &mut source, data, options);
+    restored.map_err(|error| source.error.map_or_else(|| error.into(), |cause| failure(name, &cause)))
+}
+
+fn open(name: &Path, key_file: Option<&Path>) -> Result<Box<dyn Read>, Failure> {
+    let failed = |error: io::Error| failure(name, &error);
+    let encrypted: Box<dyn Read> = if let Some(url) = s3::url(name) {
+        let object = Object::open(url)?;
+        if object.is_prefix() {
+            return Err(prefix_failure(url, &object.newest(LISTED_MAX).map_err(failed)?));
+        }
+        Box::new(object.download().map_err(failed)?)
+    } else {
+        // The file may be a pipe, which cannot seek.
+        let (file, mut magic) = (File::open(name).map_err(failed)?, Vec::new());
+        (&file).take(ENCRYPTED_MAGIC.len() as u64).read_to_end(&mut magic).map_err(failed)?;
+        let is_encrypted = magic == ENCRYPTED_MAGIC;
+        let file = Box::new(io::Cursor::new(magic).chain(file));
+        if !is_encrypted {
+            return Ok(file);
+        }
+        file
+    };
+    let no_key = || failed(io::Error::new(io::ErrorKind::InvalidInput, "the snapshot is encrypted, and no key was given"));
+    let key = cluster_key::read(key_file.ok_or_else(no_key)?, KEY_HELP)?;
+    Ok(Box::new(Decryptor::open(encrypted, &key).map_err(failed)?))
+}
+
+impl Read for Source {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.error.is_none() {
+            match self.from.read(buffer) {
+                Ok(count) => return Ok(count),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => self.error = Some(error),
+            }
+        }
+        Err(io::ErrorKind::Other.into())
+    }
+}
+
+fn prefix_failure(url: &str, newest: &[String]) -> Failure {
+    if newest.is_empty() {
+        return Failure::new(Exit::Error, format!("there are no objects below {url}"), "check the bucket and the prefix");
+    }
+    Failure::usage(format!("{url} does not name an object"), format!("choose a snapshot; newest first:\n    {}", newest.join("\n    ")))
+}
+
+fn failure(name: &Path, error: &io::Error) -> Failure {
+    let help = match error.kind() {
+        io::ErrorKind::InvalidInput => KEY_HELP,
+        io::ErrorKind::InvalidData => "use another snapshot; nothing was restored",
+        io::ErrorKind::ConnectionAborted => "nothing was restored",
+        _ if s3::url(name).is_none() => "name a file that `shoal snapshot save` wrote",
+        io::ErrorKind::NotFound => "to list the newest snapshots, run   shoal snapshot restore s3://BUCKET/PREFIX/ --data-dir DIR",
+        _ => SETTINGS_HELP,
+    };
+    Failure::from_problem(Problem::new(Code::E0612, format!("cannot restore {}: {error}", name.display())).help(help))
+}
