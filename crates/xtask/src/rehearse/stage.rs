@@ -108,6 +108,13 @@ impl Stage {
         self.is_shop_open = true;
     }
 
+    /// Ends the traffic permanently, and waits until requests have finished or timed out. Event streams stay open.
+    pub fn close_shop(&mut self) {
+        self.traffic.stop();
+        self.is_shop_open = false;
+        std::thread::sleep(super::request::TIMEOUT);
+    }
+
     /// Fails the scene with `fault` unless `holds`; the scene goes on.
     pub fn check(&self, holds: bool, fault: impl Into<String>) {
         self.traffic.seen().faults.extend((!holds).then(|| fault.into()));

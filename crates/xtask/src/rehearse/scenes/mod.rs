@@ -18,6 +18,7 @@ mod releases;
 mod restore;
 mod secret;
 mod setup;
+mod total_loss;
 mod upgrade;
 pub mod upstream;
 
@@ -69,6 +70,7 @@ pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
 pub const REGIONS: &str = "regions";
 pub const REGISTRY: &str = "registry";
+pub const TOTAL_LOSS: &str = "total-loss";
 pub const UPSTREAM: &str = "upstream";
 pub const WEBSOCKETS: &str = "websockets";
 
@@ -115,6 +117,8 @@ const SCENES: &[Scene] = &[
     ),
     script(REGIONS, "the drone tracker gets two more regions; one is cut off and returns, and the first is lost", regions::play),
     script(OUTAGES, "Prometheus watches a deploy, a drain, failing apps and a machine with one fault after the other", outages::play),
+    // Last, because it ends the traffic.
+    script(TOTAL_LOSS, "every machine is lost, and the cluster is restored from a bucket and the exported key", total_loss::play),
 ];
 
 const fn script(name: &'static str, story: &'static str, script: Script) -> Scene {

@@ -26,11 +26,16 @@ pub fn install(stage: &mut Stage) -> Result<()> {
 
     let server = &stage.servers[0].shell;
     stage.laptop.write("ci.token", server.run("token create ci --role deployer")?)?;
-    let authority = server.json("ca show")?;
+    log_in(stage)?;
+    stage.wait_until_healthy()
+}
+
+/// Logs the laptop in with its token.
+pub fn log_in(stage: &Stage) -> Result<()> {
+    let authority = stage.servers[0].shell.json("ca show")?;
     let digest = authority["digest"].as_str().context("`shoal ca show` has no digest")?;
     let urls = stage.servers.iter().map(|server| format!("https://{}:7070", server.address)).collect::<Vec<_>>().join(" ");
-    stage.laptop.run(&format!("login {urls} --ca-digest {digest} --token-file ci.token"))?;
-    stage.wait_until_healthy()
+    stage.laptop.run(&format!("login {urls} --ca-digest {digest} --token-file ci.token")).map(drop)
 }
 
 pub fn deploy(stage: &mut Stage) -> Result<()> {
