@@ -133,7 +133,7 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     if saved.about.format == bootstrap::backup::FORMAT_WITH_STORES {
         session
             .terminal
-            .hint("it contains the data of all stores and queues without a provider, not encrypted: protect the file like the data");
+            .hint("it contains the data of all stores and queues without a provider, not encrypted: restrict access to the file");
     }
     session.terminal.hint(if saved.about.with_keys {
         "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
@@ -185,7 +185,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
         session.terminal.eprint(format!("warning: {count} artifacts of apps are not in the file: apply those apps again"));
     }
     session.terminal.eprint(format!(
-        "it is a new cluster with the authority {authority}: the nodes ({nodes}) and join tokens of the saved one are not in it"
+        "it is a new cluster with the CA {authority}: the nodes ({nodes}) and join tokens of the original cluster are not in it"
     ));
     if !autoscaled.is_empty() && !terms.is_drill {
         session.terminal.eprint(format!(

@@ -86,7 +86,7 @@ impl OfflineServer {
             let there: Vec<&str> = survivor.others.iter().filter(|other| other.index.is_some()).map(|other| other.name.as_str()).collect();
             let why = match there.as_slice() {
                 [] => "it is the only voter, so it has a quorum".to_owned(),
-                there => format!("with {} a majority of the servers runs, and no data is lost", there.join(" and ")),
+                there => format!("with {} a majority of the servers is running, and no data is lost", there.join(" and ")),
             };
             return Err(refused(why, "start this server; the members elect a leader by themselves"));
         }

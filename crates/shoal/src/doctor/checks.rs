@@ -151,7 +151,7 @@ pub fn evaluate(measured: &Measurements, profile: Profile, own_version: &str) ->
         lines.extend(check_server(server, own_version));
     }
     if measured.leaderless {
-        let remedy = "start the unreachable members; if most are lost for good:   shoal recover";
+        let remedy = "start the unreachable members; if most are permanently lost:   shoal recover";
         lines.push(CheckResult::new(Status::Broken, "leader", "there is no leader: nothing can be changed, but traffic continues", remedy));
     }
     lines.extend(measured.worker.iter().flat_map(check_worker));
@@ -221,7 +221,7 @@ fn check_layout(layout: &Layout) -> Vec<CheckResult> {
     };
     let users = layout.users.map(|(control_plane, worker)| {
         if control_plane == worker {
-            let found = format!("the worker has the user id of the control plane, {worker}: an escape from it gives access to the cluster");
+            let found = format!("the worker has the user id of the control plane, {worker}: a sandbox escape gives access to the cluster");
             CheckResult::new(Status::Warning, "worker user", found, "start the node with the shipped systemd unit or image, or as root")
         } else {
             CheckResult::new(Status::Ok, "worker user", format!("{worker}; the keys of the cluster belong to {control_plane}"), "")
@@ -234,7 +234,7 @@ fn check_system(system: &SystemProbe) -> Vec<CheckResult> {
     let limit = |check: &str, allowed: u64, required: u64, remedy: &str| {
         let status = if allowed < required { Status::Warning } else { Status::Ok };
         let allowed = if allowed == u64::MAX { "any number".to_owned() } else { allowed.to_string() };
-        CheckResult::new(status, check, format!("{allowed} allowed; a worker of full size takes {required}"), remedy)
+        CheckResult::new(status, check, format!("{allowed} allowed; a worker of full size needs {required}"), remedy)
     };
     let rules = match system.file_rules {
         LandlockSupport::Full => CheckResult::new(Status::Ok, "landlock", "the kernel restricts workers to their own files", ""),
@@ -244,7 +244,7 @@ fn check_system(system: &SystemProbe) -> Vec<CheckResult> {
         }
         LandlockSupport::Missing => {
             let found = "the kernel has no Landlock: workers' files are protected by user id alone";
-            CheckResult::new(Status::Warning, "landlock", found, "use Linux 5.13 or newer with landlock among the lsm= of its command line")
+            CheckResult::new(Status::Warning, "landlock", found, "use Linux 5.13 or newer with landlock in the lsm= kernel parameter")
         }
     };
     vec![
@@ -330,10 +330,12 @@ fn check_worker(worker: &Result<WorkerStatus, String>) -> Vec<CheckResult> {
     match worker {
         Err(error) => line(Status::Broken, error, "start the node, and run this command as root or as its user"),
         Ok(status) if !status.faults.is_empty() => status.faults.iter().map(|fault| check_fault("worker", fault)).collect(),
-        Ok(status) if !status.connected => {
-            line(Status::Broken, "it reaches no server, and serves what it had", "open the peer port of the servers to this node")
-        }
-        Ok(status) => line(Status::Ok, &format!("it follows a server; instances: {}", status.instances.len()), ""),
+        Ok(status) if !status.connected => line(
+            Status::Broken,
+            "it cannot reach any server, and keeps serving its last assignment",
+            "open the peer port of the servers to this node",
+        ),
+        Ok(status) => line(Status::Ok, &format!("it is connected to a server; instances: {}", status.instances.len()), ""),
     }
 }
 

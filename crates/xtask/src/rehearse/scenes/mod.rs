@@ -97,7 +97,7 @@ const SCENES: &[Scene] = &[
     repeatable(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets, &[Gateways]),
     script(UPSTREAM, "gunicorn goes behind the cluster, /api moves to Wasm by a canary and back, and a target stops", upstream::play),
     repeatable("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play, &[]),
-    repeatable(JOB, "a migration fails and is mended, and 600 tasks run through a drain", job::play, &[Machine]),
+    repeatable(JOB, "a migration fails and is fixed, and 600 tasks run through a drain", job::play, &[Machine]),
     script(REGISTRY, "a Spin app is deployed from a registry, then undone and scaled without it", registry::play),
     script("fair-shares", "components keep apart, and a higher priority gets room on full machines", placement::play),
     repeatable("bad-message", "a message that crashes its handler, among good ones", data::bad_message, &[]),
