@@ -99,6 +99,11 @@ async fn save_to_bucket(url: &str, query: SnapshotQuery, key_file: Option<&Path>
     let key = cluster_key::for_backup(key_file, session).await?;
     let destination = block_in_place(|| BucketDestination::open(url, key))?;
     let mut download = reconnect::open_stream(session, async |client| client.snapshot(&query).await).await?;
+    // It would be listed as the newest backup, ahead of current backups from other servers.
+    if let Some(stale) = download.stale() {
+        let message = format!("{url} was not saved: no leader has confirmed the state of {}", stale.node);
+        return Err(Failure::new(Exit::Unreachable, message, "retry when the cluster has a leader, or save to a local file"));
+    }
     let saved = block_in_place(|| destination.save(&session.terminal, |size| next_piece(&mut download, size, session)))?;
     report_saved(url, &saved, &download, session).await?;
     session.terminal.hint("it is encrypted with the cluster key, and was read back and verified");

@@ -72,12 +72,18 @@ impl Object {
         let builder = settings::builder(&settings::environment())?.with_bucket_name(bucket);
         // The HTTP client of `object_store` requires a default. The call fails only if the process already has one.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let store = builder
-            .build()
-            .map_err(|error| Failure::usage(format!("invalid S3 settings: {}", describe(&error)), "check the AWS_* variables"))?;
-        Handle::current().block_on(store.credentials().get_credential()).map_err(|error| {
+        let invalid = |error: object_store::Error| {
+            Failure::usage(
+                format!("cannot create the S3 client: {}", describe(&error)),
+                "check the AWS_* variables; HTTPS requires the system's CA certificates or AWS_CA_BUNDLE",
+            )
+        };
+        // With the short default retries, so that missing credentials are reported quickly.
+        let credentials = builder.clone().build().map_err(invalid)?.credentials().clone();
+        Handle::current().block_on(credentials.get_credential()).map_err(|error| {
             Failure::new(Exit::Error, format!("no AWS credentials were found: {}", describe(&error)), settings::CREDENTIALS_HELP)
         })?;
+        let store = builder.with_credentials(credentials).with_retry(settings::RETRIES).build().map_err(invalid)?;
         let is_prefix = url.ends_with('/') || key == Path::default();
         Ok(Self { store, bucket: bucket.to_owned(), key, is_prefix, interrupt: interrupt::requested().boxed().shared() })
     }
@@ -137,11 +143,14 @@ impl Object {
 }
 
 impl Upload<'_> {
+    /// The caller must read the object back: after a lost response, this only checks that the object exists.
     pub fn complete(mut self) -> io::Result<()> {
         self.send_part()?;
         // `object_store` has no conditional multipart upload, and another client may have used the name in the meantime.
         self.object.ensure_absent()?;
-        self.object.wait(self.parts.complete())?;
+        if let Err(error) = self.object.wait(self.parts.complete()) {
+            self.object.wait(self.object.store.head(&self.object.key)).map_err(|_| error)?;
+        }
         self.is_complete = true;
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! Validates an `s3://` URL and the `AWS_*` variables. Makes no request.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use object_store::{
-    Certificate, ClientOptions,
-    aws::{AmazonS3Builder, AmazonS3ConfigKey},
+    BackoffConfig, Certificate, ClientOptions, RetryConfig,
+    aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum},
     path::Path,
     signer::Url,
 };
@@ -16,9 +16,24 @@ pub(super) const SCHEME: &str = "s3://";
 pub(super) const CREDENTIALS_HELP: &str = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give this machine an IAM role; \
     for a profile, first run   eval \"$(aws configure export-credentials --format env)\"";
 
-/// Without any of these, `object_store` asks the instance metadata service.
-const CREDENTIAL_VARIABLES: [&str; 4] =
-    ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
+/// Allows a part to be transferred at 0.4 Mbit/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Outlasts a restart of the service: 30 seconds or more. With a last [`REQUEST_TIMEOUT`], the total stays below the five minutes
+/// that a server waits for the reader of a snapshot.
+pub(super) const RETRIES: RetryConfig = RetryConfig {
+    backoff: BackoffConfig { init_backoff: Duration::from_secs(3), max_backoff: Duration::from_secs(5), base: 2.0 },
+    max_retries: 10,
+    retry_timeout: Duration::from_secs(150),
+};
+
+/// The variables of each source, by precedence. Without a complete source, `object_store` asks the instance metadata service.
+const CREDENTIAL_SOURCES: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+];
 
 type Variables = BTreeMap<String, String>;
 
@@ -39,15 +54,14 @@ pub(super) fn environment() -> Variables {
 }
 
 pub(super) fn builder(variables: &Variables) -> Result<AmazonS3Builder, Failure> {
-    if !CREDENTIAL_VARIABLES.iter().any(|name| variables.contains_key(*name)) {
-        if variables.contains_key("AWS_PROFILE") {
-            return Err(Failure::usage("AWS_PROFILE is set, but Shoal does not read AWS profiles", CREDENTIALS_HELP));
-        }
-        if variables.get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return Err(Failure::usage("no AWS credentials are set, and AWS_EC2_METADATA_DISABLED is true", CREDENTIALS_HELP));
-        }
+    if let Some(problem) = credentials_problem(variables) {
+        return Err(Failure::usage(problem, CREDENTIALS_HELP));
     }
     let mut builder = AmazonS3Builder::new().with_client_options(client_options(variables)?);
+    // Amazon S3 requires a checksum for buckets with Object Lock. Some compatible services reject it.
+    if endpoint(variables).is_none() {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
     for (name, value) in variables {
         let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
         if let Some(expected) = unmet_format(&key, value) {
@@ -58,10 +72,28 @@ pub(super) fn builder(variables: &Variables) -> Result<AmazonS3Builder, Failure>
     Ok(builder)
 }
 
+/// The instance role must not silently replace the identity that the user has chosen.
+fn credentials_problem(variables: &Variables) -> Option<String> {
+    let is_set = |name: &str| variables.contains_key(name);
+    if let Some(source) = CREDENTIAL_SOURCES.iter().find(|source| is_set(source[0])) {
+        return source.iter().find(|name| !is_set(name)).map(|missing| format!("{} requires {missing}", source[0]));
+    }
+    if is_set("AWS_PROFILE") {
+        return Some("AWS_PROFILE is set, but Shoal does not read AWS profiles".to_owned());
+    }
+    let is_disabled = variables.get("AWS_EC2_METADATA_DISABLED")?.eq_ignore_ascii_case("true");
+    is_disabled.then(|| "no AWS credentials are set, and AWS_EC2_METADATA_DISABLED is true".to_owned())
+}
+
+fn endpoint(variables: &Variables) -> Option<&String> {
+    ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"].into_iter().find_map(|name| variables.get(name))
+}
+
 fn client_options(variables: &Variables) -> Result<ClientOptions, Failure> {
-    // As in the AWS CLI, an `http://` endpoint needs no further setting.
-    let options =
-        ClientOptions::new().with_allow_http(variables.iter().any(|(name, url)| name.contains("ENDPOINT") && url.starts_with("http://")));
+    // As in the AWS CLI, an `http://` endpoint needs no further setting. It also works on a machine without CA certificates.
+    let is_http = endpoint(variables).is_some_and(|url| url.starts_with("http://"));
+    let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http);
+    let options = options.with_no_system_certificates(is_http && variables.contains_key("AWS_ACCESS_KEY_ID"));
     let Some(path) = variables.get("AWS_CA_BUNDLE") else { return Ok(options) };
     let invalid = |why: String| Failure::usage(format!("cannot use AWS_CA_BUNDLE={path}: {why}"), "name a PEM file with CA certificates");
     let bundle = std::fs::read(path).map_err(|error| invalid(io_error_text(&error)))?;
@@ -114,10 +146,18 @@ mod tests {
         let check =
             |pairs: &[(&str, &str)]| builder(&pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()).map(drop);
         check(&[]).expect("an instance role needs no variable");
-        check(&[("AWS_PROFILE", "a"), ("AWS_ACCESS_KEY_ID", "a"), ("AWS_REGION", "auto"), ("AWS_ENDPOINT_URL", "http://[::1]:9000/")])
-            .expect("valid");
+        check(&[
+            ("AWS_PROFILE", "a"),
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "a"),
+            ("AWS_REGION", "auto"),
+            ("AWS_ENDPOINT_URL", "http://[::1]:9000/"),
+        ])
+        .expect("valid");
         for (name, value) in [
             ("AWS_PROFILE", "production"),
+            ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"),
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://localhost"),
             ("AWS_EC2_METADATA_DISABLED", "true"),
             ("AWS_ENDPOINT_URL", "localhost:9000"),
             ("AWS_ENDPOINT_URL_S3", "http://localhost:90000"),

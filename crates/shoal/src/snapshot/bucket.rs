@@ -44,7 +44,11 @@ impl<'a> BucketDestination<'a> {
             Err(error) => error_chain(&error),
         };
         let problem = Problem::new(Code::E0612, format!("{url} was uploaded, but reading it back failed: {reason}"));
-        Err(Failure::from_problem(problem.help("do not rely on this object; save again under a new name")))
+        // The timer does not retry after this exit code.
+        Err(Failure {
+            exit: Exit::Failed,
+            ..Failure::from_problem(problem.help("do not rely on this object; save again under a new name"))
+        })
     }
 
     fn upload(&self, mut next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {

@@ -78,6 +78,7 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
     let saved = check(bucket.configure(&mut timer), 0, "saved");
     assert!(!saved.err.contains(NOT_EXPORTED), "{saved:?}");
     check(timer.env("SHOAL_BACKUP_KEEP", "3"), 64, "lifecycle rule");
+    check(timer.env("SHOAL_BACKUP_DIR", "gs://shoal").current_dir(machine.path()), 64, "s3://BUCKET/PREFIX");
     let url = saved.out.split(' ').next().expect("a URL");
     let object = bucket.read(url.trim_start_matches("s3://shoal/")).expect("uploaded");
     let key_bytes = transport::ClusterKey::read(&key).expect("a key").to_bytes();
@@ -118,7 +119,7 @@ async fn failures_are_explained_and_harm_no_earlier_backup() {
     check(&mut operator.command("export-key key --data-dir data"), 0, "exported");
     assert_eq!(fs::read_to_string(node.data().with_file_name("key")).expect("exported"), printed);
     transport::ClusterKey::random().write(&node.data().with_file_name("other")).expect("written");
-    let (flaky, _requests) = proxy(&bucket, Fault::DisconnectOnce);
+    let (flaky, _requests) = proxy(&bucket, Fault::Flaky);
     check(operator.command("save s3://shoal/good --key-file key").env("AWS_ENDPOINT_URL", flaky), 0, "saved");
     let good = bucket.read("good").expect("uploaded");
     let counted = node.data().join("control/backed-up");
@@ -132,6 +133,15 @@ async fn failures_are_explained_and_harm_no_earlier_backup() {
     fs::write(node.data().with_file_name("downloaded"), good).expect("written");
     check(&mut operator.command("restore downloaded --key-file key --data-dir second"), 0, "restored");
     check_instance_role(&operator);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_without_a_leader_uploads_nothing() {
+    let Some(bucket) = s3::start().await else { return };
+    let mut cluster = Cluster::start(2, 0).await;
+    drop(cluster.nodes.remove(0));
+    check(&mut Operator { node: &cluster.nodes[0], bucket: &bucket }.save("stale"), 10, "no leader has confirmed");
+    assert!(bucket.read("stale").is_err());
 }
 
 fn check_bad_input(operator: &Operator<'_>, good: &[u8]) {
@@ -169,7 +179,7 @@ fn check_failed_uploads(operator: &Operator<'_>) {
     assert!(requests.try_iter().any(is_abort));
 
     let (endpoint, _requests) = proxy(operator.bucket, Fault::CorruptReads);
-    check(operator.save("unreadable").env("AWS_ENDPOINT_URL", endpoint), 1, "reading it back failed: the snapshot is damaged");
+    check(operator.save("unreadable").env("AWS_ENDPOINT_URL", endpoint), 8, "reading it back failed: the snapshot is damaged");
 
     for signal in [Signal::TERM, Signal::KILL] {
         let (endpoint, requests) = proxy(operator.bucket, Fault::Stall);
@@ -200,7 +210,8 @@ fn check_instance_role(operator: &Operator<'_>) {
 /// All but `CorruptReads` affect the second part of an upload.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
-    DisconnectOnce,
+    /// Disconnects once. Also responds to the completion as if it had been repeated after a lost response.
+    Flaky,
     Full,
     Stall,
     CorruptReads,
@@ -221,7 +232,7 @@ fn proxy(bucket: &SeaweedFs, fault: Fault) -> (String, mpsc::Receiver<String>) {
         let head = lines.join("\r\n");
         let _ = seen.send(head.clone());
         match (fault, head.contains(SECOND_PART)) {
-            (Fault::DisconnectOnce, true) if !has_disconnected => has_disconnected = true,
+            (Fault::Flaky, true) if !has_disconnected => has_disconnected = true,
             (Fault::Full, true) => {
                 respond(&mut client, 403, "<Error><Code>QuotaExceeded</Code><Message>The bucket is full</Message></Error>")?
             }
@@ -233,6 +244,9 @@ fn proxy(bucket: &SeaweedFs, fault: Fault) -> (String, mpsc::Receiver<String>) {
                 server.read_to_end(&mut response)?;
                 if let Some(last) = response.last_mut().filter(|_| fault == Fault::CorruptReads && head.starts_with("GET")) {
                     *last ^= 1;
+                }
+                if fault == Fault::Flaky && head.starts_with("POST") && head.contains("uploadId") {
+                    return respond(&mut client, 404, "<Error><Code>NoSuchUpload</Code></Error>");
                 }
                 client.write_all(&response)?;
             }
