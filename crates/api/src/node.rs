@@ -385,6 +385,9 @@ pub struct AssignedProgram {
     /// Its instances are ready without a working target, because they would not serve worse than the current instances.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_known_targets: bool,
+    /// Its revision is being deployed, so its instances are ready only after the program has started once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub checks_start: bool,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

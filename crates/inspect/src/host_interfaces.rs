@@ -147,6 +147,7 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
         problems.push(handler_problem(inspection, name, field));
     }
     problems.extend(reuse_problem(inspection, component, name));
+    problems.extend(crate::lifecycle::problem(inspection, component, name));
     problems.extend(inspection.needs.unmet(component, name));
     problems
 }
@@ -156,7 +157,7 @@ pub fn task_problem(inspection: &Inspection, name: &Name) -> Option<Problem> {
     let (label, help) = match () {
         () if inspection.exports_run() || wasi_03_prerelease(inspection).is_some() => return None,
         () if handles_http(inspection) => ("it answers requests", "to call it at scheduled times, use `kind: App` with `triggers.cron`"),
-        () => ("no program", "build a program (in Rust `fn main`, for the target wasm32-wasip2)"),
+        () => ("not a command-line program", "build a program (in Rust `fn main`, for the target wasm32-wasip2)"),
     };
     let problem = Problem::new(Code::E0205, format!("the source of component `{name}` exports no `wasi:cli/run` of WASI 0.2 or 0.3"));
     Some(problem.at(format!("spec.components.{name}.source")).label(label).help(help))
@@ -249,18 +250,18 @@ fn prerelease_problem(inspection: &Inspection, name: &Name, version: &Version) -
 fn reuse_problem(inspection: &Inspection, component: &Component, name: &Name) -> Option<Problem> {
     let reuse = component.reuse.as_ref()?;
     let problem = |field: &str, message: String| Problem::new(Code::E0210, message).at(format!("spec.components.{name}.{field}"));
-    let help = "write   reuse: {mode: serial}   for one request after the other, or remove `reuse` for a fresh sandbox per request";
+    let help = "write   reuse: {mode: serial}   to handle one request at a time, or remove `reuse` for a fresh sandbox per request";
     match (reuse.mode, inspection.handler) {
         (Some(ReuseMode::Concurrent), Handler::Http02 | Handler::Command | Handler::None) => {
             let message = format!(
                 "component `{name}` cannot answer several requests at once in one sandbox: `reuse.mode: concurrent` needs WASI 0.3"
             );
-            let label = if inspection.handler == Handler::Http02 { "a component of WASI 0.2" } else { "no HTTP handler" };
+            let label = if inspection.handler == Handler::Http02 { "a WASI 0.2 component" } else { "no HTTP handler" };
             Some(problem("reuse.mode", message).label(label).help(help))
         }
         (None, Handler::Http02) if *reuse != Reuse::default() => {
             let message = format!("`reuse` of component `{name}` has no `mode`, without which WASI 0.2 sandboxes are not reused");
-            Some(problem("reuse", message).label("without effect").help(help))
+            Some(problem("reuse", message).label("has no effect").help(help))
         }
         _ => None,
     }
@@ -285,7 +286,7 @@ fn explain_missing_import(import: &Import, component: &Component) -> (String, St
         format!("compose it with the component that exports it: `wac plug {source} --plug other.wasm -o composed.wasm`")
     };
     let Some(interface) = import.interface() else {
-        let what = if import.kind == ExternKind::Function { "a function of no interface" } else { "not an interface" };
+        let what = if import.kind == ExternKind::Function { "a function outside any interface" } else { "not an interface" };
         return (what.to_owned(), compose());
     };
     let Interface { package, name, version } = &interface;
@@ -299,7 +300,7 @@ fn explain_missing_import(import: &Import, component: &Component) -> (String, St
         return (format!("the host has {}", offered.join(", ")), help);
     }
     if is_of_spin(&interface) {
-        return ("of Spin's interfaces the host has variables and key-value".to_owned(), without_interface(&interface));
+        return ("the only supported Spin interfaces are variables and key-value".to_owned(), without_interface(&interface));
     }
     if (*package, *name) == ("wasi:http", "incoming-handler") || (*package, *name) == ("wasi:http", "handler") {
         return ("a middleware: it forwards requests to another component, which the host does not provide".to_owned(), compose());
@@ -333,7 +334,7 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
     let (label, help) = match inspection.handler {
         Handler::Command => (
             "a program that runs once (`wasi:cli/run`)".to_owned(),
-            "use `kind: Job` to run it to its end, or answer requests instead (in Rust `#[wstd::http_server]`)".to_owned(),
+            "use `kind: Job` to run it to completion, or answer requests instead (in Rust `#[wstd::http_server]`)".to_owned(),
         ),
         Handler::Http02 | Handler::Http03 | Handler::None => {
             let exports: Vec<String> = inspection.exports.iter().take(4).map(|export| format!("`{export}`")).collect();
@@ -356,7 +357,7 @@ fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
     } else {
         component.triggers.as_ref().map(|_| ("triggers", "`triggers`"))?
     };
-    let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for {what}"));
+    let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which does not support {what}"));
     Some(problem.at(format!("spec.components.{name}.{field}")).help("remove it"))
 }
 

@@ -1,9 +1,7 @@
-//! Reads the facts of a `.wasm` file without compiling it: imports, exports, language and kind of handler. Compares
-//! them with the interfaces that this host offers. The only crate that uses wasmparser. It accepts any bytes without a
-//! panic.
+//! Reads the metadata of a `.wasm` file without compiling it: imports, exports, language and kind of handler. Compares them with the
+//! interfaces that this host offers. This is the only crate that uses wasmparser. It accepts any bytes without a panic.
 //!
-//! Start at [`inspect`] for the facts of a file and at [`host_interfaces::incompatibilities`] for what prevents it from
-//! running.
+//! Start at [`inspect`] for the metadata of a file and at [`host_interfaces::incompatibilities`] for what prevents it from running.
 
 mod concurrency;
 mod error;
@@ -14,6 +12,7 @@ pub mod image;
 mod inspection;
 mod interface;
 mod language;
+pub mod lifecycle;
 pub mod limits;
 pub mod permission;
 mod requirements;

@@ -1,8 +1,8 @@
 //! Runs WebAssembly components: compiler, code store, sandbox pool, limits and host capabilities.
 //!
-//! The only crate that uses wasmtime; its public interface has no wasmtime types. Start with [`Runtime`]: it opens
-//! [`Code`] and creates a [`Program`] from it, which handles each request or [`Task`] in a sandbox. [`compile`] and [`code_store`]
-//! run in a separate process, because hostile input can exploit or exhaust a compiler.
+//! This is the only crate that uses wasmtime; its public interface has no wasmtime types. Start with [`Runtime`]: it opens [`Code`] and
+//! creates a [`Program`] from it, which handles each request or [`Task`] in a sandbox. [`compile`] and [`code_store`] run in a separate
+//! process, because hostile input can exploit or exhaust a compiler.
 
 pub mod code_store;
 pub mod compile;
@@ -24,6 +24,7 @@ mod handler;
 mod host_limit;
 mod instance_memory;
 mod io_budget;
+mod lifecycle;
 mod limits;
 mod lingering;
 mod links;
@@ -54,6 +55,7 @@ pub use capabilities::http::{
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};
 pub use engine::EngineKind;
 pub use error::{OpenError, SandboxError, StartError};
+pub use lifecycle::start_check::StartFailure;
 pub use links::{BoxError, BroadcastError, LinkCall, LinkClient, ResponseFuture};
 pub use logs::{LogRecord, LogSink, LogSource, TaskOutput};
 pub use memory_budget::InstanceMemories;

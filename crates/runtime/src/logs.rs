@@ -1,10 +1,7 @@
 //! Splits guest output into log lines and adds lines of the host about the guest.
 
 use std::{
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -19,7 +16,9 @@ use wasmtime_wasi_io::{
 use crate::{
     component_metrics::RequestUsage,
     failure_log::{FailureDetail, FailureLog},
+    lifecycle::start_record::StartRecord,
     limits,
+    request::{Trace, TraceId},
 };
 
 /// Receives the log lines of all sandboxes. Called on the request path: must not block, and drops lines when it is
@@ -53,6 +52,8 @@ pub struct LogRecord {
     pub stream: LogSource,
     /// The request for which the line was written; none for a probe.
     pub request_id: Option<Arc<str>>,
+    /// The trace of that request.
+    pub trace_id: Option<TraceId>,
     /// The text without line end. A line of the host may contain a multi-line backtrace.
     pub text: String,
 }
@@ -85,9 +86,10 @@ pub(crate) struct SandboxLog(Arc<LogContext>);
 struct LogContext {
     source: Arc<ProgramLog>,
     /// Changes when the sandbox is reused.
-    request_id: Mutex<Option<Arc<str>>>,
+    request: Mutex<(Option<Arc<str>>, Option<TraceId>)>,
     usage: OnceLock<Arc<RequestUsage>>,
-    has_failed_call: AtomicBool,
+    /// Set only for preloading and for a start check.
+    start: OnceLock<Box<Mutex<StartRecord>>>,
     task_output: Option<Arc<dyn TaskOutput>>,
 }
 
@@ -96,23 +98,35 @@ impl SandboxLog {
         Self::with_output(source, request_id, None)
     }
 
+    pub(crate) fn for_request(source: &Arc<ProgramLog>, request_id: &Arc<str>, trace: Option<&Trace>) -> Self {
+        let log = Self::new(source, None);
+        log.set_request(Some(Arc::clone(request_id)), trace);
+        log
+    }
+
     pub(crate) fn with_output(source: &Arc<ProgramLog>, request_id: Option<Arc<str>>, task_output: Option<Arc<dyn TaskOutput>>) -> Self {
         Self(Arc::new(LogContext {
             task_output,
             source: Arc::clone(source),
-            request_id: Mutex::new(request_id),
+            request: Mutex::new((request_id, None)),
             usage: OnceLock::new(),
-            has_failed_call: AtomicBool::new(false),
+            start: OnceLock::new(),
         }))
     }
 
-    pub(crate) fn record_failed_call(&self) {
-        self.0.has_failed_call.store(true, Relaxed);
+    pub(crate) fn begin_start_record(&self) {
+        self.0.start.get_or_init(Box::default);
     }
 
-    /// Whether an outgoing HTTP request of the sandbox got no response, or a 5xx.
-    pub(crate) fn has_failed_call(&self) -> bool {
-        self.0.has_failed_call.load(Relaxed)
+    /// Calls `change` only if the start of this sandbox is recorded.
+    pub(crate) fn update_start_record(&self, change: impl FnOnce(&mut StartRecord)) {
+        if let Some(record) = self.0.start.get() {
+            change(&mut record.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+
+    pub(crate) fn start_record(&self) -> StartRecord {
+        self.0.start.get().map(|record| record.lock().unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
     }
 
     /// Sets where resource usage is recorded.
@@ -149,9 +163,10 @@ impl SandboxLog {
         }
     }
 
-    /// Sets the request id of the following lines.
-    pub(crate) fn set_request_id(&self, request_id: Option<Arc<str>>) {
-        *self.0.request_id.lock().unwrap_or_else(PoisonError::into_inner) = request_id;
+    /// Sets the request of the following lines. Lines without a request have no trace.
+    pub(crate) fn set_request(&self, request_id: Option<Arc<str>>, trace: Option<&Trace>) {
+        let trace_id = trace.filter(|_| request_id.is_some()).and_then(Trace::id);
+        *self.0.request.lock().unwrap_or_else(PoisonError::into_inner) = (request_id, trace_id);
     }
 
     pub(crate) fn is_task(&self) -> bool {
@@ -168,9 +183,12 @@ impl SandboxLog {
     }
 
     fn line(&self, stream: LogSource, text: String, written: &[u8], continues: bool) {
+        if stream != LogSource::Host {
+            self.update_start_record(|record| record.printed(&text, stream == LogSource::Stderr));
+        }
         let ProgramLog { component, revision, sink, .. } = &*self.0.source;
-        let request_id = self.0.request_id.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let line = LogRecord { component: component.clone(), revision: *revision, stream, request_id, text };
+        let (request_id, trace_id) = self.0.request.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let line = LogRecord { component: component.clone(), revision: *revision, stream, request_id, trace_id, text };
         match &self.0.task_output {
             Some(output) => output.write(line, written, continues),
             None => sink.write(line),

@@ -12,6 +12,7 @@ use crate::{
     failure_log::FailureLog,
     guest_task::{GuestExit, GuestShare, GuestTask},
     handler::{GuestResponse, Handler},
+    lifecycle::state::Lifecycle,
     limits,
     lingering::{LingeringSandboxes, PlaceWanted},
     logs::{LogSink, ProgramLog, SandboxLog},
@@ -41,6 +42,8 @@ pub struct Program {
     pub(crate) handler: Handler,
     /// None unless the component asks to be preloaded.
     pub(crate) preload: Option<Arc<Preload>>,
+    /// None unless the component answers wake requests.
+    pub(crate) lifecycle: Option<Lifecycle>,
     grants: Grants,
     memory: SandboxMemory,
     pub(crate) shared: SharedState,
@@ -62,6 +65,7 @@ impl Program {
     pub(crate) fn new(
         linked: InstancePre<HostState>,
         preloadable: Option<Preloadable>,
+        lifecycle: Option<Lifecycle>,
         config: ProgramConfig,
         memory: SandboxMemory,
         sink: Arc<dyn LogSink>,
@@ -96,6 +100,7 @@ impl Program {
         Ok(Self {
             handler,
             preload,
+            lifecycle,
             grants,
             memory,
             shared,
@@ -130,7 +135,7 @@ impl Program {
         if let Some(preload) = &self.preload {
             preload.renew();
         }
-        while self.reuse.evict_oldest() {}
+        while !self.reuse.policy.keeps_running && self.reuse.evict_oldest() {}
     }
 
     /// Starts and drops one sandbox, to check that the component starts. Runs its start function, but no export.
@@ -152,6 +157,9 @@ impl Program {
     /// Creates an empty sandbox that uses the memory of `reservation`.
     pub(crate) fn create_sandbox(&self, reservation: Reserved, log: SandboxLog) -> Result<Sandbox, SandboxError> {
         let slot = self.take_slot()?;
+        if let Some(lifecycle) = &self.lifecycle {
+            lifecycle.sandbox_created(&log);
+        }
         let counters = Arc::clone(&self.shared.counters);
         let mut memory = MemoryLimit::new(self.memory.limit_bytes, reservation, log.clone(), counters, Arc::clone(&self.metrics));
         memory.charge_host_bytes(self.memory.host_bytes)?;
@@ -217,7 +225,10 @@ impl Program {
     /// Counts and logs a guest that was ended because it worked too long after its response.
     pub(crate) fn report_overrun(&self, limit: Duration, log: &SandboxLog) {
         self.shared.counters.count(&self.shared.counters.overruns);
-        log.write_host_line(format!("the component was still at work {} ms after its response; the sandbox was ended", limit.as_millis()));
+        log.write_host_line(format!(
+            "the component was still running {} ms after its response; the sandbox was terminated",
+            limit.as_millis()
+        ));
     }
 
     /// Counts and logs a lingering guest that was ended for a waiting request.
@@ -231,7 +242,7 @@ impl Program {
         self.shared.counters.count(&self.shared.counters.cpu_exhausted);
         self.metrics.count(&self.metrics.cpu_exhausted);
         log.write_host_line(format!(
-            "processor time used up: the component computed for {} ms while no request was in its sandbox; it was ended; raise `resources.cpuTime` of the component",
+            "CPU time used up: the component computed for {} ms while no request was in its sandbox; it was terminated; raise `resources.cpuTime` of the component",
             limit.as_millis()
         ));
     }
@@ -255,7 +266,7 @@ impl Program {
             (true, false) => "`timeout` of its route",
             (true, true) => "`health.http.timeout` of the component",
         };
-        log.write_host_line(format!("{error}; the sandbox was ended; the limit is {setting}"));
+        log.write_host_line(format!("{error}; the sandbox was terminated; the limit is {setting}"));
         error
     }
 
@@ -272,9 +283,9 @@ impl Program {
 }
 
 const AFTER_RESPONSE_LIMIT_REACHED: &str =
-    "the component was still at work after its response, as too many of its sandboxes already are; the sandbox was ended";
+    "the component was still running after its response, and too many of its sandboxes were doing the same; the sandbox was terminated";
 
-const DISPLACED: &str = "the component was still at work after its response, and a request had waited half of `queue.wait` for its place; the sandbox was ended";
+const DISPLACED: &str = "the component was still running after its response, and a request had waited half of `queue.wait` for a sandbox; the sandbox was terminated";
 
 /// The maximum number of guests that work after their response: the limit of concurrent requests, or a part of the
 /// node's slots.

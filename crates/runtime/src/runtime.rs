@@ -26,6 +26,7 @@ use crate::{
     epoch_ticker::EpochTicker,
     error::{OpenError, StartError},
     guest_task::GuestExecutors,
+    lifecycle::state::{KEEP_RUNNING_VARIABLE, Lifecycle},
     limits,
     links::LinkClient,
     logs::LogSink,
@@ -247,7 +248,14 @@ impl Runtime {
         }
         let linker = &self.linked(code.kind)?.linker;
         let linked = code.link(linker).map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
-        let preloadable = code.preloadable(linker, &linked).filter(|_| !config.is_task);
+        let has_lifecycle = !config.is_task && code.component.get_export_index(None, inspect::lifecycle::MARKER).is_some();
+        let lifecycle = has_lifecycle.then(|| Lifecycle::new(!config.links.is_empty()));
+        let keeps_running = config.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running());
+        if keeps_running {
+            config.env.insert(KEEP_RUNNING_VARIABLE.to_owned(), "1".to_owned());
+        }
+        // With a single sandbox an image saves no start, and making the image would run the program a second time.
+        let preloadable = code.preloadable(linker, &linked).filter(|_| !config.is_task && !keeps_running);
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,
@@ -255,7 +263,7 @@ impl Runtime {
         };
         // A program may end before the runtime.
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };
-        let program = Program::new(linked, preloadable, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
+        let program = Program::new(linked, preloadable, lifecycle, config, memory, Arc::clone(&self.logs), shared).map(Arc::new)?;
         if program.reuse.policy.mode != SandboxMode::Fresh {
             self.shared.idle.add(Arc::downgrade(&program.reuse), Arc::clone(&program.metrics.account));
         }

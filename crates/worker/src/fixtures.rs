@@ -143,6 +143,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         spin: None,
         upstream: None,
         has_known_targets: false,
+        checks_start: false,
         files: Vec::new(),
         secrets: Vec::new(),
         health: None,

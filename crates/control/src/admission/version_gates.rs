@@ -5,7 +5,7 @@ use model::{app::Component, limits::CPU_UNBOOKED_MAX};
 use state::{
     NodeRecord, State,
     command::{
-        BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA,
+        BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LINKS_SCHEMA, LOGIN_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA,
         REBALANCE_SCHEMA, REGIONS_SCHEMA, RELEASE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA,
         STORE_SCHEMA, UPSTREAM_SCHEMA,
     },
@@ -15,6 +15,9 @@ use crate::admission::objects::LIMITS_SCHEMA;
 
 /// Workers serve the `files` of a packed site.
 pub(super) const SITE_FILES_SCHEMA: u32 = 17;
+
+/// Workers keep sandboxes running between requests.
+const KEEP_RUNNING_SCHEMA: u32 = 17;
 
 /// Which programs must read which schema.
 #[derive(Debug, Clone, Copy)]
@@ -49,10 +52,11 @@ gates! {
     SITE_FILES: Nodes, SITE_FILES_SCHEMA, "`files` of a site that are given by digest";
     CLUSTER: Nodes, EDGE_SCHEMA, "the Cluster";
     SIGNATURES: Nodes, SOURCES_SCHEMA, "`signatures` of the Cluster";
+    LOGINS: Servers, LOGIN_SCHEMA, "`logins` of the Cluster";
     NAMESPACE_CPU: Nodes, SCHEDULING_SCHEMA, "`limits.cpu` of a Namespace";
     JOB: Nodes, JOB_SCHEMA, "Jobs";
     PROVIDER: Nodes, PROVIDER_SCHEMA, "`provider` of a Store or a Queue";
-    DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters beside `sslmode` in `provider.url`";
+    DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters other than `sslmode` in `provider.url`";
     ROUTE_OPTIONS: Nodes, ROUTE_OPTIONS_SCHEMA, "`parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`";
     SERIAL_JAVASCRIPT: Nodes, BOOKING_SCHEMA, "`reuse` with the mode `serial` for JavaScript of WASI 0.3";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
@@ -83,6 +87,7 @@ const COMPONENT_FIELDS: &[(&str, u32, IsSet)] = &[
     ("resources.reserve", BOOKING_SCHEMA, |component| component.resources.reserve.is_some()),
     ("placement.regions", REGIONS_SCHEMA, |component| component.placement.regions.is_some()),
     ("links.store.reads", REGIONS_SCHEMA, |component| component.links.store.values().any(|link| link.reads.is_some())),
+    ("reuse.keepRunning", KEEP_RUNNING_SCHEMA, |component| component.reuse.as_ref().is_some_and(|reuse| reuse.keep_running.is_some())),
 ];
 
 impl VersionGate {

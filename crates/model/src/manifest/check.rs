@@ -25,7 +25,7 @@ use crate::{
     policy::is_token,
     problem::Problem,
     quantity::Millis,
-    reuse::Reuse,
+    reuse::{Reuse, ReuseMode},
     routing::route::Route,
     scale::{Concurrency, Scale},
 };
@@ -42,7 +42,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     }
     if components.len() > limits::COMPONENTS_PER_APP_MAX {
         let message = format!(
-            "the App `{}` has {} components, and at most {} fit",
+            "the App `{}` has {} components, and the limit is {}",
             app.metadata.name,
             components.len(),
             limits::COMPONENTS_PER_APP_MAX
@@ -51,6 +51,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     }
     for (name, component) in components {
         check.component(name.as_str(), component);
+        check.keep_running(name.as_str(), component, app);
     }
     check.rollout(&app.spec.rollout);
     match &app.spec.job {
@@ -73,13 +74,15 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
             problems.push(problem.at(path("source")).help("send the digest of an uploaded file, or an `upstream`"));
         }
         if let Source::File(file) | Source::Remote(file) = &component.source {
-            let problem =
-                Problem::new(Code::E0106, format!("the source of component `{name}` is the file `{file}`, and a server reads no files"));
+            let problem = Problem::new(
+                Code::E0106,
+                format!("the source of component `{name}` is the file `{file}`, but a server cannot read local files"),
+            );
             problems.push(problem.at(path("source")).help("upload the file and send its digest: sha256:…"));
         }
         for (index, file) in component.files.iter().enumerate() {
             if let Source::File(from) | Source::Remote(from) = &file.source {
-                let message = format!("`files[{index}]` of component `{name}` is the file `{from}`, and a server reads no files");
+                let message = format!("`files[{index}]` of component `{name}` is the file `{from}`, but a server cannot read local files");
                 let problem = Problem::new(Code::E0106, message).at(path(&format!("files[{index}].from")));
                 problems.push(problem.help("upload the file and send its digest: sha256:…"));
             }
@@ -87,13 +90,12 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
         problems.extend(memory_conflict(&path("resources"), &component.resources, None, None));
         if !component.egress.allow.is_sorted_by(|one, other| one < other) {
             let problem = Problem::new(Code::E0106, format!("`egress.allow` of component `{name}` is not in canonical form"));
-            problems.push(problem.at(path("egress.allow")).help("sorted and once each"));
+            problems.push(problem.at(path("egress.allow")).help("sort the entries and remove duplicates"));
         }
         for (index, route) in component.routes.iter().enumerate() {
             if !is_canonical(route) {
                 let problem = Problem::new(Code::E0106, format!("`routes[{index}]` of component `{name}` is not in canonical form"));
-                let help =
-                    "host and header names in lower case, methods in upper case, sorted and once each; no `https` that follows from `tls`";
+                let help = "host and header names in lower case, methods in upper case, sorted and without duplicates; no `https` that follows from `tls`";
                 problems.push(problem.at(path(&format!("routes[{index}]"))).help(help));
             }
         }
@@ -112,10 +114,10 @@ pub(super) fn doubled_headers(values: &Json) -> Vec<Finding> {
                 let Some(first) = seen.insert((field, header.to_ascii_lowercase()), header) else { continue };
                 let problem = Problem::new(
                     Code::E0104,
-                    format!("`{}` and `{}` are one header in a route of component `{name}`", clip(first), clip(header)),
+                    format!("`{}` and `{}` are the same header in a route of component `{name}`", clip(first), clip(header)),
                 );
                 let path = component_path(name, &format!("routes[{index}].{field}.{header}"));
-                check.add_key(problem.label("the same in another case").help("keep one of them"), path);
+                check.add_key(problem.label("differs only in case").help("keep one of them"), path);
             }
         }
     }
@@ -143,8 +145,8 @@ impl Check {
         self.upstream(name, component);
         for (key, value) in &component.env {
             if key.is_empty() || key.contains(['=', '\0']) {
-                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
-                self.add_key(problem.help("a name has no `=`"), path(&format!("env.{key}")));
+                let problem = Problem::new(Code::E0106, format!("`{}` is not a valid environment variable name", key.replace('\0', "\\0")));
+                self.add_key(problem.help("a name cannot contain `=`"), path(&format!("env.{key}")));
             }
             self.reject_nul(value, &format!("env.{key}"), name);
         }
@@ -155,7 +157,7 @@ impl Check {
         let values = component.config.len();
         if component.config_from.is_some() && values > 0 || component.config.contains_key("config") && values > 1 {
             let problem = Problem::new(Code::E0112, format!("`config` of component `{name}` names a Config and holds values too"));
-            let help = "put the values into that Config, also those of `defaults`; a value cannot be called `config`";
+            let help = "put the values into that Config, including the values from `defaults`; a value cannot be called `config`";
             self.add(problem.help(help), path("config"));
         }
         if values == 1 && component.config.contains_key("config") {
@@ -186,7 +188,7 @@ impl Check {
         self.local_reads(name, component);
         if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
             let message =
-                format!("component `{name}` has {} routes, and at most {} fit", component.routes.len(), limits::ROUTES_PER_COMPONENT_MAX);
+                format!("component `{name}` has {} routes, and the limit is {}", component.routes.len(), limits::ROUTES_PER_COMPONENT_MAX);
             self.add(Problem::new(Code::E0106, message).help("use a shorter path prefix or a wildcard host"), path("routes"));
         }
         for (index, route) in component.routes.iter().enumerate() {
@@ -238,11 +240,34 @@ impl Check {
         outside("maxRequests", requests.to_string(), requests <= most, format!("at most {most}"));
     }
 
+    /// Refuses the settings that would stop, restart or duplicate a program that must keep running.
+    fn keep_running(&mut self, name: &str, component: &Component, app: &App) {
+        let Some(reuse) = component.reuse.as_ref().filter(|reuse| reuse.keeps_running()) else { return };
+        let may_be_idle = component.scale == Scale::Unset || matches!(component.scale, Scale::Auto(auto) if auto.min == 0);
+        let conflicts = [
+            (
+                reuse.mode == Some(ReuseMode::Fresh) || reuse.sandboxes != Some(1) || reuse.max_requests != 0,
+                "requires one long-lived sandbox",
+                "in `reuse`, set `sandboxes: 1`, `maxRequests: 0`, and a mode other than `fresh`",
+            ),
+            (may_be_idle, "requires a `scale` without `min: 0`", "add `scale: {replicas: 1}`; each instance runs its own timers"),
+            (
+                app.spec.rollout.auto_rollback || app.spec.rollout.effective_steps().iter().any(|step| step.weight > 0),
+                "conflicts with a release that sends requests to two revisions, because both would run their timers",
+                "write `rollout: {autoRollback: false}` in `spec` and use no canary, or move the component to its own app",
+            ),
+        ];
+        for (_, reason, help) in conflicts.into_iter().filter(|(applies, ..)| *applies) {
+            let problem = Problem::new(Code::E0106, format!("`reuse.keepRunning` of component `{name}` {reason}"));
+            self.add(problem.help(help), component_path(name, "reuse.keepRunning"));
+        }
+    }
+
     fn egress(&mut self, name: &str, component: &Component) {
         let rules = &component.egress.allow;
         if rules.len() > limits::EGRESS_RULES_MAX {
             let message =
-                format!("`egress.allow` of component `{name}` has {} rules, and at most {} fit", rules.len(), limits::EGRESS_RULES_MAX);
+                format!("`egress.allow` of component `{name}` has {} rules, and the limit is {}", rules.len(), limits::EGRESS_RULES_MAX);
             self.add(Problem::new(Code::E0106, message).help("use *.SUFFIX or a network"), component_path(name, "egress.allow"));
         }
     }
@@ -271,8 +296,8 @@ impl Check {
     fn files(&mut self, name: &str, component: &Component) {
         if component.files.len() > limits::FILES_PER_COMPONENT_MAX {
             let (count, most) = (component.files.len(), limits::FILES_PER_COMPONENT_MAX);
-            let problem = Problem::new(Code::E0212, format!("component `{name}` has {count} files, and at most {most} fit"));
-            self.add(problem.help("pack them into fewer, or build them into the component"), component_path(name, "files"));
+            let problem = Problem::new(Code::E0212, format!("component `{name}` has {count} files, and the limit is {most}"));
+            self.add(problem.help("combine them into fewer files, or build them into the component"), component_path(name, "files"));
         }
         let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
         // What a manifest names may be a directory, and is looked at where it is read; what is stored is one file.
@@ -282,7 +307,7 @@ impl Check {
             let FileMount { source, to } = file;
             let path = |field: &str| component_path(name, &format!("files[{index}].{field}"));
             if let Err(help) = file_path(to) {
-                let problem = Problem::new(Code::E0106, format!("`{}` in `files` of component `{name}` is no path of a file", clip(to)));
+                let problem = Problem::new(Code::E0106, format!("`{}` in `files` of component `{name}` is not a file path", clip(to)));
                 self.add(problem.label("invalid").help(help), path("to"));
             }
             if matches!(source, Source::File(from) if from.trim().is_empty() || from.contains('\0') || from.starts_with("sha256:")) {
@@ -292,13 +317,14 @@ impl Check {
             }
             if let Some(first) = seen.insert(to.trim_end_matches('/'), index) {
                 let problem =
-                    Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` stands where `files[{first}]` stands"));
+                    Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` has the same path as `files[{first}]`"));
                 self.add(problem.label("taken").help("give one of them another `to`"), path("to"));
             }
             let inside = to.match_indices('/').skip(1).map(|(end, _)| &to[..end]).find(|above| stored.contains(above));
             if inside.is_some() || to.ends_with('/') && is_file(file) {
                 let what = inside.map_or("a directory".to_owned(), |above| format!("inside the file {above}"));
-                let problem = Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` stands at `{}`, {what}", clip(to)));
+                let problem =
+                    Problem::new(Code::E0106, format!("`files[{index}]` of component `{name}` is mounted at `{}`, {what}", clip(to)));
                 self.add(problem.help("name the path of a file"), path("to"));
             }
         }
@@ -309,7 +335,7 @@ impl Check {
         let bytes = pairs + component.args.iter().map(String::len).sum::<usize>();
         if bytes > limits::SETTINGS_BYTES_MAX {
             let message =
-                format!("env, config and args of component `{name}` have {bytes} bytes, and at most {} fit", limits::SETTINGS_BYTES_MAX);
+                format!("env, config and args of component `{name}` have {bytes} bytes, and the limit is {}", limits::SETTINGS_BYTES_MAX);
             self.add(Problem::new(Code::E0106, message).help("build large data into the component"), component_path(name, "env"));
         }
     }
@@ -318,18 +344,18 @@ impl Check {
         let path = |field: &str| component_path(name, field);
         if component.secrets.len() > limits::SECRETS_PER_COMPONENT_MAX {
             let message = format!("component `{name}` has {} secrets", component.secrets.len());
-            let help = format!("at most {} fit", limits::SECRETS_PER_COMPONENT_MAX);
+            let help = format!("the limit is {}", limits::SECRETS_PER_COMPONENT_MAX);
             self.add(Problem::new(Code::E0106, message).help(help), path("secrets"));
         }
         for (key, reference) in &component.secrets {
             let taken = [("env", &component.env), ("config", &component.config)].into_iter().find(|(_, texts)| texts.contains_key(key));
             if let Some((field, _)) = taken {
-                let problem = Problem::new(Code::E0112, format!("`{key}` of component `{name}` is a secret and stands in `{field}` too"));
+                let problem = Problem::new(Code::E0112, format!("`{key}` of component `{name}` is a secret and is also set in `{field}`"));
                 self.add_key(problem.help("keep one of them"), path(&format!("secrets.{key}")));
             }
             if key.is_empty() || key.contains(['=', '\0']) {
-                let problem = Problem::new(Code::E0106, format!("`{}` cannot name an environment variable", key.replace('\0', "\\0")));
-                self.add_key(problem.help("a name has no `=`"), path(&format!("secrets.{key}")));
+                let problem = Problem::new(Code::E0106, format!("`{}` is not a valid environment variable name", key.replace('\0', "\\0")));
+                self.add_key(problem.help("a name cannot contain `=`"), path(&format!("secrets.{key}")));
             }
             if !super::objects::is_data_key(&reference.key) {
                 let problem = Problem::new(Code::E0106, format!("`{}` is not a key of a Secret", clip(&reference.key)));
@@ -344,7 +370,7 @@ impl Check {
 
     fn reject_nul(&mut self, value: &str, field: &str, name: &str) {
         if value.contains('\0') {
-            let problem = Problem::new(Code::E0106, format!("`{}` of component `{name}` holds a zero byte", field.replace('\0', "\\0")));
+            let problem = Problem::new(Code::E0106, format!("`{}` of component `{name}` contains a NUL byte", field.replace('\0', "\\0")));
             self.add(problem.help("remove it"), component_path(name, field));
         }
     }
@@ -410,13 +436,15 @@ impl Check {
                 let admits_others = |other: &Route| other.redirect.is_none() && other.auth != route.auth;
                 if route.parameters && route.auth.is_some() && component.routes.iter().any(admits_others) {
                     let message =
-                        format!("`{}` of component `{name}` has `auth` and `parameters` beside a route without that `auth`", route.path);
+                        format!("`{}` of component `{name}` has `auth` and `parameters` while another route lacks that `auth`", route.path);
                     let problem = Problem::new(Code::E0106, message).help("put `auth` on the path before the first parameter");
                     self.add(problem, component_path(name.as_str(), &format!("routes[{index}].auth")));
                 }
                 if let Some(owner) = owners.insert(RouteKeyV1::of(route), format!("`routes[{index}]` of component `{name}`")) {
-                    let message =
-                        format!("`routes[{index}]` of component `{name}` matches the same as {owner}: {}{}", route.host, route.path);
+                    let message = format!(
+                        "`routes[{index}]` of component `{name}` matches the same requests as {owner}: {}{}",
+                        route.host, route.path
+                    );
                     let problem = Problem::new(Code::E0401, message).label("the same host, path, methods and headers");
                     let place = if route.host.is_empty() { "" } else { ".host" };
                     self.add(

@@ -66,6 +66,7 @@ fn routed(routes: &str) -> String {
 mod egress_warnings;
 mod form;
 mod jobs;
+mod keep_running;
 mod objects;
 mod parsing;
 mod placement;

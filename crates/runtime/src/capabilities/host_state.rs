@@ -102,6 +102,10 @@ impl HostState {
         !self.table.is_empty() || self.is_table_cleared()
     }
 
+    pub(crate) fn has_sockets(&self) -> bool {
+        self.sockets.retained_bytes() > 0
+    }
+
     /// For incoming requests.
     pub(crate) fn http(&mut self) -> WasiHttpCtxView<'_> {
         self.http.view(&mut self.table)

@@ -38,7 +38,9 @@ pub(super) async fn run(program: Arc<Program>, preload: Arc<Preload>, ordinal: u
     if program.shared.ending.is_cancelled() {
         return;
     }
-    program.reuse.keep_one_warm(result.as_ref().is_err_and(|obstacle| *obstacle != Obstacle::FailedCall));
+    program
+        .reuse
+        .keep_one_warm(result.as_ref().is_err_and(|obstacle| !matches!(obstacle, Obstacle::FailedCall | Obstacle::Unreachable(_))));
     match result {
         Ok((image, took)) => {
             program.metrics.count(&program.metrics.preloads);
@@ -58,13 +60,19 @@ pub(super) async fn run(program: Arc<Program>, preload: Arc<Preload>, ordinal: u
 /// Returns the image, and how long the top level took.
 async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32) -> Result<(Image, Duration), Obstacle> {
     let log = SandboxLog::new(program.log(), None);
+    log.begin_start_record();
     let (meter, begin) = (program.meter(&log), Instant::now());
     let prepared = program.shared.ending.run_until_cancelled(run_top_level(program, preload, ordinal, &meter)).await;
     let prepared = prepared.ok_or(SandboxError::Ended { reason: "the node stopped it" })??;
     let took = begin.elapsed();
     // The program may have fallen back to a default, which an image or a warm sandbox would keep after the outage.
-    if log.has_failed_call() {
+    let record = log.start_record();
+    if record.has_failed_http_call || (record.unanswered_http_calls > 0 && prepared.memory.is_ok()) {
         return Err(Obstacle::FailedCall);
+    }
+    // An open socket may still be connecting, and prevents an image anyway.
+    if let Some(destination) = record.unreachable().filter(|_| !prepared.sandbox.store.data().has_sockets()) {
+        return Err(Obstacle::Unreachable(destination.to_owned()));
     }
     let _turn = if prepared.memory.is_ok() { Some(program.shared.images.build_turn.lock().await) } else { None };
     let (program, preload) = (Arc::clone(program), Arc::clone(preload));

@@ -14,6 +14,8 @@ pub(crate) enum Obstacle {
     RunningTask,
     #[error("the top level made an HTTP request that failed; check the service that it calls, or call it on first use")]
     FailedCall,
+    #[error("the top level could not reach {0}; check that server, or connect on first use")]
+    Unreachable(String),
     #[error("the top level uses more than {} MiB of memory; load large data on first use", IMAGE_BYTES_MAX >> 20)]
     TooLarge,
     #[error("the component does not implement preloading correctly; build it again with `shoal componentize --preload`")]
@@ -22,7 +24,7 @@ pub(crate) enum Obstacle {
     Failed(SandboxError),
     #[error("the instance has no memory for another sandbox; raise `resources.instanceMemory` of the component")]
     InstanceFull,
-    #[error("the node has no room for the image; add memory or a worker")]
+    #[error("the node has no capacity for the image; add memory or a worker")]
     NodeFull,
     #[error("the node could not build the image; see the log of the node")]
     BuildFailed,

@@ -10,7 +10,7 @@ use tokio::sync::oneshot::{self, error::RecvError};
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
-    pool::{QueuedRequest, SandboxPool},
+    pool::{BACKGROUND_REQUEST_ID, QueuedRequest, SandboxPool},
     request_params::RequestParams,
     shared_driver::DriverFuture,
     shared_sandbox::{PendingRequest, ResponseWaiter},
@@ -30,6 +30,7 @@ pub(super) async fn handle(
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let pool = program.reuse.pool(params.ordinal);
     let response_context = ResponseContext::new(request.method(), Arc::clone(&program), Arc::clone(&params.request_id));
+    let is_wake = params.is_check && &*params.request_id == BACKGROUND_REQUEST_ID;
     let (sender, mut answered) = oneshot::channel();
     let pending = PendingRequest::new(params.request_id, params.trace);
     let waiter = ResponseWaiter::new(&pending);
@@ -48,7 +49,9 @@ pub(super) async fn handle(
         Ok(Ok(answer)) => Err(program.invalid_response_error(Some(answer), &response_context.log())),
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
         Err(_) => {
-            waiter.drain_sandbox();
+            if is_wake || !pool.tolerates_timeout() {
+                waiter.drain_sandbox();
+            }
             Err(program.timeout_error(params.limit, params.is_check, &response_context.log()))
         }
     }

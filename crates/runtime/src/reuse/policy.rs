@@ -28,6 +28,8 @@ pub(crate) struct ReusePolicy {
     /// Requests until a sandbox is replaced; 0 means no limit.
     requests_max: u32,
     age_max: Option<Duration>,
+    /// `reuse.keepRunning`.
+    pub(crate) keeps_running: bool,
     /// Maximum number of queued requests per instance.
     pub(crate) queue_max: usize,
     /// Longest time in the queue.
@@ -37,7 +39,7 @@ pub(crate) struct ReusePolicy {
 impl ReusePolicy {
     /// Reads the settings. A WASI 0.2 handler cannot run requests concurrently and gets them serially instead.
     pub(crate) fn from_config(config: &ProgramConfig, handler: &Handler) -> Self {
-        let Reuse { mode, sandboxes, max_concurrent, max_requests, max_age } = config.reuse.clone().unwrap_or_default();
+        let Reuse { mode, sandboxes, max_concurrent, max_requests, max_age, keep_running } = config.reuse.clone().unwrap_or_default();
         let mode = match (handler, mode) {
             (Handler::Command02(_) | Handler::Command03(_), _) | (_, Some(ReuseMode::Fresh)) | (Handler::Wasi02(_), None) => {
                 SandboxMode::Fresh
@@ -52,6 +54,7 @@ impl ReusePolicy {
             concurrent_max: max_concurrent.max(1),
             requests_max: max_requests,
             age_max: max_age.map(|age| age.duration()),
+            keeps_running: keep_running == Some(true),
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
         }

@@ -1,7 +1,7 @@
 //! The reusable sandboxes of a program, and the queues of requests for them.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{
@@ -34,6 +34,9 @@ use crate::{
     request::Scheme,
     sandbox::Sandbox,
 };
+
+/// The id of the requests that wake a sandbox for `reuse.keepRunning`.
+pub(crate) const BACKGROUND_REQUEST_ID: &str = "background";
 
 /// The reusable sandboxes of one program.
 pub(crate) struct ReusePools {
@@ -69,6 +72,60 @@ impl ReusePools {
         let first = pools.iter().find(|pool| pool.idle_since().is_some());
         let keeper = first.filter(|_| self.keeps_one_warm.load(Relaxed)).map(|pool| pool.ordinal);
         pools.iter().filter_map(|pool| pool.evict_expired(now, idle_max, usize::from(keeper == Some(pool.ordinal)))).min()
+    }
+
+    /// Ends idle sandboxes now, and shared sandboxes as soon as they have no clients.
+    pub(crate) fn end_all(&self) {
+        for pool in self.pools() {
+            pool.state().sandboxes.iter().for_each(|sandbox| sandbox.drain());
+            while pool.evict_oldest() {}
+        }
+    }
+
+    /// Ends the sandboxes that have had no client for `grace`, or no new request for `timeout`, except in the instances `kept`.
+    pub(crate) fn end_unused(&self, kept: &BTreeSet<u32>, grace: Duration, timeout: Duration) {
+        let now = Instant::now();
+        for pool in self.pools() {
+            if kept.contains(&pool.ordinal) {
+                let mut state = pool.state();
+                (state.last_needed, state.spared_until) = (Some(now), None);
+                // A long response in a closed sandbox would keep its successor from starting.
+                let closed = state.sandboxes.iter().filter(|sandbox| sandbox.is_closed());
+                let patience = grace.max(self.policy.queue_timeout / 2);
+                closed.filter(|sandbox| now >= *sandbox.closed_since.get_or_init(|| now) + patience).for_each(|sandbox| sandbox.abort());
+                continue;
+            }
+            if pool.state().spared_until.is_some_and(|until| now < until) {
+                continue;
+            }
+            pool.evict_expired(now, grace, 0);
+            let mut state = pool.state();
+            if state.queue.iter().any(|job| job.pending.is_waiting()) {
+                continue;
+            }
+            if state.last_needed.is_some_and(|at| now >= at + timeout + grace) {
+                // An endless response must not keep a second scheduler running.
+                state.sandboxes.iter().for_each(|sandbox| sandbox.abort());
+            } else if state.sandboxes.iter().any(|sandbox| sandbox.has_waiters()) {
+                state.last_client = Some(now);
+            } else if state.last_client.is_none_or(|at| now >= at + grace) {
+                state.sandboxes.iter().for_each(|sandbox| sandbox.drain());
+            }
+        }
+    }
+
+    /// Exempts the instance `ordinal` from [`Self::end_unused`] for `time`.
+    pub(crate) fn spare(&self, ordinal: u32, time: Duration) {
+        self.pool(ordinal).state().spared_until = Some(Instant::now() + time);
+    }
+
+    pub(crate) fn has_shared_sandboxes(&self) -> bool {
+        self.pools().iter().any(|pool| !pool.state().sandboxes.is_empty())
+    }
+
+    /// Whether all serial sandboxes of the instance `ordinal` are in use.
+    pub(crate) fn is_occupied(&self, ordinal: u32) -> bool {
+        self.pool(ordinal).permits.available_permits() == 0
     }
 
     /// Takes an idle serial sandbox for a request of the instance `own`, preferably from that instance.
@@ -173,6 +230,11 @@ pub(super) struct PoolState {
     /// Running or starting shared sandboxes.
     pub(super) sandboxes: Vec<Arc<SharedSandbox>>,
     pub(super) queue: VecDeque<QueuedRequest>,
+    /// When a shared sandbox was last seen with a client. Only for `reuse.keepRunning`.
+    last_client: Option<Instant>,
+    /// When the instance last served or took a request. Only for `reuse.keepRunning`.
+    last_needed: Option<Instant>,
+    spared_until: Option<Instant>,
 }
 
 impl PoolState {
@@ -290,6 +352,12 @@ impl SandboxPool {
         !self.state().sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || (sandbox.can_accept(&self.policy) && !sandbox.is_blocked()))
     }
 
+    /// Whether a shared sandbox stays after a request has timed out. With `reuse.keepRunning` it holds the state of all clients, so it
+    /// stays until requests without a client fill half of it.
+    pub(super) fn tolerates_timeout(&self) -> bool {
+        self.policy.keeps_running && self.state().sandboxes.iter().all(|sandbox| sandbox.abandoned() < self.policy.concurrent_max / 2)
+    }
+
     pub(super) fn has_queued_requests(&self) -> bool {
         self.queued.load(SeqCst) > 0
     }
@@ -308,6 +376,10 @@ impl SandboxPool {
             }
         };
         self.queued.store(state.queue.len(), SeqCst);
+        if self.policy.keeps_running && taken.as_ref().is_some_and(|job| &*job.pending.request_id != BACKGROUND_REQUEST_ID) {
+            state.last_client = Some(Instant::now());
+            state.last_needed = state.last_client;
+        }
         taken
     }
 

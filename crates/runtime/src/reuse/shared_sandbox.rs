@@ -2,14 +2,14 @@
 //! failure.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError,
     atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
 };
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http_body::Frame;
-use tokio::sync::SetOnce;
+use tokio::{sync::SetOnce, time::Instant};
 use wasmtime::component::GuestTaskId;
 
 use super::policy::ReusePolicy;
@@ -32,8 +32,12 @@ pub(super) struct SharedSandbox {
     waiters: AtomicU32,
     /// Takes no more requests.
     closed: AtomicBool,
+    /// When it was first seen closed. Only for `reuse.keepRunning`.
+    pub(super) closed_since: OnceLock<Instant>,
     /// A request timed out: the sandbox ends when no client waits any more.
     draining: AtomicBool,
+    /// It drains without waiting for its clients.
+    aborted: AtomicBool,
     /// The guest did not let the driver poll the queue for a whole turn.
     computing: AtomicBool,
     /// Takes no requests at the moment: it waits for memory, or the guest applies back pressure.
@@ -74,7 +78,9 @@ impl SharedSandbox {
             in_flight: AtomicU32::new(0),
             waiters: AtomicU32::new(0),
             closed: AtomicBool::new(false),
+            closed_since: OnceLock::new(),
             draining: AtomicBool::new(false),
+            aborted: AtomicBool::new(false),
             computing: AtomicBool::new(false),
             blocked: AtomicBool::new(false),
             awaits_cpu: AtomicBool::new(false),
@@ -94,6 +100,11 @@ impl SharedSandbox {
 
     pub(super) fn in_flight(&self) -> u32 {
         self.in_flight.load(SeqCst)
+    }
+
+    /// Requests that the guest still handles although their client is gone.
+    pub(super) fn abandoned(&self) -> u32 {
+        self.in_flight().saturating_sub(self.waiters.load(SeqCst))
     }
 
     pub(super) fn wake(&self) {
@@ -130,13 +141,18 @@ impl SharedSandbox {
     }
 
     pub(super) fn has_waiters(&self) -> bool {
-        self.waiters.load(SeqCst) > 0
+        self.waiters.load(SeqCst) > 0 && !self.aborted.load(SeqCst)
     }
 
     pub(super) fn drain(&self) {
         self.close();
         self.draining.store(true, SeqCst);
         self.wake();
+    }
+
+    pub(super) fn abort(&self) {
+        self.aborted.store(true, SeqCst);
+        self.drain();
     }
 
     pub(super) fn is_draining(&self) -> bool {

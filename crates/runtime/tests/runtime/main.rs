@@ -8,6 +8,7 @@ mod failures;
 mod host_access;
 mod instance_memory;
 mod key_value;
+mod lifecycle;
 mod node_memory;
 mod preloading;
 mod responses;

@@ -4,6 +4,7 @@
 pub(crate) mod drains;
 pub mod listener_gate;
 pub(crate) mod readiness;
+mod start;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -28,7 +29,7 @@ use crate::{
         busy_instances::BusyInstances,
         endpoints::Endpoints,
         next_step::{PlacementState, PlacementStep},
-        secrets::{MissingSecret, RouteCertificates, SecretStore, SecretUpdate, SecretValues, take_secrets},
+        secrets::{MissingSecret, RouteCertificates, SecretStore, SecretUpdate, take_secrets},
         state::{AgentStatus, AssignmentState, ProgramKey, is_same_program},
     },
     backoff::Backoff,
@@ -108,6 +109,8 @@ struct RunningAgent<E: Engine> {
     file_removal: Option<JoinHandle<()>>,
     /// Code for instances that may be placed here later.
     precompile: PrecompileQueue,
+    /// The programs with `reuse.keepRunning`.
+    kept_running: HashSet<ProgramKey>,
 }
 
 impl<E: Engine> Agent<E> {
@@ -131,6 +134,7 @@ impl<E: Engine> Agent<E> {
             files: BTreeMap::new(),
             file_removal: None,
             precompile: PrecompileQueue::default(),
+            kept_running: HashSet::new(),
         };
         let mut next = saved.map(|mut part| {
             secrets.restore_into(&mut part);
@@ -156,6 +160,7 @@ impl<E: Engine> Agent<E> {
             }
             work.take_steps();
             work.start_precompile();
+            work.kept_running.retain(|key| work.agent.programs.set_running_instances(key, work.state.serving_ordinals(key)));
             work.publish();
             next = Some(work.wait(&mut offers, &stop).await);
         }
@@ -255,8 +260,13 @@ impl<E: Engine> RunningAgent<E> {
         if self.active_jobs.insert(job.clone()) {
             let jobs = self.agent.jobs.clone();
             let programs = self.agent.programs.clone();
+            let check = match (assigned.checks_start && matches!(job, Job::Start(_)), self.state.serving_ordinals(key).is_empty()) {
+                (false, _) => start::Check::Skipped,
+                (true, true) => start::Check::Candidate,
+                (true, false) => start::Check::FirstRevision,
+            };
             self.running.spawn(async move {
-                let result = start(assigned, secrets, &jobs, &programs).await;
+                let result = start::run(assigned, secrets, check, &jobs, &programs).await;
                 (job, result)
             });
         }
@@ -289,6 +299,9 @@ impl<E: Engine> RunningAgent<E> {
         let lacks_files =
             |assigned: &AssignedProgram| assigned.earlier != slot.assigned().earlier && self.agent.jobs.sites.has(assigned.digest);
         let is_old = self.state.program(key).is_some_and(|assigned| !is_same_program(assigned, slot.assigned()) || lacks_files(assigned));
+        if slot.keeps_running() {
+            self.kept_running.insert(key.clone());
+        }
         self.agent.programs.insert(key, slot);
         if is_old {
             self.reload(key.clone());
@@ -435,6 +448,10 @@ impl<E: Engine> RunningAgent<E> {
                 let before = if distrusted && busy == PlacementState::Starting { PlacementState::Absent } else { before };
                 self.state.advance(&concerned, &busy, &before);
             }
+            Ok(JobOutput::Blocked(message)) => {
+                self.state.set_start_obstacle(&concerned, &message);
+                self.retry_after(job, start::BLOCKED_RETRY_DELAY);
+            }
             Ok(done) => {
                 self.agent.failed_writes.send_modify(|failed| failed.remove(&job));
                 self.failures.remove(&job);
@@ -487,6 +504,10 @@ impl<E: Engine> RunningAgent<E> {
 
     fn retry_later(&mut self, job: Job) {
         let wait = Backoff::delay_after(self.failures.get(&job).copied().unwrap_or_default());
+        self.retry_after(job, wait);
+    }
+
+    fn retry_after(&mut self, job: Job, wait: Duration) {
         self.active_jobs.insert(job.clone());
         self.running.spawn(async move {
             tokio::time::sleep(wait).await;
@@ -520,23 +541,6 @@ async fn run<E: Engine>(job: &Job, jobs: &Jobs<E>) -> Result<JobOutput<Arc<Progr
             Err(JobError::new(RetryPolicy::Limited, Code::E0302, format!("{} {} is not assigned any more", key.component, key.revision)))
         }
     }
-}
-
-async fn start<E: Engine>(
-    assigned: Arc<AssignedProgram>,
-    secrets: Result<SecretValues, MissingSecret>,
-    jobs: &Jobs<E>,
-    programs: &Arc<Programs<E>>,
-) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
-    let secrets = secrets?;
-    jobs.fetch_earlier_sites(&assigned).await;
-    let turn = jobs.start_permit().await?;
-    jobs.install_files(&assigned.files).await?;
-    let slot = programs.start(assigned, secrets).await?;
-    // A slow top level must not delay the starts of other programs.
-    drop(turn);
-    programs.preload(&slot).await;
-    Ok(JobOutput::Started(slot))
 }
 
 fn joined<T>(ended: Result<T, tokio::task::JoinError>) -> T {

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use api::node::{
-    AssignedApp, AssignedCluster, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Report,
+    AssignedApp, AssignedCluster, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Phase, Report,
     ReportedPlacement, Wanted,
 };
 use model::{
@@ -54,6 +54,8 @@ pub struct LocalPlacement {
     pub is_moved: bool,
     /// The current state.
     pub state: PlacementState,
+    /// Why its start is being retried.
+    start_obstacle: Option<String>,
 }
 
 /// The part of an assignment for one app.
@@ -270,8 +272,15 @@ impl AssignmentState {
         self.by_program.insert_mut((key.clone(), id), ());
         self.by_digest.insert_mut((program.digest, id), ());
         self.needed.replace([], [program.digest]);
-        let local =
-            LocalPlacement { key, digest: program.digest, ordinal, wanted, is_moved: placement.moved, state: PlacementState::Absent };
+        let local = LocalPlacement {
+            key,
+            digest: program.digest,
+            ordinal,
+            wanted,
+            is_moved: placement.moved,
+            state: PlacementState::Absent,
+            start_obstacle: None,
+        };
         self.unsettled += usize::from(!local.is_settled());
         self.placements.insert_mut(id, local);
         self.changed.push(id);
@@ -319,6 +328,20 @@ impl AssignmentState {
 
     pub fn set_state(&mut self, placement: PlacementId, state: PlacementState) {
         self.update(placement, |local| local.state = state);
+    }
+
+    /// Reports `placements` as waiting for as long as they are starting.
+    pub fn set_start_obstacle(&mut self, placements: &[PlacementId], message: &str) {
+        for id in placements {
+            self.update(*id, |local| local.start_obstacle = Some(message.to_owned()));
+        }
+    }
+
+    /// The ordinals of the wanted instances of `key`, if its revision is the serving revision.
+    pub fn serving_ordinals(&self, key: &ProgramKey) -> BTreeSet<u32> {
+        let is_serving = self.apps.get(&key.component.app).is_some_and(|app| app.serving == Some(key.revision));
+        let placements = self.program(key).filter(|_| is_serving).into_iter().flat_map(|program| &program.placements);
+        placements.filter(|placement| placement.wanted == Wanted::Run).map(|placement| placement.ordinal).collect()
     }
 
     /// Moves those of `placements` that are in the state `from` to `to`; returns whether there was one.
@@ -394,8 +417,7 @@ impl AssignmentState {
 
     /// The report for the control plane; none before the first assignment, which names the node.
     pub fn report(&self, pid: u32) -> Option<Report> {
-        let placements =
-            self.placements.iter().map(|(id, local)| ReportedPlacement { placement: *id, phase: local.state.phase() }).collect();
+        let placements = self.placements.iter().map(|(id, local)| ReportedPlacement { placement: *id, phase: local.phase() }).collect();
         Some(Report {
             node: self.node?,
             generation: self.generation,
@@ -427,6 +449,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         health: None,
         idle_health: None,
         has_known_targets: false,
+        checks_start: false,
         earlier: Vec::new(),
         provided: None,
         ..program.clone()
@@ -435,8 +458,16 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
 }
 
 impl LocalPlacement {
+    fn phase(&self) -> Phase {
+        match (&self.state, &self.start_obstacle) {
+            (PlacementState::Starting, Some(message)) => Phase::Waiting { message: message.clone() },
+            (state, _) => state.phase(),
+        }
+    }
+
     fn is_settled(&self) -> bool {
         self.wanted == Wanted::Stop
+            || self.start_obstacle.is_some()
             || matches!(
                 self.state,
                 PlacementState::Ready

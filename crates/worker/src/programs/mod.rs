@@ -15,7 +15,7 @@ pub(crate) mod singleflight;
 pub(crate) mod site_files;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fmt,
     hash::{DefaultHasher, Hash, Hasher},
     sync::{
@@ -66,6 +66,8 @@ pub struct ProgramSlot<E: Engine> {
     loaded: ArcSwapOption<LoadedProgram<E>>,
     /// It had a request since the last idle check.
     used: AtomicBool,
+    /// It passed its last health check.
+    is_healthy: AtomicBool,
     idle: Mutex<IdleState>,
 }
 
@@ -142,7 +144,14 @@ impl<E: Engine> Programs<E> {
         let cold = Mutex::new(IdleState { last_use: Instant::now(), failed: None });
         let loaded = ArcSwapOption::from_pointee(LoadedProgram { program, _code: code });
         self.loaded.notify_one();
-        Ok(Arc::new(ProgramSlot { assigned, secrets, loaded, used: AtomicBool::new(false), idle: cold }))
+        Ok(Arc::new(ProgramSlot {
+            assigned,
+            secrets,
+            loaded,
+            used: AtomicBool::new(false),
+            is_healthy: AtomicBool::new(false),
+            idle: cold,
+        }))
     }
 
     /// Begins to preload a started program, unless its component is idle. Waits for the result only while another program of the component
@@ -161,6 +170,13 @@ impl<E: Engine> Programs<E> {
         if is_successor {
             let _ = tokio::time::timeout(PRELOAD_WAIT_MAX, attempt).await;
         }
+    }
+
+    /// Sets the instances of a program with `reuse.keepRunning` that run between requests. False if the program is gone.
+    pub fn set_running_instances(&self, key: &ProgramKey, ordinals: BTreeSet<u32>) -> bool {
+        let Some(guest) = self.shard(key).load().get(key).and_then(|slot| slot.guest()) else { return false };
+        guest.set_running_instances(ordinals);
+        true
     }
 
     /// Updates the reasons why programs are not preloaded in the reports of this node.
@@ -349,13 +365,21 @@ impl<E: Engine> Programs<E> {
 
 impl<E: Engine> HealthProber for Programs<E> {
     async fn send_check(self: &Arc<Self>, key: &ProgramKey, ordinal: u32, check: &HttpCheck) -> CheckOutcome {
-        let program = match self.find(key) {
-            Some(ProgramLookup::Loaded(program)) => Ok(program),
-            Some(ProgramLookup::Unloaded(slot)) => self.open(key.clone(), slot).await,
-            None => return CheckOutcome::Skipped,
+        let Some(slot) = self.shard(key).load().get(key).cloned() else { return CheckOutcome::Skipped };
+        // Each check would start the program, and with it a second scheduler.
+        if slot.is_healthy.load(Ordering::Relaxed) && slot.guest().is_some_and(|guest| guest.is_on_standby()) {
+            return CheckOutcome::Passed;
+        }
+        let program = match slot.program() {
+            Some(program) => Ok(program),
+            None => self.open(key.clone(), slot.clone()).await,
         };
         match program {
-            Ok(program) => self.jobs.engine.check(&program, ordinal, check).await,
+            Ok(program) => {
+                let outcome = self.jobs.engine.check(&program, ordinal, check).await;
+                slot.is_healthy.store(outcome == CheckOutcome::Passed, Ordering::Relaxed);
+                outcome
+            }
             Err(failure) if failure.retry == RetryPolicy::Never => {
                 CheckOutcome::Failed { how: format!("but its code cannot be opened: {failure}") }
             }
@@ -384,8 +408,12 @@ impl<E: Engine> ProgramSlot<E> {
     }
 
     /// Does not count as use.
-    fn guest(&self) -> Option<Arc<runtime::Program>> {
+    pub fn guest(&self) -> Option<Arc<runtime::Program>> {
         self.loaded.load().as_ref().and_then(|loaded| E::guest(&loaded.program).cloned())
+    }
+
+    pub fn keeps_running(&self) -> bool {
+        self.guest().is_some_and(|guest| guest.keeps_running())
     }
 
     fn has_preload_state(&self) -> bool {
@@ -401,7 +429,9 @@ impl<E: Engine> ProgramSlot<E> {
     }
 
     fn is_used(&self, engine: &E) -> bool {
-        self.used.load(Ordering::Relaxed) || self.loaded.load().as_ref().is_some_and(|loaded| engine.is_busy(&loaded.program))
+        self.used.load(Ordering::Relaxed)
+            || self.keeps_running()
+            || self.loaded.load().as_ref().is_some_and(|loaded| engine.is_busy(&loaded.program))
     }
 
     fn load(&self, program: Arc<E::Program>, code: Arc<E::Code>) {

@@ -41,6 +41,8 @@ pub enum JobOutput<S> {
     Compiled,
     /// A probe sandbox has started.
     Started(S),
+    /// The program cannot start until a server is reachable, as this message explains.
+    Blocked(String),
     /// The retry delay is over.
     RetryDue,
 }

@@ -257,6 +257,34 @@ fn skips_health_checks_of_idle_components() {
 }
 
 #[test]
+fn checks_the_start_of_new_revisions_but_not_of_a_scaled_or_serving_revision() {
+    let mut world = Fixture::new();
+    let app: AppId = "hello".parse().expect("an id");
+    let checked = |world: &Fixture, change: fn(&mut AppRecord)| -> Vec<u64> {
+        let mut record = world.state.app(&app).expect("it exists").clone();
+        change(&mut record);
+        let all = programs(&world.state, &world.state.placements().collect::<Vec<_>>(), &record, &Plain);
+        all.iter().filter(|program| program.checks_start).map(|program| program.revision.0).collect()
+    };
+    world.deploy("hello", "1");
+    assert_eq!(checked(&world, |_| ()), [1]);
+    assert!(checked(&world, |record| record.rollout = Rollout::Done).is_empty());
+    world.apply(CommandV1::UpdateStatus(UpdateStatus {
+        at: Timestamp(1),
+        node: NodeId(1),
+        phases: vec![(PlacementId(1), PlacementPhase::Ready)],
+    }));
+    let scale = ScaleV1::Auto { min: 2, max: 2, slots: 70, down_millis: 1, idle_millis: 1 };
+    world.change(Change::SetScale(SetScale { app: app.clone(), scale: [("web".parse().expect("a name"), scale)].into() }));
+    assert!(checked(&world, |_| ()).is_empty());
+    world.deploy("hello", "2");
+    assert_eq!(checked(&world, |_| ()), [2]);
+    assert!(checked(&world, |record| record.serving = Some(record.wanted)).is_empty());
+    world.deploy("hello", "1");
+    assert!(!checked(&world, |_| ()).contains(&3), "the same component has served");
+}
+
+#[test]
 fn reports_deleted_app_as_gone() {
     let mut world = Fixture::new();
     world.deploy("hello", "1");

@@ -105,6 +105,7 @@ fn abilities() -> impl Strategy<Value = (Vec<FileMount>, Option<Reuse>, Egress)>
             max_concurrent,
             max_requests,
             max_age,
+            keep_running: None,
         })
         .prop_filter("the defaults are left out", |reuse| *reuse != Reuse::default());
     let rule = "https?://([a-z]{1,5}\\.[a-z]{2}|\\*\\.[a-z]{2}|10\\.0\\.0\\.[0-9]|10\\.1\\.0\\.0/16|\\[2001:db8::[1-9]\\]):[1-9][0-9]{0,3}";

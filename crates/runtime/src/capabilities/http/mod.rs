@@ -182,9 +182,15 @@ fn note_failure(
     log: SandboxLog,
     call: impl Future<Output = Result<(Response<WasiBody>, SendCompletion), Error>> + Send + 'static,
 ) -> OutboundResponse {
+    log.update_start_record(|record| {
+        record.has_http_call = true;
+        record.unanswered_http_calls += 1;
+    });
     Box::new(futures_util::FutureExt::inspect(call, move |result| {
-        if result.as_ref().ok().is_none_or(|(response, _)| response.status().is_server_error()) {
-            log.record_failed_call();
+        log.update_start_record(|record| record.unanswered_http_calls -= 1);
+        let is_denied = matches!(result, Err(Error::HttpRequestDenied));
+        if !is_denied && result.as_ref().ok().is_none_or(|(response, _)| response.status().is_server_error()) {
+            log.update_start_record(|record| record.has_failed_http_call = true);
         }
     }))
 }
@@ -356,7 +362,7 @@ pub(super) fn denial_text(component: &ComponentId, egress: &Egress, destination:
     let what = if destination.scheme == model::egress::Scheme::Tcp { "a connection" } else { "outbound HTTP" };
     let mut rules = destination.suggested_rules(denied);
     if rules.is_empty() {
-        let end = if *denied == EgressDenial::NoRule { ", and no rule can: it is not a host" } else { "; no rule can allow it" };
+        let end = if *denied == EgressDenial::NoRule { ", and no rule can allow it: it is not a host" } else { "; no rule can allow it" };
         return format!("E0313: {what} to {destination} denied: {why}{end}");
     }
     rules.extend(egress.allow.iter().cloned());

@@ -86,8 +86,12 @@ impl TcpEgress {
             self.deny(&denials, &log, &format!("looking up `{name}`"), host);
             return Err(LookupError::Denied);
         }
+        log.update_start_record(|record| record.attempted(name.clone()));
         match self.egress.connector().resolve(name.clone()).await.unwrap_or(Err(ConnectError::TaskEnded)) {
-            Ok(addresses) => Ok(self.remember(&name, addresses)),
+            Ok(addresses) => {
+                log.update_start_record(|record| record.reached(&name));
+                Ok(self.remember(&name, addresses))
+            }
             Err(error) => {
                 denials.log(&log, || format!("looking up `{name}` failed: {error}"));
                 Err(lookup_error(&error))
@@ -105,6 +109,21 @@ impl TcpEgress {
         addresses
     }
 
+    /// `HOST:PORT`, the same for all addresses of a server: clients try them in turn, and need only one to accept.
+    fn server_name(&self, address: SocketAddr) -> String {
+        let (ip, port) = (address.ip().to_canonical(), address.port());
+        if ip.is_loopback() {
+            return format!("localhost:{port}");
+        }
+        let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let name = resolved.iter().filter(|known| known.address == ip).map(|known| &known.name).min();
+        name.map_or_else(|| SocketAddr::new(ip, port).to_string(), |name| format!("{name}:{port}"))
+    }
+
+    pub(super) fn connected(&self, address: SocketAddr, log: &SandboxLog) {
+        log.update_start_record(|record| record.reached(&self.server_name(address)));
+    }
+
     /// Whether a rule allows `address`, by itself or under a name that resolved to it. Checks in a task, because wasmtime
     /// needs a future that is `Sync`.
     pub(super) fn may_connect(
@@ -120,13 +139,17 @@ impl TcpEgress {
             current.map(|known| known.name.clone()).collect()
         };
         hosts.push(ip.to_string());
+        let server = self.server_name(address);
         let egress = Arc::clone(&self.egress);
         egress.count_call();
         let check = AbortOnDropHandle::new(self.egress.connector().executor().spawn(async move {
             let mut first_refusal = None;
             for host in hosts {
                 let destination = Destination { scheme: Scheme::Tcp, host, port: address.port() };
-                let Err(error) = egress.connector().check_address(&destination, ip).await else { return true };
+                let Err(error) = egress.connector().check_address(&destination, ip).await else {
+                    log.update_start_record(|record| record.attempted(server));
+                    return true;
+                };
                 first_refusal.get_or_insert((destination, error));
             }
             egress.count_denial();

@@ -22,7 +22,10 @@ use wasmtime_wasi::{
     },
     sockets::WasiSocketsCtxView,
 };
-use wasmtime_wasi_io::poll::{Pollable, subscribe};
+use wasmtime_wasi_io::{
+    poll::{Pollable, subscribe},
+    streams::{DynInputStream, DynOutputStream},
+};
 
 use super::{SocketRefusal, no_delay::NextSocket, tcp_egress::LookupError};
 use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
@@ -43,6 +46,9 @@ impl Pollable for Lookup {
 pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     linker.instance("wasi:sockets/tcp-create-socket@0.2.12")?.func_wrap("create-tcp-socket", create_tcp_socket)?;
     linker.instance("wasi:sockets/udp-create-socket@0.2.12")?.func_wrap("create-udp-socket", create_udp_socket)?;
+    linker.allow_shadowing(true);
+    linker.instance("wasi:sockets/tcp@0.2.12")?.func_wrap("[method]tcp-socket.finish-connect", finish_connect)?;
+    linker.allow_shadowing(false);
     let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     lookup.resource("resolve-address-stream", ResourceType::host::<Lookup>(), |mut store, dropped| {
         delete_resource::<Lookup>(store.data_mut().table(), dropped).map(drop)
@@ -70,6 +76,23 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> Ans
                 sockets.set_keep_alive_idle_time(Resource::new_borrow(socket.rep()), nanos).ok().map(|()| before)
             });
             Ok((Ok(socket),))
+        }
+        Err(error) => Ok((Err(error.downcast()?),)),
+    }
+}
+
+fn finish_connect(
+    mut store: Store<'_>,
+    (socket,): (Resource<TcpSocket>,),
+) -> Answer<(Resource<DynInputStream>, Resource<DynOutputStream>)> {
+    let host = store.data_mut();
+    let mut sockets = WasiSocketsCtxView { ctx: &mut host.sockets.active().context, table: &mut host.table };
+    match sockets.finish_connect(Resource::new_borrow(socket.rep())) {
+        Ok(streams) => {
+            if let Ok(address) = sockets.remote_address(socket) {
+                host.sockets.egress.connected(address.into(), &host.log);
+            }
+            Ok((Ok(streams),))
         }
         Err(error) => Ok((Err(error.downcast()?),)),
     }

@@ -15,7 +15,7 @@ use wasmtime::{
 use wasmtime_wasi::{
     p3::bindings::sockets::{
         ip_name_lookup,
-        types::{ErrorCode, HostTcpSocket, HostTcpSocketWithStore, IpAddress, IpAddressFamily},
+        types::{ErrorCode, HostTcpSocket, HostTcpSocketWithStore, IpAddress, IpAddressFamily, IpSocketAddress},
     },
     sockets::{TcpSocket, UdpSocket, WasiSockets, WasiSocketsCtxView},
 };
@@ -36,6 +36,9 @@ pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
         let host = store.data_mut();
         host.sockets.deny_udp(&host.log);
         Ok((Err::<Resource<UdpSocket>, _>(ErrorCode::AccessDenied),))
+    })?;
+    types.func_wrap_concurrent("[method]tcp-socket.connect", |store, (socket, address): (Resource<TcpSocket>, IpSocketAddress)| {
+        Box::pin(connect(store, socket, address))
     })?;
     types.func_wrap("[method]tcp-socket.send", |mut store: Store<'_>, (socket, data): (Resource<TcpSocket>, StreamReader<u8>)| {
         let permit = permit_of(&mut store, &socket);
@@ -78,6 +81,22 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> was
         }
         Err(error) => Ok((Err(error.downcast()?),)),
     }
+}
+
+async fn connect(
+    store: &Accessor<HostState>,
+    socket: Resource<TcpSocket>,
+    address: IpSocketAddress,
+) -> wasmtime::Result<(Result<(), ErrorCode>,)> {
+    let sockets = store.with_getter::<WasiSockets>(view);
+    if let Err(error) = <WasiSockets as HostTcpSocketWithStore<HostState>>::connect(&sockets, socket, address).await {
+        return Ok((Err(error.downcast()?),));
+    }
+    store.with(|mut store| {
+        let host = store.data_mut();
+        host.sockets.egress.connected(address.into(), &host.log);
+    });
+    Ok((Ok(()),))
 }
 
 async fn resolve_addresses(store: &Accessor<HostState>, name: String) -> Result<Vec<IpAddress>, ip_name_lookup::ErrorCode> {

@@ -1,0 +1,88 @@
+//! `reuse.keepRunning`: wakes the sandbox of each serving instance, and ends the sandboxes of all other instances once they have no requests.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use tokio::{sync::watch, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{
+    limits::{RECHECK_INTERVAL, RESTART_DELAY_MAX, STANDBY_GRACE, WAKE_INTERVAL_MAX, WAKE_INTERVAL_MIN},
+    wake::wake,
+};
+use crate::{error::SandboxError, program::Program, reuse::pool::BACKGROUND_REQUEST_ID};
+
+impl Program {
+    /// Whether the program has `reuse.keepRunning`.
+    pub fn keeps_running(&self) -> bool {
+        self.lifecycle.is_some() && self.reuse.policy.keeps_running
+    }
+
+    /// Whether the program has `reuse.keepRunning`, and must not run now.
+    pub fn is_on_standby(&self) -> bool {
+        let running = self.lifecycle.as_ref().and_then(|lifecycle| lifecycle.running.get());
+        self.keeps_running() && running.is_none_or(|ordinals| ordinals.borrow().is_empty())
+    }
+
+    /// Sets the instances that run between requests. After the first call the program stays in use until [`Self::retire`].
+    pub fn set_running_instances(self: &Arc<Self>, ordinals: BTreeSet<u32>) {
+        let Some(lifecycle) = self.lifecycle.as_ref().filter(|_| self.keeps_running()) else { return };
+        let running = lifecycle.running.get_or_init(|| {
+            let (sender, receiver) = watch::channel(BTreeSet::new());
+            self.shared.tasks.spawn(supervise(Arc::clone(self), receiver));
+            sender
+        });
+        running.send_if_modified(|known| std::mem::replace(known, ordinals) != *known);
+    }
+}
+
+async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<u32>>) {
+    let mut tasks = BTreeMap::new();
+    loop {
+        let ordinals = running.borrow_and_update().clone();
+        tasks.retain(|ordinal, _| ordinals.contains(ordinal));
+        for &ordinal in &ordinals {
+            let spawn = || AbortOnDropHandle::new(program.shared.tasks.spawn(keep_awake(Arc::clone(&program), ordinal)));
+            tasks.entry(ordinal).or_insert_with(spawn);
+        }
+        program.reuse.end_unused(&ordinals, STANDBY_GRACE, program.timeout);
+        tokio::select! {
+            () = program.shared.ending.cancelled() => break,
+            _ = running.changed() => {}
+            () = sleep(RECHECK_INTERVAL) => {}
+        }
+    }
+    drop(tasks);
+    program.reuse.end_all();
+    while program.reuse.has_shared_sandboxes() {
+        sleep(RECHECK_INTERVAL).await;
+        program.reuse.end_unused(&BTreeSet::new(), STANDBY_GRACE, program.timeout);
+    }
+}
+
+/// A wake request also starts a new sandbox if the previous sandbox has ended.
+async fn keep_awake(program: Arc<Program>, ordinal: u32) {
+    let mut restart_delay = WAKE_INTERVAL_MAX;
+    while !program.shared.ending.is_cancelled() {
+        // A request that waits would displace work that continues after a response.
+        if program.reuse.is_occupied(ordinal) {
+            sleep(RECHECK_INTERVAL).await;
+            continue;
+        }
+        let delay = match wake(&program, ordinal, BACKGROUND_REQUEST_ID).await {
+            Ok(wanted) => {
+                restart_delay = WAKE_INTERVAL_MAX;
+                wanted.unwrap_or(WAKE_INTERVAL_MAX).clamp(WAKE_INTERVAL_MIN, WAKE_INTERVAL_MAX)
+            }
+            Err(SandboxError::Busy { .. }) => WAKE_INTERVAL_MAX,
+            // The error is in the log of the component.
+            Err(_) => {
+                restart_delay = (restart_delay * 2).min(RESTART_DELAY_MAX);
+                restart_delay
+            }
+        };
+        sleep(delay).await;
+    }
+}

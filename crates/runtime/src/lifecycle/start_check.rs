@@ -1,0 +1,107 @@
+//! Checks that a program starts, before it gets requests.
+
+use std::sync::Arc;
+
+use super::{
+    limits::{START_RETRY_DELAYS, SWITCH_GRACE},
+    start_record::StartRecord,
+    wake::wake,
+};
+use crate::{error::SandboxError, program::Program};
+
+/// A program did not start.
+#[derive(Debug)]
+pub struct StartFailure {
+    /// How its sandbox ended.
+    pub error: SandboxError,
+    /// Its last messages. They may contain secrets.
+    pub output: Vec<String>,
+    /// A server that it could not reach. The failure then says nothing about the program.
+    pub unreachable: Option<String>,
+    /// The program would fail again, whatever the state of other servers and of the node.
+    pub is_certain: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Cause {
+    Program,
+    /// The program, a server that rejected it, or a busy node.
+    Uncertain,
+    Unreachable(String),
+    /// The node has no room, or a linked component may not serve yet. Both can last until this program is ready, so it must not wait.
+    Rollout,
+}
+
+impl Program {
+    /// Whether [`Self::check_start`] can tell anything about this component.
+    pub fn has_start_check(&self) -> bool {
+        self.lifecycle.is_some()
+    }
+
+    /// Runs the program in the instance `ordinal` until it is ready for requests. Call it before the program has clients.
+    pub async fn check_start(self: &Arc<Self>, ordinal: u32) -> Result<(), Box<StartFailure>> {
+        let Some(lifecycle) = &self.lifecycle else { return Ok(()) };
+        let mut delays = START_RETRY_DELAYS.into_iter();
+        loop {
+            lifecycle.begin_check();
+            let result = wake(self, ordinal, "start").await;
+            let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();
+            // The sandbox finishes its startup work and serves, unless it would forever keep the answer of a link that did not serve yet.
+            if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {
+                self.reuse.end_all();
+            }
+            self.reuse.spare(ordinal, SWITCH_GRACE);
+            let Err(error) = result else { return Ok(()) };
+            let (unreachable, is_certain) = match (cause(&error, &record, lifecycle.has_links), delays.next()) {
+                (Cause::Rollout, _) => return Ok(()),
+                (Cause::Uncertain, Some(delay)) => {
+                    tokio::time::sleep(delay).await;
+                    continue;
+                }
+                (Cause::Unreachable(destination), _) => (Some(destination), false),
+                (Cause::Uncertain, None) => (None, false),
+                (Cause::Program, _) => (None, true),
+            };
+            return Err(Box::new(StartFailure { error, output: record.into_output(), unreachable, is_certain }));
+        }
+    }
+}
+
+fn unreachable(record: &StartRecord) -> Option<&str> {
+    record.unreachable().or((record.has_failed_http_call || record.unanswered_http_calls > 0).then_some("an HTTP service"))
+}
+
+fn cause(error: &SandboxError, record: &StartRecord, has_links: bool) -> Cause {
+    if error.is_transient() || (has_links && record.has_http_call) {
+        Cause::Rollout
+    } else if let Some(destination) = unreachable(record) {
+        Cause::Unreachable(destination.to_owned())
+    } else if record.has_used_network() && matches!(error, SandboxError::Timeout { .. }) {
+        Cause::Unreachable("a server that does not answer".to_owned())
+    } else if record.has_used_network() || matches!(error, SandboxError::Timeout { .. } | SandboxError::Ended { .. }) {
+        Cause::Uncertain
+    } else {
+        Cause::Program
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failure_without_another_cause_is_blamed_on_the_program() {
+        let (exit, mut record) = (SandboxError::Exit { code: 1 }, StartRecord::default());
+        assert_eq!(cause(&exit, &record, true), Cause::Program);
+        assert_eq!(cause(&SandboxError::NodeMemory { has_begun: true }, &record, false), Cause::Rollout);
+        assert_eq!(cause(&SandboxError::Timeout { after: Default::default() }, &record, false), Cause::Uncertain);
+        record.attempted("db:5432".to_owned());
+        assert_eq!(cause(&exit, &record, true), Cause::Unreachable("db:5432".to_owned()));
+        record.reached("db:5432");
+        assert_eq!(cause(&exit, &record, false), Cause::Uncertain);
+        assert!(matches!(cause(&SandboxError::Timeout { after: Default::default() }, &record, false), Cause::Unreachable(_)));
+        (record.has_http_call, record.has_failed_http_call) = (true, true);
+        assert_eq!(cause(&exit, &record, false), Cause::Unreachable("an HTTP service".to_owned()));
+        assert_eq!(cause(&exit, &record, true), Cause::Rollout);
+    }
+}

@@ -1,0 +1,50 @@
+//! What a program stores for its start check and for `reuse.keepRunning`.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use tokio::sync::watch;
+
+use crate::logs::SandboxLog;
+
+/// Tells the language runtime that the host keeps waking it.
+pub(crate) const KEEP_RUNNING_VARIABLE: &str = "SHOAL_KEEP_RUNNING";
+
+/// Exists only for a component that answers wake requests.
+#[derive(Default)]
+pub(crate) struct Lifecycle {
+    pub(super) has_links: bool,
+    /// The ordinals of the instances that keep running.
+    pub(super) running: OnceLock<watch::Sender<BTreeSet<u32>>>,
+    is_checking: AtomicBool,
+    /// The log of the newest sandbox of the start check.
+    checked: Mutex<Option<SandboxLog>>,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(has_links: bool) -> Self {
+        Self { has_links, ..Self::default() }
+    }
+
+    /// A program has no clients during its start check, so every new sandbox belongs to the check.
+    pub(crate) fn sandbox_created(&self, log: &SandboxLog) {
+        if self.is_checking.load(Relaxed) {
+            log.begin_start_record();
+            *self.checked.lock().unwrap_or_else(PoisonError::into_inner) = Some(log.clone());
+        }
+    }
+
+    pub(super) fn begin_check(&self) {
+        self.is_checking.store(true, Relaxed);
+    }
+
+    pub(super) fn end_check(&self) -> Option<SandboxLog> {
+        self.is_checking.store(false, Relaxed);
+        self.checked.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}

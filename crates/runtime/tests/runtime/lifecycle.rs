@@ -1,0 +1,53 @@
+//! The start check and `reuse.keepRunning`, in virtual time.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use model::app::{Reuse, ReuseMode};
+use runtime::ProgramConfig;
+use tokio::time::sleep;
+
+use crate::support::{TestRuntime, config};
+
+const GUEST: &str = include_str!("preloaded.wat");
+
+/// A guest with the lifecycle marker, which runs `code` for each request.
+fn guest(code: &str) -> String {
+    GUEST.replace("shoal-prepare", "shoal-lifecycle").replace(r#"(export "shoal-preload")"#, "").replace("(;HANDLE;)", code)
+}
+
+fn keep_running() -> ProgramConfig {
+    let reuse = Reuse { mode: Some(ReuseMode::Serial), sandboxes: Some(1), max_requests: 0, keep_running: Some(true), ..Reuse::default() };
+    ProgramConfig { reuse: Some(reuse), ..config() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_component_with_the_marker_can_fail_its_start_check() {
+    let bench = TestRuntime::new();
+    bench.program_from_wat(&guest("")).check_start(0).await.unwrap();
+    bench.program_from_wat(&GUEST.replace("(;HANDLE;)", "unreachable")).check_start(0).await.unwrap();
+    let failure = bench.program_from_wat(&guest("unreachable")).check_start(0).await.unwrap_err();
+    assert!(failure.is_certain && failure.output.concat().contains("top level"), "{failure:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sandbox_outlasts_the_idle_timeout_only_while_its_instance_serves() {
+    let (bench, config) = (TestRuntime::new(), keep_running());
+    let metrics = Arc::clone(&config.metrics);
+    let program = bench.program_from_wat_with(&guest(""), config);
+    for (ordinals, seconds, live, starts) in [(vec![], 3, 0, 0), (vec![0], 90, 1, 1), (vec![], 3, 0, 1), (vec![0, 1], 3, 2, 3)] {
+        program.set_running_instances(BTreeSet::from_iter(ordinals));
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!((bench.live_sandboxes(), metrics.read().instantiations, metrics.read().requests), (live, starts, 0));
+    }
+    assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_crashes_is_restarted_with_backoff() {
+    let (bench, config) = (TestRuntime::new(), keep_running());
+    let metrics = Arc::clone(&config.metrics);
+    let program = bench.program_from_wat_with(&guest("unreachable"), config);
+    program.set_running_instances(BTreeSet::from([0]));
+    sleep(Duration::from_secs(100)).await;
+    assert_eq!(metrics.read().instantiations, 7, "after 0, 2, 6, 14, 30, 60 and 90 s");
+}

@@ -1,0 +1,110 @@
+//! The job that starts a program, and the message for a program that does not start.
+
+use std::{sync::Arc, time::Duration};
+
+use api::node::{AssignedProgram, Wanted};
+use model::Code;
+use runtime::{SandboxError, StartFailure};
+
+use crate::{
+    assignment::secrets::{MissingSecret, SecretValues},
+    programs::{
+        ProgramSlot, Programs,
+        engine::{Engine, JobError, RetryPolicy},
+        prepare::{JobOutput, Jobs},
+    },
+};
+
+/// Each attempt runs the top level of the program, which takes about a second of CPU time.
+pub(super) const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The servers keep 320 bytes of a message, and the last line of the output must be among them.
+const OUTPUT_BYTES_MAX: usize = 200;
+
+/// A shorter value, such as `1`, would also match ordinary text.
+const REDACTED_BYTES_MIN: usize = 4;
+
+/// Whether the program must start once before its instances are ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    Skipped,
+    /// Another revision has the traffic.
+    Candidate,
+    /// No other revision could serve, so a failure that may be temporary is retried: a migration may still be running, for example.
+    FirstRevision,
+}
+
+pub(super) async fn run<E: Engine>(
+    assigned: Arc<AssignedProgram>,
+    secrets: Result<SecretValues, MissingSecret>,
+    check: Check,
+    jobs: &Jobs<E>,
+    programs: &Arc<Programs<E>>,
+) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
+    let secrets = secrets?;
+    jobs.fetch_earlier_sites(&assigned).await;
+    let turn = jobs.start_permit().await?;
+    jobs.install_files(&assigned.files).await?;
+    let mut slot = programs.start(assigned.clone(), secrets.clone()).await?;
+    // A slow top level must not delay the starts of other programs.
+    drop(turn);
+    let ordinal = assigned.placements.iter().find(|placement| placement.wanted == Wanted::Run).map(|placement| placement.ordinal);
+    if let Some((guest, ordinal)) = slot.guest().filter(|guest| check != Check::Skipped && guest.has_start_check()).zip(ordinal) {
+        if let Err(failure) = guest.check_start(ordinal).await {
+            let values: Vec<&str> = secrets.values().map(|value| value.reveal()).collect();
+            let (name, cause) = (&assigned.component.component, describe(&failure, &values));
+            return match &failure.unreachable {
+                Some(server) => Ok(JobOutput::Blocked(format!("waits for {server}, without which it cannot start: {cause}"))),
+                None if check == Check::FirstRevision && !failure.is_certain => {
+                    Ok(JobOutput::Blocked(format!("waits for its program, which cannot start yet: {cause}")))
+                }
+                None => Err(JobError::new(RetryPolicy::Never, Code::E0303, format!("component `{name}` cannot start: {cause}"))),
+            };
+        }
+        // Linked components may not serve yet, so the image that the check has made is discarded.
+        if !assigned.links.is_empty() && !slot.keeps_running() {
+            slot = programs.start(assigned.clone(), secrets).await?;
+        }
+    }
+    programs.preload(&slot).await;
+    Ok(JobOutput::Started(slot))
+}
+
+/// The program's own error, and how it ended. The text becomes part of the replicated state, so the values of `secrets` are removed.
+fn describe(failure: &StartFailure, secrets: &[&str]) -> String {
+    let parts = secrets.iter().flat_map(|value| value.lines()).map(str::trim);
+    let mut parts: Vec<&str> = parts.filter(|part| part.len() >= REDACTED_BYTES_MIN).collect();
+    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+    let redact = |line: &str| parts.iter().fold(line.to_owned(), |line, part| line.replace(*part, "***")).replace(char::is_control, " ");
+    let end = match &failure.error {
+        SandboxError::Exit { code } => format!("exit code {code}"),
+        SandboxError::Timeout { .. } => "not ready within `resources.timeout`".to_owned(),
+        SandboxError::CpuTime { .. } => "out of CPU time; raise `resources.cpuTime`".to_owned(),
+        SandboxError::Memory { .. } => "out of memory; raise `resources.memory`".to_owned(),
+        error => redact(&error.to_string()),
+    };
+    let mut lines: Vec<String> = failure.output.iter().map(|line| redact(line)).collect();
+    while lines.len() > 1 && lines.join("; ").len() > OUTPUT_BYTES_MAX {
+        lines.remove(0);
+    }
+    let output = lines.join("; ");
+    if output.is_empty() { end } else { format!("{} ({end})", &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)]) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_keeps_the_last_line_and_no_secret() {
+        let check = |output: &[&str], expected: &str| {
+            let output = output.iter().map(|line| (*line).to_owned()).collect();
+            let failure = StartFailure { error: SandboxError::Exit { code: 1 }, output, unreachable: None, is_certain: true };
+            assert_eq!(describe(&failure, &["1", "shop", "pg://shop:word@db\n"]), expected);
+        };
+        check(&[], "exit code 1");
+        check(&["1 error", "invalid URL pg://shop:word@db"], "1 error; invalid URL *** (exit code 1)");
+        check(&[&"warning ".repeat(30), "no key"], "no key (exit code 1)");
+        check(&[&"€".repeat(100)], &format!("{} (exit code 1)", "€".repeat(66)));
+    }
+}
