@@ -30,7 +30,7 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
     // Go looks up the files of an overlay by the path that it sees.
     let directory = directory.canonicalize().with_context(|| format!("reading {}", entry.display()))?;
     let go = Installation::for_package(&directory)?;
-    let uses_os = packages::check(&go, &target, entry)?;
+    let uses_os = packages::check(&go, &target, entry, progress)?;
     let mut overlay = Overlay::prepare(&go, progress)?;
 
     let scratch = tempfile::tempdir().context("making a temporary directory")?;

@@ -17,7 +17,7 @@ impl Language {
     pub fn of_entry(project: &Path, entry: &Path) -> Self {
         let path = project.join(entry);
         let names_application = entry.to_string_lossy().contains(':') && !path.exists();
-        if has_extension(entry, "py") || names_application {
+        if has_extension(entry, "py") || names_application || path.join("__init__.py").is_file() {
             return Self::Python;
         }
         let has_go_files = fs::read_dir(path).into_iter().flatten().flatten().any(|file| has_extension(&file.path(), "go"));
@@ -50,11 +50,14 @@ mod tests {
         let project = tempfile::tempdir().unwrap();
         fs::write(project.path().join("main.go"), "").unwrap();
         fs::write(project.path().join("a:b.js"), "").unwrap();
+        fs::create_dir(project.path().join("shop")).unwrap();
+        fs::write(project.path().join("shop/__init__.py"), "").unwrap();
         for (entry, expected) in [
             (".", Language::Go),
             ("main.go", Language::Go),
             ("src/app.py", Language::Python),
             ("shop.wsgi:application", Language::Python),
+            ("shop", Language::Python),
             ("a:b.js", Language::Javascript),
             ("bin/www", Language::Javascript),
         ] {

@@ -7,7 +7,7 @@ type Part = Uint8Array | number[];
 
 const MODULE_HEADER = [0, 0x61, 0x73, 0x6d, 1, 0, 0, 0];
 const CORE = { import: 2, memory: 5, export: 7, data: 11, dataCount: 12 };
-const COMPONENT = { custom: 0, module: 1, instance: 2, alias: 6 };
+const COMPONENT = { custom: 0, module: 1, instance: 2, alias: 6, export: 11 };
 const MEMORY_KIND = 2;
 const INSTANCE_SORT = 0x12;
 export const PAGE_BYTES = 1 << 16;
@@ -75,8 +75,17 @@ export function withImage(component: Uint8Array, memory: Uint8Array, preload: bo
     [COMPONENT.module, image(memory, preload)],
     [COMPONENT.instance, firstModuleAlone],
     ...shifted,
+    [COMPONENT.export, lifecycleMarker(sections)],
     [COMPONENT.custom, producers],
   ]);
+}
+
+/** Tells a node that the program answers wake requests. Only the name matters, so it is a second name of an exported function. */
+function lifecycleMarker(sections: Section[]): Buffer {
+  const exports = join(...sections.filter(([id]) => id === COMPONENT.export).map(([, content]) => content));
+  const known = name("shoal-memory");
+  const item = new Cursor(exports.subarray(exports.indexOf(known) + known.length));
+  return join([1, 0], name("shoal-lifecycle"), item.take(1), number(item.number()), [0]);
 }
 
 /** With one segment, which a node maps copy-on-write. A second name of the memory asks the node to preload the program. */

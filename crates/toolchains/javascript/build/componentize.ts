@@ -5,11 +5,13 @@ import { bundle, inSandbox } from "./bundle.ts";
 import { install, run } from "./dependencies.ts";
 import { BASE_IMAGE, Engine } from "./engine.ts";
 import { intlAssets } from "./locales.ts";
+import { warnOfUnsupported } from "./unsupported.ts";
 
 /** The arguments of the command. */
 type Order = { entry: string; to: string; script: string | null; locales: string[]; preload: boolean };
 
 async function componentize({ entry, to, script, locales, preload }: Order): Promise<void> {
+  warnOfUnsupported();
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
   const { code, isStrict, files, lines, ownSources } = await bundle(entry);

@@ -26,6 +26,9 @@ const STACK_BYTES_MAX = 960 << 10;
 /** A socket that never falls silent must not hold up requests. */
 const CATCH_UP_ROUNDS_MAX = 10;
 
+/** The node sends this method to start the program and to keep it running. */
+const WAKE_METHOD = "SHOAL-WAKE";
+
 const ready = Promise.withResolvers<Handler>();
 let handler: Handler | undefined;
 let catchingUp: Promise<Handler> | undefined;
@@ -56,15 +59,16 @@ async function runProgram(): Promise<void> {
   hasStarted = true;
   host.limitStack(STACK_BYTES_MAX);
   beginProcess();
+  loop.keepsRunning = !!process.env.SHOAL_KEEP_RUNNING;
   await host.program(requireBuiltin, (exports) => {
     entry = exports;
   });
 }
 
 function use(found: Handler): void {
-  handler = found;
+  handler = (exchange) => (exchange.head.method === WAKE_METHOD ? exchange.respond(204, [], "") : found(exchange));
   loop.onEmpty = undefined;
-  ready.resolve(found);
+  ready.resolve(handler);
 }
 
 function startService(): void {

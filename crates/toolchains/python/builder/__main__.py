@@ -13,6 +13,7 @@ import imports
 import native
 import project
 import requirements
+import unsupported
 from errors import BuildError
 
 # Above this a build names the largest files, since each sandbox counts them as memory.
@@ -26,6 +27,8 @@ def componentize(entry_text: str, target: Path, preloads: bool) -> None:
     for line in project.summary(left_out):
         print(line, file=sys.stderr)
     packages = dependencies.installed(Path.cwd(), Path(entry["file"].removeprefix("/app/")).parent)
+    for line in unsupported.warnings(packages.modules):
+        print(line, file=sys.stderr)
     versions, reasons = dependencies.native_support(packages)
     own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out, "native": reasons})
     standard = archive.Layer.load(engine.STANDARD_LIBRARY)

@@ -5,7 +5,7 @@ import struct
 
 PAGE_BYTES = 1 << 16
 HEADER_BYTES = 8
-CORE_MODULE = 1
+CORE_MODULE, COMPONENT_EXPORT = 1, 11
 MEMORY, EXPORT, CODE, DATA, DATA_COUNT = 5, 7, 10, 11, 12
 I32_CONST, END = b"\x41", b"\x0b"
 
@@ -56,7 +56,14 @@ def with_archive(component: bytes, place: int, archive: bytes, preloads: bool) -
     sections = read_sections(component)
     position = next(at for at, (kind, body) in enumerate(sections) if kind == CORE_MODULE and MEMORY in dict(read_sections(body)))
     sections[position] = CORE_MODULE, grown(sections[position][1], place, archive, preloads)
-    return write_sections(component, sections)
+    return write_sections(component, [*sections, lifecycle_marker(sections)])
+
+
+def lifecycle_marker(sections: list[Section]) -> Section:
+    """Tells a node that the program answers wake requests. Only the name matters, so it is a second name of an exported function."""
+    exports = b"".join(body for kind, body in sections if kind == COMPONENT_EXPORT)
+    item = io.BytesIO(exports.partition(name("shoal-prepare"))[2])
+    return COMPONENT_EXPORT, vector([b"\0" + name("shoal-lifecycle") + item.read(1) + number(read_number(item)) + b"\0"])
 
 
 def grown(module: bytes, place: int, archive: bytes, preloads: bool) -> bytes:

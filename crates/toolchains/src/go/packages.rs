@@ -6,7 +6,18 @@ use anyhow::Context as _;
 use serde::Deserialize;
 
 use super::installation::Installation;
-use crate::error::Error;
+use crate::{error::Error, progress::Progress};
+
+const WEBSOCKETS: &str =
+    "cannot accept WebSockets in a sandbox; set `websocket: true` on the route, or run the program behind an `upstream`";
+
+/// Packages that compile, but fail at their usual purpose.
+const UNSUPPORTED: [(&str, &str); 4] = [
+    ("github.com/gorilla/websocket", WEBSOCKETS),
+    ("github.com/coder/websocket", WEBSOCKETS),
+    ("nhooyr.io/websocket", WEBSOCKETS),
+    ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
+];
 
 /// What `go list` says.
 #[derive(Default, Deserialize)]
@@ -20,18 +31,21 @@ struct Package {
 }
 
 /// Returns whether the program uses package os.
-pub fn check(go: &Installation, target: &Path, entry: &Path) -> Result<bool, Error> {
+pub fn check(go: &Installation, target: &Path, entry: &Path, progress: Progress<'_>) -> Result<bool, Error> {
     let with_cgo = list(go, target, "1")?;
     if let Some(Package { name, .. }) = with_cgo.last().filter(|last| !["main", ""].contains(&last.name.as_str())) {
         let message = format!("{} is the package `{name}`, not a program", entry.display());
         return Err(Error::usage(message, "name the directory of a main package: shoal componentize ./cmd/api"));
+    }
+    for (name, problem) in UNSUPPORTED.iter().filter(|(name, _)| with_cgo.iter().any(|package| package.import_path == *name)) {
+        progress(&format!("warning: {name} {problem}"));
     }
     // Without cgo Go leaves out the files that use it, in silence. That is right only if others take their place.
     for package in with_cgo.iter().filter(|package| !package.standard && !package.cgo_files.is_empty()) {
         let without = list(go, Path::new(if package.name == "main" { "." } else { &package.import_path }), "0")?;
         if without.last().is_none_or(|pure| pure.go_files.iter().all(|file| package.go_files.contains(file))) {
             let message = format!("the package {} uses cgo, which no sandbox can run", package.import_path);
-            return Err(Error::new(message, "replace it by a package of pure Go"));
+            return Err(Error::new(message, "replace it with a pure Go package"));
         }
     }
     Ok(with_cgo.iter().any(|package| package.import_path == "os"))

@@ -31,6 +31,8 @@ interface Operation {
 export const loop = {
   isJob: false,
   isResting: false,
+  /** `reuse.keepRunning`: the node sends wake requests, and the loop does not rest between them. */
+  keepsRunning: false,
   /** Set when a socket has read or is closing. */
   hasNews: false,
   watchers: new Set<Watcher>(),
@@ -211,7 +213,7 @@ function restTime(now: number): number {
   if (Number.isNaN(releasedAt)) releasedAt = now;
   if (loop.isJob || holdCount > 0 || workCount > 0) return Infinity;
   const limit = releasedAt + AFTER_REQUESTS_MS_MAX;
-  return isEmpty(limit) ? 0 : limit;
+  return !loop.keepsRunning && isEmpty(limit) ? 0 : limit;
 }
 
 /** Sets the one alarm of the engine, or rests. */
@@ -244,7 +246,7 @@ function rest(): void {
   for (const watcher of loop.watchers) watcher.rest();
   if (hasWarnedOfTimer || !timers.some((timer) => timer.hasRef())) return;
   hasWarnedOfTimer = true;
-  host.print(2, "a timer waits for the next request, and ends with its sandbox; use a cron trigger or a Queue for work that must happen\n");
+  host.print(2, "warning: timers are suspended until the next request; to keep them running, set `reuse.keepRunning`\n");
 }
 
 host.completed = (id, error, value) => {

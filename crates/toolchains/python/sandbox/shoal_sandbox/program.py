@@ -20,7 +20,7 @@ from .files import modules
 from .files.tree import disk
 from .patching import after_import, replace
 from .serve import asgi, wsgi
-from .serve.exchange import Exchange
+from .serve.exchange import WAKE_METHOD, Exchange
 from .warmup import warm_up
 
 # What gunicorn and `flask run` look for.
@@ -102,7 +102,13 @@ class App:
         """Runs once in each sandbox, so the connections that an ASGI lifespan opens are never in an image."""
         if self.is_suspended:
             fork.after_in_child()
-        return asgi.Server(self.application, self.loop).call if self.is_asgi else functools.partial(wsgi.call, self.application)
+        return asgi.Server(self.application, self.loop).call if self.is_asgi else self.call_wsgi
+
+    def call_wsgi(self, exchange: Exchange) -> None:
+        if exchange.method == WAKE_METHOD:
+            exchange.answer_wake()
+        else:
+            wsgi.call(self.application, exchange)
 
 
 def run(entry: Entry) -> NoReturn:

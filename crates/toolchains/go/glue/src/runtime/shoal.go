@@ -37,3 +37,6 @@ func ShoalMain() {
 
 // ShoalExit ends the program.
 func ShoalExit(code int32) { exit(code) }
+
+// ShoalKeepsRunning reports whether the node keeps waking the program between requests.
+func ShoalKeepsRunning() bool { return gogetenv("SHOAL_KEEP_RUNNING") != "" }

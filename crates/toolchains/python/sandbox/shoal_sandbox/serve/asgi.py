@@ -1,14 +1,15 @@
-"""Calls an application of ASGI 3, as uvicorn does. Its loop runs while the sandbox has a request."""
+"""Calls an application of ASGI 3, as uvicorn does. Its loop runs while the sandbox has a request, or is woken by the node."""
 
 import asyncio
 import contextvars
 import inspect
+import os
 import sys
 from typing import Any
 from urllib.parse import unquote
 
 from ..net.channels import Channel, channels, numbers
-from .exchange import Exchange
+from .exchange import WAKE_METHOD, Exchange
 
 type Message = dict[str, Any]
 
@@ -17,6 +18,9 @@ AFTER_RESPONSE_SECONDS = 10
 
 # How many rounds a loop gets before a request, for what has become due while it rested.
 CATCH_UP_ROUNDS = 16
+
+# The node wakes a sandbox with `reuse.keepRunning` at least this often.
+WAKE_SECONDS_MAX = 1.0
 
 # Version 2.4 tells frameworks that `send` fails once the client has left.
 VERSIONS = {"version": "3.0", "spec_version": "2.4"}
@@ -125,6 +129,9 @@ class Server:
         self.loop = loop
         self.state: dict[str, Any] = {}
         self.lifespan: asyncio.Task[None] | None = None
+        self.keeps_running = "SHOAL_KEEP_RUNNING" in os.environ
+        self.warns_of_timers = not self.keeps_running
+        self.active_at = loop.time()
         loop.run_until_complete(self.start())
 
     async def start(self) -> None:
@@ -150,6 +157,36 @@ class Server:
             raise RuntimeError(f"the application has failed to start: {started.result().get('message', '')}")
 
     def call(self, exchange: Exchange) -> None:
+        if exchange.method == WAKE_METHOD:
+            exchange.answer_wake(self.wake())
+        else:
+            self.serve(exchange)
+        if self.warns_of_timers and self.next_timer() is not None:
+            self.warns_of_timers = False
+            print("warning: tasks are suspended until the next request; to keep them running, set `reuse.keepRunning`", file=sys.stderr)
+
+    def next_timer(self) -> float | None:
+        loop: Any = self.loop
+        return min((timer.when() for timer in loop._scheduled if not timer.cancelled()), default=None)
+
+    def seconds_until_work(self) -> float:
+        loop: Any = self.loop
+        if loop._ready or getattr(loop, "_work", None) or loop._selector.select(0):
+            return 0
+        due = self.next_timer()
+        return WAKE_SECONDS_MAX if due is None else min(max(due - self.loop.time(), 0), WAKE_SECONDS_MAX)
+
+    def wake(self) -> float:
+        """Runs what is due, and returns the seconds until the next call. Waiting here would keep requests out of the sandbox."""
+        loop: Any = self.loop
+        if self.seconds_until_work() == 0:
+            self.catch_up()
+            self.active_at = self.loop.time()
+        # Sockets are polled, at an interval that doubles while they are silent.
+        poll_in = self.loop.time() - self.active_at if loop._selector.get_map() else WAKE_SECONDS_MAX
+        return min(self.seconds_until_work(), poll_in)
+
+    def serve(self, exchange: Exchange) -> None:
         self.catch_up()
         request = Request(exchange)
         task = self.loop.create_task(self.answer(request))
@@ -181,7 +218,7 @@ class Server:
                 raise RuntimeError("the application has returned without finishing its response")
         finally:
             exchange.fail_if_unanswered()
-            if exchange.is_finished and self.tasks_of(request):
+            if exchange.is_finished and not self.keeps_running and self.tasks_of(request):
                 await self.finish_tasks(request)
 
     def tasks_of(self, request: Request) -> list[asyncio.Task[Any]]:
@@ -193,5 +230,5 @@ class Server:
             await asyncio.wait(tasks, timeout=deadline - self.loop.time())
         for task in tasks:
             name = getattr(task.get_coro(), "__qualname__", task.get_name())
-            advice = "start lasting tasks in the lifespan, and hand long work to a Queue"
+            advice = "set `reuse.keepRunning`, or hand long work to a Queue"
             print(f"warning: the task `{name}` has kept its sandbox for {AFTER_RESPONSE_SECONDS} s, and rests; {advice}", file=sys.stderr)

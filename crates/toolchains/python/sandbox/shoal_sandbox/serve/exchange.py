@@ -10,6 +10,9 @@ from ..net.channels import close_all, drop
 
 FAILURE = b"Internal Server Error"
 
+# The node sends this method to start the program and to keep it running.
+WAKE_METHOD = "SHOAL-WAKE"
+
 
 class Exchange:
     def __init__(self, request: wasi.IncomingRequest, answer: wasi.ResponseOutparam) -> None:
@@ -56,6 +59,10 @@ class Exchange:
         body, self.outgoing, self.is_finished = self.outgoing, None, True
         if body:
             body.finish()
+
+    def answer_wake(self, next_in_seconds: float | None = None) -> None:
+        self.start(204, [] if next_in_seconds is None else [("shoal-wake-after", b"%d" % (next_in_seconds * 1000 + 1))])
+        self.finish()
 
     def fail_if_unanswered(self) -> None:
         if not self.has_answered:

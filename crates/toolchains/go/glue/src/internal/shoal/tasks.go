@@ -37,6 +37,7 @@ var (
 	// When the last request was answered.
 	finishedAt int64
 	settling   []chan struct{}
+	hasWarned  bool
 )
 
 func newTask() *task {
@@ -133,6 +134,10 @@ func (t *task) exit(due int64) {
 	var heir *task
 	if len(tasks) > 0 {
 		heir = tasks[len(tasks)-1]
+	}
+	if heir == nil && due != 0 && !hasWarned && !runtime.ShoalKeepsRunning() {
+		hasWarned = true
+		print("warning: timers and goroutines are suspended until the next request; to keep them running, set `reuse.keepRunning`\n")
 	}
 	heir.inherit(t)
 	if heir != nil && (heir.isDone || !hasAlarmFor(due)) {

@@ -19,6 +19,9 @@ import (
 
 var errShoalNoResponse = errors.New("the server has closed the connection without a response, as after a panic or a WriteTimeout")
 
+// The node sends this method to start the program and to keep it running.
+const shoalWakeMethod = "SHOAL-WAKE"
+
 type shoalBuffer [32 << 10]byte
 
 var shoalBuffers = sync.Pool{New: func() any { return new(shoalBuffer) }}
@@ -51,6 +54,9 @@ func shoalDeliver(exchange *shoal.Exchange, request *shoalRequest, client *net.T
 	if err != nil {
 		return err
 	}
+	if request.Method == shoalWakeMethod {
+		return shoalAnswerWake(exchange, request)
+	}
 	if acceptor, isDirect := shoalAcceptors[listener.Addr()]; isDirect && request.hasPath() {
 		direct := &shoalDirect{exchange: exchange, request: request}
 		connection, err := listener.Wrap(direct, client)
@@ -65,6 +71,19 @@ func shoalDeliver(exchange *shoal.Exchange, request *shoalRequest, client *net.T
 	}
 	go shoalWriteRequest(connection, request)
 	shoalRelay(exchange, connection, request.Method)
+	request.body.Close()
+	exchange.Release()
+	return nil
+}
+
+// shoalAnswerWake tells the node that the program listens.
+func shoalAnswerWake(exchange *shoal.Exchange, request *shoalRequest) error {
+	outgoing, err := exchange.Respond(StatusNoContent, nil, 0)
+	if err != nil {
+		return err
+	}
+	exchange.Go(func() { outgoing.AwaitSent() })
+	outgoing.Finish(nil)
 	request.body.Close()
 	exchange.Release()
 	return nil

@@ -1,0 +1,23 @@
+"""Packages that install, but are known not to work in a sandbox."""
+
+from collections.abc import Container
+
+UPSTREAM = "run the program behind an `upstream`"
+LIBPQ = f"needs libpq, which a sandbox does not have; use pg8000, or {UPSTREAM}"
+GREENLETS = f"needs greenlets, which a sandbox does not have; use asyncio, or {UPSTREAM}"
+PROCESSES = f"needs child processes, which a sandbox does not have; {UPSTREAM}"
+
+PROBLEMS = {
+    "psycopg": LIBPQ,
+    "psycopg2": LIBPQ,
+    "gevent": GREENLETS,
+    "eventlet": GREENLETS,
+    "playwright": PROCESSES,
+    "prisma": PROCESSES,
+    "sentry_sdk": f"sends events from a thread, which a sandbox does not have, so they are lost; use `shoal logs`, or {UPSTREAM}",
+}
+
+
+def warnings(files: Container[str]) -> list[str]:
+    """`files` has the paths of the installed modules in the sandbox."""
+    return [f"warning: {name} {problem}" for name, problem in PROBLEMS.items() if f"/packages/{name}/__init__.py" in files]
