@@ -1,15 +1,14 @@
 apiVersion: shoal.dev/v1
 kind: App
 metadata: {{name: "{name}"}}
-spec:
+spec:{rollout}
   components:
     web:
       source: ./app.wasm
       build:
         command: {command}
         watch: {watch}
-      # Like a process, a sandbox answers many requests and keeps its connections.
-      reuse: {{mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}}
-      # What the program reads while it runs. For it this directory is /app.
+      {reuse}
+      # The files that the program reads at run time. Its working directory is /app.
       files: [{files}]
       routes: [{{host: {name}.localhost}}]

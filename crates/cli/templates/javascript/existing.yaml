@@ -1,17 +1,15 @@
 apiVersion: shoal.dev/v1
 kind: App
 metadata: {{name: "{name}"}}
-spec:
+spec:{rollout}
   components:
     web:
       source: ./app.wasm
       build:
-        # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
         command: {command}
         watch: {watch}
-      # Like a process of Node.js, a sandbox answers many requests and keeps its connections.
-      reuse: {{mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}}
-      # What the program reads while it runs. For it this directory is /app.
+      {reuse}
+      # The files that the program reads at run time. Its working directory is /app.
       files: [{files}]
       env: {{NODE_ENV: production{settings}}}
       routes: [{{host: {name}.localhost}}]

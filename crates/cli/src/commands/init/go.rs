@@ -4,8 +4,12 @@ use std::{fs, path::Path};
 
 use model::id::Name;
 use serde_json::json;
+use toolchains::Language;
 
-use super::project::shell_word;
+use super::{
+    project::{names_in, shell_word},
+    single_process,
+};
 use crate::failure::Failure;
 
 /// What programs read while they run, unless they embed it.
@@ -17,7 +21,7 @@ const OUTPUTS: [&str; 4] = ["bin", "dist", "node_modules", "tmp"];
 /// Which of several programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
     let is_source = |name: &String| {
         let is_code = directory.join(name).is_dir() || name.ends_with(".go") || name == "go.mod";
@@ -27,6 +31,8 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<
     Ok(format!(
         include_str!("../../../templates/go/existing.yaml"),
         name = name,
+        rollout = single_process::rollout(evidence),
+        reuse = single_process::settings(Language::Go, evidence),
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
         watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
@@ -55,13 +61,6 @@ fn is_main_package(directory: &Path) -> bool {
     let mut texts = sources.filter_map(|name| fs::read_to_string(directory.join(name)).ok());
     let is_clause = |line: &str| line.split_whitespace().take(2).eq(["package", "main"]);
     texts.any(|text| text.lines().any(is_clause) && !text.contains("//go:build ignore"))
-}
-
-fn names_in(directory: &Path) -> Vec<String> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    names.sort();
-    names
 }
 
 #[cfg(test)]

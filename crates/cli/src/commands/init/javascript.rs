@@ -5,12 +5,17 @@ use std::{fs, path::Path};
 use anyhow::Context as _;
 use model::id::Name;
 use serde_json::{Value, json};
+use toolchains::Language;
 
-use super::project::shell_word;
+use super::{
+    project::{self, shell_word},
+    single_process,
+};
 use crate::failure::Failure;
 
 const EXTENSIONS: [&str; 6] = ["ts", "js", "mts", "mjs", "cjs", "tsx"];
-const USUAL_ENTRIES: [&str; 7] = ["src/server", "src/main", "src/index", "src/app", "server", "index", "app"];
+const USUAL_ENTRIES: [&str; 9] = ["src/server", "src/main", "src/index", "src/app", "server", "index", "app", "main", "bin/www"];
+const START_SCRIPTS: [&str; 2] = ["start:prod", "start"];
 
 /// What programs read while they run.
 const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migrations", "drizzle"];
@@ -18,15 +23,14 @@ const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migra
 /// What builds and tests write.
 const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
     let is_svelte = ["dependencies", "devDependencies"].iter().any(|list| package[list]["@sveltejs/adapter-node"].is_string());
     let entry = entry.or_else(|| is_svelte.then(|| "build/index.js".to_owned())).or_else(|| find_entry(directory, &package));
-    let entry =
-        entry.ok_or_else(|| Failure::usage("package.json names no file that starts a server", "name it: shoal init src/server.js"))?;
-    let word = shell_word(&entry);
-    let command = json!(format!("shoal componentize {word}{} --preload", if is_built(&entry, &package) { " --run build" } else { "" }));
+    let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
+    let (word, preload) = (shell_word(&entry), single_process::preload_flag(evidence));
+    let command = json!(format!("shoal componentize {word}{}{preload}", if is_built(&entry, &package) { " --run build" } else { "" }));
     let files = if is_svelte { vec!["build"] } else { USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect() };
     let watch = json!(sources(directory, &files).context("listing the project")?);
     let files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", ");
@@ -35,6 +39,8 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<
     Ok(format!(
         include_str!("../../../templates/javascript/existing.yaml"),
         name = name,
+        rollout = single_process::rollout(evidence),
+        reuse = single_process::settings(Language::Javascript, evidence),
         command = command,
         watch = watch,
         files = files,
@@ -42,14 +48,72 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<
     ))
 }
 
+/// Prefers what a start script runs, then a file that listens: `main` often names a module that only exports the application.
 fn find_entry(directory: &Path, package: &Value) -> Option<String> {
-    let started =
-        package["scripts"]["start"].as_str().unwrap_or_default().split_whitespace().rev().filter(|word| !word.starts_with(['-', '/']));
-    let mut named = started.chain(package["main"].as_str()).chain(USUAL_ENTRIES).map(|path| path.trim_start_matches("./"));
-    named.find_map(|path| {
-        let mut files = [path.to_owned()].into_iter().chain(EXTENSIONS.map(|extension| format!("{path}.{extension}")));
+    let resolve = |path: &str| {
+        let path = path.trim_start_matches("./");
+        let with_extension =
+            [path.to_owned(), format!("{path}/index")].into_iter().flat_map(|stem| EXTENSIONS.map(|end| format!("{stem}.{end}")));
+        let mut files = [path.to_owned()].into_iter().chain(with_extension).filter(|file| is_script(file));
         files.find(|file| is_built(file, package) || directory.join(file).is_file())
-    })
+    };
+    if let Some(started) = START_SCRIPTS.iter().flat_map(|script| started_by(script, directory, package)).find_map(|path| resolve(&path)) {
+        return Some(started);
+    }
+    let usual: Vec<String> = package["main"].as_str().into_iter().chain(USUAL_ENTRIES).filter_map(resolve).collect();
+    let listens = |text: &str| [".listen(", " serve(", "\nserve("].iter().any(|call| text.contains(call));
+    let is_server = |file: &&String| is_built(file, package) || fs::read_to_string(directory.join(file)).is_ok_and(|text| listens(&text));
+    if let Some(server) = usual.iter().find(is_server) {
+        return Some(server.clone());
+    }
+    let mut servers = project::sources(directory, Language::Javascript);
+    servers.retain(|source| listens(&source.text));
+    match &servers[..] {
+        [] => usual.into_iter().next(),
+        [only] if usual.is_empty() => Some(only.path.clone()),
+        // The usual entry may import the file that listens, or be imported by it.
+        _ => None,
+    }
+}
+
+/// The words of an npm script that may name its entry, the most likely first.
+fn started_by(script: &str, directory: &Path, package: &Value) -> Vec<String> {
+    let command_of = |script: &str| package["scripts"][script].as_str().unwrap_or_default();
+    let command = command_of(script);
+    let command = command.rsplit("&&").next().unwrap_or_default().trim();
+    let command = ["npm run ", "pnpm run ", "yarn run ", "pnpm ", "yarn "]
+        .iter()
+        .find_map(|run| command.strip_prefix(run))
+        .map(command_of)
+        .filter(|named| !named.is_empty())
+        .unwrap_or(command);
+    if command.ends_with(" .") {
+        return vec![package["main"].as_str().unwrap_or("index").to_owned()];
+    }
+    if command.contains("nest start") {
+        return vec!["dist/main".to_owned()];
+    }
+    let words = command
+        .split_whitespace()
+        .rev()
+        .map(|word| word.trim_matches(['"', '\'']))
+        .filter(|word| !word.starts_with(['-', '/']) && !["", "."].contains(word));
+    let entry_of = |word: &str| {
+        let is_process_file = command.contains("pm2") && (word.contains(".config.") || !is_script(word));
+        if is_process_file { pm2_script(&fs::read_to_string(directory.join(word)).ok()?) } else { Some(word.to_owned()) }
+    };
+    words.filter_map(entry_of).collect()
+}
+
+/// The first `script` of a pm2 process file in JSON, YAML or JavaScript.
+fn pm2_script(text: &str) -> Option<String> {
+    let words = text.split(|letter: char| letter.is_whitespace() || "\"':,{}".contains(letter)).filter(|word| !word.is_empty());
+    words.skip_while(|word| *word != "script").nth(1).map(str::to_owned)
+}
+
+fn is_script(file: &str) -> bool {
+    let name = file.rsplit('/').next().unwrap_or_default();
+    name.rsplit_once('.').is_none_or(|(_, extension)| extension == "jsx" || EXTENSIONS.contains(&extension))
 }
 
 fn is_built(entry: &str, package: &Value) -> bool {
@@ -80,10 +144,16 @@ mod tests {
         let project = tempfile::tempdir().unwrap();
         for path in files.iter().chain(&["package.json"]).map(|file| project.path().join(file)) {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, package).unwrap();
+            let text = match path.file_name().unwrap().to_str().unwrap() {
+                "package.json" => package,
+                "ecosystem.config.js" => "module.exports = {apps: [{name: 'a', script: './lib/run.js'}]}",
+                "www" | "http.js" => "app.listen(3000)",
+                _ => "",
+            };
+            fs::write(path, text).unwrap();
         }
         let path = project.path().join("app.yaml");
-        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None).ok()?).unwrap();
+        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None, None).ok()?).unwrap();
         let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
         let build = documents.apps[0].app.spec.components.values().next()?.build.as_ref()?;
         Some(build.command.strip_prefix("shoal componentize ")?.strip_suffix(" --preload")?.to_owned())
@@ -101,6 +171,15 @@ mod tests {
             ("\u{feff}{\"main\": \"gone.js\"}", &["src/index.ts"], Some("src/index.ts")),
             (r#"{"main": "my app;.js"}"#, &["my app;.js"], Some("'my app;.js'")),
             ("{}", &[], None),
+            (r#"{"main": "a.js", "scripts": {"start": "node ."}}"#, &["a.js", "bin/www"], Some("a.js")),
+            (r#"{"scripts": {"start": "pnpm exec tsx api.ts"}}"#, &["api.ts"], Some("api.ts")),
+            (r#"{"main": "a.js", "scripts": {"start": "pm2 start all.json"}}"#, &["all.json", "a.js"], Some("a.js")),
+            (r#"{"scripts": {"start": "pm2 start ecosystem.config.js"}}"#, &["ecosystem.config.js", "lib/run.js"], Some("lib/run.js")),
+            (r#"{"scripts": {"start": "nest start", "build": "nest build"}}"#, &["src/main.ts"], Some("dist/main --run build")),
+            (r#"{"scripts": {"start": "npm run serve", "serve": "node api"}}"#, &["api/index.js"], Some("api/index.js")),
+            (r#"{"main": "app.js"}"#, &["app.js", "bin/www"], Some("bin/www")),
+            ("{}", &["lib/http.js", "test/http.js"], Some("lib/http.js")),
+            ("{}", &["lib/http.js", "app.js"], None),
         ] {
             assert_eq!(command(package, files).as_deref(), expected, "{package}");
         }

@@ -4,6 +4,7 @@ mod go;
 mod javascript;
 mod project;
 mod python;
+mod single_process;
 
 use std::{fs, io::Write as _, path::Path};
 
@@ -22,7 +23,7 @@ const MANIFEST: &str = "app.yaml";
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// What starts the server, as for `shoal componentize`; by default it is looked for.
+    /// The entry point of the server, as for `shoal componentize`; by default it is detected automatically.
     #[arg(value_name = "ENTRY")]
     entry: Option<String>,
     /// The app, and its host NAME.localhost; by default the name of the directory.
@@ -33,9 +34,13 @@ pub struct InitArgs {
 pub fn run(args: &InitArgs, session: &Session) -> Outcome {
     let directory = std::env::current_dir().context("reading the working directory")?;
     if Path::new(MANIFEST).symlink_metadata().is_ok() {
-        return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), "move it away to get a new one"));
+        return Err(Failure::new(
+            Exit::Error,
+            format!("{MANIFEST} exists, so nothing was written"),
+            "rename or remove it, and run `shoal init` again",
+        ));
     }
-    create(MANIFEST, &schema::with_editor_comment(&manifest(&directory, args)?))?;
+    create(MANIFEST, &schema::with_editor_comment(&manifest(&directory, args, session)?))?;
     if Path::new(schema::PROJECT_FILE).symlink_metadata().is_err() {
         create(schema::PROJECT_FILE, &schema::text())?;
     }
@@ -50,21 +55,26 @@ fn create(path: &str, text: &str) -> anyhow::Result<()> {
     fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {path}"))
 }
 
-fn manifest(directory: &Path, args: &InitArgs) -> Result<String, Failure> {
+fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<String, Failure> {
     let language = match &args.entry {
         Some(entry) => Language::of_entry(directory, Path::new(entry)),
         None => Language::of_project(directory),
     };
     if language == Language::Javascript && !directory.join("package.json").exists() {
-        let help = "run this in a project of Node.js, Python or Go, or start one with `shoal new`";
+        let help = "run this command in a Node.js, Python or Go project, or create a project with `shoal new`";
         return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml or go.mod", help));
     }
     let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
     let name = args.name.clone().or_else(|| own_name.parse().ok());
-    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is no name for an app"), "choose one with --name"))?;
-    match language {
-        Language::Go => go::manifest(directory, &name, args.entry.clone()),
-        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone()),
-        Language::Python => python::manifest(directory, &name, args.entry.clone()),
+    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))?;
+    let evidence = single_process::evidence(directory, language);
+    let text = match language {
+        Language::Go => go::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
+        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
+        Language::Python => python::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
+    }?;
+    if let Some(evidence) = evidence {
+        session.terminal.hint(format!("{evidence}, so the program gets one long-lived sandbox; {MANIFEST} explains how to scale out"));
     }
+    Ok(text)
 }

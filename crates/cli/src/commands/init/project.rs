@@ -1,5 +1,80 @@
 //! What the languages share in reading a project.
 
+use std::{
+    collections::VecDeque,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use toolchains::Language;
+
+/// Directories with dependencies, build outputs, tests, tools and code for browsers.
+const SKIPPED: [&str; 18] = [
+    "node_modules",
+    "vendor",
+    "build",
+    "dist",
+    "out",
+    "coverage",
+    "test",
+    "tests",
+    "__tests__",
+    "testdata",
+    "examples",
+    "docs",
+    "scripts",
+    "public",
+    "static",
+    "assets",
+    "frontend",
+    "migrations",
+];
+
+/// Larger files are generated.
+const SOURCE_BYTES_MAX: u64 = 256 << 10;
+
+/// Bounds the time and memory for a huge repository.
+const SOURCES_MAX: usize = 5_000;
+
+/// A source file of the server.
+pub struct Source {
+    /// Relative to the project.
+    pub path: String,
+    pub text: String,
+}
+
+/// The source files in `language`, from the top of the project downward. Links are not followed.
+pub fn sources(project: &Path, language: Language) -> Vec<Source> {
+    let extensions: &[&str] = match language {
+        Language::Go => &[".go"],
+        Language::Javascript => &[".js", ".ts", ".mjs", ".mts", ".cjs"],
+        Language::Python => &[".py"],
+    };
+    let (mut found, mut directories) = (Vec::new(), VecDeque::from([PathBuf::new()]));
+    while let Some(directory) = directories.pop_front().filter(|_| found.len() < SOURCES_MAX) {
+        for name in names_in(&project.join(&directory)).into_iter().filter(|name| !name.starts_with('.')) {
+            let path = directory.join(&name);
+            let absolute = project.join(&path);
+            let Ok(metadata) = absolute.symlink_metadata() else { continue };
+            let is_test = name.split(['.', '_']).any(|part| ["test", "tests", "conftest", "spec"].contains(&part));
+            let is_source = extensions.iter().any(|extension| name.ends_with(extension)) && !is_test;
+            if metadata.is_dir() && !SKIPPED.contains(&name.as_str()) && !absolute.join("pyvenv.cfg").exists() {
+                directories.push_back(path);
+            } else if metadata.is_file() && is_source && metadata.len() <= SOURCE_BYTES_MAX {
+                found.extend(fs::read_to_string(absolute).ok().map(|text| Source { path: path.to_string_lossy().into_owned(), text }));
+            }
+        }
+    }
+    found
+}
+
+pub fn names_in(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    names.sort();
+    names
+}
+
 /// `text` as one word of a command of `sh`.
 pub fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._/:-".contains(letter));

@@ -5,8 +5,12 @@ use std::{collections::BTreeMap, fs, io, path::Path};
 use anyhow::Context as _;
 use model::id::Name;
 use serde_json::json;
+use toolchains::Language;
 
-use super::project::shell_word;
+use super::{
+    project::{self, shell_word},
+    single_process,
+};
 use crate::failure::Failure;
 
 /// Files that have the command of a server.
@@ -28,15 +32,19 @@ struct Start {
     settings: BTreeMap<String, String>,
 }
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let Start { application, settings } =
         COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
     let entry = entry.or(Some(application).filter(|named| !named.is_empty())).or_else(|| find_entry(directory));
-    let entry = entry.ok_or_else(|| Failure::usage("no file here looks like a server", "name its application: shoal init shop.api:app"))?;
+    let entry = entry.ok_or_else(|| Failure::usage("cannot tell which module has the application", "name it: shoal init shop.api:app"))?;
+    let package_file = format!("{}/__init__.py", entry.trim_end_matches('/'));
+    let entry = if directory.join(&package_file).is_file() { package_file } else { entry };
     Ok(format!(
         include_str!("../../../templates/python/existing.yaml"),
         name = name,
-        command = json!(format!("shoal componentize {} --preload", shell_word(&entry))),
+        rollout = single_process::rollout(evidence),
+        reuse = single_process::settings(Language::Python, evidence),
+        command = json!(format!("shoal componentize {}{}", shell_word(&entry), single_process::preload_flag(evidence))),
         watch = json!(sources(directory).context("listing the project")?),
         env = json!(settings),
     ))
@@ -78,7 +86,15 @@ fn find_entry(directory: &Path) -> Option<String> {
         "app/main.py" => Some("app.main:app".to_owned()),
         file => Some(file.to_owned()),
     };
-    of_django().or_else(usual)
+    of_django().or_else(usual).or_else(|| only_application(directory))
+}
+
+/// The file that defines an application under a usual name, if exactly one file does.
+fn only_application(directory: &Path) -> Option<String> {
+    let defines = |line: &str| ["app = ", "application = ", "def create_app(", "def make_app("].iter().any(|start| line.starts_with(start));
+    let mut found = project::sources(directory, Language::Python);
+    found.retain(|source| source.text.lines().any(|line| defines(line) && !line.contains("Celery(") && !line.contains("Typer(")));
+    found.pop().filter(|_| found.is_empty()).map(|source| source.path)
 }
 
 /// The names at the top of the project whose change calls for a build.
@@ -118,19 +134,21 @@ mod tests {
 
     #[test]
     fn without_a_command_the_layout_names_it() {
-        let manage = "os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings.dev')";
+        let manage = "os.environ.setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings.dev')\ndef create_app(): ...";
         for (files, expected) in [
             (&["manage.py", "shop/wsgi.py", "main.py"][..], Some("shop.wsgi:application")),
             (&["app/main.py", "app/__init__.py"], Some("app.main:app")),
             (&["app.py", "venv/pyvenv.cfg"], Some("app.py")),
             (&["requirements.txt"], None),
+            (&["flaskr/__init__.py", "tests/app.py"], Some("flaskr/__init__.py")),
+            (&["one/api.py", "two/api.py"], None),
         ] {
             let project = tempfile::tempdir().unwrap();
             for path in files.iter().map(|file| project.path().join(file)) {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, manage).unwrap();
             }
-            let build = manifest(project.path(), &"shop".parse().unwrap(), None).ok().and_then(|text| {
+            let build = manifest(project.path(), &"shop".parse().unwrap(), None, None).ok().and_then(|text| {
                 let path = project.path().join("app.yaml");
                 fs::write(&path, text).unwrap();
                 let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
