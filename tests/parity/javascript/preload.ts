@@ -17,6 +17,12 @@ let interval: NodeJS.Timeout | undefined;
 let onTick = (): void => {};
 const startTicking = () => setInterval(() => onTick(), 20).unref();
 
+async function tryConnection(port: number, host: string): Promise<void> {
+  const socket = connect(port, host);
+  await once(socket, "connect").catch(() => "default");
+  socket.destroy();
+}
+
 const topLevels: Record<string, () => unknown> = {
   async timers() {
     await sleep(1);
@@ -35,6 +41,12 @@ const topLevels: Record<string, () => unknown> = {
     socket.destroy();
   },
   outage: () => fetch(`http://${process.env.CLOSED}/`).catch(() => "default"),
+  refused: () => tryConnection(Number(process.env.CLOSED?.split(":")[1]), "127.0.0.1"),
+  denied: () => tryConnection(Number(process.env.CLOSED?.split(":")[1]), "::1"),
+  async fallback() {
+    await tryConnection(Number(peer.port), "::1");
+    await tryConnection(Number(peer.port), peer.hostname);
+  },
   nanoid: () => nanoid(),
   key: publicKey,
   connection: () => open().unref(),

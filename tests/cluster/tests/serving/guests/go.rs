@@ -95,6 +95,7 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
     assert!((4..=9).contains(&connections.parse::<u32>().unwrap()), "{connections} connections for three pools of three");
     // A sandbox stays awake for timers that are due within 25 s.
     check_overdue_timer(&node, "localhost", Duration::from_secs(26), || check_jobs(&node, &closed)).await;
+    node.until_says("logs parity --tail 5000", "timers and goroutines are suspended").await;
 }
 
 /// The same component ends as a process would, and within its limits.
@@ -106,7 +107,7 @@ fn check_jobs(node: &Node, closed: &str) {
         ("panic", false, &["panic: out of order", "tasks.go:"]),
         ("roots", true, &["has authorities: true"]),
         (&refusals, true, &["neither `egress.allow` nor `links`", "no `tcp://` rule", "is missing: true"]),
-        ("hash", false, &["processor time"]),
+        ("hash", false, &["CPU time"]),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));
         let output = format!("{}{}", ran.out, ran.err);
@@ -117,21 +118,11 @@ fn check_jobs(node: &Node, closed: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
-    let server = r#"package main
-        import ("fmt"; "net/http"; "time")
-        var visits int
-        func main() {
-            go func() { for range time.Tick(time.Hour) {} }()
-            go http.ListenAndServe("localhost:6060", nil)
-            http.ListenAndServe(":3000", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { visits++; fmt.Fprint(w, visits) }))
-        }"#;
-    let Some(project) = project_with(&[("cmd/api/main.go", server)]) else { return };
-    shoal(project.path(), "init --name old").expect(0);
+async fn an_existing_project_needs_one_command_and_keeps_its_globals_and_tickers() {
+    let Some(project) = project_with(&[("cmd/api/main.go", include_str!("../../../../parity/go/cmd/ticker/main.go"))]) else { return };
     let node = parity::node_with_code("go").await;
-    run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
+    crate::guests::lifecycle::check(&node, project.path()).await;
     parity::keep_code(&node, "go");
-    eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "3").then_some(()) }).await;
 }
 
 #[test]

@@ -1,0 +1,96 @@
+//! A program that cannot start fails its deploy, and timers run between requests only in the serving revision.
+//! The programs are in tests/parity. Each connects to a database when it starts, and sends it `KEY` at every tick.
+
+use std::{fs, path::Path};
+
+use cluster_tests::{
+    engines, eventually,
+    node::{CommandOutput, Node},
+    raw,
+};
+use tokio::{
+    io::AsyncReadExt as _,
+    net::{TcpListener, TcpSocket, TcpStream},
+    time::{Duration, timeout},
+};
+
+use crate::guests::parity::{self, run, shoal};
+
+/// Shorter than the idle timeout and the watch, which would end the sandbox of the standby anyway.
+const DEADLINE: Duration = Duration::from_secs(55);
+
+/// More ticks than a program makes while it starts.
+const TICKS: usize = 20;
+
+/// Deploys the project with the manifest of `shoal init`.
+pub async fn check(node: &Node, project: &Path) {
+    assert!(shoal(project, "init --name ticker").expect(0).err.contains("one long-lived sandbox"));
+    // Bound, but not listening yet.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let (port, manifest) = (socket.local_addr().unwrap().port(), project.join("app.yaml"));
+    let written = fs::read_to_string(&manifest).unwrap().replace("      env:", "      # env:");
+    let apply = |key: &str, flag: &str| -> CommandOutput {
+        let settings = format!("      env: {{KEY: '{key}', DATABASE: '{port}'}}\n      egress: {{allow: ['tcp://127.0.0.1:{port}']}}\n");
+        fs::write(&manifest, format!("{written}{settings}")).unwrap();
+        run(node.command(&["apply", "--accept-permissions", flag, "-f"]).arg(&manifest))
+    };
+    let assert_fails = |applied: CommandOutput| {
+        let said = format!("{}{}", applied.out, applied.err);
+        assert!(applied.code == 3 && said.contains("cannot start") && said.contains("KEY is empty"), "{applied:?}");
+    };
+    let visit = async || raw::get(&node.http, "ticker.localhost", "/").await.unwrap().body;
+
+    assert_fails(apply("", "--build"));
+    assert_fails(apply("", "--timeout=2m"));
+    apply("a", "--detach").expect(0);
+    node.until_says("why ticker", &format!("waits for localhost:{port}")).await;
+    let database = socket.listen(16).unwrap();
+    let mut first = ticking(&database, b'a').await;
+    eventually("the first visit", || async { (visit().await == "a 1").then_some(()) }).await;
+
+    assert_fails(apply("", "--timeout=2m"));
+    assert_eq!(visit().await, "a 2", "the old revision keeps its state, and has seen no wake request");
+
+    apply("b", "--timeout=2m").expect(0);
+    let _second = ticking(&database, b'b').await;
+    timeout(DEADLINE, first.read_to_end(&mut Vec::new())).await.expect("the standby stops ticking").unwrap();
+    assert_eq!(visit().await, "b 1");
+    assert!(!node.run("logs ticker").out.contains("are suspended"));
+}
+
+/// The next connection on which `key` keeps arriving.
+async fn ticking(database: &TcpListener, key: u8) -> TcpStream {
+    let accept = async {
+        loop {
+            let (mut stream, mut ticks) = (database.accept().await.unwrap().0, [0; TICKS]);
+            if stream.read_exact(&mut ticks).await.is_ok() && ticks == [key; TICKS] {
+                return stream;
+            }
+        }
+    };
+    timeout(DEADLINE, accept).await.expect("the program ticks without a request")
+}
+
+#[test]
+fn the_build_warns_of_packages_that_are_known_not_to_work() {
+    if !engines::available(&["javascript"]) {
+        return;
+    }
+    let package = r#"{"dependencies": {"next": "file:local", "@prisma/client": "file:local"}, "devDependencies": {"ws": "file:local"}}"#;
+    let project = parity::directory_with(&[("package.json", package), ("local/package.json", "{}"), ("app.js", "")]);
+    let said = shoal(project.path(), "componentize app.js").err;
+    if said.contains(" is needed: ") || said.contains("`npm ci") {
+        return test_support::skip("needs Node.js 20 and the registry of npm");
+    }
+    assert_eq!(["next", "@prisma/client", "ws"].map(|name| said.contains(&format!("warning: {name} "))), [true, true, false], "{said}");
+}
+
+pub async fn check_javascript(node: &Node) {
+    let files = [("package.json", "{}"), ("server.ts", include_str!("../../../../parity/javascript/ticker.ts"))];
+    check(node, parity::directory_with(&files).path()).await;
+}
+
+pub async fn check_python(node: &Node) {
+    check(node, parity::directory_with(&[("app.py", include_str!("../../../../parity/python/ticker.py"))]).path()).await;
+}

@@ -1,0 +1,34 @@
+// A program for one process. It connects to a database when it starts, and sends it KEY at every tick.
+package main
+
+import (
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"time"
+)
+
+var visits int
+
+func main() {
+	key := os.Getenv("KEY")
+	if key == "" {
+		panic("KEY is empty")
+	}
+	database, err := net.Dial("tcp", "127.0.0.1:"+os.Getenv("DATABASE"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	go func() {
+		for range time.Tick(50 * time.Millisecond) {
+			fmt.Fprint(database, key)
+		}
+	}()
+	go http.ListenAndServe("localhost:6060", nil)
+	http.ListenAndServe(":3000", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		visits++
+		fmt.Fprint(w, key, " ", visits)
+	}))
+}
