@@ -266,7 +266,9 @@ impl Program {
             (true, false) => "`timeout` of its route",
             (true, true) => "`health.http.timeout` of the component",
         };
-        log.write_host_line(format!("{error}; the sandbox was terminated; the limit is {setting}"));
+        let may_continue = self.reuse.policy.keeps_running && matches!(self.handler, Handler::Wasi03(_));
+        let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
+        log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
         error
     }
 
