@@ -108,11 +108,14 @@ fn sends_full_assignment_then_changes() {
     assert_eq!((both.apps[0].programs.len(), both.apps[0].routes.len()), (1, 1));
     assert_eq!(world.send(), None);
     let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), PlacementPhase::Ready)] };
-    world.apply(CommandV1::UpdateStatus(seen));
-    assert_eq!(world.send(), None, "a worker gets no changes from its own report");
+    world.apply(CommandV1::UpdateStatus(seen.clone()));
+    let done = world.send().expect("the end of the first rollout, after which a restart is not checked");
+    assert_eq!(done.apps[0].programs, [AssignedProgram { checks_start: false, ..both.apps[0].programs[0].clone() }]);
+    world.apply(CommandV1::UpdateStatus(UpdateStatus { phases: vec![(PlacementId(1), PlacementPhase::Preparing)], ..seen }));
+    assert_eq!(world.send(), None, "a worker gets no other changes from its own report");
     world.deploy("hello", "2");
     let changed = world.send().expect("a new revision");
-    assert_eq!((changed.since, names(&changed)), (Some(both.generation), BTreeSet::from(["hello"])));
+    assert_eq!((changed.since, names(&changed)), (Some(done.generation), BTreeSet::from(["hello"])));
     assert_eq!(changed.apps[0].programs.len(), 2, "the new one beside the old one");
 }
 

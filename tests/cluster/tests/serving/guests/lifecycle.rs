@@ -37,7 +37,7 @@ pub async fn check(node: &Node, project: &Path) {
     };
     let assert_fails = |applied: CommandOutput| {
         let said = format!("{}{}", applied.out, applied.err);
-        assert!(applied.code == 3 && said.contains("cannot start") && said.contains("KEY is empty"), "{applied:?}");
+        assert!(applied.code == 8 && said.contains("cannot start") && said.contains("KEY is empty"), "{applied:?}");
     };
     let visit = async || raw::get(&node.http, "ticker.localhost", "/").await.unwrap().body;
 
