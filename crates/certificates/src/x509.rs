@@ -1,4 +1,7 @@
 //! Reads the X.509 fields that rustls and webpki do not expose for every certificate: names, validity, issuer, serial number.
+//!
+//! `x509-cert` cannot replace this parser, because it rejects certificates that users may have: serial numbers longer than 21 bytes,
+//! dates before 1970, and names encoded as `UniversalString`.
 
 use std::net::IpAddr;
 

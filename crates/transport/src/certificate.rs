@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use model::id::Timestamp;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
+use x509_cert::{Certificate, der::Decode, time::Time};
 
 use crate::{
     digest::{AuthorityDigest, KeyDigest},
@@ -25,8 +26,6 @@ pub enum CertificateError {
     /// Not the certificate of a cluster's authority.
     #[error("the certificate is not that of a Shoal cluster's authority")]
     NotAnAuthority,
-    #[error("the certificate's dates cannot be read")]
-    InvalidDates,
 }
 
 /// The side of a connection that presents the certificate.
@@ -52,6 +51,14 @@ pub struct Validity {
 }
 
 impl Validity {
+    /// Reads the validity period of a certificate in DER, without verifying the certificate.
+    pub(crate) fn of(der: &[u8]) -> Result<Self, CertificateError> {
+        let certificate = Certificate::from_der(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
+        let validity = certificate.tbs_certificate.validity;
+        let convert = |time: Time| timestamp(UnixTime::since_unix_epoch(time.to_unix_duration()));
+        Ok(Self { not_before: convert(validity.not_before), not_after: convert(validity.not_after) })
+    }
+
     /// The time to renew: half of the lifetime, counted from the creation, which is later than `not_before`.
     pub fn renew_at(&self) -> Timestamp {
         let backdate = u64::try_from(BACKDATE.as_millis()).unwrap_or(u64::MAX);
@@ -110,7 +117,7 @@ impl AuthorityCertificate {
 
     /// For warnings only: an expired authority does not lead to rejections.
     pub fn validity(&self) -> Result<Validity, CertificateError> {
-        self.validity_of(&self.0.der)
+        Validity::of(&self.0.der)
     }
 
     pub(crate) fn for_tls(&self) -> &CertificateDer<'static> {
@@ -139,18 +146,6 @@ impl AuthorityCertificate {
     pub(crate) fn verify_at(&self, certificate: &EndEntityCert<'_>, side: TlsSide, at: UnixTime) -> Result<(), webpki::Error> {
         let trusted = [self.0.trust.clone()];
         certificate.verify_for_usage(&[webpki::ring::ECDSA_P256_SHA256], &trusted, &[], at, side.usage(), None, None).map(|_| ())
-    }
-
-    /// webpki reports the dates only in errors, so this verifies at the earliest and at the latest time.
-    pub(crate) fn validity_of(&self, certificate: &CertificateDer<'_>) -> Result<Validity, CertificateError> {
-        let certificate = EndEntityCert::try_from(certificate).map_err(|error| CertificateError::Malformed(error.to_string()))?;
-        let ask = |seconds| self.verify_at(&certificate, TlsSide::Server, UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-        match (ask(0), ask(u64::MAX)) {
-            (Err(webpki::Error::CertNotValidYet { not_before, .. }), Err(webpki::Error::CertExpired { not_after, .. })) => {
-                Ok(Validity { not_before: timestamp(not_before), not_after: timestamp(not_after) })
-            }
-            _ => Err(CertificateError::InvalidDates),
-        }
     }
 }
 

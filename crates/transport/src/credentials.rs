@@ -199,7 +199,7 @@ impl Credentials {
 
 /// Checks that `authority` issued `certificate`, and reads its identity and validity.
 fn issued(authority: &AuthorityCertificate, certificate: &CertificateDer<'_>) -> Result<(NodeIdentity, Validity), CredentialsError> {
-    let validity = authority.validity_of(certificate)?;
+    let validity = Validity::of(certificate)?;
     // Checked at a time within the validity; users of the certificate check for expiration.
     let chain = PresentedChain { certificate, intermediates: &[] };
     let only = Authorities::from(authority.clone());

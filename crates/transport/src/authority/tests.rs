@@ -4,6 +4,7 @@ use rustls::pki_types::ServerName;
 
 use super::*;
 use crate::{
+    certificate::Validity,
     fixture::{HOUR, NOW, TestCluster, after, before},
     identity::Role,
     seal::SealError,
@@ -23,7 +24,7 @@ fn certificate_has_requested_contents() {
     let issue = IssueParams { identity, key: &key, names: &names(), now: Timestamp(NOW.0 + 999), lifetime: HOUR * 24 };
     let der = CertificateDer::from(cluster.authority.issue(&issue).expect("a certificate"));
     assert_eq!(public_key_digest(&der), Ok(key.digest()));
-    let validity = cluster.authority.certificate().validity_of(&der).expect("dates");
+    let validity = Validity::of(&der).expect("dates");
     assert_eq!((validity.not_before, validity.not_after), (before(NOW, HOUR * 2), after(NOW, HOUR * 24)));
     assert_eq!(validity.renew_at(), after(NOW, HOUR * 12));
     let certificate = EndEntityCert::try_from(&der).expect("a certificate");
