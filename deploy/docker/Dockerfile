@@ -1,7 +1,7 @@
-# One Shoal node in a container, with the program of `cargo xtask package`. Build it in the directory that makes:
+# One Shoal node in a container, with the program of `cargo xtask package`. Build it in the package directory:
 #   docker build -t shoal target/package/shoal-0.4.0-x86_64-linux
 
-# The program needs glibc and nothing else, and none older than that of the machine on which it was built.
+# The program needs only glibc, at least as recent as on the build machine.
 FROM debian:trixie-slim
 COPY shoal /usr/local/bin/shoal
 RUN useradd --system --create-home --home-dir /var/lib/shoal shoal

@@ -6,7 +6,7 @@ root=${DESTDIR:-}
 
 usage() {
     echo "usage: install.sh [--no-start]"
-    echo "  installs the program and its service, and starts the node; a new node founds a cluster of one"
+    echo "  installs the program and its service, and starts the node; a new node creates a single-node cluster"
     echo "  --no-start   only install: for a machine that will form or join a cluster (docs/operate/install.md)"
 }
 
@@ -27,14 +27,14 @@ done
 
 if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
     echo "error: only root may install a service: sudo $0 $*" >&2
-    echo "  = help: without root, this is a node for trying things out: $(dirname "$0")/shoal dev" >&2
+    echo "  = help: to try Shoal without root, run: $(dirname "$0")/shoal dev" >&2
     exit 1
 fi
 cd "$(dirname "$0")"
 if ! ./shoal --version > /dev/null; then
     needed=$(grep -ao 'GLIBC_2\.[0-9]*' shoal | cut -d. -f2 | sort -n | tail -n 1)
     present=$(getconf GNU_LIBC_VERSION 2> /dev/null || echo "no glibc")
-    echo "error: this program does not run here: it needs glibc 2.${needed:-0} or later and the processor in the name of its archive" >&2
+    echo "error: this program does not run here: it needs glibc 2.${needed:-0} or later and the CPU architecture in the name of its archive" >&2
     echo "  = note: this machine has $present on $(uname -m)" >&2
     echo "  = help: build the package on this system or an older one, or use the container image" >&2
     exit 1
@@ -91,7 +91,7 @@ systemctl daemon-reload
 if [ -z "$start" ]; then
     # Not enabled either: the next boot would found a cluster.
     if systemctl --quiet is-active shoal; then
-        echo "installed; the running node keeps its program until: sudo systemctl restart shoal"
+        echo "installed; the running node keeps the old version until: sudo systemctl restart shoal"
     else
         echo "installed; the node is not started"
         echo "next: name its cluster in /etc/shoal/shoal.env, then: sudo systemctl enable --now shoal     ($PWD/docs/operate/install.md)"
