@@ -104,7 +104,7 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
             // Every gateway must route to the new revision before it is reported as done. Without a ready instance this
             // cannot be confirmed.
             (complete && status.routed && (ready > 0 || !wanted)).then(|| {
-                let is_blocked = |wait: &&Waiting| wait.cause == Some(WaitCause::SilentNode) && !wait.reason.ends_with(SILENT_NODE_WAITS.1);
+                let is_blocked = |wait: &&Waiting| wait.is_on_faulty_node();
                 let blocked: Vec<Waiting> = status.waits.iter().filter(is_blocked).cloned().collect();
                 let silent = silences.into_values().filter(|node| blocked.iter().all(|wait| wait.node.as_deref() != Some(node)));
                 let silent: BTreeSet<_> = silent.map(str::to_owned).collect();
@@ -243,8 +243,8 @@ impl Verdict {
                 let without: String = stopped.iter().map(|component| format!("; {component} is scaled to 0")).collect();
                 let later = match silent.as_slice() {
                     [] => String::new(),
-                    [one] => format!("; {one} does not report and gets it when it comes back"),
-                    several => format!("; {} do not report and get it when they come back", several.join(", ")),
+                    [one] => format!("; {one} does not report and gets the revision when it reconnects"),
+                    several => format!("; {} do not report and get the revision when they reconnect", several.join(", ")),
                 };
                 let blocked = blocked.first().map(|wait| format!("; {}", wait.sentence())).unwrap_or_default();
                 format!("{app} {revision} is done: {ready} {plural} ready in {took}{without}{later}{blocked}")
@@ -260,7 +260,7 @@ impl Verdict {
                 let instead = match serving {
                     Some(old) if *old != revision => format!("; {old} keeps serving"),
                     Some(_) => String::new(),
-                    None => "; nothing serves".to_owned(),
+                    None => "; no revision is serving".to_owned(),
                 };
                 format!("{app} {revision} failed{code}: {}{instead}", reason.lines().next().unwrap_or_default())
             }
@@ -340,7 +340,7 @@ mod tests {
             json!({"components": [samples::component("web", 3, 2)],
                    "waits": [{"instance": "hello/web.3", "reason": "waits for node-c, which does not report"}]}),
             expect![[r#"
-            0 hello r2 is done: 2 instances ready in 1.2s; node-c does not report and gets it when it comes back
+            0 hello r2 is done: 2 instances ready in 1.2s; node-c does not report and gets the revision when it reconnects
         "#]],
         );
         let unknown = |message: &str| {
@@ -351,7 +351,7 @@ mod tests {
         check(
             unknown("its node is silent; it may well still serve"),
             expect![[r#"
-            0 hello r2 is done: 1 instance ready in 1.2s; one does not report and gets it when it comes back
+            0 hello r2 is done: 1 instance ready in 1.2s; one does not report and gets the revision when it reconnects
         "#]],
         );
         check(
@@ -424,7 +424,7 @@ mod tests {
         check(
             json!({"rollout": rollout, "serving": null}),
             expect![[r#"
-            8 hello r2 failed [E0301]: hello/web: compile failed; nothing serves
+            8 hello r2 failed [E0301]: hello/web: compile failed; no revision is serving
         "#]],
         );
     }
