@@ -1,7 +1,8 @@
-//! Replaces files atomically and durably: writes a temporary file, flushes it, renames it and flushes the directory. Readers and
-//! crashes see the old content or the new one, and after `Ok` the new one survives a power failure.
+//! Replaces files atomically and durably: writes a temporary file, flushes it, renames it and flushes the directory. Readers and crashes
+//! see the old content or the new one, and after `Ok` the new one survives a power failure.
 //!
-//! Knows no file of Shoal, and every call blocks. Start with [`write`]; [`AtomicFile`] takes content that is streamed or verified first.
+//! The crate is independent of Shoal's file formats. Every call blocks. Start with [`write`]; [`AtomicFile`] takes content that is
+//! streamed or verified first.
 
 use std::{
     fs::{self, File, OpenOptions},

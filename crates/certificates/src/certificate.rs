@@ -78,7 +78,9 @@ pub enum CertificateError {
     #[error("the first certificate cannot be read: {0}")]
     Unreadable(String),
     /// The certificate has no subject alternative name.
-    #[error("the certificate contains no host and no address (subject alternative name); only the pair `default` needs none")]
+    #[error(
+        "the certificate contains no host and no address (subject alternative name); only the certificate named `default` may omit them"
+    )]
     NoName,
     /// Clients refuse all its names.
     #[error("clients refuse all names of the certificate: {0}")]
@@ -140,7 +142,7 @@ impl CertificateInfo {
     /// The names that clients refuse, each with the reason.
     pub fn describe_invalid_names(&self) -> Option<String> {
         let reason = |name: &str| match name.strip_prefix("*.") {
-            Some(suffix) if !suffix.contains('.') => "a wildcard needs two labels behind it",
+            Some(suffix) if !suffix.contains('.') => "a wildcard must be followed by at least two labels",
             _ => "it is not a host name",
         };
         let each: Vec<_> = self.invalid_names.iter().map(|name| format!("`{name}` ({})", reason(name))).collect();
@@ -286,10 +288,13 @@ mod tests {
     fn invalid_names_are_reported_with_reason() {
         let info = CertificateInfo::parse(&pair("a", &["a.localhost", "*.localhost", "*a.b.example"]).chain).expect("a certificate");
         assert_eq!(info.hosts, ["a.localhost"]);
-        let refused = "`*.localhost` (a wildcard needs two labels behind it), `*a.b.example` (it is not a host name)";
+        let refused = "`*.localhost` (a wildcard must be followed by at least two labels), `*a.b.example` (it is not a host name)";
         assert_eq!(info.describe_invalid_names().as_deref(), Some(refused));
         let nothing_left = Certificate::load(&pair("a", &["*.localhost"])).err();
-        assert_eq!(nothing_left, Some(CertificateError::InvalidNames("`*.localhost` (a wildcard needs two labels behind it)".to_owned())));
+        assert_eq!(
+            nothing_left,
+            Some(CertificateError::InvalidNames("`*.localhost` (a wildcard must be followed by at least two labels)".to_owned()))
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! TLS certificates: finds pairs in a directory, validates them, selects one by server name, and keeps the last valid ones.
+//! TLS certificates: finds certificate and key pairs in a directory, validates them, selects one by server name, and keeps the last valid
+//! versions.
 //!
-//! [`CertificateStore`] runs in the process that may read private keys; [`CertificateSet`] in the one that serves TLS.
+//! [`CertificateStore`] runs in the process that may read private keys; [`CertificateSet`] runs in the process that serves TLS.
 
 mod certificate;
 mod chain;

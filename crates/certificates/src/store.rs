@@ -168,7 +168,7 @@ impl StoreState {
             Err(why) => {
                 if self.broken.get(&name) != Some(&why) {
                     let instead = if self.valid.contains_key(&name) {
-                        "the last good one stays in use"
+                        "the last valid certificate stays in use"
                     } else {
                         "no certificate is in use for this name"
                     };

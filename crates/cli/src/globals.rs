@@ -13,13 +13,13 @@ pub struct Globals {
     /// The data directory of a node on this machine, to use its socket [env: SHOAL_DATA_DIR].
     #[arg(long, global = true, value_name = "DIR", help_heading = "Global options")]
     pub data_dir: Option<PathBuf>,
-    /// The saved context of `shoal login` [default: the one of `shoal context use`].
+    /// The saved context of `shoal login` [default: the context selected by `shoal context use`].
     #[arg(long, global = true, value_name = "NAME", conflicts_with_all = ["server", "data_dir"], help_heading = "Global options")]
     pub context: Option<String>,
-    /// The namespace [default: that of the context, else default].
+    /// The namespace [default: the namespace of the context, or `default`].
     #[arg(short, long, global = true, value_name = "NAME", help_heading = "Global options")]
     pub namespace: Option<model::id::Name>,
-    /// No hints and no progress.
+    /// Suppress hints and progress output.
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub quiet: bool,
 }

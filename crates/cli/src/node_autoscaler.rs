@@ -201,7 +201,7 @@ impl NodeAutoscaler {
                     self.adding.fail(now);
                 }
                 match token {
-                    Token::Used => "its token was used by a node of another name; start the worker with the name that --add gets",
+                    Token::Used => "its token was used by a node with a different name; start the worker with the name that --add gets",
                     _ => "it has not joined, and its token is no longer valid",
                 }
             }
@@ -256,7 +256,7 @@ impl NodeAutoscaler {
                 _ if !self.timers.has_lasted(&Condition::Waits(shortage.component.clone()), self.settings.add_after) => continue,
                 _ if self.region_for(shortage).is_some() => continue,
                 _ if shortage.region.as_ref().is_some_and(|region| self.missed.contains(region)) => {
-                    "the last machine for that region is in another one: let --add use SHOAL_REGION, and start this command again"
+                    "the last machine for that region joined in a different region: make --add use SHOAL_REGION, and start this command again"
                         .to_owned()
                 }
                 _ if let Some(region) = shortage.region.as_ref().filter(|_| shortage.cure == Cure::Unfit || !self.regions.is_empty()) => {

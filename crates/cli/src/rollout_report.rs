@@ -79,7 +79,7 @@ async fn print_gate_failure(app: &AppView, verdict: &Verdict, session: &Session)
         let query = LogQuery { component: release.failure.as_ref().map(|failure| failure.component.clone()), ..all };
         lines = last_of_revision(read_log(&query, session).await, release.revision);
         if release.failure.is_some() {
-            let instead = if lines.is_empty() { "" } else { "; these are the last ones of its revision" };
+            let instead = if lines.is_empty() { "" } else { "; these are the last lines of its revision" };
             session.terminal.eprint(format!("the log has no line of that request{instead}"));
         }
     }

@@ -179,7 +179,7 @@ impl RolloutWatcher<'_> {
         self.follow_stage(&app);
         if let Some(warning) = release::new_warning(self.last_view.as_ref(), &app) {
             let abort = format!("shoal rollout abort app/{}{}", app.metadata.name, self.session.namespace_flag(&app.metadata.namespace));
-            terminal.eprint(format!("warning: {}: {warning}; if that is not its purpose:   {abort}", self.expected.app));
+            terminal.eprint(format!("warning: {}: {warning}; if that is not intended:   {abort}", self.expected.app));
         }
         let verdict = release_verdict::evaluate(&app, self.expected.revision, self.expected.goal);
         let settling = verdict.as_ref().and_then(|verdict| release_verdict::settling_time(verdict, &app, index));

@@ -98,7 +98,7 @@ impl RunWatch<'_> {
         });
         let Some(run) = run else {
             return match self.choice {
-                RunChoice::Number(number) => Some(without_run(Exit::NotFound, format!("keeps no run {number}"))),
+                RunChoice::Number(number) => Some(without_run(Exit::NotFound, format!("has no record of run {number}"))),
                 RunChoice::OfRevision(revision) if app.status.wanted > revision => {
                     Some(without_run(Exit::Conflict, format!("{revision} did not run: {} was deployed first", app.status.wanted)))
                 }
@@ -155,7 +155,7 @@ impl RunWatch<'_> {
     fn given_up(&mut self) -> RunEnd {
         let Some(run) = self.run.take() else { return without_run(Exit::TimedOut, "has not started its run yet".to_owned()) };
         let (exit, goes_on) =
-            if self.stuck_since.is_some() { (Exit::CannotPlace, "it starts when it can") } else { (Exit::TimedOut, "it goes on") };
+            if self.stuck_since.is_some() { (Exit::CannotPlace, "it starts when it can") } else { (Exit::TimedOut, "it continues") };
         RunEnd { exit, sentence: format!("{}; {goes_on}", run.sentence()), run: Some(run) }
     }
 }

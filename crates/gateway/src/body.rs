@@ -41,7 +41,7 @@ pub enum BodyError {
         max_bytes: u64,
     },
     /// No data for too long.
-    #[error("no data of the request body for {after:?}")]
+    #[error("no request body data received for {after:?}")]
     Idle {
         /// The route's limit.
         after: Duration,
@@ -53,13 +53,13 @@ pub enum BodyError {
     #[error("the request body is incomplete")]
     Incomplete,
     /// The client has lost its permission.
-    #[error("the key of the request was withdrawn")]
+    #[error("the key that authorized the request was revoked")]
     KeyWithdrawn,
     /// Its field `_method` needs an `auth` that the request has not passed.
-    #[error("the form may name a guarded method")]
+    #[error("the form may specify a method that requires authentication")]
     MethodOverride,
     /// The calling component aborted it.
-    #[error("the calling component broke off the request body")]
+    #[error("the calling component aborted the request body")]
     Component(#[source] BoxError),
     /// The node refused the request, which was retried on another node.
     #[error("the request was sent to another node")]

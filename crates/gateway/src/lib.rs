@@ -1,9 +1,9 @@
-//! The load balancer: HTTP/1.1 and HTTP/2 on one port, a routing table, and a tower stack that ends in the service that
-//! reaches instances.
+//! The load balancer: HTTP/1.1 and HTTP/2 on one port, a routing table, and a tower stack that ends in the service that reaches
+//! instances.
 //!
-//! Owns listeners, strict request parsing, routing, route policies, WebSockets, admission, queues, timeouts, retries, forwarding headers, error
-//! responses, the access log and drain. Must never know how an instance runs, where routes come from, or where the
-//! access log is written. Start with [`Config::bind`], then read `stack.rs`, the list of layers that a request passes.
+//! This crate handles listeners, strict request parsing, routing, route policies, WebSockets, admission, queues, timeouts, retries,
+//! forwarding headers, error responses, the access log and drain. It does not depend on how an instance runs, where routes come from, or
+//! where the access log is written. Start with [`Config::bind`], then read `stack.rs`, the list of layers that a request passes.
 //! [`table`] is the pure core.
 
 mod acme_challenge;

@@ -52,7 +52,7 @@ fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
         Some(Auth::ApiKeys(_)) | None => false,
     };
     if routes.iter().any(lacks_keys) {
-        return Some("this node does not have the keys that it needs to check callers".to_owned());
+        return Some("this node does not have the keys that it needs to authenticate callers".to_owned());
     }
     routes.retain(|route| route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()));
     let endpoints = || routes.iter().map(|route| &live.backend(route).endpoints);

@@ -31,13 +31,13 @@ pub(crate) enum Refusal {
     NoLocalRoute(Vec<String>),
     #[error("the method is not allowed here")]
     MethodNotAllowed(Vec<Method>),
-    #[error("this route takes no protocol upgrades; for WebSockets it needs `websocket: true`")]
+    #[error("this route does not accept protocol upgrades; for WebSockets it needs `websocket: true`")]
     Upgrade,
-    #[error("this address is answered over HTTPS only")]
+    #[error("this address is served over HTTPS only")]
     HttpsOnly { location: HeaderValue },
     #[error("the request body is larger than {max_bytes} bytes")]
     BodyTooLarge { max_bytes: u64 },
-    #[error("no data of the request body for {after:?}")]
+    #[error("no request body data received for {after:?}")]
     BodyIdle { after: Duration },
     #[error("no instance of the component is ready; waited {} ms", waited.as_millis())]
     NoEndpoint { waited: Duration },
@@ -59,7 +59,7 @@ pub(crate) enum Refusal {
     Unauthorized(#[from] Unauthorized),
     #[error("too many requests; try again in {} s", seconds_up(*wait))]
     RateLimited { wait: Duration },
-    #[error("this node does not have the keys yet that it needs to check callers")]
+    #[error("this node does not yet have the keys that it needs to authenticate callers")]
     NoKeys,
     #[error("{0}")]
     Socket(#[from] SocketRefusal),
@@ -87,15 +87,15 @@ pub(crate) enum Unauthorized {
     Expired,
     #[error("the token is not valid yet")]
     Early,
-    #[error("the token is of another issuer")]
+    #[error("the token is from another issuer")]
     Issuer,
     #[error("the token is for another audience")]
     Audience,
     #[error("the token lacks one of iss, aud and exp")]
     Claims,
-    #[error("the token is in a cookie, and the page is of an origin that `cors` of this route does not allow with `credentials`")]
+    #[error("the token is in a cookie, and the request comes from an origin that `cors` of this route does not allow with `credentials`")]
     Origin,
-    #[error("this request has lost its permission while it ran")]
+    #[error("this request lost its authorization while it was in progress")]
     Withdrawn,
     #[error("the form is ambiguous, or its field `_method` names a method that needs other credentials")]
     MethodOverride,
@@ -104,13 +104,13 @@ pub(crate) enum Unauthorized {
 /// Why a WebSocket is not opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SocketRefusal {
-    #[error("a WebSocket handshake is a GET without a body, with a Sec-WebSocket-Key")]
+    #[error("a WebSocket handshake must be a GET without a body, with a Sec-WebSocket-Key")]
     Handshake,
     #[error("Sec-WebSocket-Version is not 13")]
     Version,
-    #[error("the page is of another host, which is not in `cors.origins` of this route")]
+    #[error("the request comes from another origin, which is not in `cors.origins` of this route")]
     Origin,
-    #[error("this node has {} WebSockets, the most it holds", crate::limits::SOCKETS_MAX)]
+    #[error("this node has {} WebSockets, which is the maximum", crate::limits::SOCKETS_MAX)]
     Full,
 }
 

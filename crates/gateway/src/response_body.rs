@@ -124,13 +124,13 @@ impl<B> GuestBody<B> {
 /// Why the body of a component ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GuestBodyError {
-    #[error("no data of the response body for {after:?}")]
+    #[error("no response body data received for {after:?}")]
     Idle { after: Duration },
-    #[error("the component's response body broke off")]
+    #[error("the component's response body was interrupted")]
     Broken(#[source] BoxError),
     #[error("the instance was stopped before the end of the response body")]
     InstanceStopped,
-    #[error("the key of the request was withdrawn")]
+    #[error("the key that authorized the request was revoked")]
     KeyWithdrawn,
 }
 

@@ -90,8 +90,8 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         check_tls(tls, (&uri, &host), answer)?;
     }
     let known = match live.table.has_host(&host) {
-        true => Ok((format!("some route names `{host}`"), ())),
-        false => Err(format!("no route names `{host}`; known hosts: {}", list(&live.table.host_patterns()))),
+        true => Ok((format!("a route matches `{host}`"), ())),
+        false => Err(format!("no route matches `{host}`; known hosts: {}", list(&live.table.host_patterns()))),
     };
     answer.step("host", Code::E0501, known)?;
     let headers = HeaderMap::new();
@@ -119,7 +119,7 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket, overrides: &[] }, answer)?;
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if is_socket && !route.takes_sockets() {
-        answer.note("policies", false, "it takes no WebSockets: the route needs `websocket: true`".to_owned());
+        answer.note("policies", false, "it does not accept WebSockets: the route needs `websocket: true`".to_owned());
         return Err(Code::E0508);
     }
     let backend = live.backend(route);
@@ -158,15 +158,19 @@ fn check_auth(live: &LiveTable, route: &Route, access: guard::Access<'_>, answer
 fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) {
     let spec = &policy.spec;
     if let Some(RateLimit { requests, every, by, .. }) = &spec.rate_limit {
-        answer.note("rate-limit", true, format!("{requests} requests every {every} by `{by}`, at all gateways together; more get 429"));
+        answer.note(
+            "rate-limit",
+            true,
+            format!("{requests} requests every {every} by `{by}`, across all gateways; further requests get 429"),
+        );
     }
     let others = [
-        spec.cors.as_ref().map(|cors| format!("pages of {} may call it", cors.origins.join(", "))),
+        spec.cors.as_ref().map(|cors| format!("pages from {} may call it", cors.origins.join(", "))),
         (!spec.response_headers.is_empty())
             .then(|| format!("responses get {}", list(&spec.response_headers.keys().map(String::as_str).collect()))),
         spec.compress.then(|| "text is compressed".to_owned()),
         spec.hash_by.as_ref().map(|value| format!("`{value}` chooses the instance")),
-        spec.websocket.then(|| "it takes WebSockets".to_owned()),
+        spec.websocket.then(|| "it accepts WebSockets".to_owned()),
     ];
     let others: Vec<String> = others.into_iter().flatten().collect();
     if !others.is_empty() {
@@ -179,14 +183,14 @@ fn describe_auth(auth: &Auth, policy: &Policy) -> Result<String, String> {
     let secret = spec.api_keys.map(|keys| keys.secret.to_string()).unwrap_or_default();
     match (auth, spec.jwt) {
         (Auth::Jwt(auth), Some(Jwt { issuer, audience, .. })) => match auth.keys.status() {
-            (0, Some(error)) if auth.keys.current().is_some() => Err(format!("every token of {issuer} gets 401: {error}")),
+            (0, Some(error)) if auth.keys.current().is_some() => Err(format!("every token from {issuer} gets 401: {error}")),
             (0, error) => Err(format!(
-                "the keys of {issuer} are not here, so requests get 503: {}",
+                "the keys of {issuer} are not on this node, so requests get 503: {}",
                 error.as_deref().unwrap_or("they are being fetched")
             )),
             (count, error) => {
                 let stale = error.map(|error| format!("; the last fetch failed: {error}")).unwrap_or_default();
-                Ok(format!("requests without a token of {issuer} for `{audience}` get 401; {count} of its keys are known{stale}"))
+                Ok(format!("requests without a token from {issuer} for `{audience}` get 401; {count} of its keys are known{stale}"))
             }
         },
         (Auth::ApiKeys(keys), _) if keys.is_empty() => Err(format!("the Secret `{secret}` has no key, so every request gets 401")),
@@ -234,13 +238,13 @@ fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut W
         let location = location.as_ref().and_then(|location| location.to_str().ok()).unwrap_or("https://");
         answer.note("https", true, format!("a request over HTTP is redirected to {location} (308), and there:"));
     }
-    let missing = format!("no certificate here has the name `{host}`");
+    let missing = format!("no certificate on this node covers `{host}`");
     let shown = match certificates.certificate_for(Some(host)) {
         Some(certificate) if has_expired(certificate.info().not_after) => {
             Err(format!("the certificate `{}` has expired", certificate.name()))
         }
-        Some(certificate) => Ok((format!("the certificate `{}` answers for `{host}`", certificate.name()), ())),
-        None if is_proxied => Ok((format!("{missing}: the proxy in front must have one"), ())),
+        Some(certificate) => Ok((format!("the certificate `{}` is used for `{host}`", certificate.name()), ())),
+        None if is_proxied => Ok((format!("{missing}: the proxy in front must have a certificate"), ())),
         None => Err(format!("{missing}: TLS is refused")),
     };
     answer.step("certificate", Code::E0513, shown)
@@ -353,7 +357,7 @@ fn queue(backend: &Backend, full: bool) -> Result<(String, ()), String> {
     let since: Vec<_> = refused.iter().filter(|(count, _)| *count > 0).map(|(count, words)| format!("{count} {words}")).collect();
     let since = if since.is_empty() { String::new() } else { format!("; since the worker's start {}", since.join(", ")) };
     let (text, is_queued) = match may_wait(backend) {
-        true => (format!("{waiting} of {length} wait, {:?} at most{since}", backend.queue_wait()), waiting < length as usize),
+        true => (format!("{waiting} of {length} queued, for {:?} at most{since}", backend.queue_wait()), waiting < length as usize),
         false => (format!("there is no queue, and requests without a free endpoint are refused{since}"), false),
     };
     if full && !is_queued { Err(format!("full: {text}")) } else { Ok((text, ())) }

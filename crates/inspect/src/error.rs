@@ -36,7 +36,7 @@ pub enum InspectError {
     #[error("is a core module, not a component")]
     CoreModule(CoreModule),
     /// The file exceeds [`limits::COMPONENT_BYTES_MAX`].
-    #[error("has {size} bytes, and a component may have {}", limits::COMPONENT_BYTES_MAX)]
+    #[error("has {size} bytes, and a component may have at most {}", limits::COMPONENT_BYTES_MAX)]
     TooLarge {
         /// Bytes of the file.
         size: u64,
@@ -141,7 +141,7 @@ impl InspectError {
             Self::NotWasm(NotWasm::Text) => {
                 problem(Code::E0201, "the text format", "parse it first: `wasm-tools parse x.wat -o x.wasm`".to_owned())
             }
-            Self::NotWasm(_) => problem(Code::E0201, "not WebAssembly", "name the `.wasm` file your build makes".to_owned()),
+            Self::NotWasm(_) => problem(Code::E0201, "not WebAssembly", "name the `.wasm` file your build produces".to_owned()),
             Self::Truncated { .. } => problem(Code::E0201, "truncated", "build or copy it again".to_owned()),
             Self::Invalid { .. } => {
                 problem(Code::E0201, "not valid", "build it again; `wasm-tools validate x.wasm` shows the details".to_owned())
@@ -149,12 +149,12 @@ impl InspectError {
             Self::Unsupported { feature, .. } => problem(Code::E0201, "unsupported feature", format!("build it without `{feature}`")),
             Self::CoreModule(kind) => problem(Code::E0202, kind.label(), kind.help()),
             Self::TooLarge { .. } => {
-                problem(Code::E0208, "too large", "leave out debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())
+                problem(Code::E0208, "too large", "strip debug information: `wasm-tools strip x.wasm -o y.wasm`".to_owned())
             }
             Self::DamagedSite(_) => {
                 problem(Code::E0213, "damaged", "name its directory as `source`, so that it is packed again".to_owned())
             }
-            Self::TooMany { .. } => problem(Code::E0201, "beyond the limits", "split it into several components".to_owned()),
+            Self::TooMany { .. } => problem(Code::E0201, "exceeds the limits", "split it into several components".to_owned()),
         }
     }
 }

@@ -58,7 +58,7 @@ impl SandboxRequirements {
             ("elements in one table", self.table_elements, limits::TABLE_ELEMENTS_MAX),
         ];
         let too_many = counts.into_iter().filter(|(_, has, most)| *has > u64::from(*most)).map(|(what, has, most)| {
-            let message = format!("component `{name}` has {has} {what}, and a sandbox holds {most}");
+            let message = format!("component `{name}` has {has} {what}, and a sandbox allows at most {most}");
             let problem =
                 Problem::new(Code::E0303, message).at(format!("spec.components.{name}.source")).label("does not fit into a sandbox");
             problem.help("no setting raises this limit: remove unused code (`wasm-opt -O`) or split the component")
@@ -71,7 +71,7 @@ impl SandboxRequirements {
         let Resources { memory, instance_memory, .. } = resources;
         // Rounded up to the unit in which it is configured.
         let asked = Bytes(self.memory_bytes.div_ceil(1 << 20).saturating_mul(1 << 20));
-        let message = format!("component `{name}` begins with {asked} of memory, and `resources.memory` allows {memory}");
+        let message = format!("component `{name}` starts with {asked} of memory, and `resources.memory` allows {memory}");
         let problem = Problem::new(Code::E0303, message)
             .at(format!("spec.components.{name}.resources.memory"))
             .label("too little to start the component");

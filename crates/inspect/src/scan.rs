@@ -106,7 +106,7 @@ impl Scanner {
             Payload::Version { encoding, .. } if self.encoding.is_none() => self.encoding = Some(*encoding),
             Payload::ModuleSection { .. } | Payload::ComponentSection { .. } => {
                 self.depth += 1;
-                check_limit("components in components", self.depth, NESTING_MAX)?;
+                check_limit("levels of nested components", self.depth, NESTING_MAX)?;
             }
             Payload::End(_) => self.depth = self.depth.saturating_sub(1),
             Payload::CustomSection(section) if section.name() == "producers" => self.read_producers(section),

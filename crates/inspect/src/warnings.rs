@@ -21,12 +21,12 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     // The SDKs of Spin import every interface, whatever the app uses.
     let lacks_bucket = component.links.store.is_empty() && component.spin.is_none();
     if let Some(import) = own().find(|import| host_interfaces::is_key_value(&import.name)).filter(|_| lacks_bucket) {
-        let message = format!("component `{name}` imports `{import}` and has no link to a bucket, so it can open none");
+        let message = format!("component `{name}` imports `{import}` and has no link to a bucket, so it cannot open any bucket");
         let help = "under the name that it opens, add   links: {store: {default: {to: STORE, bucket: BUCKET, access: write}}}";
         warnings.push(Problem::new(Code::E0204, message).at(at("")).help(help));
     }
     if component.egress.allows_tcp() && !permission::reuses_sandbox(component, Some(inspection)) && component.reuse.is_none() {
-        let message = format!("component `{name}` gets a fresh sandbox per request, so it opens its TCP connections again for each");
+        let message = format!("component `{name}` gets a fresh sandbox per request, so it reopens its TCP connections for every request");
         let help = "to keep connections between requests, write   reuse: {mode: serial}";
         warnings.push(Problem::new(Code::E0210, message).at(at(".egress.allow")).help(help));
     }
@@ -47,7 +47,7 @@ pub fn of(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Pr
     let is_python_program = inspection.language.as_deref() == Some("Python") && inspection.exports_run();
     if is_python_program && inspection.handler == Handler::Http02 && component.reuse.is_none() {
         let message = format!(
-            "component `{name}` gets a fresh sandbox per request, so Python connects again for each, and imports the program unless it is preloaded"
+            "component `{name}` gets a fresh sandbox per request, so Python reconnects for every request, and imports the program unless it is preloaded"
         );
         let help = "write   reuse: {mode: serial, sandboxes: 4, maxRequests: 0}";
         warnings.push(Problem::new(Code::E0210, message).at(at("")).help(help));

@@ -21,7 +21,7 @@ pub fn root_certificates() -> RootCertStore {
         tracing::warn!(error = %error, "cannot read trusted certificates");
     }
     if added == 0 {
-        tracing::warn!(ignored, "no trusted certificates on this machine; outgoing TLS uses the built-in ones");
+        tracing::warn!(ignored, "no trusted certificates on this machine; outgoing TLS uses the built-in CA certificates");
         roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
     }
     roots

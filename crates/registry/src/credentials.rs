@@ -48,7 +48,7 @@ pub(crate) async fn find(server: &str, repository: &str) -> Result<Option<Login>
 
 async fn find_in(path: &Path, server: &str, repository: &str, has_scopes: bool) -> Result<Option<Login>> {
     let unreadable =
-        |why: String| failure(format!("cannot read the logins in {}: {why}", path.display()), "mend the file, or log in again");
+        |why: String| failure(format!("cannot read the credentials in {}: {why}", path.display()), "fix the file, or log in again");
     let config: Value = match std::fs::read(path).map(model::syntax::text::decode) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error.to_string())),
@@ -103,13 +103,13 @@ async fn ask_helper(program: &str, server: &str, limit: Duration) -> Result<Opti
         }
         child.wait_with_output().await
     };
-    let mend = format!("mend it until `echo {server} | {program} get` works, or take it out of Docker's config.json");
+    let mend = format!("fix the helper so that `echo {server} | {program} get` works, or remove it from Docker's config.json");
     let (fault, help) = match timeout(limit, ask).await {
         Ok(Ok(output)) => match login_of(&output) {
             Ok(login) => return Ok(login),
             Err(fault) => (fault, mend.as_str()),
         },
-        Ok(Err(error)) => (format!("cannot start: {error}"), "install it, or take it out of Docker's config.json"),
+        Ok(Err(error)) => (format!("cannot start: {error}"), "install it, or remove it from Docker's config.json"),
         Err(_) => (format!("does not answer within {} s", limit.as_secs()), mend.as_str()),
     };
     Err(failure(format!("the credential helper `{program}` {fault}"), help))
@@ -127,7 +127,7 @@ fn login_of(output: &Output) -> std::result::Result<Option<Login>, String> {
         // How a helper says that it does not know the server.
         _ if [&out, &err].iter().any(|text| text.to_lowercase().contains("credentials not found")) => return Ok(None),
         // Its stdout may be the password in another form.
-        _ if output.status.success() => return Err(format!("prints no login as JSON{}", said(&err).unwrap_or_default())),
+        _ if output.status.success() => return Err(format!("did not print credentials as JSON{}", said(&err).unwrap_or_default())),
         _ => return Err(format!("has failed ({}){}", output.status, said(&out).or_else(|| said(&err)).unwrap_or_default())),
     };
     let pair = answer["Username"].as_str().zip(answer["Secret"].as_str()).filter(|(_, secret)| !secret.is_empty());
@@ -151,7 +151,7 @@ mod tests {
         check(1, "", "keyring is locked\n", "has failed (exit status: 1): keyring is locked");
         check(1, "keyring is locked\n", "", "has failed (exit status: 1): keyring is locked");
         check(1, r#"{"Secret": "s3"}"#, "", "has failed (exit status: 1)");
-        check(0, "s3", "", "prints no login as JSON");
+        check(0, "s3", "", "did not print credentials as JSON");
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! Fetches components from OCI registries and web servers, and pushes them, on the machine of the user. Must never be used by a node.
+//! Fetches components from OCI registries and web servers, and pushes them, on the user's machine. Nodes do not use this crate.
 //!
-//! Start with [`fetch`]. `repository` speaks the distribution protocol, over `transfer`, which limits sizes and times.
+//! Start with [`fetch`]. `repository` implements the OCI distribution protocol on top of `transfer`, which enforces size limits and
+//! timeouts.
 
 mod cache;
 mod credentials;

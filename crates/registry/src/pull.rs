@@ -68,7 +68,7 @@ pub async fn fetch(remote: &Remote, bytes_max: u64, progress: Progress<'_>) -> R
 }
 
 async fn download(remote: &Remote, url: &str, digest: Option<Digest>, bytes_max: u64, progress: Progress<'_>) -> Result<Bytes> {
-    let url = Url::parse(url).map_err(|error| failure(format!("{remote} is no URL: {error}"), "write https://HOST/FILE"))?;
+    let url = Url::parse(url).map_err(|error| failure(format!("{remote} is not a valid URL: {error}"), "write https://HOST/FILE"))?;
     let host = url.authority().to_owned();
     let response = transfer::send(transfer::client(&host, false)?.get(url), &host, bytes_max).await?;
     if !response.status().is_success() {
@@ -82,7 +82,7 @@ async fn download(remote: &Remote, url: &str, digest: Option<Digest>, bytes_max:
 
 fn too_large(source: &impl fmt::Display, bytes_max: u64) -> Box<Problem> {
     let message = format!("{source} has a file of more than {} MiB", bytes_max >> 20);
-    Problem::new(Code::E0208, message).help("leave out debug information: `wasm-tools strip x.wasm -o y.wasm`").into()
+    Problem::new(Code::E0208, message).help("strip debug information: `wasm-tools strip x.wasm -o y.wasm`").into()
 }
 
 impl Image {
@@ -147,7 +147,7 @@ impl Image {
                     "is a container image or another artifact, and has no component",
                     "publish the .wasm file with `shoal push`".to_owned(),
                 ),
-                1 => ("is no Spin app", "remove `#` and the name after it".to_owned()),
+                1 => ("is not a Spin app", "remove `#` and the name after it".to_owned()),
                 _ => ("has several Wasm files", "publish each one with `shoal push`".to_owned()),
             };
             Problem::new(Code::E0201, format!("{shown} {fault}")).help(help).into()

@@ -60,7 +60,7 @@ impl Repository {
         let (host, name) = (reference.host.clone(), reference.repository.clone());
         let (scheme, server) = (if is_loopback(&host) { "http" } else { "https" }, if host == DOCKER[0] { DOCKER[1] } else { &host });
         let base = Url::parse(&format!("{scheme}://{server}/v2/{name}/"));
-        let base = base.map_err(|error| failure(format!("`{host}` is no host: {error}"), "write oci://HOST/REPOSITORY:TAG"))?;
+        let base = base.map_err(|error| failure(format!("`{host}` is not a valid host: {error}"), "write oci://HOST/REPOSITORY:TAG"))?;
         Ok(Self { host, name, base, pushes, client: None, login: None, authorization: None, is_unreachable: false })
     }
 
@@ -223,9 +223,12 @@ impl Repository {
                 failure(format!("{host} does not let `{user}` {work} {name}{said}"), &log_in)
             }
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, None) => {
-                failure(format!("{host} wants a login to {work} {name}{said}"), &log_in)
+                failure(format!("{host} requires a login to {work} {name}{said}"), &log_in)
             }
-            _ => failure(format!("{host} answers {status} for {name}{said}"), &format!("try again{when}, or ask who runs the registry")),
+            _ => failure(
+                format!("{host} answers {status} for {name}{said}"),
+                &format!("try again{when}, or contact the registry's administrator"),
+            ),
         }
     }
 

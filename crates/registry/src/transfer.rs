@@ -24,7 +24,7 @@ pub type Progress<'a> = &'a (dyn Fn(u64, Option<u64>) + Sync);
 
 pub(crate) const SILENT: Progress<'static> = &|_, _| {};
 
-const TRY_AGAIN: &str = "try again; if it happens again, check the network, or ask who runs the server";
+const TRY_AGAIN: &str = "try again; if it happens again, check the network, or contact the server's administrator";
 
 pub(crate) fn failure(message: String, help: &str) -> Box<Problem> {
     Problem::new(Code::E0214, message).help(help).into()
@@ -109,7 +109,7 @@ pub(crate) fn verified(bytes: Option<Bytes>, digest: Digest, host: &str, help: &
 /// An error within a body, so the address and the proxy are right.
 fn cut(host: &str, bytes: usize, error: reqwest::Error) -> Box<Problem> {
     if error.is_timeout() {
-        return failure(format!("the download from {host} is too slow: the time is up after {bytes} bytes"), TRY_AGAIN);
+        return failure(format!("the download from {host} is too slow: timed out after {bytes} bytes"), TRY_AGAIN);
     }
     let error = error.without_url();
     let mut root: &dyn Error = &error;
@@ -119,14 +119,14 @@ fn cut(host: &str, bytes: usize, error: reqwest::Error) -> Box<Problem> {
     // rustls appends a link to its manual.
     let cause = root.to_string();
     let cause = cause.split(": https://").next().unwrap_or_default();
-    failure(format!("the download from {host} broke off after {bytes} bytes: {cause}"), TRY_AGAIN)
+    failure(format!("the download from {host} was interrupted after {bytes} bytes: {cause}"), TRY_AGAIN)
 }
 
 /// Why the file that `SSL_CERT_FILE` names cannot be read.
 fn unreadable_authorities() -> Option<String> {
     let path = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty())?;
     let error = std::fs::read(&path).err()?;
-    Some(format!("cannot read {}, the file of SSL_CERT_FILE: {error}", path.display()))
+    Some(format!("cannot read {}, the file set in SSL_CERT_FILE: {error}", path.display()))
 }
 
 fn broken(host: &str, error: reqwest::Error) -> Box<Problem> {
@@ -139,7 +139,7 @@ fn broken(host: &str, error: reqwest::Error) -> Box<Problem> {
         return failure(format!("the certificate of {host} is not trusted: {why}"), "correct SSL_CERT_FILE, or unset it");
     }
     let help = if cause.contains("certificate") {
-        "the authority of a private registry belongs into SSL_CERT_FILE"
+        "for a private registry, add its CA certificate to SSL_CERT_FILE"
     } else {
         "check the address; behind a proxy set HTTPS_PROXY"
     };

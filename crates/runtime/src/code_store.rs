@@ -286,7 +286,7 @@ pub(crate) fn verify(path: &Path) -> Result<Verified, OpenError> {
         return unprotected("it is not a regular file");
     }
     if metadata.permissions().mode() & 0o222 != 0 {
-        return unprotected("it can be written; code files have mode 0400");
+        return unprotected("it is writable; code files must have mode 0400");
     }
     // The supervisor makes the directory its own, and creates its files.
     let is_supervisor = |user| path.parent().and_then(|directory| fs::metadata(directory).ok()).is_some_and(|found| found.uid() == user);
@@ -399,8 +399,8 @@ mod tests {
         check(&[], 0o400, "truncated");
         check(&whole[..whole.len() - 1], 0o400, "truncated");
         check(&[b"X", &whole[1..]].concat(), 0o400, "checksum");
-        check(&whole, 0o600, "can be written");
-        check(&whole, 0o420, "can be written");
+        check(&whole, 0o600, "is writable");
+        check(&whole, 0o420, "is writable");
     }
 
     #[test]

@@ -126,7 +126,7 @@ pub enum SandboxError {
         backtrace: String,
     },
     /// The guest exited.
-    #[error("the component ended itself with exit code {code}")]
+    #[error("the component exited with code {code}")]
     Exit {
         /// The exit code.
         code: i32,
@@ -148,25 +148,25 @@ pub enum SandboxError {
         held_bytes: u64,
     },
     /// The node has no memory for the sandbox.
-    #[error("the node has no memory left{}", if *has_begun { " for what the component uses beyond its booking" } else { "" })]
+    #[error("the node has no memory left{}", if *has_begun { " for what the component uses beyond its reservation" } else { "" })]
     NodeMemory {
         /// It was ended while it ran.
         has_begun: bool,
     },
     /// The guest exceeded its processor time.
-    #[error("the component used up its processor time of {} ms", limit.as_millis())]
+    #[error("the component used up its CPU time of {} ms", limit.as_millis())]
     CpuTime {
         /// The limit per request.
         limit: Duration,
     },
     /// The guest exceeded a limit that protects the host.
-    #[error("the component reached a limit of the host: {reason}")]
+    #[error("the component reached a host limit: {reason}")]
     HostLimit {
         /// The limit in one line.
         reason: String,
     },
     /// The sandbox ended for a reason outside this request.
-    #[error("the sandbox was ended: {reason}")]
+    #[error("the sandbox was terminated: {reason}")]
     Ended {
         /// The reason.
         reason: &'static str,
@@ -205,7 +205,7 @@ pub enum SandboxError {
         slots: u32,
     },
     /// All sandboxes of the instance are busy for longer than a request may wait.
-    #[error("all {sandboxes} sandboxes of the instance are taken")]
+    #[error("all {sandboxes} sandboxes of the instance are in use")]
     Busy {
         /// Maximum number of sandboxes per instance.
         sandboxes: u32,

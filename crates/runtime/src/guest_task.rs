@@ -154,7 +154,7 @@ impl GuestShare {
             return SandboxError::CpuTime { limit };
         }
         meter.log().write_host_line(format!(
-            "processor time used up: the component computed for {} ms on one request; the sandbox was ended; raise `resources.cpuTime` of the component",
+            "CPU time used up: the component computed for {} ms on one request; the sandbox was terminated; raise `resources.cpuTime` of the component",
             limit.as_millis()
         ));
         SandboxError::CpuTime { limit }

@@ -18,7 +18,7 @@ pub(crate) fn reached_limit(error: &wasmtime::Error) -> Option<String> {
         return Some(limit.to_string());
     }
     if let Some(ResourceTableError::Full) = error.downcast_ref() {
-        return Some("more resources of the host at once than a sandbox may hold".into());
+        return Some("more host resources at once than a sandbox may hold".into());
     }
     match error.downcast_ref() {
         Some(FieldMapError::TotalSizeTooBig) => {
@@ -33,7 +33,7 @@ pub(crate) fn reached_limit(error: &wasmtime::Error) -> Option<String> {
     }
     is_call_too_large(error).then(|| {
         format!(
-            "more than {} bytes copied by one call of the host, or {} with `links.store`",
+            "more than {} bytes copied by one host call, or {} with `links.store`",
             limits::HOST_CALL_BYTES_MAX,
             limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX
         )

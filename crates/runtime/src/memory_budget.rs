@@ -167,7 +167,7 @@ impl MemoryBudget {
         }
         lease.map(|of_node| Reserved { of_instance: Some(reservation), of_node }).ok_or_else(|| {
             let NodeMemoryMetrics { held_bytes, capacity_bytes, .. } = self.tenant.node.read();
-            log.log_failure(&format!("node memory is full: no sandbox could start, those of all components hold {held_bytes} of {capacity_bytes} bytes; set `resources.reserve` of the component, or add a worker"), "");
+            log.log_failure(&format!("node memory is full: no sandbox could start, the sandboxes of all components hold {held_bytes} of {capacity_bytes} bytes; set `resources.reserve` of the component, or add a worker"), "");
             SandboxError::NodeMemory { has_begun: false }
         })
     }

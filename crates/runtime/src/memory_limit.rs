@@ -115,7 +115,7 @@ impl MemoryLimit {
             self.reserved.of_node.count_ended();
             self.log.log_failure(
                 &format!(
-                    "node memory is full: the sandbox was ended at {} bytes, beyond the booking of its component; set `resources.reserve` of the component, or add a worker",
+                    "node memory is full: the sandbox was terminated at {} bytes, beyond the reservation of its component; set `resources.reserve` of the component, or add a worker",
                     self.held_bytes
                 ),
                 "",
@@ -190,7 +190,7 @@ impl MemoryLimit {
                 MemoryDenialScope::Instance { held_bytes } => format!(
                     "instance memory is full: the sandbox asked for {wanted_bytes} bytes{retained}, {held_bytes} of {limit_bytes} are reserved for its sandboxes; raise `resources.instanceMemory` of the {owner}{or_fewer}"
                 ),
-                MemoryDenialScope::Node => "node memory is full: it has none for the requests, responses and headers of the sandbox".to_owned(),
+                MemoryDenialScope::Node => "node memory is full: no memory is left for the requests, responses and headers of the sandbox".to_owned(),
             });
         }
         self.denied = Some(MemoryDenial { by, limit_bytes, wanted_bytes });

@@ -98,7 +98,7 @@ impl Sandbox {
             origin.crashed();
         }
         if let Some(I32Exit(code)) = error.downcast_ref() {
-            log.log_failure(&format!("{subject} ended itself with exit code {code}"), "");
+            log.log_failure(&format!("{subject} exited with code {code}"), "");
             return SandboxError::Exit { code: *code };
         }
         let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string).unwrap_or_default();
@@ -107,7 +107,7 @@ impl Sandbox {
             && let Some(reason) = host_limit::reached_limit(error)
         {
             counters.count(&counters.host_limits);
-            log.log_failure(&format!("{subject} reached a limit of the host that no setting raises: {reason}"), &backtrace);
+            log.log_failure(&format!("{subject} reached a host limit that is not configurable: {reason}"), &backtrace);
             return SandboxError::HostLimit { reason };
         }
         let message = match error.downcast_ref::<Trap>() {

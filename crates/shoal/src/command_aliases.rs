@@ -21,7 +21,7 @@ const ALIASES: [(&str, &[&str]); 4] =
 const SUGGESTIONS: [(&[&str], &str, &str); 12] = [
     (
         &["dev", "server", "worker", "snapshot", "recover", "doctor"],
-        "this program is a client alone, and the command needs a node",
+        "this is a client-only build, and the command needs the full build",
         "on Linux, install the package, or build it without --no-default-features",
     ),
     (
@@ -39,18 +39,18 @@ const SUGGESTIONS: [(&[&str], &str, &str); 12] = [
         "there is no port to forward: the gateway answers for every component",
         "`shoal http APP/COMPONENT GET /` sends a request, `shoal get routes -o wide` lists the URLs",
     ),
-    (&["template", "launch"], "a project is made by another command", "shoal new NAME"),
-    (&["create"], "objects are created by their manifests", "`shoal apply -f FILE`; `shoal new NAME` starts a project"),
+    (&["template", "launch"], "a project is created by another command", "shoal new NAME"),
+    (&["create"], "objects are created by applying manifests", "`shoal apply -f FILE`; `shoal new NAME` starts a project"),
     (&["swarm", "cluster"], "the first server creates the cluster", "`shoal server`, and `shoal server --join HOST` for the others"),
     (&["up", "serve", "watch"], "a local node and the app in this directory are started by another command", "shoal dev"),
     (
         &["stop", "down", "start"],
-        "an app is not stopped or started by itself",
+        "an app cannot be stopped or started directly",
         "`shoal scale APP/COMPONENT=0` stops a component and `=1` starts it, `shoal delete app/NAME` deletes an app",
     ),
-    (&["rm", "remove", "destroy"], "there is one command that deletes", "shoal delete app/NAME"),
+    (&["rm", "remove", "destroy"], "objects are deleted with `delete`", "shoal delete app/NAME"),
     (&["list", "ls"], "lists are printed by `get`", "shoal get apps"),
-    (&["edit"], "an app is changed by its manifest", "`shoal get app NAME -o yaml` prints it, `shoal apply` applies it"),
+    (&["edit"], "an app is changed by applying its manifest", "`shoal get app NAME -o yaml` prints it, `shoal apply` applies it"),
 ];
 
 /// Finds the alias in `typed`, which clap rejected with `error`.

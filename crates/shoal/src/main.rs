@@ -1,5 +1,5 @@
-//! The `shoal` program: [`dispatch`] parses the command line. The commands that need the code of a node are here; the crate `cli` has the others,
-//! and the crate `supervisor` the processes of a node.
+//! The `shoal` binary. [`dispatch`] parses the command line. This crate has the commands that need node code. The client commands are in
+//! the `cli` crate, and the processes of a node are in `supervisor`.
 
 mod command_aliases;
 #[cfg(all(test, feature = "node"))]

@@ -19,7 +19,7 @@ pub struct RecoverArgs {
 
 pub async fn run(args: RecoverArgs, session: &Session) -> Outcome {
     let Some(data) = session::data_directory(&session.globals) else {
-        return Err(Failure::usage("no data directory is named", "name the one of the remaining server:   --data-dir DIR"));
+        return Err(Failure::usage("no data directory is named", "name the data directory of the remaining server:   --data-dir DIR"));
     };
     let terminal = &session.terminal;
     terminal.live("contacting the other servers …");
@@ -30,7 +30,7 @@ pub async fn run(args: RecoverArgs, session: &Session) -> Outcome {
     }
     let answer = match args.yes {
         Some(yes) => yes,
-        None if terminal.interactive => terminal.ask(&format!("Type the name of this server ({name}) to go on: ")),
+        None if terminal.interactive => terminal.ask(&format!("Type the name of this server ({name}) to continue: ")),
         None => return Err(Failure::usage(format!("nothing is recovered: confirm with --yes {name}"), "")),
     };
     if answer != name {
@@ -49,18 +49,21 @@ fn data_loss_warnings(survivor: &SurvivingServer) -> Vec<String> {
     let last = survivor.last();
     let committed = survivor.committed();
     let mut lines =
-        vec![format!("{}'s log ends at entry {last}: later entries are lost, also if other servers acknowledged them", survivor.name)];
+        vec![format!("{}'s log ends at entry {last}: later entries are lost, even if other servers acknowledged them", survivor.name)];
     if committed < last {
         lines.push(format!("entries {} to {last} may never have been acknowledged; they are committed now", committed + 1));
     }
     if let Some((entry, count)) = survivor.stored() {
-        lines.push(format!("stores and queues continue with the copy here, of {count} keys and messages up to their own entry {entry}: later writes are lost; compare that entry on each server"));
+        lines.push(format!("stores and queues continue with this server's copy, which has {count} keys and messages up to their own entry {entry}: later writes are lost; compare that entry on each server"));
     }
     for other in &survivor.others {
         lines.push(match other.index {
             None => format!("{} at {} does not answer, and is removed", other.name, other.address),
             Some(index) if index > last => {
-                format!("{} at {} answers and has entry {index}, more than here: recover there instead", other.name, other.address)
+                format!(
+                    "{} at {} answers and has entry {index}, which is newer than this server's log: recover on that server instead",
+                    other.name, other.address
+                )
             }
             Some(_) => format!("{} at {} answers; stop it, it must join again", other.name, other.address),
         });

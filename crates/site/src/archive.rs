@@ -43,9 +43,9 @@ pub struct MountedFile {
 pub enum SiteError {
     #[error("it is truncated, or its checksum does not match")]
     Checksum,
-    #[error("its index is longer than it, or has more than {FILES_MAX} files")]
+    #[error("its index is longer than the archive, or has more than {FILES_MAX} files")]
     Index,
-    #[error("file {0} of its index lies outside of it, or is out of order")]
+    #[error("file {0} of its index lies outside the archive, or is out of order")]
     Entry(usize),
 }
 

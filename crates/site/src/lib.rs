@@ -1,7 +1,7 @@
-//! Web sites: a directory as one artifact, and the answers to requests for its files.
+//! Static sites: packs a directory into one artifact, and serves requests for its files.
 //!
-//! Owns the format, media types, caching rules, conditions and ranges. Must never know a route or a revision, or read a directory.
-//! [`pack`] builds an artifact, [`Site::open`] checks one, and [`Server::answer`] serves it.
+//! This crate defines the archive format, media types, caching rules, and conditional and range requests. It does not depend on routes or
+//! revisions, and does not read directories. [`pack`] builds an artifact, [`Site::open`] validates it, and [`Server::answer`] serves it.
 
 mod archive;
 mod conditions;

@@ -30,7 +30,7 @@ pub enum PackError {
     TooManyFiles,
     #[error("it has more than {} MiB with the compressed forms of its files", BYTES_MAX >> 20)]
     TooLarge,
-    #[error("`{0}` is there twice, in two spellings of Unicode")]
+    #[error("`{0}` appears twice, in different Unicode normalization forms")]
     SameName(String),
     #[error("the path `{0}` is empty or has more than {PATH_BYTES_MAX} bytes")]
     Path(String),

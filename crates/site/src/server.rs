@@ -106,7 +106,7 @@ impl Server {
     /// The response to `request`. That to a `HEAD` has the body too, which the gateway drops.
     pub fn answer(&self, request: SiteRequest<'_>) -> Response<Bytes> {
         if !matches!(*request.method, Method::GET | Method::HEAD) {
-            let refused = text(StatusCode::METHOD_NOT_ALLOWED, "405: this is a web site: GET and HEAD are answered\n");
+            let refused = text(StatusCode::METHOD_NOT_ALLOWED, "405: this is a web site: only GET and HEAD are allowed\n");
             return with(refused, header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         }
         let by_accept = |response| with(response, header::VARY, HeaderValue::from_static("accept"));

@@ -54,7 +54,7 @@ fn finds_files_directories_pages_and_the_fallback() {
     for missing in ["/removed.js", "/old", "/%ff", "/../index.html", "/users/ada"] {
         check(&plain, &format!("GET {missing}"), 404, "404.html");
     }
-    check(&plain, "POST /", 405, "405: this is a web site: GET and HEAD are answered\n");
+    check(&plain, "POST /", 405, "405: this is a web site: only GET and HEAD are allowed\n");
     check(&single, "GET /users/ada", 200, "app.html");
     check(&single, "GET /users/ada.lovelace\naccept: text/html,*/*;q=0.8", 200, "app.html");
     check(&single, "GET /missing.js\naccept: */*", 404, "404.html");

@@ -82,7 +82,7 @@ pub fn of_founder(node: &Node) -> Vec<IpAddr> {
     if is_chosen && routed.is_empty() {
         tracing::warn!(
             address = %sources[0],
-            help = "before a node of another machine joins, start this one with   --advertise HOST",
+            help = "before a node on another machine joins, start this node with   --advertise HOST",
             "this machine has no default route, and other nodes may not reach the advertised address"
         );
     }

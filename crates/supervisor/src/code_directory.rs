@@ -107,7 +107,7 @@ impl CodeDirectory {
         let CodeLimits { bytes: bytes_max, files: files_max, .. } = self.limits;
         let words = || {
             format!(
-                "the code directory has {bytes} bytes in {files} files that are needed, and may have {bytes_max} (`--code-bytes`) in {files_max}"
+                "the code directory has {bytes} bytes in {files} files that are needed, and its limit is {bytes_max} (`--code-bytes`) in {files_max} files"
             )
         };
         Ok((bytes >= bytes_max || files >= files_max).then(words))

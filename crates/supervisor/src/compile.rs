@@ -138,7 +138,7 @@ fn compile_source(config: &CompileConfig, wasm: io::Result<Vec<u8>>, data: &Path
         return failed(Code::E0301, format!("dropping the capabilities of the compile process: {error}"), true);
     }
     if Digest::of(&wasm) != config.digest() {
-        return failed(Code::E0209, format!("the file of artifact {} holds other bytes", config.artifact), true);
+        return failed(Code::E0209, format!("the file of artifact {} does not match its digest", config.artifact), true);
     }
     let threads = if config.every_core { Threads::EveryCore } else { Threads::One };
     let compiled = match &config.module {
@@ -165,7 +165,7 @@ fn read_source(config: &CompileConfig, data: &Path) -> io::Result<Vec<u8>> {
     let mut file = OpenOptions::new().read(true).custom_flags(flags).open(worker::Directories::new(data).artifact(config.artifact))?;
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > api::limits::ARTIFACT_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a file of an artifact's size"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a regular file within the artifact size limit"));
     }
     let Range { start, end } = config.module.as_ref().map_or(0..metadata.len(), |module| module.range.clone());
     file.seek(SeekFrom::Start(start))?;

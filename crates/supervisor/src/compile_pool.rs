@@ -260,7 +260,7 @@ async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -
 fn explain_exit(digest: Digest, status: std::process::ExitStatus) -> ToWorker {
     use std::os::unix::process::ExitStatusExt;
     match status.signal() {
-        Some(libc::SIGXCPU) => failed(digest, Code::E0309, "compiling took too much processor time".into(), false),
+        Some(libc::SIGXCPU) => failed(digest, Code::E0309, "compiling took too much CPU time".into(), false),
         Some(libc::SIGABRT | libc::SIGSEGV) => failed(digest, Code::E0309, "compiling took too much memory".into(), false),
         Some(libc::SIGXFSZ) => failed(digest, Code::E0309, "the code is too large".into(), false),
         Some(libc::SIGKILL) => {

@@ -80,13 +80,13 @@ impl DataDirectory {
         // A node writes its identity there when it joins; a compromised worker may have left a link.
         openat::open_existing(&of_worker, "identity").map_err(attempt("use", "worker/identity"))?;
         if let Some(user) = worker {
-            openat::chown_tree(&of_worker, user).map_err(attempt("give away", "worker"))?;
+            openat::chown_tree(&of_worker, user).map_err(attempt("change the owner of", "worker"))?;
             // The worker trusts code of the directory's owner.
-            openat::take(&code).map_err(attempt("take over", "code"))?;
+            openat::take(&code).map_err(attempt("take ownership of", "code"))?;
             if !rustix::process::geteuid().is_root() {
                 // The control plane has no capabilities. It needs the files that root has restored or recovered, and the
                 // way to the socket of the worker.
-                openat::take_tree(&control).map_err(attempt("take over", "control"))?;
+                openat::take_tree(&control).map_err(attempt("take ownership of", "control"))?;
                 openat::let_own_group_pass(&of_worker).map_err(attempt("share", "worker"))?;
             }
         }
@@ -268,7 +268,7 @@ mod tests {
         fs::write(data.join("secrets/token"), "a token").unwrap();
         assert_eq!(refused(&[data.join("secrets/token")]), Ok(()), "files from the options are accepted");
         let error = refused(&[directory.path().join("token")]).unwrap_err();
-        assert!(error.ends_with("shoal did not make it, and it has `secrets`"), "{error}");
+        assert!(error.ends_with("shoal did not create it, and it contains `secrets`"), "{error}");
         fs::write(data.join("format"), "3\n").unwrap();
         assert_eq!(refused(&[]), Ok(()), "it is a data directory");
     }
@@ -292,7 +292,7 @@ mod tests {
                 let error = data.create_layout(worker).unwrap_err();
                 assert!(matches!(&error, StartError::File { path: named, .. } if *named == path), "{name}: {error:?}");
                 let logged = std::error::Error::source(&error).unwrap().to_string();
-                assert!(logged.contains("no directory"), "{name}: {logged}");
+                assert!(logged.contains("instead of a directory"), "{name}: {logged}");
             }
             let after = fs::metadata(&victim).unwrap();
             assert_eq!((before.mode(), before.uid()), (after.mode(), after.uid()), "{name}");

@@ -154,7 +154,7 @@ impl ChildHealth {
     fn missing_reason(&self, role: ChildRole) -> String {
         match self.ends {
             0 => format!("no {role}: it does not answer yet"),
-            ends => format!("no {role}: it ended {ends} times, the last time with {}", self.status),
+            ends => format!("no {role}: it exited {ends} times, the last time with {}", self.status),
         }
     }
 }
@@ -186,7 +186,7 @@ mod tests {
             crash(&mut health, broken);
             assert_eq!(word(&health), "wait", "the other child may still become ready");
             health.set_serving(whole);
-            assert_eq!(word(&health), format!("in part: no {why}: it ended 5 times, the last time with exit status: 1"));
+            assert_eq!(word(&health), format!("in part: no {why}: it exited 5 times, the last time with exit status: 1"));
             health.set_serving(broken);
             assert_eq!(word(&health), "whole");
         }
@@ -198,7 +198,7 @@ mod tests {
         health.set_serving(ChildRole::Worker);
         assert_eq!(word(&health), "wait");
         crash(&mut health, ChildRole::ControlPlane);
-        assert_eq!(word(&health), "never: the control plane ended 5 times before it was ready, the last time with exit status: 1");
+        assert_eq!(word(&health), "never: the control plane exited 5 times before it was ready, the last time with exit status: 1");
         let mut health = NodeHealth::new(NodeKind::Both, StartPolicy::FailFast);
         health.set_serving(ChildRole::Worker);
         health.set_late();
@@ -212,10 +212,10 @@ mod tests {
         health.set_late();
         assert_eq!(word(&health), "wait", "reading a long log has no timeout");
         crash(&mut health, ChildRole::ControlPlane);
-        assert!(word(&health).starts_with("never: the control plane ended 5 times"), "{}", word(&health));
+        assert!(word(&health).starts_with("never: the control plane exited 5 times"), "{}", word(&health));
         let mut health = NodeHealth::new(NodeKind::Worker, StartPolicy::AllowDegraded);
         crash(&mut health, ChildRole::Worker);
-        assert!(word(&health).starts_with("never: the worker ended 5 times"), "{}", word(&health));
+        assert!(word(&health).starts_with("never: the worker exited 5 times"), "{}", word(&health));
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub fn read_file(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     // Non-blocking: the name may belong to a pipe.
     let file = fs::openat(CWD, path, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
     if FileType::from_raw_mode(fs::fstat(&file)?.st_mode) != FileType::RegularFile {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file"));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
     }
     let mut text = Vec::new();
     std::fs::File::from(file).take(bytes_max + 1).read_to_end(&mut text)?;
@@ -172,7 +172,7 @@ fn chown(found: impl AsFd, Owner(user, group): Owner) -> io::Result<()> {
 fn not_a_directory(error: Errno) -> io::Error {
     match error {
         Errno::LOOP | Errno::NOTDIR => {
-            let message = "it is no directory but a link or a file: find out which process created it, and move it away";
+            let message = "it is a link or a file instead of a directory: find out which process created it, and move it away";
             io::Error::new(io::ErrorKind::NotADirectory, message)
         }
         error => error.into(),
@@ -212,7 +212,7 @@ mod tests {
         for name in ["outside", "outside/file", "outside/shared"] {
             assert_eq!(owner(name), 0, "{name}");
         }
-        assert!(chown_directory(&at("own/link"), user).unwrap_err().to_string().contains("no directory"));
+        assert!(chown_directory(&at("own/link"), user).unwrap_err().to_string().contains("instead of a directory"));
         assert!(chown_file(&at("own/shared"), user).is_err());
     }
 
@@ -228,7 +228,7 @@ mod tests {
         std_fs::write(place.path().join("file"), "").unwrap();
         symlink("new", place.path().join("link")).unwrap();
         for name in ["file", "link"] {
-            assert!(create_directory(&parent, name, 0o700).unwrap_err().to_string().contains("no directory"), "{name}");
+            assert!(create_directory(&parent, name, 0o700).unwrap_err().to_string().contains("instead of a directory"), "{name}");
             assert!(open_existing(&parent, name).is_err(), "{name}");
         }
     }

@@ -133,9 +133,9 @@ impl<'a> Readiness<'a> {
                     error.code = Code::E0617.as_str(),
                     node.name = ready.node,
                     missing = why,
-                    "the node serves in part; what is missing is tried again and again"
+                    "the node is partially available; the failed parts are being retried"
                 );
-                format!("serves in part: {why}")
+                format!("partially available: {why}")
             }
         };
         // Last, so that whoever waits for the file finds in the log what it means.

@@ -31,7 +31,7 @@ pub enum StartError {
     #[error("cannot use the data directory {}: processes of an earlier server have not ended within {waited_seconds} s", path.display())]
     Orphans { path: PathBuf, waited_seconds: u64 },
     /// The directory belongs to another program.
-    #[error("cannot use {} as the data directory: shoal did not make it, and it has `{found}`", path.display())]
+    #[error("cannot use {} as the data directory: shoal did not create it, and it contains `{found}`", path.display())]
     Foreign {
         path: PathBuf,
         /// The name of a file in it.
@@ -53,7 +53,9 @@ pub enum StartError {
     #[error(transparent)]
     Form(#[from] bootstrap::formation::FormationError),
     /// The node is bound to a cluster in formation, and its options do not name it.
-    #[error("cannot begin a cluster: this data directory is bound to one that is being formed with others, whose authority is {authority}")]
+    #[error(
+        "cannot create a cluster: this data directory is bound to a cluster that is being formed with other servers, whose CA is {authority}"
+    )]
     Bound { authority: transport::AuthorityDigest },
     /// The options ask for another cluster than the one of the data directory.
     #[error("cannot use {flags} with the data directory {}: {why}", path.display())]
@@ -98,13 +100,13 @@ pub enum StartError {
     #[error(transparent)]
     Certificates(#[from] certificates::UnusableDirectory),
     /// A network of `--trusted-proxies` is invalid.
-    #[error("`{text}` of --trusted-proxies is not a network")]
+    #[error("`{text}` in --trusted-proxies is not a network")]
     Network { text: String },
     /// A host for other nodes, or of another node, is invalid.
     #[error("`{text}` of {flag} is not HOST or HOST:PORT; write an IPv6 address in brackets")]
     Host { flag: &'static str, text: String },
     /// A child exited repeatedly before it was ready.
-    #[error("the {role} ended {times} times before it was ready, the last time with {status}")]
+    #[error("the {role} exited {times} times before it was ready, the last time with {status}")]
     ChildFails {
         /// `control plane` or `worker`.
         role: &'static str,
@@ -129,7 +131,7 @@ impl StartError {
 
     /// An error with keys or certificates.
     pub fn identity(error: impl std::error::Error) -> Self {
-        let remedy = "the files are control/identity and worker/identity in the data directory: put them back from a copy, or join anew with an empty one";
+        let remedy = "the files are control/identity and worker/identity in the data directory: restore them from a backup, or join again with an empty data directory";
         Self::Identity { why: model::problem::chain(&error), remedy }
     }
 
@@ -157,19 +159,19 @@ impl StartError {
     pub fn problem(&self) -> Option<Problem> {
         let help = match self {
             Self::PortInUse { address, flag, .. } => {
-                format!("stop the other process, or take another port with   {flag} {}:0", address.ip())
+                format!("stop the other process, or choose another port with   {flag} {}:0", address.ip())
             }
-            Self::Locked { .. } => "stop that server first, or give this one a directory of its own with   --data-dir DIR".to_owned(),
+            Self::Locked { .. } => "stop that server first, or give this server a directory of its own with   --data-dir DIR".to_owned(),
             Self::Orphans { .. } => "they hold the file `children.lock`;   fuser -v DIR/children.lock   names them".to_owned(),
             Self::Format { .. } => "use the version of shoal that wrote it, or an empty directory".to_owned(),
-            Self::Foreign { .. } => "name an empty directory, or one that is yet to be made, with   --data-dir DIR".to_owned(),
+            Self::Foreign { .. } => "name an empty or new directory with   --data-dir DIR".to_owned(),
             Self::Join { remedy, .. } => remedy.clone(),
             Self::Form(error) => error.help(),
             Self::Bound { .. } => {
                 "start it with --expect, --peers and --token-file as before, or give it an empty directory with   --data-dir DIR".to_owned()
             }
             Self::Contradiction { flags, path, .. } => format!(
-                "to keep this cluster, leave out {flags}; other machines can join it. To give it up with all its apps and data, stop the \
+                "to keep this cluster, omit {flags}; other machines can join it. To abandon it with all its apps and data, stop the \
                  node, run   mv {0} {0}.alone   and start it again",
                 path.display()
             ),
@@ -181,7 +183,8 @@ impl StartError {
             Self::DiskFull { .. } => "free some space, or give it another directory with   --data-dir DIR".to_owned(),
             Self::ChildFails { .. } | Self::NotReady { .. } => "the log above shows the error".to_owned(),
             Self::Certificates(_) => {
-                "put pairs into it that this user may read: NAME.crt and NAME.key, or NAME/tls.crt and NAME/tls.key (PEM)".to_owned()
+                "add certificates and keys that this user can read: NAME.crt and NAME.key, or NAME/tls.crt and NAME/tls.key (PEM)"
+                    .to_owned()
             }
             _ => return None,
         };

@@ -144,7 +144,7 @@ async fn wait_until_replaced(received: &mut mpsc::Receiver<ChildEvent>) {
     if tokio::time::timeout(LEAVE_WAIT_MAX, replaced).await.is_err() {
         tracing::warn!(
             waited.seconds = LEAVE_WAIT_MAX.as_secs(),
-            "other nodes have not replaced all instances of this one in time; it stops"
+            "other nodes have not replaced all instances of this node in time; it stops"
         );
     }
 }

@@ -41,7 +41,7 @@ pub fn disable_core_dumps() {
 /// belong to root. For processes that hold keys; a worker must read its own pages.
 pub fn set_non_dumpable() {
     if let Err(error) = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-        tracing::warn!(error = %error, "other processes of this user may read the memory of this one");
+        tracing::warn!(error = %error, "other processes of this user may read the memory of this process");
     }
 }
 

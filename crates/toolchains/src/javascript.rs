@@ -24,7 +24,7 @@ pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
     let said = Command::new("node").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let version = String::from_utf8_lossy(&said).split(['v', '.']).nth(1).and_then(|major| major.parse().ok());
     if version < Some(NODE_VERSION_MIN) || !is_installed("npm") {
-        return Err(Error::new("JavaScript cannot be built on this machine", ADVICE));
+        return Err(Error::new("JavaScript programs cannot be built on this machine", ADVICE));
     }
     // The packages change less often than the sources, which find them in their parent directory.
     let lists: Vec<Carried> = SOURCES.iter().copied().filter(|(name, _)| name.starts_with("package")).collect();

@@ -33,7 +33,7 @@ pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
         run(python(directory).args(install).current_dir(directory))
     });
     if !is_usable {
-        return Err(Error::new("Python cannot be built on this machine", ADVICE));
+        return Err(Error::new("Python programs cannot be built on this machine", ADVICE));
     }
     let packages = packages?;
     let variables = engines::python_variables(&engines::require(&Engine::Python, progress).await?)?;

@@ -67,9 +67,7 @@ pub enum AcceptError {
         why: CertificateRefusal,
     },
     /// The client rejected our certificate.
-    #[error(
-        "{from} refused this node's certificate ({alert}); it may pin the authority of another cluster, or one of the two clocks is wrong"
-    )]
+    #[error("{from} refused this node's certificate ({alert}); it may pin the CA of another cluster, or one of the two clocks is wrong")]
     RejectedByPeer {
         from: SocketAddr,
         /// The TLS alert it sent.
@@ -82,7 +80,7 @@ pub enum AcceptError {
     #[error("{from} does not speak TLS 1.3 as nodes do")]
     NotTls { from: SocketAddr, source: io::Error },
     /// The client disconnected.
-    #[error("{from} left during the handshake")]
+    #[error("{from} disconnected during the handshake")]
     Disconnected { from: SocketAddr, source: io::Error },
     /// Our own key is not usable.
     #[error("this node's TLS settings cannot be used")]

@@ -18,18 +18,18 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum AuthoritiesError {
     /// A certificate cannot be read.
-    #[error("one of the authorities cannot be used")]
+    #[error("one of the CAs cannot be used")]
     Certificate(#[from] CertificateError),
     /// A certificate is not valid base64.
-    #[error("one of the authorities is not written as base64")]
+    #[error("one of the CAs is not written as base64")]
     Encoding(#[source] data_encoding::DecodeError),
     /// No trusted authority, several clusters, or too many entries.
-    #[error("invalid set of authorities: {0}")]
+    #[error("invalid set of CAs: {0}")]
     Shape(&'static str),
     #[error(transparent)]
     File(#[from] FileError),
     /// The file contains something else.
-    #[error("{path} is not a set of authorities")]
+    #[error("{path} is not a set of CAs")]
     Format { path: String, source: serde_json::Error },
 }
 
@@ -84,13 +84,13 @@ impl Authorities {
             retired: read(parts.retired)?,
             crosses: parts.crosses.iter().map(|der| CertificateDer::from(der.to_vec())).collect(),
         };
-        let Some(first) = set.trusted.first() else { return Err(AuthoritiesError::Shape("it has no trusted authority")) };
+        let Some(first) = set.trusted.first() else { return Err(AuthoritiesError::Shape("it has no trusted CA")) };
         let cluster = first.cluster();
         if set.trusted.iter().chain(&set.retired).any(|one| one.cluster() != cluster) {
             return Err(AuthoritiesError::Shape("they belong to several clusters"));
         }
         if set.trusted.len() > 2 || set.retired.len() > RETIRED_MAX || set.crosses.len() > RETIRED_MAX + 1 {
-            return Err(AuthoritiesError::Shape("there are more than a cluster has"));
+            return Err(AuthoritiesError::Shape("it has more than the maximum number of CAs"));
         }
         Ok(Self(Arc::new(set)))
     }
@@ -220,7 +220,7 @@ mod tests {
             let error = Authorities::new(&AuthorityParts { version: 1, trusted, retired, crosses }).expect_err(expected).to_string();
             assert!(error.contains(expected), "{error}");
         };
-        check(&[], &[ours], &[], "no trusted authority");
+        check(&[], &[ours], &[], "no trusted CA");
         check(&[ours, theirs], &[], &[], "several clusters");
         check(&[ours], &[theirs], &[], "several clusters");
         check(&[ours; 3], &[], &[], "more than");

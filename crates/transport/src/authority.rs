@@ -25,18 +25,18 @@ pub enum AuthorityError {
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// The key does not match the certificate.
-    #[error("the key does not belong to the authority's certificate")]
+    #[error("the key does not belong to the CA certificate")]
     KeyMismatch,
     #[error(transparent)]
     Key(#[from] KeyError),
     /// The sealed key cannot be opened.
-    #[error("cannot open the authority's key")]
+    #[error("cannot decrypt the CA key")]
     Sealed(#[from] SealError),
     /// The node belongs to another cluster.
-    #[error("{identity} is of cluster {theirs}, this authority is that of cluster {ours}", theirs = identity.cluster)]
+    #[error("{identity} belongs to cluster {theirs}, but this CA belongs to cluster {ours}", theirs = identity.cluster)]
     WrongCluster { identity: NodeIdentity, ours: ClusterId },
     /// The successor belongs to another cluster.
-    #[error("an authority of cluster {theirs} cannot follow that of cluster {ours}")]
+    #[error("a CA of cluster {theirs} cannot replace the CA of cluster {ours}")]
     WrongSuccessor { theirs: ClusterId, ours: ClusterId },
     /// The name is not allowed in a certificate.
     #[error("`{name}` cannot be in a certificate of {identity}: {why}")]
@@ -44,7 +44,7 @@ pub enum AuthorityError {
     #[error("{identity} asks for {names} names; a certificate has at most {NAMES_MAX}")]
     TooManyNames { identity: NodeIdentity, names: usize },
     /// rcgen failed.
-    #[error("cannot make a certificate")]
+    #[error("cannot create a certificate")]
     Make(#[source] rcgen::Error),
 }
 

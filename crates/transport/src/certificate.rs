@@ -24,7 +24,7 @@ pub enum CertificateError {
     #[error("the certificate cannot be read: {0}")]
     Malformed(String),
     /// Not the certificate of a cluster's authority.
-    #[error("the certificate is not that of a Shoal cluster's authority")]
+    #[error("the certificate is not a Shoal cluster's CA certificate")]
     NotAnAuthority,
 }
 

@@ -48,10 +48,10 @@ pub enum CredentialsError {
     #[error(transparent)]
     Authorities(#[from] AuthoritiesError),
     /// The authority of the certificate is not in the set.
-    #[error("the authority that signed this node's certificate is not in the set of authorities")]
+    #[error("the CA that signed this node's certificate is not in the set of CAs")]
     UnknownAuthority,
     /// The chain file does not have the two expected certificates.
-    #[error("{path} does not hold a node's certificate and its authority's, as PEM")]
+    #[error("{path} does not hold a node's certificate and its CA certificate, as PEM")]
     Chain { path: String },
     /// The key does not match the certificate.
     #[error("the key does not belong to the certificate")]
@@ -60,7 +60,7 @@ pub enum CredentialsError {
     #[error("this node's own certificate cannot be used: {0}")]
     Refused(#[source] CertificateRefusal),
     /// The certificate is for another node.
-    #[error("the new certificate is for {theirs}, this is {ours}")]
+    #[error("the new certificate is for {theirs}, but this node is {ours}")]
     IdentityMismatch { theirs: NodeIdentity, ours: NodeIdentity },
     #[error("the key cannot be used for TLS")]
     Tls(#[source] rustls::Error),

@@ -92,7 +92,7 @@ pub enum DialError {
     #[error("{to} does not speak TLS 1.3 as nodes do; is it the right port?")]
     NotTls { to: String, source: io::Error },
     /// The peer disconnected.
-    #[error("{to} hung up during the handshake")]
+    #[error("{to} closed the connection during the handshake")]
     Disconnected { to: String, source: io::Error },
     /// Our own key is not usable.
     #[error("this node's TLS settings cannot be used")]

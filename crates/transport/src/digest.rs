@@ -67,5 +67,5 @@ digests! {
     /// SHA-256 of a node's SubjectPublicKeyInfo (DER). Does not change when the certificate is renewed.
     KeyDigest "a key digest",
     /// SHA-256 of an authority's whole certificate (DER), so that a pin covers all of its contents.
-    AuthorityDigest "an authority's digest",
+    AuthorityDigest "a CA digest",
 }

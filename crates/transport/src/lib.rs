@@ -1,8 +1,8 @@
-//! Node identity and secure transport: certificates, the cluster's authority, mutual TLS that tolerates wrong clocks,
-//! join tokens, sealed secrets.
+//! Node identity and secure transport: certificates, the cluster's CA, mutual TLS that tolerates wrong clocks, join tokens, sealed
+//! secrets.
 //!
-//! Only this crate uses rustls between nodes. It authenticates callers; authorization is up to them. It knows neither
-//! Raft nor HTTP routes.
+//! Only this crate uses rustls between nodes. It authenticates callers; the crates that use it handle authorization. It does not depend
+//! on Raft or HTTP routes.
 //!
 //! Start with [`NodeIdentity`], [`Authority`] and [`MemberList`], then [`Acceptor`] and [`Dialer`].
 

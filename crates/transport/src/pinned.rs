@@ -67,7 +67,7 @@ pub async fn fetch_authority(to: &str, clock: Arc<dyn Clock>, connect_max: Durat
 
 fn first_shown(others: &[CertificateDer<'_>]) -> Result<AuthorityCertificate, CertificateRefusal> {
     let shown = others.iter().find_map(|other| AuthorityCertificate::from_der(other).ok());
-    shown.ok_or_else(|| CertificateRefusal::Malformed("it presents no authority of a cluster".to_owned()))
+    shown.ok_or_else(|| CertificateRefusal::Malformed("it does not present a cluster CA certificate".to_owned()))
 }
 
 /// Connects and verifies the server's certificate against the authority that `choose` selects from the presented chain,

@@ -18,13 +18,13 @@ pub enum CertificateRefusal {
         theirs: ClusterId,
         ours: ClusterId,
     },
-    #[error("its certificate was not signed by the authority of cluster {ours}")]
+    #[error("its certificate was not signed by the CA of cluster {ours}")]
     UnknownIssuer { ours: ClusterId },
     /// The certificate has another purpose.
     #[error("its certificate has another purpose: {0}")]
     Purpose(String),
     /// The certificate names no node, or several.
-    #[error("its certificate does not name one node")]
+    #[error("its certificate does not identify exactly one node")]
     NoIdentity,
     /// Expired, and the member list does not contain the node.
     #[error(
@@ -40,14 +40,14 @@ pub enum CertificateRefusal {
     NotYetValid { identity: NodeIdentity, not_before: Timestamp, now: Timestamp },
     /// Signed by a replaced authority, and the member list does not contain the node.
     #[error(
-        "the certificate of {identity} was signed by an authority that this cluster has replaced; create a new join token and let the node join again"
+        "the certificate of {identity} was signed by a CA that this cluster has replaced; create a new join token and let the node join again"
     )]
     RetiredAuthority { identity: NodeIdentity },
     /// The node was removed from the cluster.
     #[error("{identity} was removed from the cluster; to return, it must join again with an empty data directory")]
     Removed { identity: NodeIdentity },
     /// The member list has another key for the node.
-    #[error("the key of {identity} is not the one that the cluster has for it")]
+    #[error("the key of {identity} does not match the key registered in the cluster")]
     KeyMismatch {
         /// Not verified.
         identity: NodeIdentity,
@@ -56,7 +56,7 @@ pub enum CertificateRefusal {
     #[error("{found} answered instead of {expected}")]
     UnexpectedPeer { expected: String, found: NodeIdentity },
     /// The chain does not contain the pinned authority.
-    #[error("it presents another authority than the pinned one")]
+    #[error("its CA does not match the pinned CA")]
     NotPinned,
     #[error("it presents no certificate")]
     NoCertificate,

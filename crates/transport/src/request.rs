@@ -10,13 +10,13 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    #[error("the certificate request cannot be read: it is no PKCS#10 request in DER")]
+    #[error("the certificate request cannot be read: it is not a PKCS#10 request in DER")]
     Malformed,
     /// Not a P-256 key.
-    #[error("the certificate request is for another kind of key than P-256 with SHA-256")]
+    #[error("the certificate request does not use P-256 with SHA-256")]
     Key,
     /// The requester does not have the key.
-    #[error("the certificate request is not signed with the key it asks for")]
+    #[error("the certificate request is not signed with the key that it contains")]
     Signature,
 }
 

@@ -32,19 +32,19 @@ const HEAD_BYTES: usize = 1 + 8 + 8 + NONCE_LEN + KEY_BYTES + TAG_BYTES + NONCE_
 /// Never contains key material or secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    #[error("it was sealed with the cluster key {sealed_with}, this node holds {held}")]
+    #[error("it was encrypted with the cluster key {sealed_with}, this node holds {held}")]
     WrongClusterKey {
         sealed_with: KeyId,
         /// The key of this node.
         held: KeyId,
     },
     /// The key is right, but the context is not.
-    #[error("it was not sealed for {place}: it belongs to another secret or another version")]
+    #[error("it was not encrypted for {place}: it belongs to another secret or another version")]
     WrongContext { place: String },
     /// The data was changed.
-    #[error("the sealed text for {place} was changed or is damaged")]
+    #[error("the encrypted value for {place} was changed or is damaged")]
     Damaged { place: String },
-    #[error("these bytes are not a sealed text of this version")]
+    #[error("these bytes are not an encrypted value that this version can read")]
     Layout,
     #[error(transparent)]
     File(#[from] FileError),
@@ -273,7 +273,7 @@ impl de::Visitor<'_> for Bytes {
     type Value = Sealed;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a sealed text")
+        out.write_str("an encrypted value")
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Sealed, E> {

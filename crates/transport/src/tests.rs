@@ -136,7 +136,8 @@ async fn both_sides_get_rejection_reason() {
     let removed = TestNode::new(&cluster.node(9, Role::Server), list());
     refused(&removed, "this node was removed from the cluster", "server node-9 was removed").await;
     let rekeyed = TestNode::new(&cluster.node(7, Role::Server), list());
-    refused(&rekeyed, "knows this node by another key", "the key of server node-7 is not the one").await;
+    refused(&rekeyed, "has a different key registered for this node", "the key of server node-7 does not match the key registered in")
+        .await;
     let late = TestNode::new(&cluster.node(30, Role::Worker), list());
     let late_server_told = "the certificate of worker node-30 expired at";
     let server = TestNode::new(&one, list());

@@ -80,9 +80,9 @@ pub(crate) fn describe_alert(alert: &str) -> String {
         "CertificateExpired" => {
             "this node's certificate is not valid now, and the peer does not list this node as a member; check both clocks"
         }
-        "UnknownCA" => "it belongs to another cluster, or has replaced the authority that signed this node's certificate",
-        "AccessDenied" => "it knows this node by another key",
-        "CertificateRequired" => "it accepts only nodes, and this one presented no certificate",
+        "UnknownCA" => "it belongs to another cluster, or has replaced the CA that signed this node's certificate",
+        "AccessDenied" => "it has a different key registered for this node",
+        "CertificateRequired" => "it accepts only nodes, and this client presented no certificate",
         _ => return format!("it ended the handshake with the alert {alert}"),
     };
     means.to_owned()
@@ -155,7 +155,7 @@ impl<T> fmt::Debug for Verifier<T> {
 }
 
 fn no_tls12() -> Error {
-    Error::General("TLS 1.2 is not spoken between nodes".to_owned())
+    Error::General("TLS 1.2 is not supported between nodes".to_owned())
 }
 
 impl<T: Clone + Send + Sync + 'static> ServerCertVerifier for Verifier<T> {

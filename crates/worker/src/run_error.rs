@@ -40,7 +40,7 @@ pub enum RunError {
     #[error("the supervisor sent no certificates within {} s", CERTIFICATES_WAIT_MAX.as_secs())]
     Certificates,
     /// The next worker starts without the saved assignment.
-    #[error("the cluster has lost log entries that this worker has followed")]
+    #[error("the cluster has lost log entries that this worker had already acted on")]
     HistoryLost,
     /// The gateway does not start.
     #[error("cannot start the gateway")]

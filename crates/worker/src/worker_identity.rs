@@ -101,9 +101,9 @@ impl WorkerIdentity {
     /// Accepts newer authorities of the cluster.
     pub fn update_authorities(&self, authorities: &AuthorityList) {
         match self.identity.update_authorities(authorities, &self.directories.identity()) {
-            Ok(true) => tracing::info!(authorities.version = authorities.version, "applied new cluster authorities"),
+            Ok(true) => tracing::info!(authorities.version = authorities.version, "applied new cluster CAs"),
             Ok(false) => {}
-            Err(error) => tracing::warn!(error = chain(&error), "cannot apply the cluster's authorities"),
+            Err(error) => tracing::warn!(error = chain(&error), "cannot apply the cluster's CAs"),
         }
     }
 

@@ -173,7 +173,7 @@ fn missing_binding((peer, view): (String, ProbeResult)) -> Option<FormationWait>
 
 fn log_wait(wait: &FormationWait) {
     match wait.code() {
-        Some(code) => tracing::error!(code = code.as_str(), waits.for = %wait, "the cluster cannot be formed like this"),
+        Some(code) => tracing::error!(code = code.as_str(), waits.for = %wait, "the cluster cannot be formed with these settings"),
         None => tracing::info!(waits.for = %wait, "the cluster is being formed"),
     }
 }

@@ -9,11 +9,9 @@ use transport::{AuthorityDigest, TokenError};
 pub enum FormationError {
     #[error("cannot form a cluster: {0}")]
     Token(#[from] TokenError),
-    #[error("cannot form a cluster: it takes a formation token, the same on every machine")]
+    #[error("cannot form a cluster: every machine needs the same formation token")]
     NoToken,
-    #[error(
-        "cannot form a cluster: this data directory is bound, by another formation token, to the cluster with the authority {authority}"
-    )]
+    #[error("cannot form a cluster: this data directory is bound, by another formation token, to the cluster with the CA {authority}")]
     OtherBinding { authority: AuthorityDigest },
     #[error("cannot form a cluster: {0}")]
     Refused(#[from] FormationRefusal),
@@ -45,11 +43,11 @@ impl FormationError {
     pub fn help(&self) -> String {
         match self {
             Self::Token(_) | Self::NoToken => {
-                "make one with   shoal formation-token create --out FILE   give every machine the same file, and name it with --token-file"
+                "create a token with   shoal formation-token create --out FILE   give every machine the same file, and pass it with --token-file"
                     .to_owned()
             }
             Self::OtherBinding { .. } => {
-                "start it with the token it was started with first, or give it an empty directory with   --data-dir DIR".to_owned()
+                "start it with its original token, or give it an empty directory with   --data-dir DIR".to_owned()
             }
             Self::Refused(refusal) => refusal.help(),
             Self::File { .. } | Self::Listen(_) | Self::Credentials { .. } => String::new(),
@@ -61,11 +59,11 @@ impl FormationError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FormationRefusal {
     /// All addresses answered, and none is this machine.
-    #[error("none of the addresses in --peers ({}) leads to this machine: each answered, and each is another", .peers.join(", "))]
+    #[error("none of the addresses in --peers ({}) belongs to this machine: a different machine answered at each address", .peers.join(", "))]
     NotListed { peers: Vec<String> },
-    #[error("{one} and {other} of --peers both lead to this machine")]
+    #[error("{one} and {other} in --peers are both addresses of this machine")]
     DuplicateAddress { one: String, other: String },
-    #[error("{peer} belongs to a cluster already, and this machine, whose data directory is empty, does not found a second one")]
+    #[error("{peer} already belongs to a cluster, and this machine, whose data directory is empty, will not create a second cluster")]
     PeerInCluster { peer: String },
 }
 
@@ -80,12 +78,12 @@ impl FormationRefusal {
     pub fn help(&self) -> String {
         match self {
             Self::NotListed { .. } => {
-                "put the address by which the others reach this machine into --peers, on every machine; behind translation name it also with --advertise-peer"
+                "put the address by which the others reach this machine into --peers, on every machine; behind NAT, also set it with --advertise-peer"
                     .to_owned()
             }
             Self::DuplicateAddress { .. } => "name each machine once, in the same way on every machine".to_owned(),
             Self::PeerInCluster { peer } => format!(
-                "join it: make a token on one of its servers with   shoal join-token create server   and start this one with   --join {peer} --token-file FILE   in place of --expect and --peers (and with --replace NAME when it takes its own place again)"
+                "join it: create a token on one of its servers with   shoal join-token create server   and start this server with   --join {peer} --token-file FILE   in place of --expect and --peers (and with --replace NAME if it was a member before)"
             ),
         }
     }

@@ -111,7 +111,7 @@ impl Connections {
     fn spawn(&mut self, place: OwnedSemaphorePermit, conversation: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(async move {
             if timeout(CONNECTION_LIFETIME_MAX, conversation).await.is_err() {
-                tracing::debug!("a connection took too long");
+                tracing::debug!("a connection timed out");
             }
             drop(place);
         });
@@ -193,7 +193,7 @@ async fn respond(machine: &FormingNode, door: ListenerKind, request: Request<Inc
                 StatusCode::SERVICE_UNAVAILABLE,
                 Code::E0622,
                 message,
-                "it forms one with the other machines of --peers; fix what it waits for",
+                "it is forming a cluster with the other machines in --peers; fix what it waits for",
             )
         }
     }

@@ -217,18 +217,17 @@ impl fmt::Display for FormationWait {
         let peer = &self.peer;
         match &self.reason {
             WaitReason::Unreachable(why) => write!(out, "{peer} to answer ({why})"),
-            WaitReason::OtherToken => write!(out, "{peer} to have the same formation token: it has another one"),
+            WaitReason::OtherToken => write!(out, "{peer} to have the same formation token: its token differs"),
             WaitReason::OtherPeers(theirs) => write!(out, "{peer} to have the same --peers: it has {}", theirs.join(",")),
-            WaitReason::DuplicateName(name) => write!(out, "{peer} to have a name of its own: `{name}` is taken by another peer"),
+            WaitReason::DuplicateName(name) => write!(out, "{peer} to have a unique name: `{name}` is taken by another peer"),
             WaitReason::BoundToOtherCluster(authority) => {
-                write!(
-                    out,
-                    "{peer} to be free: it is bound to the cluster with the authority {authority}, which this machine does not found"
-                )
+                write!(out, "{peer} to be free: it is bound to the cluster with the CA {authority}, which this machine is not creating")
             }
-            WaitReason::OwnAddress => out.write_str("one of --peers to lead to this machine (or name it with --advertise-peer)"),
+            WaitReason::OwnAddress => {
+                out.write_str("an address in --peers to match this machine (or set its address with --advertise-peer)")
+            }
             WaitReason::Binding => write!(out, "{peer} to bind itself to the cluster"),
-            WaitReason::Founding => write!(out, "{peer}, the first of the peers, to found the cluster and to let this machine in"),
+            WaitReason::Founding => write!(out, "{peer}, the first of the peers, to create the cluster and admit this machine"),
         }
     }
 }

@@ -10,7 +10,7 @@ pub struct PeerList(Vec<String>);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPeerList {
-    #[error("--expect {expected} and --peers with {found} {}: every machine that is expected has its address there, this one too", if *found == 1 { "address" } else { "addresses" })]
+    #[error("--expect {expected} and --peers with {found} {}: --peers must list every expected machine, including this machine", if *found == 1 { "address" } else { "addresses" })]
     Count {
         /// The value of `--expect`.
         expected: usize,
@@ -19,9 +19,9 @@ pub enum InvalidPeerList {
     },
     #[error("--peers names {address} twice")]
     Duplicate { address: String },
-    #[error("`{text}` of --peers is not HOST or HOST:PORT")]
+    #[error("`{text}` in --peers is not HOST or HOST:PORT")]
     Address { text: String },
-    #[error("--peers names {found} machines; at most {PEERS_MAX} form a cluster by themselves")]
+    #[error("--peers names {found} machines; at most {PEERS_MAX} can form a cluster automatically")]
     TooMany { found: usize },
 }
 
@@ -104,8 +104,8 @@ mod tests {
         check(2, &["a"], "--peers with 1 address:");
         check(0, &[], "--peers with 0 addresses");
         check(2, &["a", "A:7071"], "names a:7071 twice");
-        check(2, &["a", ""], "`` of --peers is not HOST");
-        check(2, &["a", "https://b"], "`https://b` of --peers is not HOST");
+        check(2, &["a", ""], "`` in --peers is not HOST");
+        check(2, &["a", "https://b"], "`https://b` in --peers is not HOST");
         check(10, &["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"], "at most 9");
     }
 

@@ -16,8 +16,8 @@ pub fn check(state: &State, node: &Introduction, source: Option<IpAddr>) -> Resu
     let refused = |message: String, help: String| Err(ErrorDetail::new(Code::E0609, message, help));
     for (address, flag) in [(&node.peer, "--advertise-peer"), (&node.mesh, "--advertise-mesh")] {
         if let Some(address) = address.as_deref().filter(|address| is_loopback(address)) {
-            let message = format!("{} would be known as {address}, which other machines cannot reach", node.name);
-            return refused(message, format!("give the address others reach it under, such as   {flag} {source}"));
+            let message = format!("{} would be advertised as {address}, which other machines cannot reach", node.name);
+            return refused(message, format!("set an address that other machines can reach, such as   {flag} {source}"));
         }
     }
     let named = state.nodes().filter(|known| known.name != node.name);
@@ -26,10 +26,13 @@ pub fn check(state: &State, node: &Introduction, source: Option<IpAddr>) -> Resu
     match here.into_iter().find(|(_, address, _)| is_loopback(address)) {
         Some((known, address, flag)) => {
             let message = format!(
-                "{} is on another machine, and {} is known as {address}, which cannot be reached from there",
+                "{} is on another machine, and {} is advertised as {address}, which cannot be reached from there",
                 node.name, known.name
             );
-            refused(message, format!("start {} again with   {flag} HOST   where HOST is what {} reaches it under", known.name, node.name))
+            refused(
+                message,
+                format!("start {} again with   {flag} HOST   where HOST is an address that {} can reach", known.name, node.name),
+            )
         }
         None => Ok(()),
     }
@@ -100,8 +103,8 @@ mod tests {
             let error = super::check(&state, joining, source.map(|source| source.parse().expect("an address"))).err();
             assert_eq!(error.as_ref().map_or("", |error| error.message.as_str()), expected, "{founder} {joining:?} {source:?}");
         };
-        let leads_nowhere = "b is on another machine, and a is known as 127.0.0.1:7071, which cannot be reached from there";
-        let itself = "b would be known as 127.0.0.1:7071, which other machines cannot reach";
+        let leads_nowhere = "b is on another machine, and a is advertised as 127.0.0.1:7071, which cannot be reached from there";
+        let itself = "b would be advertised as 127.0.0.1:7071, which other machines cannot reach";
         check("10.0.0.1:7071", &far, Some("10.0.0.2"), "");
         check("a.example:7071", &far, Some("10.0.0.2"), "");
         check("127.0.0.1:7071", &near, None, "");

@@ -24,10 +24,10 @@ pub enum FoundingError {
     #[error("writing the identity of the first node")]
     Credentials(#[from] transport::CredentialsError),
     /// Sealed with another key, or damaged.
-    #[error("the authority's key cannot be opened")]
+    #[error("the CA key cannot be decrypted")]
     Sealed(#[from] SealError),
     /// Not a valid authority, or that of another cluster.
-    #[error("the authority of the cluster cannot be used")]
+    #[error("the CA of the cluster cannot be used")]
     Authority(#[from] transport::AuthorityError),
     #[error("cannot fetch the cluster key from a server")]
     Unreachable(#[from] transport::ChannelError),

@@ -107,7 +107,7 @@ pub async fn write_recovery(consensus: &Consensus<ReplicatedState>, first: &Firs
         // The recovery was interrupted before this server had a new group. The entry would remove all other servers
         // from the old one.
         return Err(failed(
-            "a recovery was started here and interrupted: run `shoal recover` again, or remove control/recovery.json to go on as before"
+            "a recovery was started here and interrupted: run `shoal recover` again, or remove control/recovery.json to cancel the recovery"
                 .into(),
         ));
     }

@@ -153,10 +153,7 @@ pub fn profile_problem(profile: Profile, fsync: Duration, farthest: Option<&(Str
     let larger = profile.next_slower().map(|larger| format!("; start every server with   --profile {}", larger.name())).unwrap_or_default();
     let fsync = format_millis(fsync);
     let room = format_millis(budget);
-    Some(format!(
-        "a write to the disk takes {fsync} (p99){distance}, and the profile {} has room for {room} together{larger}",
-        profile.name()
-    ))
+    Some(format!("a write to the disk takes {fsync} (p99){distance}, and the profile {} allows {room} in total{larger}", profile.name()))
 }
 
 #[cfg(test)]
@@ -195,10 +192,10 @@ mod tests {
         assert_eq!(profile_problem(Profile::Lan, long, None), None);
         assert_eq!(profile_problem(Profile::Lan, short, Some(&distance)), None);
         let problem = profile_problem(Profile::Lan, long, Some(&distance)).expect("33 ms are too much");
-        let expected = "a write to the disk takes 24 ms (p99) and a round trip to node-b 9.00 ms, and the profile lan has room for 25 ms together; start every \
+        let expected = "a write to the disk takes 24 ms (p99) and a round trip to node-b 9.00 ms, and the profile lan allows 25 ms in total; start every \
                         server with   --profile cloud";
         assert_eq!(problem, expected);
         assert_eq!(profile_problem(Profile::Cloud, long, Some(&distance)), None);
-        assert!(profile_problem(Profile::Wan, Duration::from_secs(1), None).is_some_and(|problem| problem.ends_with("150 ms together")));
+        assert!(profile_problem(Profile::Wan, Duration::from_secs(1), None).is_some_and(|problem| problem.ends_with("150 ms in total")));
     }
 }

@@ -167,7 +167,7 @@ pub async fn query_server(address: &str, requester: &Requester<'_>) -> Option<St
     match timeout(SERVER_QUERY_MAX, asked).await {
         Ok(Ok(answer)) => Some(answer),
         Ok(Err(why)) => {
-            tracing::debug!(server = address, error = why, "a server could not be asked about this one");
+            tracing::debug!(server = address, error = why, "cannot ask another server about this server's membership");
             None
         }
         Err(_) => None,

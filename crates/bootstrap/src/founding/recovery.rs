@@ -79,7 +79,7 @@ pub enum SurvivorError {
     #[error("cannot write the recovery file")]
     File(#[from] io::Error),
     /// The server was a learner that had not caught up.
-    #[error("this server is not in the state of its own log: it had not caught up")]
+    #[error("this server's log does not list it as a node: it had not caught up")]
     Unlisted,
 }
 

@@ -45,13 +45,13 @@ pub struct ApplyArgs {
     manifests: ManifestArgs,
     #[command(flatten)]
     prune: PruneArgs,
-    /// Write and return, without waiting for the rollout.
+    /// Submit the change and return without waiting for the rollout.
     #[arg(long)]
     detach: bool,
     /// How long to wait until the rollout has succeeded or failed [default: 5m, plus the stages of a release; for a Job as long as a task runs].
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     timeout: Option<Duration>,
-    /// Switch without steps, trial and watch, and never fall back: for intended 5xx answers and security fixes.
+    /// Switch all traffic without canary steps, trial, watch or fallback. Use this for intended 5xx responses and security fixes.
     #[arg(long)]
     no_gate: bool,
     /// Reject the apply unless the app still has this version (0: does not exist); `plan -o wide` prints it.

@@ -26,8 +26,11 @@ pub async fn run(args: BuildArgs, session: &Session) -> Outcome {
     let mut builds: Vec<_> = builds::of(&Documents::load(&files, session.globals.namespace.as_ref())?).collect();
     let names: Vec<&str> = builds.iter().map(|(id, _)| id.component.as_str()).collect();
     if let Some(unknown) = args.components.iter().find(|name| !names.contains(&name.as_str())) {
-        let help =
-            if names.is_empty() { "add `build: {command: …}` to it".to_owned() } else { format!("name one of {}", names.join(", ")) };
+        let help = if names.is_empty() {
+            "add `build: {command: …}` to the component".to_owned()
+        } else {
+            format!("name one of {}", names.join(", "))
+        };
         return Err(Failure::new(Exit::NotFound, format!("no component `{unknown}` has a `build`"), help));
     }
     builds.retain(|(id, _)| args.components.is_empty() || args.components.iter().any(|name| name == id.component.as_str()));

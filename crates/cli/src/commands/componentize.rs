@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Debug, Args, Serialize)]
 pub struct ComponentizeArgs {
-    /// The file that Node.js or Python would run, an application of Python as `MODULE:NAME`, or the directory of a main package of Go.
+    /// The file that Node.js or Python would run, a Python application as `MODULE:NAME`, or the directory of a Go main package.
     #[arg(value_name = "ENTRY")]
     entry: PathBuf,
     /// The component to write. It can be the source of an App or of a Job.
@@ -31,7 +31,7 @@ pub struct ComponentizeArgs {
     /// JavaScript: run this script of package.json first, after the dependencies are installed.
     #[arg(long = "run", value_name = "SCRIPT")]
     script: Option<String>,
-    /// JavaScript: locales for `Intl`, beside those that the sources name: `de-DE,fr`.
+    /// JavaScript: locales for `Intl`, in addition to the locales in the source code: `de-DE,fr`.
     #[arg(long, value_name = "LOCALES", value_delimiter = ',')]
     locales: Vec<String>,
 }
@@ -40,7 +40,7 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
     let language = Language::of_entry(Path::new("."), &args.entry);
     if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty()) {
         let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
-        return Err(Failure::usage(message, "leave them out; put another step before this command with `&&`"));
+        return Err(Failure::usage(message, "remove these flags; to run another step first, chain the commands with `&&`"));
     }
     if language == Language::Go && args.preload {
         let message = format!("--preload is for JavaScript and Python, and {} is Go", args.entry.display());

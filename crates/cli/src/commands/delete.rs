@@ -47,7 +47,7 @@ pub struct DeleteArgs {
     /// Return without waiting until the apps are gone. Objects that the apps use are not deleted then.
     #[arg(long)]
     detach: bool,
-    /// Delete stores and queues although they hold keys or messages. The data cannot be brought back, except from a snapshot.
+    /// Delete stores and queues even if they hold keys or messages. The data can only be restored from a snapshot.
     #[arg(long)]
     with_data: bool,
     /// How long to wait until the apps are gone: their requests may take five minutes.
@@ -153,7 +153,7 @@ async fn announce_open_runs(targets: &[DeleteTarget], args: &DeleteArgs, session
             Err(_) => continue,
         };
         for run in status.iter().flat_map(|status| &status.runs).filter(|run| !run.has_ended()) {
-            session.terminal.eprint(format!("warning: deleting job/{app} cancels its run {}, and cuts its tasks", run.number));
+            session.terminal.eprint(format!("warning: deleting job/{app} cancels its run {}, and terminates its tasks", run.number));
         }
         jobs.push(app.clone());
     }
@@ -204,7 +204,7 @@ fn broken_link_warnings(linked_from: &BTreeMap<&AppId, Vec<ComponentId>>) -> Vec
         let stay: Vec<String> = stay.map(|component| format!("`{component}`")).collect();
         (!stay.is_empty()).then(|| {
             let help = format!("apply `{}` again, or remove the links from these components", app.name);
-            format!("warning: calls over links to the deleted app `{app}` fail: those of {}\n  = help: {help}", stay.join(", "))
+            format!("warning: calls over links to the deleted app `{app}` will fail; the callers are {}\n  = help: {help}", stay.join(", "))
         })
     });
     warnings.collect()
@@ -367,10 +367,10 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
             return Err(Failure::usage(message, format!("shoal {} remove NAME", kind.singular())));
         }
         _ => {
-            let message = format!("a {} is not deleted by itself", kind.singular());
+            let message = format!("a {} cannot be deleted directly", kind.singular());
             return Err(Failure::usage(
                 message,
-                "apps, jobs, configs, secrets, stores, queues and namespaces are; change the manifest and apply it",
+                "only apps, jobs, configs, secrets, stores, queues and namespaces can be deleted; change the manifest and apply it",
             ));
         }
     }
@@ -408,7 +408,7 @@ mod tests {
         let shop = id("shop");
         let front = id("front");
         let warnings = broken_link_warnings(&[(&shop, linking(&["front/web", "mail/api"])), (&front, Vec::new())].into());
-        let expected = "warning: calls over links to the deleted app `shop` fail: those of `mail/api`\n  \
+        let expected = "warning: calls over links to the deleted app `shop` will fail; the callers are `mail/api`\n  \
                         = help: apply `shop` again, or remove the links from these components";
         assert_eq!(warnings, [expected]);
         assert_eq!(broken_link_warnings(&[(&shop, linking(&["front/web"])), (&front, Vec::new())].into()), Vec::<String>::new());

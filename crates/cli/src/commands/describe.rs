@@ -63,7 +63,7 @@ pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
             let (shape, within) = (TableShape::plain(now), session.namespace_flag(&target.app.namespace));
             if let Some(coverage) = used.as_ref().and_then(|used| used.coverage.as_ref()) {
                 let all = format!("shoal top apps --app {}{within} --all-nodes", target.app.name);
-                session.terminal.hint(format!("the usage is that of {coverage}, chosen by instances and load; for all: {all}"));
+                session.terminal.hint(format!("the usage covers {coverage}, chosen by instances and load; for all nodes: {all}"));
             }
             let runs = app.status.job.as_ref().map(|job| format!("\n\n{}", super::job::tables::details(job, shape))).unwrap_or_default();
             target_text(&app, &target, events, used.as_ref(), shape, &within)?.trim_end().to_owned() + &runs
@@ -136,7 +136,7 @@ fn app_text(app: &AppView, spec: &AppSpec, events: &[EventView], used: Option<&T
             .collect::<Vec<_>>()
             .join(": "),
     );
-    let serving = status.serving.map_or_else(|| "nothing serves yet".to_owned(), |serving| format!("{serving} serves"));
+    let serving = status.serving.map_or_else(|| "no revision is serving yet".to_owned(), |serving| format!("{serving} serves"));
     field("Revision:", format!("{} ({serving})", status.wanted));
     for (name, value) in status.release.iter().flat_map(|release| release::fields(release, shape.now)) {
         field(name, value);
@@ -193,8 +193,8 @@ fn component_text(app: &AppView, name: &str, component: &Component, used: Option
         field("memory:", format!("{} per sandbox, {} per instance", bytes(limits.memory.0), bytes(limits.instance_memory.0)));
     }
     let waiting = match (limits.queue_length, limits.queue_wait) {
-        (0, _) | (_, Millis(0)) => "none may wait".to_owned(),
-        (length, wait) => format!("{length} may wait {wait}"),
+        (0, _) | (_, Millis(0)) => "no queue".to_owned(),
+        (length, wait) => format!("{length} may be queued for {wait}"),
     };
     field("requests:", format!("{} at once per instance, {waiting}", limits.max_in_flight));
     for (what, values) in [("env:", &component.env), ("config:", &component.config)] {
@@ -289,7 +289,7 @@ mod tests {
               source:        sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef from ./hello.wasm
               route:         hello.localhost/
               memory:        64Mi per sandbox, 256Mi per instance
-              requests:      100 at once per instance, 1024 may wait 5s
+              requests:      100 at once per instance, 1024 may be queued for 5s
               env:           COLOR=blue
               counted:       since 2026-01-01T00:00:00.000Z, 1m
               cpu:           10m on average
@@ -343,7 +343,7 @@ mod tests {
             let mut spec: AppSpec = serde_json::from_value(app.spec.clone()).expect("valid API JSON");
             let web = spec.components.get_mut("web").expect("it is there");
             (web.resources.queue_length, web.resources.queue_wait) = (queue_length, Millis(queue_wait));
-            component_text(&app, "web", web, None).contains("requests:      100 at once per instance, none may wait\n")
+            component_text(&app, "web", web, None).contains("requests:      100 at once per instance, no queue\n")
         };
         assert_eq!([is_off(0, 5_000), is_off(10, 0), is_off(10, 5_000)], [true, true, false]);
     }

@@ -48,7 +48,7 @@ pub struct GetArgs {
     /// All namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Only objects with these labels, and parts of such apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
+    /// Only objects with these labels, and the parts of matching apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
     #[arg(short = 'l', long, value_name = "LABELS", value_parser = parse_selector)]
     selector: Option<(String, Selector)>,
     /// wide, json, yaml, name or custom-columns=TITLE:.path,…
@@ -211,8 +211,7 @@ fn node_faults(listing: &Listing) -> impl Iterator<Item = String> {
 /// The server sets `silentTogether` when too many nodes are silent at once to move their instances.
 fn silent_together(listing: &Listing) -> Option<String> {
     let count = listing.objects.iter().filter(|object| object["silentTogether"] == true).count();
-    let stay =
-        "their instances are not moved for 30 s, unless a component needs them; `shoal node remove NAME --lost` for each that is lost";
+    let stay = "their instances are not moved for 30 s, unless a component needs them; `shoal node remove NAME --lost` for each lost node";
     (count > 1).then(|| format!("{count} nodes are silent at the same time: {stay}"))
 }
 

@@ -96,7 +96,7 @@ fn url_for(app: &AppView, component: &Name, method: &Method, path: &str, within:
         |route: &Route| (route.methods.is_empty() || route.methods.iter().any(|name| name == method.as_str())) && is_below(path, route);
     let view = own.clone().find(|view| fits(&view.route)).or_else(|| own.next()).ok_or_else(|| {
         let (what, help) = if known {
-            ("has no route", format!("to try it, give it one and apply that:   routes: [{{host: {component}.localhost}}]"))
+            ("has no route", format!("to try it, add a route and apply the manifest:   routes: [{{host: {component}.localhost}}]"))
         } else {
             ("does not exist", format!("`shoal get routes {}{within}` lists the routes", app.metadata.name))
         };
@@ -135,7 +135,7 @@ fn request(args: &HttpArgs, method: Method, url: &Url) -> Result<Request<Full<By
     if !has_agent {
         request = request.header("user-agent", agent);
     }
-    request.body(Full::new(body)).map_err(|error| Failure::usage(format!("that is not a request: {error}"), ""))
+    request.body(Full::new(body)).map_err(|error| Failure::usage(format!("invalid request: {error}"), ""))
 }
 
 async fn send(request: Request<Full<Bytes>>, host: &str, port: u16) -> Result<Response<Incoming>, Failure> {

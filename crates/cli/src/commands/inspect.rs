@@ -62,8 +62,8 @@ fn text(file: &str, inspection: &Inspection, color: bool) -> String {
     let handler = match inspection.handler {
         Handler::Http02 => "answers HTTP requests (wasi:http 0.2)",
         Handler::Http03 => "answers HTTP requests (wasi:http 0.3)",
-        Handler::Command => "runs once and ends (wasi:cli/run)",
-        Handler::None => "exports nothing a host calls",
+        Handler::Command => "runs once and exits (wasi:cli/run)",
+        Handler::None => "exports no entry point",
     };
     let mut lines = vec![
         format!("{:<10}{file}", "File:"),

@@ -51,7 +51,7 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     for (object, warning) in &warnings {
         session.terminal.hint(plan_text::warning(object, warning, session.terminal.err_color));
     }
-    let found = if warnings.is_empty() { "nothing wrong".to_owned() } else { count(warnings.len(), "warning") };
+    let found = if warnings.is_empty() { "no problems found".to_owned() } else { count(warnings.len(), "warning") };
     session.terminal.print(format!("{apps} and {} checked, {found}", count(artifacts.len(), "component file")));
     if let Some(typed) = manifests::command_arguments(&files) {
         session.terminal.hint(format!("next: shoal plan{typed}{}", session.namespace_flag(&session.namespace())));

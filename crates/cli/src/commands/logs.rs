@@ -50,7 +50,7 @@ pub struct LogsArgs {
     /// Only lines of this node.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Ask all nodes, which takes seconds. Above 200 workers the default is those with the app's instances, load or failures.
+    /// Ask all nodes, which takes seconds. Above 200 workers the default is the nodes with the app's instances, load or failures.
     #[arg(long, conflicts_with_all = ["node", "follow"])]
     all_nodes: bool,
     /// Print the time before each line.

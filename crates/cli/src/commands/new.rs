@@ -139,7 +139,7 @@ pub fn run(args: &NewArgs, session: &Session) -> Outcome {
     let name = args.name.as_str();
     let language = args.language;
     if language == Language::Rust && (name.starts_with(|first: char| first.is_ascii_digit()) || RESERVED_BY_CARGO.contains(&name)) {
-        return Err(Failure::usage(format!("cargo builds no package that is called `{name}`"), "choose another name"));
+        return Err(Failure::usage(format!("cargo does not allow a package named `{name}`"), "choose another name"));
     }
     write(Path::new(name), name, language)?;
     let terminal = &session.terminal;

@@ -102,7 +102,7 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     if let Some(path) = &args.out {
         if desired.documents.objects.iter().any(|object| matches!(object.document, Document::Secret(_))) {
             let message = "a plan file cannot contain secret values, and the manifests have some";
-            return Err(Failure::new(Exit::Error, message, "apply the Secrets by themselves first, and plan the rest"));
+            return Err(Failure::new(Exit::Error, message, "apply the Secrets separately first, and plan the rest"));
         }
         PlanFile::new(&desired, &answer).write(path)?;
         terminal.hint(format!("next: shoal apply --plan {}{}{}", shell_quoted(path), accept_flag(&answer), cluster_flags(session)));
@@ -189,13 +189,13 @@ impl PlanFile {
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let invalid = |what: String, help: &str| Failure::new(Exit::Error, format!("{}: {what}", path.display()), help);
         let text = std::fs::read_to_string(path).map_err(|error| invalid(format!("cannot read it: {error}"), ""))?;
-        let file: Self =
-            serde_json::from_str(&text).map_err(|error| invalid(format!("not a plan: {error}"), "write one with `shoal plan --out`"))?;
+        let file: Self = serde_json::from_str(&text)
+            .map_err(|error| invalid(format!("not a plan: {error}"), "create a plan file with `shoal plan --out`"))?;
         let known = file.version == PLAN_FILE_VERSION;
         if known {
             Ok(file)
         } else {
-            Err(invalid(format!("a plan of version {}", file.version), "write it again with this version of shoal"))
+            Err(invalid(format!("unsupported plan file version {}", file.version), "write it again with this version of shoal"))
         }
     }
 

@@ -30,10 +30,10 @@ const GONE_WAIT_MAX: Duration = Duration::from_secs(360);
 
 #[derive(Debug, Args)]
 pub(super) struct PruneArgs {
-    /// Also delete the Apps and Jobs with the labels of -l that the manifests lack, in the namespaces of the manifests.
+    /// Also delete the Apps and Jobs that match -l but are not in the manifests. Only the manifests' namespaces are pruned.
     #[arg(long, requires = "selector")]
     prune: bool,
-    /// The labels of what these manifests manage, like repo=shop.
+    /// A label selector for the objects that these manifests manage, like repo=shop.
     #[arg(short = 'l', long, value_name = "LABELS", requires = "prune")]
     selector: Option<String>,
 }
@@ -135,7 +135,7 @@ impl Leftover {
         match unhandled {
             Some(0) => return Ok(true),
             Some(_) => self.stays(&format!("it has not handled {}", model::data_parts::counted(unhandled, "message")), session),
-            None => self.stays("a Queue does not tell whether it has messages for it", session),
+            None => self.stays("a Queue did not report whether it has pending messages for the app", session),
         }
         Ok(false)
     }

@@ -18,7 +18,7 @@ pub struct PushArgs {
     /// The component.
     #[arg(value_name = "FILE.wasm")]
     file: PathBuf,
-    /// Where it goes. The login is that of `docker login`.
+    /// The destination. The credentials from `docker login` are used.
     #[arg(value_name = "oci://HOST/REPOSITORY:TAG")]
     reference: String,
 }
@@ -30,7 +30,7 @@ pub async fn run(args: PushArgs, session: &Session) -> Outcome {
             Reference { tag: Some(reference.version()), ..reference }
         }
         Err(error) => return Err(Failure::usage(error.to_string(), "")),
-        Ok(_) => return Err(Failure::usage("a component is pushed to a tag", "write oci://HOST/REPOSITORY:TAG")),
+        Ok(_) => return Err(Failure::usage("a component must be pushed to a tag", "write oci://HOST/REPOSITORY:TAG")),
     };
     let (content, inspection) = inspect::read(&args.file)?;
     let interfaces = Interfaces {

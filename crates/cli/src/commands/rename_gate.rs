@@ -21,7 +21,7 @@ use crate::{
 };
 
 const HELP: &str =
-    "use two applies: first rename the app as it serves now, then make the change; or accept the risk with `apply --no-gate`";
+    "use two applies: first rename the app without other changes, then make the change; or accept the risk with `apply --no-gate`";
 
 /// The fields of a component that do not affect how it answers a request.
 const FREE_FIELDS: [&str; 6] = ["build", "routes", "scale", "placement", "health", "triggers"];
@@ -55,7 +55,7 @@ async fn find_change(desired: &DesiredObjects, session: &Session) -> Result<Opti
     let mut successors: Vec<&App> = Vec::new();
     for view in deployed.iter().filter(|view| desired.replaced.contains(&view.id()) && view.status.serving.is_some()) {
         let Some(old) = wanted_revision(view).filter(|_| is_settled(view) || is_pending(view)) else {
-            return Ok(Some(format!("the latest revision of {} does not serve: finish or undo its rollout first", view.id())));
+            return Ok(Some(format!("the latest revision of {} is not serving: finish or undo its rollout first", view.id())));
         };
         // The revision of a pending handover has no routes to compare. Its successor is among the apps that have not switched yet.
         let may_resume = |new: &App| is_pending(view) && new.routes().next().is_some() && settled(new).is_none();

@@ -49,7 +49,7 @@ enum RolloutCommand {
         #[arg(long, value_name = "TIME", value_parser = parse_span)]
         timeout: Option<Duration>,
     },
-    /// List the revisions, newest first, or show the changes of one.
+    /// List the revisions, newest first, or show the changes in a revision.
     History {
         /// The app.
         #[arg(value_name = "app/NAME")]
@@ -66,49 +66,49 @@ enum RolloutCommand {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
-        /// Switch without further steps, trial and watch, also to a revision that was rolled back.
+        /// Switch all traffic and skip the remaining steps, the trial and the watch. This also works for a revision that was rolled back.
         #[arg(long)]
         full: bool,
-        /// Write and return, without waiting for the result.
+        /// Submit the change and return without waiting for the result.
         #[arg(long)]
         detach: bool,
         /// How long to wait for the result [default: 5m, plus the stages of a release].
         #[arg(long, value_name = "TIME", value_parser = parse_span)]
         timeout: Option<Duration>,
     },
-    /// Keep a release in its stage; its gate stays on.
+    /// Hold a release at its current stage; its gate keeps checking for failures.
     Pause {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
     },
-    /// Continue a paused release; the time of its stage starts anew.
+    /// Continue a paused release; the timer of its current stage restarts.
     Resume {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
     },
-    /// Roll a release back, until its watch has ended.
+    /// Roll back a release. This is possible until its watch stage has ended.
     Abort {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
-        /// Write and return, without waiting for the result.
+        /// Submit the change and return without waiting for the result.
         #[arg(long)]
         detach: bool,
         /// How long to wait for the result [default: 5m].
         #[arg(long, value_name = "TIME", value_parser = parse_span)]
         timeout: Option<Duration>,
     },
-    /// Return to an earlier revision, as a new one; the scale does not change.
+    /// Deploy an earlier revision as a new revision; the scale does not change.
     Undo {
         /// The app.
         #[arg(value_name = "app/NAME")]
         app: String,
-        /// The revision to return to [default: the last one that served before].
+        /// The revision to return to [default: the previous revision that served traffic].
         #[arg(long, value_name = "N", value_parser = parse_revision)]
         to: Option<RevisionNumber>,
-        /// Write and return, without waiting for the rollout.
+        /// Submit the change and return without waiting for the rollout.
         #[arg(long)]
         detach: bool,
         /// Do not ask before a change that deletes or repeats messages; it is still reported.

@@ -26,10 +26,10 @@ pub struct ScaleArgs {
     /// Component and number of instances; 0 stops it. Components of the same app are scaled together.
     #[arg(value_name = "APP/COMPONENT=N", required = true)]
     targets: Vec<String>,
-    /// The number of instances of all components that are named without one, as in kubectl.
+    /// The number of instances of all components that are named without a count, as in kubectl.
     #[arg(long, value_name = "N", hide = true)]
     replicas: Option<u32>,
-    /// Write and return, without waiting for the rollout.
+    /// Submit the change and return without waiting for the rollout.
     #[arg(long)]
     detach: bool,
     /// How long to wait until the rollout has succeeded or failed.
@@ -132,7 +132,8 @@ fn parse(text: &str, namespace: &Name, within: &str) -> Result<(AppId, Name, u32
         }
         _ => Target::component(component, namespace)?,
     };
-    let number = number.parse().map_err(|_| Failure::usage(format!("`{number}` is no number of instances"), "write it as APP/COMPONENT=N"));
+    let number =
+        number.parse().map_err(|_| Failure::usage(format!("`{number}` is not a valid number of instances"), "write it as APP/COMPONENT=N"));
     Ok((app, component, number?))
 }
 
@@ -156,7 +157,7 @@ mod tests {
         check("hello/web", "`hello/web` does not say how many instances", "shoal scale hello/web=N -n team");
         check("app/hello", "`app/hello` does not say how many instances", "shoal scale hello/COMPONENT=N -n team");
         check("hello=3", "`hello` is not a component", "shoal scale hello/COMPONENT=3 -n team");
-        check("hello/web=many", "`many` is no number of instances", "APP/COMPONENT=N");
+        check("hello/web=many", "`many` is not a valid number of instances", "APP/COMPONENT=N");
     }
 
     #[test]

@@ -113,7 +113,7 @@ pub async fn skip_gates(answer: &mut ApplyAnswer, session: &Session) -> Result<(
             Err(error) if matches!(Code::parse(error.code()), Some(Code::E0402 | Code::E0414 | Code::E0437)) => {}
             Err(error) => {
                 let command = format!("shoal rollout promote --full app/{}{}", app.name, session.namespace_flag(&app.namespace));
-                session.terminal.eprint(format!("{app} was written, but its gate may be on; `{command}` skips it"));
+                session.terminal.eprint(format!("{app} was written, but its gate may still be enabled; `{command}` skips it"));
                 return Err(error.into());
             }
         }
@@ -151,8 +151,8 @@ async fn send(app: &AppView, action: RolloutAction, session: &Session) -> Result
         Err(error) if error.code() == Code::E0402 && client.version().await.is_ok_and(|server| server.version.starts_with("0.1.")) => {
             let undo = format!("shoal rollout undo app/{}{}", id.name, session.namespace_flag(&id.namespace));
             let problem =
-                Problem::new(Code::E0414, format!("cannot steer the release of app `{id}`: the server is older than this command"));
-            Err(Failure::from_problem(problem.help(format!("its rollouts have no stages; upgrade it, or take one back with `{undo}`"))))
+                Problem::new(Code::E0414, format!("cannot control the release of app `{id}`: the server is older than this command"));
+            Err(Failure::from_problem(problem.help(format!("its rollouts have no stages; upgrade it, or roll back with `{undo}`"))))
         }
         answer => Ok(answer?),
     }

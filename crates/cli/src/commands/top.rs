@@ -35,16 +35,16 @@ pub struct TopArgs {
     /// All namespaces.
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Only apps with these labels, and instances of such apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
+    /// Only apps with these labels, and instances of matching apps: KEY=VALUE, KEY!=VALUE, KEY, !KEY.
     #[arg(short = 'l', long, value_name = "LABELS")]
     selector: Option<Selector>,
     /// Only this app, and its instances.
     #[arg(long, value_name = "APP", conflicts_with = "all_namespaces")]
     app: Option<String>,
-    /// Only what this node counts.
+    /// Only the usage on this node.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Ask all nodes, which takes seconds. Above 200 workers the default is the busiest 200, or those of --app.
+    /// Ask all nodes, which takes seconds. Above 200 workers the default is the busiest 200, or the nodes of --app.
     #[arg(long, conflicts_with = "node")]
     all_nodes: bool,
     /// Sort by this column, largest first.
@@ -99,7 +99,7 @@ pub async fn run(args: TopArgs, session: &Session) -> Outcome {
             }
         }
         if let Some(coverage) = now.coverage.as_ref().filter(|_| rewrites || std::mem::take(&mut is_first)) {
-            terminal.eprint(format!("these are the figures of {coverage}; for others: --app APP, --node NAME or --all-nodes"));
+            terminal.eprint(format!("these figures cover {coverage}; for other nodes: --app APP, --node NAME or --all-nodes"));
         }
         if !args.watch {
             return Ok(Exit::Done);

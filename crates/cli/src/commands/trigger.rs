@@ -28,7 +28,7 @@ pub struct TriggerArgs {
     /// Print the id of the run and return, without waiting for its result.
     #[arg(long)]
     detach: bool,
-    /// How long to wait for the result. The run goes on after that.
+    /// How long to wait for the result. The run continues after that.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_span)]
     timeout: Duration,
 }
@@ -60,7 +60,7 @@ pub async fn run(args: TriggerArgs, session: &Session) -> Outcome {
                 return Err(Failure::new(Exit::Failed, message, format!("shoal logs {}/{}{within}", app.name, triggered.component)));
             }
             Some(CronRunView { state: CronRunState::Waiting, attempts, failure: Some(failure), .. }) if reported != Some(attempts) => {
-                session.terminal.hint(format!("attempt {attempts} failed, and another follows: {failure}"));
+                session.terminal.hint(format!("attempt {attempts} failed, and will be retried: {failure}"));
                 reported = Some(attempts);
             }
             _ if started.elapsed() >= args.timeout => {

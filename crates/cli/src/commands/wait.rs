@@ -23,7 +23,7 @@ pub struct WaitArgs {
     /// The apps; `app NAME` works too.
     #[arg(value_name = "app/NAME", required = true)]
     apps: Vec<String>,
-    /// What to wait for; stable is ready, and no longer watched.
+    /// What to wait for; stable means that the app is ready and its watch stage has ended.
     #[arg(long = "for", value_enum, value_name = "WHAT", default_value = "ready")]
     state: AppState,
     /// How long to wait [default: 5m, plus the stages of a release].

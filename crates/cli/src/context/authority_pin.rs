@@ -24,14 +24,12 @@ pub async fn update(session: &Session) {
         return;
     }
     let result = match session.context_name() {
-        Some(name) => save_pin(name, shown).map(|()| format!("context {name} now pins the new one")),
-        None => Ok(format!("pin the new one: SHOAL_CA_DIGEST={shown}")),
+        Some(name) => save_pin(name, shown).map(|()| format!("context {name} now pins the new CA")),
+        None => Ok(format!("pin the new CA: SHOAL_CA_DIGEST={shown}")),
     };
     match result {
-        Ok(what) => session.terminal.hint(format!("the cluster's authority was rotated; {what}")),
-        Err(why) => {
-            session.terminal.eprint(format!("warning: the cluster's authority was rotated, and the context cannot be updated: {why}"))
-        }
+        Ok(what) => session.terminal.hint(format!("the cluster's CA was rotated; {what}")),
+        Err(why) => session.terminal.eprint(format!("warning: the cluster's CA was rotated, and the context cannot be updated: {why}")),
     }
 }
 

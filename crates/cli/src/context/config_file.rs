@@ -99,8 +99,11 @@ impl Contexts {
     pub fn get(&self, name: &str) -> Result<&Context, Failure> {
         self.all.get(name).ok_or_else(|| {
             let known: Vec<&str> = self.all.keys().map(String::as_str).collect();
-            let help =
-                if known.is_empty() { "shoal login URL makes one".to_owned() } else { format!("known contexts: {}", known.join(", ")) };
+            let help = if known.is_empty() {
+                "shoal login URL creates a context".to_owned()
+            } else {
+                format!("known contexts: {}", known.join(", "))
+            };
             Failure::new(Exit::NotFound, format!("there is no context `{name}`"), help)
         })
     }

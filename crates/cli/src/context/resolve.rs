@@ -109,7 +109,7 @@ impl ConnectionOptions {
         let Some(authority) = authority else {
             let text = list.join(" ");
             let help = format!("log in first: shoal login {text}; or set SHOAL_CA_DIGEST");
-            return Err(Failure::usage(format!("{text} cannot be trusted: the digest of its cluster's authority is not known"), help));
+            return Err(Failure::usage(format!("{text} cannot be trusted: the digest of its cluster's CA is not known"), help));
         };
         // A saved token belongs to the cluster that it was saved for, not to an authority from a variable.
         let token = known.filter(|(_, context)| context.ca_digest == Some(authority)).and_then(|(_, context)| context.token.as_ref());
@@ -138,9 +138,9 @@ pub fn parse_token(text: &str, whose: &str) -> Result<Token, Failure> {
 }
 
 pub fn parse_authority(text: &str, whose: &str) -> Result<AuthorityDigest, Failure> {
-    text.trim().parse().map_err(|error| {
-        Failure::usage(format!("{whose} is not the digest of an authority: {error}"), "`shoal ca show` on a server shows it")
-    })
+    text.trim()
+        .parse()
+        .map_err(|error| Failure::usage(format!("{whose} is not the digest of a CA: {error}"), "`shoal ca show` on a server shows it"))
 }
 
 /// The failure when a token would be sent to `server` unencrypted.

@@ -161,7 +161,7 @@ impl DesiredObjects {
         });
         let Some((SecretKey { secret, key, .. }, origin)) = ignores_given.or(ignores_stored) else { return Ok(()) };
         let flags: String = origin.secret_defaults.iter().map(|name| format!(" --var {name}=VALUE")).collect();
-        let message = format!("`{key}` of secret {secret} is built from variables, and would get a default in place of a stored value");
+        let message = format!("`{key}` of secret {secret} is built from variables, and would get a default instead of a stored value");
         Err(Failure::new(Exit::Error, message, format!("give all of its secret variables:  {flags}")))
     }
 

@@ -358,7 +358,7 @@ fn check_declared(args: &FileArgs, parsed: Parsed, spin: &SpinApps) -> Result<Pa
     let named: BTreeSet<&str> = args.vars.iter().filter_map(|pair| Some(pair.split_once('=')?.0)).collect();
     let undeclared = named.into_iter().filter(|name| !parsed.vars.contains(*name) && !spin.variables.contains(*name)).map(|name| {
         let problem = Problem::new(Code::E0111, format!("no manifest declares the variable `{name}`"));
-        problem.help(format!("leave it out, or declare it   spec: {{vars: {{{name}: {{default: VALUE}}}}}}"))
+        problem.help(format!("remove the variable, or declare it   spec: {{vars: {{{name}: {{default: VALUE}}}}}}"))
     });
     undeclared.collect::<Problems>().into_result(parsed)
 }

@@ -182,7 +182,7 @@ pub(super) fn check_inside(path: &Path, root: &Path) -> Result<(), FileError> {
     if real.starts_with(root) {
         return Ok(());
     }
-    let message = format!("{} leads out of the manifest's directory", path.display());
+    let message = format!("{} is outside the manifest's directory", path.display());
     Err(FileError { message, help: "copy it next to the manifest: an apply uploads only files from there" })
 }
 
@@ -287,13 +287,13 @@ mod tests {
         check(
             "[{from: out, to: /a}, {from: ../outside, to: /b}, {from: /etc/hostname, to: /c}, {from: .., to: /d}]",
             expect![[r#"
-            E0212 `files[0]` of component `web`: DIR/out leads out of the manifest's directory
+            E0212 `files[0]` of component `web`: DIR/out is outside the manifest's directory
               spec.components.web.files[0].from
-            E0212 `files[1]` of component `web`: DIR/../outside leads out of the manifest's directory
+            E0212 `files[1]` of component `web`: DIR/../outside is outside the manifest's directory
               spec.components.web.files[1].from
-            E0212 `files[2]` of component `web`: /etc/hostname leads out of the manifest's directory
+            E0212 `files[2]` of component `web`: /etc/hostname is outside the manifest's directory
               spec.components.web.files[2].from
-            E0212 `files[3]` of component `web`: DIR/.. leads out of the manifest's directory
+            E0212 `files[3]` of component `web`: DIR/.. is outside the manifest's directory
               spec.components.web.files[3].from
         "#]],
         );

@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn rejects_missing_files_and_files_outside_the_directory() {
-        for (file, expected) in [("./nothing", "nothing"), ("/etc/hostname", "leads out of the manifest's directory")] {
+        for (file, expected) in [("./nothing", "nothing"), ("/etc/hostname", "is outside the manifest's directory")] {
             let (_directory, mut documents) = load(&SECRET.replace("FILE", file));
             let message = read(&mut documents).expect_err("unreadable").render(false);
             assert!(message.contains("E0207") && message.contains("a.yaml:4:") && message.contains(expected), "{message}");

@@ -127,7 +127,7 @@ impl Signatures {
             let origin = document?["metadata"]["annotations"][format!("{ORIGIN_ANNOTATION}{name}")].as_str()?;
             let Ok(Remote::Oci(pinned)) = origin.parse() else { return None };
             let outage = self.outages.get(&key_of(&pinned))?;
-            let message = format!("cannot fetch the signatures of component `{name}`, which the Cluster demands: {}", outage.message);
+            let message = format!("cannot fetch the signatures of component `{name}`, which the Cluster requires: {}", outage.message);
             Some(Problem { message, ..outage.clone() }.at(refusal.path.as_str()))
         };
         (refusal.code == Code::E0440).then(outage).flatten().unwrap_or(refusal)

@@ -57,7 +57,7 @@ impl Walk<'_> {
     fn directory(&mut self, path: &Path, prefix: &str) -> Result<(), FileError> {
         let real = fs::canonicalize(path).map_err(|error| unreadable(path, &error))?;
         if self.above.iter().any(|above| above.starts_with(&real)) {
-            return Err(FileError { message: format!("{} is a link to a directory above it", path.display()), help: "remove the link" });
+            return Err(FileError { message: format!("{} is a link to a parent directory", path.display()), help: "remove the link" });
         }
         self.above.push(real);
         for entry in fs::read_dir(path).map_err(|error| unreadable(path, &error))? {

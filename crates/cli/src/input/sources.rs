@@ -131,7 +131,7 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
         let message =
             format!("`{shown}` has {}, more than the {} an artifact may have", views::bytes(size), views::bytes(ARTIFACT_BYTES_MAX));
         let problem = Problem::new(Code::E0208, message).at(&at).label("too large");
-        return Err(Box::new(problem.help("leave out debug information: `wasm-tools strip x.wasm -o y.wasm`")));
+        return Err(Box::new(problem.help("strip debug information: `wasm-tools strip x.wasm -o y.wasm`")));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
     inspected(path.to_owned(), &bytes, name, None)

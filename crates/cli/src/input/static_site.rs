@@ -52,7 +52,7 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     let root = fs::canonicalize(directory).map_err(|error| refusal(unreadable(directory, &error)))?;
     let mut files = site_directory::list(&path, &root).map_err(refusal)?;
     if files.is_empty() {
-        let help = "name the directory in which the site's index.html is";
+        let help = "name the directory that contains the site's index.html";
         return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
     }
     let has_file = |path: &str| files.iter().any(|(name, _)| path.strip_prefix('/') == Some(name));
@@ -108,7 +108,7 @@ fn first_conflict<'a>(mut paths: impl Iterator<Item = &'a str>) -> Option<&'a st
 /// Gateways must know the fallback page to apply its `auth`, and they do not receive the secrets of components.
 fn secret_fallback(component: &Component, name: &Name) -> Option<Problem> {
     component.secrets.contains_key(FALLBACK).then(|| {
-        let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which has no use for `{FALLBACK}` in `secrets`"));
+        let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which does not support `{FALLBACK}` in `secrets`"));
         problem.at(format!("spec.components.{name}.secrets.{FALLBACK}")).help("move it to `env`")
     })
 }
@@ -160,7 +160,7 @@ pub fn missing_fallback(component: &Component, name: &Name, artifacts: &Artifact
     let named = component.env.get(FALLBACK)?;
     let site = opened(component, artifacts)?;
     let problem = || Problem::new(Code::E0213, format!("`{FALLBACK}` of component `{name}` is `{named}`, and its site has no such file"));
-    let help = "name the page of the app, such as index.html: until then its deep links answer 404";
+    let help = "name the app's entry page, such as index.html: until then its deep links answer 404";
     (!site.has_file(&site::Server::fallback_path(Some(named))))
         .then(|| problem().at(format!("spec.components.{name}.env.{FALLBACK}")).help(help))
 }
@@ -380,7 +380,7 @@ mod tests {
         }
         std::os::unix::fs::symlink("..", root.path().join("site/1.4/up")).expect("linked");
         let problems = expand(&mut component("./site").1, &name, root.path(), &mut artifacts).expect_err("a loop");
-        assert!(problems[0].message.ends_with("up is a link to a directory above it"), "{problems:?}");
+        assert!(problems[0].message.ends_with("up is a link to a parent directory"), "{problems:?}");
     }
 
     #[test]
@@ -395,10 +395,10 @@ mod tests {
             assert!(artifacts.is_empty() && problems[0].path == "spec.components.web.source", "{problems:?}");
             problems[0].message.clone()
         };
-        assert!(refusal("./empty").contains("leads out of the manifest's directory"));
+        assert!(refusal("./empty").contains("is outside the manifest's directory"));
         fs::remove_file(app.join("empty/link")).expect("removed");
         assert!(refusal("./empty").ends_with("has no files"));
-        assert!(refusal("..").contains("leads out of the manifest's directory"));
+        assert!(refusal("..").contains("is outside the manifest's directory"));
         let (name, mut component) = component("./a.wasm");
         assert!(expand(&mut component, &name, &app, &mut Artifacts::new()).is_ok() && component.source == Source::File("./a.wasm".into()));
     }

@@ -113,7 +113,7 @@ impl Target {
     pub fn parse(text: &str, namespace: &Name) -> Result<Self, Failure> {
         let wrong = |rule: String| {
             Failure::usage(
-                format!("`{text}` names no app, component or instance: {rule}"),
+                format!("`{text}` is not a valid app, component or instance: {rule}"),
                 "write it as APP, APP/COMPONENT or APP/COMPONENT.N",
             )
         };
@@ -143,8 +143,9 @@ impl Target {
     /// Parses `[job/]JOB`.
     pub fn job(text: &str, namespace: &Name) -> Result<AppId, Failure> {
         let bare = ["job/", "jobs/"].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
-        let wrong =
-            |error: model::id::InvalidId| Failure::usage(format!("`{text}` names no job: {}", error.rule), "write it as NAME or job/NAME");
+        let wrong = |error: model::id::InvalidId| {
+            Failure::usage(format!("`{text}` is not a valid job name: {}", error.rule), "write it as NAME or job/NAME")
+        };
         Ok(AppId { namespace: namespace.clone(), name: bare.parse().map_err(wrong)? })
     }
 

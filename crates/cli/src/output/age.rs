@@ -44,12 +44,12 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<Time, String> {
     if let Ok(length) = parse_span(text) {
         return Ok(Time(Timestamp(now.0.saturating_sub(u64::try_from(length.as_millis()).unwrap_or(u64::MAX)))));
     }
-    text.parse().map_err(|_| format!("`{text}` is neither a span like `10m` nor a time like `2026-01-31T12:00:00Z`"))
+    text.parse().map_err(|_| format!("`{text}` is neither a duration like `10m` nor a time like `2026-01-31T12:00:00Z`"))
 }
 
 /// Parses a duration in `ms`, `s`, `m`, `h` or `d`; several units are added.
 pub fn parse_span(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a span of time; write it like `500ms`, `30s`, `5m`, `1h30m` or `7d`");
+    let wrong = || format!("`{text}` is not a duration; write it like `500ms`, `30s`, `5m`, `1h30m` or `7d`");
     let mut total = Duration::ZERO;
     let mut rest = text;
     while !rest.is_empty() {

@@ -62,17 +62,18 @@ pub fn heard_text(ago: Duration) -> String {
 pub fn tolerance(cluster: &ClusterView) -> String {
     match cluster.tolerates {
         0 if cluster.leader.is_none() => {
-            "there is no leader, so nothing can be changed: start the missing servers; if their addresses changed, start one with   --join HOST   and the \
-             new address of another; if most are lost for good, use   shoal recover"
+            "there is no leader, so nothing can be changed: start the missing servers; if their addresses changed, start one server \
+             with   --join HOST   and the new address of another server; if most are permanently lost, use   shoal recover"
                 .to_owned()
         }
         0 if cluster.members.iter().all(|member| member.address.is_empty()) => {
-            "tolerates the loss of no member: this server has no peer port, so no other server can join; use `shoal server`".to_owned()
+            "cannot tolerate the loss of any member: this server has no peer port, so no other server can join; use `shoal server`"
+                .to_owned()
         }
         0 if cluster.members.iter().filter(|member| member.role == MemberRole::Voter).count() > 2 => {
-            "tolerates the loss of no more members: restart the silent ones, or remove them with --lost".to_owned()
+            "cannot tolerate the loss of another member: restart the silent members, or remove them with --lost".to_owned()
         }
-        0 => "tolerates the loss of no member; next: shoal join-token create server".to_owned(),
+        0 => "cannot tolerate the loss of any member; next: shoal join-token create server".to_owned(),
         1 => "tolerates the loss of 1 member".to_owned(),
         more => format!("tolerates the loss of {more} members"),
     }
@@ -89,8 +90,8 @@ pub fn survival(cluster: &ClusterView) -> Option<String> {
     let names: Vec<String> = fatal.iter().map(|name| RegionName(name).to_string()).collect();
     let remedy = match () {
         () if view.can_spread => "next: shoal member spread".to_owned(),
-        () if view.stores_are_moving => "the votes of the Stores and Queues are still moving".to_owned(),
-        () => format!("that takes working servers in three {domain}s"),
+        () if view.stores_are_moving => "the voters for Stores and Queues are still being reassigned".to_owned(),
+        () => format!("that requires working servers in three {domain}s"),
     };
     Some(format!("does not survive the loss of {domain} {}; {remedy}", names.join(" or ")))
 }

@@ -80,7 +80,7 @@ pub fn compiling(app: &AppView, now: Timestamp) -> Vec<String> {
             let size = compiling.bytes.map(|size| format!(" ({})", bytes(size))).unwrap_or_default();
             let is_late =
                 compiling.bytes.is_some_and(|size| u128::from(millis) > SLOW_COMPILE_FACTOR * estimate::compile_time(size).as_millis());
-            let why = if is_late { ", waiting for processor time" } else { "" };
+            let why = if is_late { ", waiting for CPU time" } else { "" };
             parts.entry(name).or_insert_with(|| format!("compiling {name}: {} s{size}{why}", millis / 1_000));
         }
     }
@@ -197,7 +197,7 @@ mod tests {
         let since: api::time::Time = "2026-01-01T00:00:10.000Z".parse().expect("a time");
         assert_eq!(compiling(&app, Timestamp(since.millis() + 6_900)), ["compiling web: 6 s (13.4Mi)"]);
         let late = compiling(&app, Timestamp(since.millis() + 60_000));
-        assert_eq!(late, ["compiling web: 60 s (13.4Mi), waiting for processor time"]);
+        assert_eq!(late, ["compiling web: 60 s (13.4Mi), waiting for CPU time"]);
         assert_eq!(compiling(&samples::app("hello", json!({})), Timestamp(0)), Vec::<String>::new());
     }
 

@@ -175,7 +175,9 @@ pub fn interruption(status: &AppStatus) -> Option<String> {
     let release = status.release.as_ref()?;
     match release.stage {
         ReleaseStage::Watch => Some(format!("{} is still watched; a new revision ends that watch", release.revision)),
-        ReleaseStage::Step | ReleaseStage::Trial => Some(format!("{} is still released; a new revision replaces it", release.revision)),
+        ReleaseStage::Step | ReleaseStage::Trial => {
+            Some(format!("{} is still being released; a new revision replaces it", release.revision))
+        }
         _ => None,
     }
 }

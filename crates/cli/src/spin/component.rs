@@ -231,7 +231,7 @@ impl App<'_> {
             "*" if ports != [""] => vec!["http", "https", "tcp"],
             "*" => vec!["http", "https"],
             "redis" | "rediss" | "postgres" | "mysql" | "mqtt" | "mqtts" => {
-                let help = "of Spin's interfaces there are variables and key-value; use a client library over tcp://HOST:PORT";
+                let help = "the only supported Spin interfaces are variables and key-value; use a client library over tcp://HOST:PORT";
                 self.refuse(&field, &format!("has {allowed}, which is not supported"), help);
                 return Vec::new();
             }

@@ -32,7 +32,8 @@ pub(super) fn mounts(entry: &Value, excluded: &[&str], directory: &Path) -> Resu
         }
         return Ok(found.iter().filter(|path| !is_excluded(path)).map(|path| mount(path, Path::new("/").join(path))).collect());
     }
-    let (source, destination) = entry["source"].as_str().zip(entry["destination"].as_str()).ok_or("it is no pattern and no mapping")?;
+    let (source, destination) =
+        entry["source"].as_str().zip(entry["destination"].as_str()).ok_or("it is neither a pattern nor a mapping")?;
     let destination: PathBuf = Path::new("/").join(destination).components().collect();
     let found = if directory.join(source).is_dir() { matches(directory, source)? } else { Vec::new() };
     if found.is_empty() || destination.parent().is_some() && !found.iter().any(is_excluded) {

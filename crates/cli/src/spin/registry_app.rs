@@ -31,7 +31,7 @@ use crate::{
 pub async fn local(named: PathBuf, terminal: &Terminal) -> Result<PathBuf, Failure> {
     let Some(text) = named.to_str().filter(|text| remote::is_remote(text)) else { return Ok(named) };
     let no_app =
-        |what: String| Failure::usage(format!("{what} is no Spin app in a registry"), "write a component as `source` in a manifest");
+        |what: String| Failure::usage(format!("{what} is not a Spin app in a registry"), "write a component as `source` in a manifest");
     let reference = match text.parse().map_err(|error: remote::InvalidRemote| Failure::usage(error.to_string(), ""))? {
         Remote::Oci(reference) if reference.component.is_none() => reference,
         other => return Err(no_app(other.to_string())),

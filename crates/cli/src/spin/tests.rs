@@ -237,16 +237,16 @@ component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone
           = help: let an HTTP component consume a Queue with `triggers.messages`
 
         error[E0215]: spin.toml: `trigger.http[0].executor` is not supported
-          = help: answer from a component of `wasi:http`
+          = help: use a `wasi:http` component
 
         error[E0215]: spin.toml: `trigger.http[2].static_response` is not supported
-          = help: answer from a component of `wasi:http`
+          = help: use a `wasi:http` component
 
         error[E0215]: spin.toml: `component.a.sqlite_databases` is not supported
           = help: keep the data in `key_value_stores`, or reach a database server with a client library over tcp://HOST:PORT
 
         error[E0215]: spin.toml: `component.a.allowed_outbound_hosts` has redis://localhost, which is not supported
-          = help: of Spin's interfaces there are variables and key-value; use a client library over tcp://HOST:PORT
+          = help: the only supported Spin interfaces are variables and key-value; use a client library over tcp://HOST:PORT
 
         error[E0215]: spin.toml: `component.b.colour` is not supported
           = help: remove it
@@ -256,7 +256,7 @@ component.b = { source = "b.wasm", variables = { x = "{{ y }}" }, files = ["gone
 
         error[E0215]: spin.toml: `component.b.variables.x` uses `y`, which is not declared
           = help: add it to `[variables]`
-        error[E0215]: spin.toml: this is no Spin manifest of version 2
+        error[E0215]: spin.toml: this is not a version 2 Spin manifest
           = help: it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1
         error[E0101]: spin.toml:2: string values must be quoted, expected literal string"#]]
     .assert_eq(&[refusal(&text), refusal("spin_manifest_version = \"1\""), refusal("a = 1\nb =")].join("\n"));

@@ -79,7 +79,7 @@ impl Converted {
 pub(super) fn translate(given: &Value, directory: &Path, values: &BTreeMap<String, String>) -> Result<Converted, Vec<Problem>> {
     let name = given["application"]["name"].as_str().filter(|_| given["spin_manifest_version"] == 2).ok_or_else(|| {
         let help = "it needs `spin_manifest_version = 2` and `[application]` with a `name`; `spin doctor` upgrades version 1";
-        vec![Problem::new(Code::E0215, "this is no Spin manifest of version 2").help(help)]
+        vec![Problem::new(Code::E0215, "this is not a version 2 Spin manifest").help(help)]
     })?;
     let name: Name = temporary_app::name_for_file(Path::new(&format!("{}.toml", name.replace('/', "-"))));
     let variables = variables::declared(&given["variables"]);
@@ -111,7 +111,7 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
         let is_usual =
             |field: &str, value: &Value| ["id", "route", "component"].contains(&field) || is_empty(value) || value["type"] == "http";
         for (field, _) in entries(trigger).filter(|(field, value)| !is_usual(field, value)) {
-            app.refuse(&format!("trigger.http[{index}].{field}"), "is not supported", "answer from a component of `wasi:http`");
+            app.refuse(&format!("trigger.http[{index}].{field}"), "is not supported", "use a `wasi:http` component");
         }
         let id =
             trigger["component"].as_str().or_else(|| trigger["id"].as_str()).map_or_else(|| format!("http-{}", index + 1), str::to_owned);
@@ -126,8 +126,8 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
         if let Some(place) = app.routes.iter().position(|(other, _)| key(other) == key(&route)) {
             let (other, to) = app.routes.remove(place);
             if to != id {
-                let why = format!("is {route}, and {other} of another component matches the same");
-                app.refuse(&format!("trigger.http[{index}].route"), &why, "give both to one component");
+                let why = format!("is {route}, and {other} of another component matches the same requests");
+                app.refuse(&format!("trigger.http[{index}].route"), &why, "assign both routes to one component");
             }
         }
         app.routes.push((route, id));

@@ -9,7 +9,7 @@ spec:
         # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
         command: shoal componentize src/app.js --preload
         watch: [src, package.json]
-      # Like a process of Node.js, a sandbox answers many requests and keeps its connections.
+      # Like a Node.js process, a sandbox answers many requests and keeps its connections.
       reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
       env: {NODE_ENV: production, GREETING: Hello}
       links:

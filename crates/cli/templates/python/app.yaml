@@ -9,7 +9,7 @@ spec:
         # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
         command: shoal componentize src/app.py --preload
         watch: [src, requirements.txt]
-      # Like a worker of gunicorn, a sandbox answers one request after the other and keeps its connections.
+      # Like a Gunicorn worker, a sandbox answers one request at a time and keeps its connections.
       reuse: {mode: serial, sandboxes: 4, maxRequests: 0}
       env: {GREETING: Hello}
       links:

@@ -235,7 +235,7 @@ impl Collector for Metrics {
         each("gateway_requests_left_region", "Requests sent to a node in another region", None, counter, &left_region)?;
         let help = "Requests retried because another node refused them or failed";
         each("gateway_requests_sent_again", help, None, counter, &|component| load(&component.metrics.sent_again))?;
-        let help = "Requests that went to the old revision, because the new one of a release failed them or was late";
+        let help = "Requests that went to the old revision, because the new revision failed them or was too slow";
         each("gateway_release_fallbacks", help, None, counter, &|component| load(&component.metrics.fallbacks))?;
         each("gateway_queue_depth", "Requests in the queue", None, gauge, &|component| component.waiting() as u64)?;
         self.encode_gateway(&mut encoder)
@@ -262,7 +262,7 @@ impl Metrics {
         let help = "Ejections of nodes after consecutive failures";
         let mut ejections = encoder.encode_descriptor("gateway_ejections", help, None, MetricType::Counter)?;
         ejections.encode_counter::<NoLabelSet, _, f64>(&self.inner.ejections.load(Ordering::Relaxed), None)?;
-        let help = "Clients whose rate limits the gateway remembers";
+        let help = "Clients whose rate limits the gateway tracks";
         encoder
             .encode_descriptor("gateway_rate_limit_clients", help, None, MetricType::Gauge)?
             .encode_gauge(&(self.inner.rates.usage().0 as i64))?;
@@ -288,7 +288,7 @@ impl Metrics {
         let help = "Broadcasts that have reached this node";
         let mut broadcasts = encoder.encode_descriptor("gateway_websocket_broadcasts", help, None, MetricType::Counter)?;
         broadcasts.encode_counter::<NoLabelSet, _, f64>(&counts.broadcasts.load(Ordering::Relaxed), None)?;
-        let help = "WebSockets that have ended, by close code; 3000 stands for all codes of applications";
+        let help = "WebSockets that have ended, by close code; 3000 stands for all application-defined codes";
         let mut closed = encoder.encode_descriptor("gateway_websockets_closed", help, None, MetricType::Counter)?;
         for (code, count) in counts.closed.lock().unwrap_or_else(PoisonError::into_inner).clone() {
             closed.encode_family(&[("code", code.to_string())])?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
@@ -341,7 +341,7 @@ impl Metrics {
         for (from, number) in [("directory", certificates.certificates().len()), ("secret", certificates.route_certificates().count())] {
             count.encode_family(&[("from", from)])?.encode_gauge(&i64::try_from(number).unwrap_or(i64::MAX))?;
         }
-        let help = "Certificates that cannot be loaded; the last valid one with the name stays in use";
+        let help = "Certificates that cannot be loaded; the last valid certificate with the same name stays in use";
         let mut broken = encoder.encode_descriptor("gateway_certificate_broken", help, None, MetricType::Gauge)?;
         for name in certificates.broken() {
             broken.encode_family(&[("name", name.as_str())])?.encode_gauge(&1_i64)?;
@@ -393,7 +393,7 @@ fn encode_waits(components: &[Arc<ComponentState>], encoder: &mut DescriptorEnco
 }
 
 fn encode_durations(components: &[Arc<ComponentState>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let help = "From the end of the request head to the end of the response body";
+    let help = "Time from the end of the request head to the end of the response body";
     let mut metric = encoder.encode_descriptor("gateway_request_duration", help, Some(&Unit::Seconds), MetricType::Histogram)?;
     for component in components {
         let counts = component.metrics.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed));

@@ -49,7 +49,7 @@ impl Reply {
     pub(crate) async fn read<B: Body<Data = Bytes, Error: Into<BoxError>>>(response: Response<B>) -> Result<Self, Close> {
         let (head, body) = response.into_parts();
         let body = Limited::new(body, SOCKET_MESSAGE_BYTES_MAX).collect().await;
-        let body = body.map_err(|_| Close::failed("the response of the component broke off, or has more than 1 MiB"))?;
+        let body = body.map_err(|_| Close::failed("the response of the component was interrupted, or is larger than 1 MiB"))?;
         Ok(Self { headers: head.headers, body: body.to_bytes() })
     }
 
@@ -79,7 +79,7 @@ impl Reply {
         if is_valid {
             Ok(channels)
         } else {
-            Err(Close::failed(format!("{name}: a channel has up to 128 letters, digits and - _ . : @ / % ~")))
+            Err(Close::failed(format!("{name}: a channel name can have up to 128 letters, digits and - _ . : @ / % ~")))
         }
     }
 }

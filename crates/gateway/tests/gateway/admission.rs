@@ -176,16 +176,16 @@ async fn why_explains_each_routing_step() {
     expect_test::expect![[r#"
         ok
         request: host `hello.localhost`, path `/x`
-        host: some route names `hello.localhost`
+        host: a route matches `hello.localhost`
         route: prefix `hello.localhost/` of `hello/web`
         revision: `hello/web` serves r1 here
         endpoints: 1 ready: .1 (0 of 1 in flight)
-        queue: 0 of 2 wait, 20s at most"#]]
+        queue: 0 of 2 queued, for 20s at most"#]]
     .assert_eq(&walk("http://hello.localhost:8080/x?y"));
     expect_test::expect![[r#"
         E0501
         request: host `other.localhost`, path `/`
-        ! host: no route names `other.localhost`; known hosts: `hello.localhost`"#]]
+        ! host: no route matches `other.localhost`; known hosts: `hello.localhost`"#]]
     .assert_eq(&walk("other.localhost"));
     expect_test::expect![[r#"
         E0507
@@ -199,7 +199,7 @@ async fn why_explains_each_routing_step() {
     expect_test::expect![[r#"
         E0503
         request: host `hello.localhost`, path `/v1`
-        host: some route names `hello.localhost`
+        host: a route matches `hello.localhost`
         route: prefix `hello.localhost/v1` of `hello/web`, GET, rewritten to `/`
         revision: `hello/web` serves r1 here
         ! endpoints: no instance of `hello/web` is ready; requests are queued for up to 20s"#]]
@@ -207,7 +207,7 @@ async fn why_explains_each_routing_step() {
     expect_test::expect![[r#"
         E0501
         request: host `hello.localhost`, path `/x`
-        host: some route names `hello.localhost`
+        host: a route matches `hello.localhost`
         ! route: no route of this host matches `/x` (header matches are ignored here); known paths: `/v1`"#]]
     .assert_eq(&walk("hello.localhost/x"));
 }

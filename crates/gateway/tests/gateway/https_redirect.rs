@@ -31,7 +31,7 @@ async fn redirects_plain_http_to_the_same_url() {
         assert_eq!(reply.header("location"), Some(format!("https://hello.localhost:{https}/a%20b//c?d=e&f").as_str()), "{method}");
         assert_eq!((reply.header("cache-control"), reply.header("connection")), (Some("no-store"), Some("close")));
         let id = reply.header("x-request-id").expect("every answer has one");
-        assert_eq!(reply.body, format!("E0514: this address is answered over HTTPS only (request {id})\n"));
+        assert_eq!(reply.body, format!("E0514: this address is served over HTTPS only (request {id})\n"));
     }
     // Default port to default port.
     assert_eq!(bench.ask(&get("/")).await.header("location"), Some("https://hello.localhost/"));
@@ -128,20 +128,20 @@ async fn why_explains_redirect_and_certificate() {
         let steps: Vec<_> = steps.into_iter().map(|step| format!("{} {} {}", step.step, step.ok, step.message)).collect();
         (steps.join("\n"), answer.code)
     };
-    let certificate = "certificate true the certificate `one` answers for `hello.localhost`";
+    let certificate = "certificate true the certificate `one` is used for `hello.localhost`";
     let sent = "https true a request over HTTP is redirected to https://hello.localhost/ (308), and there:";
     assert_eq!(steps(&bench, "http://hello.localhost/"), (format!("{sent}\n{certificate}"), None));
     assert_eq!(steps(&bench, "https://hello.localhost/"), (certificate.to_owned(), None));
     let other = table(&one_endpoint(100), |rule| rule.host = "other.localhost".to_owned());
     bench.handle.publish(other);
-    let missing = "certificate false no certificate here has the name `other.localhost`: TLS is refused".to_owned();
+    let missing = "certificate false no certificate on this node covers `other.localhost`: TLS is refused".to_owned();
     assert_eq!(steps(&bench, "https://other.localhost/"), (missing, Some("E0513".to_owned())));
     assert_eq!(steps(&bench, "http://other.localhost/"), (String::new(), None));
     // The handshake comes before routing.
-    let missing = "certificate false no certificate here has the name `new.localhost`: TLS is refused".to_owned();
+    let missing = "certificate false no certificate on this node covers `new.localhost`: TLS is refused".to_owned();
     assert_eq!(steps(&bench, "https://new.localhost/"), (missing, Some("E0513".to_owned())));
     let proxied = BenchOptions { trusted: vec!["10.0.0.0/8".parse().expect("a network")], ..BenchOptions::default() };
-    let left = "certificate true no certificate here has the name `new.localhost`: the proxy in front must have one".to_owned();
+    let left = "certificate true no certificate on this node covers `new.localhost`: the proxy in front must have a certificate".to_owned();
     assert_eq!(steps(&strict(&authority, proxied).0, "https://new.localhost/"), (left, Some("E0501".to_owned())));
     let without =
         Bench::with(BenchOptions { table: table(&one_endpoint(100), |rule| rule.https = Https::Redirect), ..BenchOptions::default() });

@@ -121,7 +121,7 @@ async fn why_reports_the_queue() {
         let last = answer.steps.last().expect("a step");
         format!("{} {}: {}", answer.code.clone().unwrap_or_default(), last.step, last.message)
     };
-    assert_eq!(queue(), " queue: 0 of 2 wait, 20s at most");
+    assert_eq!(queue(), " queue: 0 of 2 queued, for 20s at most");
     let mut clients = Vec::new();
     for number in 0..3 {
         let mut client = bench.connect().await;
@@ -129,9 +129,9 @@ async fn why_reports_the_queue() {
         wait_until("the request in its position", || bench.calls() == 1 && waiting(&bench) == Some(f64::from(number))).await;
         clients.push(client);
     }
-    assert_eq!(queue(), "E0504 queue: full: 2 of 2 wait, 20s at most");
+    assert_eq!(queue(), "E0504 queue: full: 2 of 2 queued, for 20s at most");
     assert_eq!(bench.get("/wait").await.status_and_code(), "503 E0504 queue-full");
-    assert_eq!(queue(), "E0504 queue: full: 2 of 2 wait, 20s at most; since the worker's start 1 found the queue full");
+    assert_eq!(queue(), "E0504 queue: full: 2 of 2 queued, for 20s at most; since the worker's start 1 found the queue full");
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ async fn only_valid_tokens_of_the_issuer_pass() {
     let refusals: [(&str, &[&str]); 8] = [
         ("has expired", &["expired"]),
         ("is not valid yet", &["early"]),
-        ("is of another issuer", &["other-issuer"]),
+        ("is from another issuer", &["other-issuer"]),
         ("is for another audience", &["other-audience", "client-id-beside-aud"]),
         ("lacks one of", &["no-exp", "no-aud", "no-iss"]),
         ("is not signed with RS256", &["hs256", "hs256-with-public-key"]),

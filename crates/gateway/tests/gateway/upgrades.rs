@@ -35,7 +35,7 @@ async fn check_h2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) 
     assert_eq!(response.status(), StatusCode::NOT_IMPLEMENTED);
     assert_eq!(response.headers()["proxy-status"], "shoal; error=http_request_error; details=\"E0508\"");
     let body = with_deadline("a body", response.into_body().collect()).await.expect("a whole body").to_bytes();
-    assert!(body.starts_with(b"E0508: this route takes no protocol upgrades"), "{body:?}");
+    assert!(body.starts_with(b"E0508: this route does not accept protocol upgrades"), "{body:?}");
     assert_eq!(with_deadline("a response", sender.send_request(page())).await.expect("a response").status(), StatusCode::OK);
 }
 

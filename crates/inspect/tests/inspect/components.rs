@@ -142,7 +142,7 @@ fn rejects_unknown_imports_with_help() {
         expect![[r#"
         Http02
         E0204 component `web` imports `log`, and nothing provides it
-          spec.components.web: a function of no interface
+          spec.components.web: a function outside any interface
           help: compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
     "#]],
     );
@@ -250,7 +250,7 @@ fn rejects_routes_without_http_handler() {
             Command
             E0205 component `web` has routes, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`
               spec.components.web.routes: a program that runs once (`wasi:cli/run`)
-              help: use `kind: Job` to run it to its end, or answer requests instead (in Rust `#[wstd::http_server]`)
+              help: use `kind: Job` to run it to completion, or answer requests instead (in Rust `#[wstd::http_server]`)
         "#]],
     );
     check(
@@ -319,7 +319,7 @@ fn rejects_other_file_types_by_name() {
         expect![[r#"
         E0201 the source of component `web` is not WebAssembly: it is empty
           spec.components.web.source: not WebAssembly
-          help: name the `.wasm` file your build makes
+          help: name the `.wasm` file your build produces
     "#]],
     );
     check_bytes(
@@ -328,7 +328,7 @@ fn rejects_other_file_types_by_name() {
         expect![[r#"
         E0201 the source of component `web` is not WebAssembly: it does not begin with the four bytes `\0asm`
           spec.components.web.source: not WebAssembly
-          help: name the `.wasm` file your build makes
+          help: name the `.wasm` file your build produces
     "#]],
     );
     check_bytes(
@@ -346,7 +346,7 @@ fn rejects_other_file_types_by_name() {
         expect![[r#"
         E0201 the source of component `web` is not WebAssembly: it is an ELF file; code compiled elsewhere is never accepted, only the component itself
           spec.components.web.source: not WebAssembly
-          help: name the `.wasm` file your build makes
+          help: name the `.wasm` file your build produces
     "#]],
     );
     check_bytes(
@@ -355,7 +355,7 @@ fn rejects_other_file_types_by_name() {
         expect![[r#"
         E0201 the source of component `web` is not WebAssembly: it is an archive or compressed
           spec.components.web.source: not WebAssembly
-          help: name the `.wasm` file your build makes
+          help: name the `.wasm` file your build produces
     "#]],
     );
     check_bytes(
@@ -400,7 +400,7 @@ fn rejects_component_beyond_limits() {
         &with_imports(&names),
         expect![[r#"
         E0201 the source of component `web` has more than 1000 imports
-          spec.components.web.source: beyond the limits
+          spec.components.web.source: exceeds the limits
           help: split it into several components
     "#]],
     );
@@ -409,7 +409,7 @@ fn rejects_component_beyond_limits() {
         &with_imports(&[&long]),
         expect![[r#"
         E0201 the source of component `web` has more than 512 bytes in the name of an import or export
-          spec.components.web.source: beyond the limits
+          spec.components.web.source: exceeds the limits
           help: split it into several components
     "#]],
     );
@@ -417,8 +417,8 @@ fn rejects_component_beyond_limits() {
     check(
         &format!("(component {deep})"),
         expect![[r#"
-        E0201 the source of component `web` has more than 32 components in components
-          spec.components.web.source: beyond the limits
+        E0201 the source of component `web` has more than 32 levels of nested components
+          spec.components.web.source: exceeds the limits
           help: split it into several components
     "#]],
     );

@@ -59,9 +59,9 @@ fn rejects_component_that_exceeds_sandbox_limits() {
         &instances("(memory 1) (table 1 funcref) (table 1 funcref)", limits::MEMORIES_MAX + 1),
         Resources::default(),
         expect![[r#"
-            E0303 spec.components.web.source: component `web` has 9 memories, and a sandbox holds 8
+            E0303 spec.components.web.source: component `web` has 9 memories, and a sandbox allows at most 8
               no setting raises this limit: remove unused code (`wasm-opt -O`) or split the component
-            E0303 spec.components.web.source: component `web` has 18 tables, and a sandbox holds 16
+            E0303 spec.components.web.source: component `web` has 18 tables, and a sandbox allows at most 16
               no setting raises this limit: remove unused code (`wasm-opt -O`) or split the component
         "#]],
     );
@@ -70,7 +70,7 @@ fn rejects_component_that_exceeds_sandbox_limits() {
         &instances("(table 100001 funcref)", 1),
         Resources::default(),
         expect![[r#"
-            E0303 spec.components.web.source: component `web` has 100001 elements in one table, and a sandbox holds 100000
+            E0303 spec.components.web.source: component `web` has 100001 elements in one table, and a sandbox allows at most 100000
               no setting raises this limit: remove unused code (`wasm-opt -O`) or split the component
         "#]],
     );
@@ -84,7 +84,7 @@ fn rejects_memory_limit_below_initial_memory() {
         &begins_with(1_025),
         Resources::default(),
         expect![[r#"
-            E0303 spec.components.web.resources.memory: component `web` begins with 65Mi of memory, and `resources.memory` allows 64Mi
+            E0303 spec.components.web.resources.memory: component `web` starts with 65Mi of memory, and `resources.memory` allows 64Mi
               write   resources: {memory: 128Mi}   or more
         "#]],
     );
@@ -92,7 +92,7 @@ fn rejects_memory_limit_below_initial_memory() {
         &begins_with(8_192),
         Resources { memory: Bytes(32 << 20), ..Resources::default() },
         expect![[r#"
-            E0303 spec.components.web.resources.memory: component `web` begins with 512Mi of memory, and `resources.memory` allows 32Mi
+            E0303 spec.components.web.resources.memory: component `web` starts with 512Mi of memory, and `resources.memory` allows 32Mi
               write   resources: {memory: 512Mi, instanceMemory: 2Gi}   or more
         "#]],
     );

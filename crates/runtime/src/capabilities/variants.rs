@@ -30,7 +30,7 @@ fn stub_spin_interfaces(linker: &mut Linker<HostState>, engine: &Engine, compone
             let called = format!("`{item}` of `{name}`");
             let trap = move || {
                 format_err!(
-                    "the component called {called}, which nothing provides; of Spin's interfaces this host has variables and key-value"
+                    "the component called {called}, which nothing provides; the only supported Spin interfaces are variables and key-value"
                 )
             };
             match export.ty {

@@ -48,9 +48,9 @@ pub(super) struct Upload<B> {
     pub(super) has_left: Option<Arc<AtomicBool>>,
 }
 
-const TOO_SLOW: &str = "a request did not finish soon after its client left; the sandbox was ended";
-const TOO_LARGE: &str = "a response did not end after its client left; the sandbox was ended";
-const IN_THE_WAY: &str = "other requests waited for a request whose client had left; the sandbox was ended";
+const TOO_SLOW: &str = "a request did not finish soon after its client disconnected; the sandbox was terminated";
+const TOO_LARGE: &str = "a response did not end after its client disconnected; the sandbox was terminated";
+const IN_THE_WAY: &str = "other requests waited for a request whose client had disconnected; the sandbox was terminated";
 
 impl Continuation {
     /// Runs `guest` in its own task until it returns or reaches a limit.
@@ -165,7 +165,7 @@ where
                 Some(Ok(frame))
             }
             Some(Err(error)) => Some(Err(std::io::Error::other(error))),
-            None => this.may_be_cut().then(|| Err(std::io::Error::other("the client left during its upload"))),
+            None => this.may_be_cut().then(|| Err(std::io::Error::other("the client disconnected during its upload"))),
         })
     }
 

@@ -39,7 +39,7 @@ async fn limits_time_after_response() {
     assert_eq!(bench.live_sandboxes(), 1, "the guest still runs");
     bench.runtime.shutdown().await;
     assert_eq!((bench.live_sandboxes(), bench.runtime.metrics().overruns), (0, 1));
-    assert_eq!(bench.lines.of(LogSource::Host), ["the component was still at work 300 ms after its response; the sandbox was ended"]);
+    assert_eq!(bench.lines.of(LogSource::Host), ["the component was still running 300 ms after its response; the sandbox was terminated"]);
 }
 
 /// One such guest per slot, then a request to another program.
@@ -59,7 +59,8 @@ async fn limits_guests_working_after_response() {
     }
     assert_eq!(fetch(&bench.sample("hello"), "/").await.unwrap().0, 200);
     assert_eq!((bench.live_sandboxes(), bench.runtime.metrics().overruns), (1, u64::from(SLOTS) - 1));
-    let line = "the component was still at work after its response, as too many of its sandboxes already are; the sandbox was ended";
+    let line =
+        "the component was still running after its response, and too many of its sandboxes were doing the same; the sandbox was terminated";
     assert_eq!(bench.lines.of(LogSource::Host), [line; SLOTS as usize - 1]);
     drop(at_work);
     wait_for_live_sandboxes(&bench, 0).await;

@@ -28,7 +28,7 @@ fn cpu_time_error() -> SandboxError {
     SandboxError::CpuTime { limit: CPU_TIME }
 }
 
-const CPU_TIME_LOG_LINE: &str = "processor time used up: the component computed for 50 ms on one request; the sandbox was ended; raise `resources.cpuTime` of the component";
+const CPU_TIME_LOG_LINE: &str = "CPU time used up: the component computed for 50 ms on one request; the sandbox was terminated; raise `resources.cpuTime` of the component";
 
 #[tokio::test]
 async fn cpu_time_limit_ends_guest_before_response() {
@@ -168,8 +168,8 @@ async fn reports_host_limits_separately_from_traps() {
     let cases = [
         ("fields", "more than 65536 bytes of header fields in one map"),
         ("trailers", "more than 65536 bytes of header fields in one map"),
-        ("handles", "more resources of the host at once than a sandbox may hold"),
-        ("pollables", "more resources of the host at once than a sandbox may hold"),
+        ("handles", "more host resources at once than a sandbox may hold"),
+        ("pollables", "more host resources at once than a sandbox may hold"),
         ("poll-many", "more than 10000 handles"),
         ("random", "asked for 1073741824 random bytes at once, the limit is 1048576"),
     ];
@@ -179,7 +179,7 @@ async fn reports_host_limits_separately_from_traps() {
         let error = fetch(&program, &format!("/{how}")).await.unwrap_err();
         assert_eq!((&error, error.code()), (&SandboxError::HostLimit { reason: expected.into() }, model::Code::E0312), "{how}");
         let host = bench.lines.of(LogSource::Host);
-        let line = format!("the component reached a limit of the host that no setting raises: {expected}\n");
+        let line = format!("the component reached a host limit that is not configurable: {expected}\n");
         assert!(host.len() == 1 && host[0].starts_with(&line), "{how}: {host:?}");
         assert_eq!((bench.live_sandboxes_after_shutdown().await, bench.runtime.metrics().host_limits), (0, 1), "{how}");
     }
@@ -187,7 +187,7 @@ async fn reports_host_limits_separately_from_traps() {
     let error = bench.program_from_wat(include_str!("host_call.wat")).probe().await.unwrap_err();
     assert_eq!(
         error,
-        SandboxError::HostLimit { reason: "more than 262144 bytes copied by one call of the host, or 2097152 with `links.store`".into() }
+        SandboxError::HostLimit { reason: "more than 262144 bytes copied by one host call, or 2097152 with `links.store`".into() }
     );
     let error = fetch(&bench.sample("hostile"), "/trap").await.unwrap_err();
     assert!(matches!(error, SandboxError::Trap { .. }), "{error:?}");

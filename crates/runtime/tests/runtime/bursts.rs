@@ -172,7 +172,7 @@ async fn an_abandoned_request_ends_at_its_timeout_and_with_its_program() {
 /// The sample echoes its request, and traps when the upload fails.
 #[tokio::test(start_paused = true)]
 async fn a_cut_upload_is_an_error_and_a_large_response_is_ended() {
-    for (chunks, line) in [(1, "the component trapped"), (300, "a response did not end after its client left")] {
+    for (chunks, line) in [(1, "the component trapped"), (300, "a response did not end after its client disconnected")] {
         let service = Service::new("echo", ReuseMode::Serial, 1);
         let (mut sender, body) = Channel::<Bytes, SandboxError>::new(chunks);
         let request = http::Request::post("/").header("host", "x").body(body).unwrap();

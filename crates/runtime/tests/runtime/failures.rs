@@ -44,7 +44,7 @@ async fn logs_panic_message() {
 async fn reports_guest_exit_as_failure() {
     let (error, host) = crash("exit", config()).await;
     assert_eq!((&error, error.code()), (&SandboxError::Exit { code: 1 }, model::Code::E0304));
-    assert_eq!(host, ["the component ended itself with exit code 1"]);
+    assert_eq!(host, ["the component exited with code 1"]);
 }
 
 #[tokio::test]
@@ -89,7 +89,7 @@ async fn times_out_endless_loop() {
     assert_eq!((&error, error.code()), (&SandboxError::Timeout { after: Duration::from_millis(500) }, model::Code::E0306));
     assert_eq!(
         bench.lines.of(LogSource::Host),
-        ["the component sent no response within 500 ms; the sandbox was ended; the limit is `resources.timeout` of the component"]
+        ["the component sent no response within 500 ms; the sandbox was terminated; the limit is `resources.timeout` of the component"]
     );
     assert_eq!((bench.live_sandboxes_after_shutdown().await, bench.runtime.metrics().timeouts), (0, 1));
 }
@@ -101,7 +101,7 @@ async fn request_timeout_overrides_program_timeout() {
         let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), is_check, ..request_context("request-1") };
         let error = bench.sample("slow").handle(get("/?ms=60000"), call).await.err().unwrap();
         assert_eq!(error, SandboxError::Timeout { after: Duration::from_millis(20) });
-        assert_eq!(bench.lines.of(LogSource::Host), [format!("{error}; the sandbox was ended; the limit is {setting}")]);
+        assert_eq!(bench.lines.of(LogSource::Host), [format!("{error}; the sandbox was terminated; the limit is {setting}")]);
     }
 }
 

@@ -128,7 +128,7 @@ async fn a_full_node_evicts_the_least_recently_used_image_and_makes_it_again_whe
     }
     bench.runtime.set_memory_capacity(MIB + MIB / 2);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_not_preloaded(&bench, &unused, "no room");
+    assert_not_preloaded(&bench, &unused, "no capacity");
     for (capacity, images) in [(5, 1), (64, 2)] {
         bench.runtime.set_memory_capacity(capacity * MIB);
         advance(Duration::from_secs(60)).await;

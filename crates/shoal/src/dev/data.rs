@@ -25,7 +25,7 @@ pub fn wipe(directory: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     if !directory.join("format").is_file() {
-        let help = "name another with --data-dir, or empty it yourself";
+        let help = "choose another directory with --data-dir, or empty it yourself";
         return Err(Failure::new(Exit::Error, format!("{shown} is not a data directory of shoal, so --fresh does not delete it"), help));
     }
     let lock = fs::OpenOptions::new().create(true).truncate(false).write(true).open(directory.join("lock")).map_err(failed)?;

@@ -52,7 +52,7 @@ impl Ports {
             }
             Some(address) => (address, None),
             None => {
-                let hint = format!("{default} is in use: taking a free port (choose one with {flag})");
+                let hint = format!("{default} is in use: using a free port (choose one with {flag})");
                 (SocketAddr::new(default.ip(), 0), Some(hint))
             }
         }

@@ -12,7 +12,7 @@ use crate::{
 
 /// The remedy for a token of another cluster.
 const NO_TOKEN: &str =
-    "leave the token out: this node is already a member of a cluster; to join another one, name an empty directory with   --data-dir DIR";
+    "omit the token: this node is already a member of a cluster; to join another cluster, name an empty directory with   --data-dir DIR";
 
 /// Checks the options of `node`, which is a member already.
 ///
@@ -28,7 +28,7 @@ pub async fn reject(node: &Node, enrolled: &Enrollment) -> Result<(), StartError
     if let (Some(Beginning::Formed { token }), Some(given)) = (&enrolled.beginning, formation_token)
         && given.id() != *token
     {
-        return Err(contradiction("the token", format!("its cluster {} was formed with another one", enrolled.cluster)));
+        return Err(contradiction("the token", format!("its cluster {} was formed with a different token", enrolled.cluster)));
     }
     let flags = match (&node.options.join, &node.options.form) {
         (Some(_), _) => "--join (SHOAL_JOIN)",
@@ -38,7 +38,7 @@ pub async fn reject(node: &Node, enrolled: &Enrollment) -> Result<(), StartError
     let is_first = node.options.kind.has_control_plane() && enrolled.servers.is_empty() && enrolled.group.is_none();
     let may_be_alone = is_first && matches!(enrolled.beginning, None | Some(Beginning::Alone));
     if may_be_alone && is_alone(enrolled.beginning.is_some(), ServerHistory::read(data, enrolled.node).await) {
-        return Err(contradiction(flags, format!("it has founded the cluster {} alone, and is its only server", enrolled.cluster)));
+        return Err(contradiction(flags, format!("it created the cluster {} alone, and is its only server", enrolled.cluster)));
     }
     Ok(())
 }
@@ -76,7 +76,7 @@ fn has_own_join_token(node: &Node, enrolled: &Enrollment) -> Result<bool, StartE
     let credentials = Credentials::read(&identity_dir(&node.directory.path, role)).map_err(StartError::identity)?;
     match credentials.authorities().find(&token.authority) {
         Some(_) => Ok(true),
-        None => Err(refused(format!("this data directory belongs to cluster {}, and the token is for another", enrolled.cluster))),
+        None => Err(refused(format!("this data directory belongs to cluster {}, and the token is for another cluster", enrolled.cluster))),
     }
 }
 

@@ -42,7 +42,7 @@ pub async fn run(node: Arc<Node>) {
             logged = Some(Instant::now());
             tracing::warn!(
                 addresses = missing.join(", "),
-                help = "start the servers that do not run; if they have new addresses, start this one with   --join HOST   and the new address of one of them",
+                help = "start the servers that are down; if they have new addresses, start this server with   --join HOST   and the new address of one of them",
                 "there is no leader, and other servers do not answer at their addresses"
             );
         }

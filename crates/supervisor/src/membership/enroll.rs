@@ -62,7 +62,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
         (None, None, Some(options)) => form::form(node, options).await?,
         (None, None, None) if node.options.kind.has_control_plane() => founder::found_cluster(node)?,
         (None, None, None) => {
-            let why = "a worker needs a cluster to work for".to_owned();
+            let why = "a worker needs a cluster to join".to_owned();
             let remedy = "name one of its servers with   --join HOST".to_owned();
             return Err(StartError::Join { address: String::new(), why, remedy });
         }

@@ -71,7 +71,7 @@ fn found_cluster(
         let written = InitialJoinToken::of(&waiting.join_token(authority), uses, JOIN_TOKEN_LIFETIME).write(data);
         written.map_err(|source| StartError::File { attempt: "write", path: InitialJoinToken::path(data), source })?;
     }
-    tracing::info!(cluster.id = %enrolled.cluster, servers = others + 1, "all other nodes are bound to it: this node founds the cluster");
+    tracing::info!(cluster.id = %enrolled.cluster, servers = others + 1, "all other nodes are bound to it: this node creates the cluster");
     Ok(enrolled)
 }
 

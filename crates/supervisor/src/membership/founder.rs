@@ -44,8 +44,8 @@ pub fn founder_enrollment(node: &Node, authority: AuthorityDigest, sources: &[Ip
     let server = read(Role::Server)?;
     if server.authority().digest() != authority {
         return Err(StartError::Identity {
-            why: format!("it is not of the cluster with the authority {authority}, which this node founded"),
-            remedy: "the directory is not as this node left it: name an empty one with   --data-dir DIR",
+            why: format!("it does not belong to the cluster with the CA {authority}, which this node created"),
+            remedy: "the directory was changed since this node last ran: use an empty directory with   --data-dir DIR",
         });
     }
     let worker_key = if node.options.kind.has_worker() { worker_key_digest(Role::Worker, read(Role::Worker)?.key()) } else { None };
@@ -67,8 +67,8 @@ pub fn resume_recovery(node: &Node, recovery: &Recovery) -> Result<Enrollment, S
     if let Some(join) = &node.options.join {
         return Err(StartError::Join {
             address: join.address.clone(),
-            why: "this data directory has a restored snapshot, which begins a new cluster".to_owned(),
-            remedy: "start it without --join, --token-file and --replace; the other machines join this one".to_owned(),
+            why: "this data directory has a restored snapshot, which starts a new cluster".to_owned(),
+            remedy: "start it without --join, --token-file and --replace; the other machines join this server".to_owned(),
         });
     }
     let data = &node.directory.path;

@@ -56,13 +56,17 @@ pub enum OtherAuthority {
 /// Joins with the address and token from the options.
 pub async fn join_from_options(node: &Node, join: &JoinOptions) -> Result<Enrollment, StartError> {
     let role = if node.options.kind.has_control_plane() { Role::Server } else { Role::Worker };
-    let create = format!("make one on a server with   shoal join-token create {role}");
+    let create = format!("create a token on a server with   shoal join-token create {role}");
     let refused = |why: String, remedy: String| StartError::Join { address: join.address.clone(), why, remedy };
     let Some(token) = &join.token else {
-        return Err(refused("it takes a join token".into(), format!("{create}   and give it with --token-file FILE or SHOAL_JOIN_TOKEN")));
+        return Err(refused(
+            "a join token is required".into(),
+            format!("{create}   and pass it with --token-file FILE or SHOAL_JOIN_TOKEN"),
+        ));
     };
-    let token: JoinToken =
-        token.parse().map_err(|error| refused(format!("the token cannot be read: {error}"), format!("copy all of it, or {create}")))?;
+    let token: JoinToken = token
+        .parse()
+        .map_err(|error| refused(format!("the token cannot be read: {error}"), format!("copy the whole token, or {create}")))?;
     if role == Role::Server && token.role != Role::Server {
         return Err(refused("the token is for workers only".into(), create));
     }
@@ -92,7 +96,7 @@ pub async fn join_cluster(node: &Node, joining: &JoinParameters<'_>) -> Result<E
         worker_key = worker_key.or(worker_key_digest(role, &pair));
         let wanted = wire_role(role);
         let certified = answer.certificates.iter().find(|certified| certified.role == wanted);
-        let certified = certified.ok_or_else(|| refused(format!("the cluster gave no certificate for the role {role}")))?;
+        let certified = certified.ok_or_else(|| refused(format!("the cluster issued no certificate for the role {role}")))?;
         write_credentials(node, pair, &certified.certificate, authorities.clone(), role)?;
     }
     let data = &node.directory.path;
@@ -204,10 +208,10 @@ async fn try_server(
         // The server is of another cluster than the token, and stays so.
         let remedy = match error {
             DialError::Refused { .. } => {
-                "name a server of the cluster that the token is from, or take a token of the one that answers there"
+                "name a server of the cluster that the token is from, or use a token from the cluster at that address"
             }
             DialError::NotTls { .. } => {
-                "name the port on which servers listen for other nodes (--peer, 7071 by default); it is not that of the API"
+                "name the port on which servers listen for other nodes (--peer, 7071 by default); it is not the API port"
             }
             _ => return JoinFailure::Retry(why),
         };

@@ -60,7 +60,9 @@ pub async fn create_join_tokens(node: &Node, ready: &mut ReadyInfo) {
             let has_address = !server.command.is_empty();
             ready.join_command = has_address.then_some(JoinTokens { server: server.command, worker: worker.command });
         }
-        Err(error) => tracing::warn!(error = format!("{error:#}"), "no join tokens were made; make them with   shoal join-token create"),
+        Err(error) => {
+            tracing::warn!(error = format!("{error:#}"), "no join tokens were created; create them with   shoal join-token create")
+        }
     }
 }
 
@@ -74,9 +76,9 @@ pub fn print_instructions(reader: OutputTarget, ready: &ReadyInfo, node: &Node) 
         }
         _ => {
             let (message, help) = match accepts_other_machines(node) {
-                true => ("other machines can join this cluster; these print what to run there", None),
+                true => ("other machines can join this cluster; these commands print what to run there", None),
                 false => (
-                    "only nodes on this machine can join this cluster, since its peer address is on loopback; these print what to run",
+                    "only nodes on this machine can join this cluster, since its peer address is on loopback; these commands print what to run",
                     Some("to let other machines join, start this server with   --peer 0.0.0.0:7071   and advertise no loopback address"),
                 ),
             };
@@ -114,12 +116,12 @@ fn token_command(role: &str, node: &Node) -> String {
 /// The commands, each on its own line for copying.
 fn commands_text(commands: &JoinTokens, is_for_others: bool) -> String {
     let JoinTokens { server, worker } = commands;
-    let only_here = if is_for_others { "" } else { "No other machine reaches --peer on loopback, so these work on this one alone.\n\n" };
+    let only_here = if is_for_others { "" } else { "--peer is a loopback address, so these commands work only on this machine.\n\n" };
     let minutes = INVITATION_LIFE.as_secs() / 60;
     format!(
-        "\nRun this on two other machines, and the cluster survives the loss of any one:\n\n  {server}\n\n\
-         This makes a machine a worker, which only runs components:\n\n  {worker}\n\n\
-         Both are good for {minutes} minutes; then `shoal join-token create server` prints the next one.\n\n{only_here}"
+        "\nRun this on two other machines, and the cluster survives the loss of any one:\n\n  {server}\n\nThis makes a machine a \
+         worker, which only runs components:\n\n  {worker}\n\nBoth tokens are valid for {minutes} minutes; then `shoal join-token \
+         create server` prints a new token.\n\n{only_here}"
     )
 }
 
@@ -156,7 +158,7 @@ mod tests {
 
               SHOAL_JOIN_TOKEN=SHOAL1-worker shoal worker --data-dir /var/lib/shoal --join 10.0.0.1:7071
 
-            Both are good for 60 minutes; then `shoal join-token create server` prints the next one.
+            Both tokens are valid for 60 minutes; then `shoal join-token create server` prints a new token.
 
         "#]]
         .assert_eq(&commands_text(&JoinTokens { server: command("server"), worker: command("worker") }, true));

@@ -14,11 +14,11 @@ use crate::{membership::enrollment::FILE, node::Node, openat, start_error::Start
 pub fn reject_other_kind(data: &Path, serves: bool) -> Result<(), StartError> {
     let (why, remedy) = match (identity_dir(data, Role::Server).exists(), serves) {
         (true, false) => (
-            "this data directory is a server's",
+            "this data directory belongs to a server",
             "start it with   shoal server   or give the worker a directory of its own with   --data-dir DIR",
         ),
         (false, true) => (
-            "this data directory is a worker's",
+            "this data directory belongs to a worker",
             "start it with   shoal worker   or give the server a directory of its own with   --data-dir DIR",
         ),
         _ => return Ok(()),
@@ -82,7 +82,7 @@ fn fsync_directory(directory: &Path) -> Result<(), StartError> {
 pub fn chown_worker_identity(node: &Node, role: Role) -> Result<(), StartError> {
     let directory = identity_dir(&node.directory.path, role);
     let Some(user) = node.worker_user.filter(|_| role == Role::Worker && directory.exists()) else { return Ok(()) };
-    openat::chown_directory(&directory, user).map_err(|source| StartError::File { attempt: "give away", path: directory, source })
+    openat::chown_directory(&directory, user).map_err(|source| StartError::File { attempt: "change the owner of", path: directory, source })
 }
 
 /// The digest under which the cluster knows the key of a worker.
@@ -101,10 +101,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let data = directory.path();
         reject_other_kind(data, false).expect("a worker's");
-        assert!(reject_other_kind(data, true).is_err_and(|error| error.to_string().contains("is a worker's")));
+        assert!(reject_other_kind(data, true).is_err_and(|error| error.to_string().contains("belongs to a worker")));
         fs::create_dir_all(identity_dir(data, Role::Server)).expect("a directory");
         reject_other_kind(data, true).expect("a server's");
-        assert!(reject_other_kind(data, false).is_err_and(|error| error.to_string().contains("is a server's")));
+        assert!(reject_other_kind(data, false).is_err_and(|error| error.to_string().contains("belongs to a server")));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::{
 };
 
 const STAY_OR_BEGIN_ANEW: &str =
-    "leave the token out: this node is already a member of a cluster; to join another one, name an empty directory with   --data-dir DIR";
+    "omit the token: this node is already a member of a cluster; to join another cluster, name an empty directory with   --data-dir DIR";
 
 /// Ends the membership of a node whose `--join` has a token of another cluster; does nothing for any other node.
 ///
@@ -41,11 +41,11 @@ pub async fn leave_if_restored(node: &Node) -> Result<(), StartError> {
 
 async fn check_move(enrolled: &Enrollment, join: &JoinOptions, token: &JoinToken) -> Result<(), StartError> {
     let refused = |detail: &str, remedy: String| {
-        let why = format!("this data directory belongs to cluster {}, and the token is for another{detail}", enrolled.cluster);
+        let why = format!("this data directory belongs to cluster {}, and the token is for another cluster{detail}", enrolled.cluster);
         StartError::Join { address: join.address.clone(), why, remedy }
     };
     if join.replaces.is_none() {
-        let restored = format!("if the other one was restored from a snapshot of this one, add   --replace {}", enrolled.name);
+        let restored = format!("if the other cluster was restored from a snapshot of this cluster, add   --replace {}", enrolled.name);
         return Err(refused("", format!("{STAY_OR_BEGIN_ANEW}; {restored}")));
     }
     let clock = Arc::new(SystemClock);
@@ -54,7 +54,8 @@ async fn check_move(enrolled: &Enrollment, join: &JoinOptions, token: &JoinToken
         Ok(pinned) if pinned.authority.cluster().is_restored_from(enrolled.cluster) => Ok(()),
         Ok(_) => Err(refused(", which was not restored from it", STAY_OR_BEGIN_ANEW.to_owned())),
         Err(error) => {
-            let remedy = "name a running server of the token's cluster with   --join HOST   or leave the token out to stay in this one";
+            let remedy =
+                "name a running server of the token's cluster with   --join HOST   or omit the token to stay in the current cluster";
             Err(refused(&format!(", which does not answer there: {}", chain(&error)), remedy.to_owned()))
         }
     }

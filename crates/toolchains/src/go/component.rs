@@ -18,5 +18,5 @@ pub fn encode(mut module: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     // The node validates it.
     let encoder = ComponentEncoder::default().validate(false).module(&module);
     let encoder = encoder.and_then(|encoder| encoder.adapter(WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER));
-    encoder.and_then(|mut encoder| encoder.encode()).context("making a component of the output of Go")
+    encoder.and_then(|mut encoder| encoder.encode()).context("converting the Go compiler's output to a component")
 }

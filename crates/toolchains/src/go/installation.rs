@@ -27,7 +27,7 @@ impl Installation {
     pub fn for_package(package: &Path) -> Result<Self, Error> {
         let output = match Command::new("go").args(["env", "GOVERSION", "GOROOT"]).current_dir(package).output() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Error::new("Go cannot be built on this machine", ADVICE));
+                return Err(Error::new("Go programs cannot be built on this machine", ADVICE));
             }
             output => output.context("starting Go")?,
         };

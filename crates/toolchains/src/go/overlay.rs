@@ -93,7 +93,7 @@ fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Error> {
     let patched = |(name, patch): (String, Patch)| {
         let original = fs::read_to_string(go.root.join("src").join(&name)).context("it cannot be read");
         let text = original.and_then(|text| patch.apply(text)).map_err(|error| {
-            let message = format!("Shoal does not know the standard library of {}: {name}: {error}", go.version);
+            let message = format!("Shoal does not support the standard library of {}: {name}: {error}", go.version);
             Error::new(message, "update Shoal, or build with Go 1.24 to 1.26: GOTOOLCHAIN=go1.26.3")
         })?;
         Ok((name, text))

@@ -29,11 +29,11 @@ fn open_errors_are_distinct() {
     let other = ClusterKey::from_bytes([8; KEY_BYTES]);
     let ours = key().id();
     let theirs = other.id();
-    assert_eq!(error(&other, &sealed, PLACE), format!("it was sealed with the cluster key {ours}, this node holds {theirs}"));
-    let elsewhere = "it was not sealed for secret/default/db version 4: it belongs to another secret or another version";
+    assert_eq!(error(&other, &sealed, PLACE), format!("it was encrypted with the cluster key {ours}, this node holds {theirs}"));
+    let elsewhere = "it was not encrypted for secret/default/db version 4: it belongs to another secret or another version";
     assert_eq!(error(&key(), &sealed, SealContext { version: 4, ..PLACE }), elsewhere);
     assert!(matches!(key().open(&sealed, SealContext { id: "secret/default/d", ..PLACE }), Err(SealError::WrongContext { .. })));
-    let damaged = "the sealed text for secret/default/db version 3 was changed or is damaged";
+    let damaged = "the encrypted value for secret/default/db version 3 was changed or is damaged";
     let changed = Sealed { nonce: [0; NONCE_LEN], ..sealed.clone() };
     assert_eq!(error(&key(), &changed, PLACE), damaged);
     // Changing the unencrypted context or key id is detected too.

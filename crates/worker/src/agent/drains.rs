@@ -80,7 +80,7 @@ async fn drain(gateway: &gateway::Handle, target: &gateway::Target, mut cut_at: 
         revision = %target.revision,
         requests,
         waited.seconds = drain_max.as_secs(),
-        "the drain timeout of an instance is over; its requests are cancelled"
+        "the drain timeout of an instance has expired; its requests are cancelled"
     );
     gateway.drained(target).await;
 }

@@ -42,7 +42,7 @@ impl HeldPosition {
 pub fn delete_saved_state(directories: &Directories) -> Result<(), RunError> {
     for path in [directories.endpoints(), directories.assignment()] {
         if let Some(source) = fs::remove_file(path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            return Err(RunError::Io { attempt: "delete the assignment of a lost history", source });
+            return Err(RunError::Io { attempt: "delete the assignment that is based on lost log entries", source });
         }
     }
     Ok(())

@@ -91,7 +91,7 @@ impl<T: Journaled> Drop for Journal<T> {
         if let Some(saved) = self.saved.as_ref().filter(|_| self.change_bytes > 0 && self.path.exists())
             && let Err(error) = write_json(&self.path, &saved.whole())
         {
-            tracing::warn!(error = %chain(&error), "a file keeps its changes in lines of their own");
+            tracing::warn!(error = %chain(&error), "cannot compact a journal file");
         }
     }
 }
@@ -116,7 +116,7 @@ pub fn read<W: DeserializeOwned, C: DeserializeOwned>(path: &Path) -> Result<Opt
             Ok(change) => changes.push(change),
             // A crash has cut it, before anybody was told that it is saved. Any other may be the one that adds `auth` to a route.
             Err(error) if error.is_eof() && lines.peek().is_none() => {
-                tracing::warn!(path = %path.display(), "left out an unfinished change")
+                tracing::warn!(path = %path.display(), "skipped an incomplete journal entry")
             }
             Err(error) => return Err(invalid(error)),
         }

@@ -57,7 +57,9 @@ impl fmt::Display for MissingSecret {
                 let word = if let [_] = names.as_slice() { "secret" } else { "secrets" };
                 write!(out, "waits for the {word} {} from a server", names.join(", "))
             }
-            Self::NotText { secret, key } => write!(out, "the value `{key}` of the Secret `{secret}` is not text, which guests need"),
+            Self::NotText { secret, key } => {
+                write!(out, "the value `{key}` of the Secret `{secret}` is not text, and components can only read text values")
+            }
         }
     }
 }

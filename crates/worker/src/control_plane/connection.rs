@@ -48,7 +48,7 @@ impl ControlPlaneTransport {
     pub async fn send(&self, request: Request<Full<Bytes>>) -> io::Result<ControlPlaneResponse> {
         // Pulls wait at the server, and must not take the streams of reports and Store calls.
         let is_pull = [PULL_PATH, WATCH_MESSAGES_PATH].contains(&request.uri().path());
-        let lost = || io::Error::new(io::ErrorKind::TimedOut, "the server answers no heartbeat");
+        let lost = || io::Error::new(io::ErrorKind::TimedOut, "the server does not answer heartbeats");
         match self {
             Self::Socket(socket, fallback) => {
                 let source = fallback.source();

@@ -155,7 +155,11 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
             match (control.transport(), connection) {
                 (ControlPlaneTransport::Socket(_, fallback), _) => fallback.follow(server, &control.dialer()),
                 (ControlPlaneTransport::Servers(servers), Some(old)) if servers.replace(&old, server.clone()) => {
-                    tracing::warn!(from = old.server.address, to = server.address, "the server does not answer; moved to another one");
+                    tracing::warn!(
+                        from = old.server.address,
+                        to = server.address,
+                        "the server does not answer; switched to another server"
+                    );
                     old.lost.cancel();
                 }
                 (ControlPlaneTransport::Servers(_), _) => {}

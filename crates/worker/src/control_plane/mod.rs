@@ -74,7 +74,7 @@ pub enum ControlPlaneError {
     #[error("the connection to the control plane broke during {what}")]
     Interrupted { what: String, source: io::Error },
     /// The artifact has another digest, or is too large.
-    #[error("artifact {digest} has another digest or is too large")]
+    #[error("artifact {digest} does not match its digest or is too large")]
     DigestMismatch { digest: Digest },
     /// The artifact cannot be written.
     #[error("cannot write the artifact to {path}")]
@@ -295,7 +295,7 @@ impl ControlPlaneClient {
             if !matches!(ended, Ok(StreamEnd::Moved)) && connected.send_replace(false) {
                 tracing::warn!(
                     error = ended.err().map(tracing::field::display),
-                    "lost the connection to the control plane; traffic goes on"
+                    "lost the connection to the control plane; traffic continues"
                 );
             }
             tokio::time::sleep(backoff.next_delay()).await;
@@ -344,7 +344,7 @@ impl ControlPlaneClient {
 
     /// Reports what clients have spent under rate limits.
     pub async fn share_rates(&self, report: &RateReport) -> Result<RateLevels, ControlPlaneError> {
-        self.exchange("the levels of rate limits", RATE_PATH, report).await
+        self.exchange("the rate limit counters", RATE_PATH, report).await
     }
 
     async fn exchange<A: DeserializeOwned>(&self, what: &str, path: &str, question: &impl Serialize) -> Result<A, ControlPlaneError> {

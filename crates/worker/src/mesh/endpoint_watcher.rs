@@ -59,7 +59,7 @@ impl EndpointWatcher {
             resumes = !matches!(ended, Err(StreamError::Differs));
             let wait = match ended {
                 Err(StreamError::Differs) => {
-                    tracing::debug!("this server has heard other reports than the last one; asking for the whole endpoint table");
+                    tracing::debug!("this server has different node reports than the previous server; asking for the whole endpoint table");
                     continue;
                 }
                 Ok(()) => backoff.next_delay(),

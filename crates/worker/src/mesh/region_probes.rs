@@ -83,7 +83,7 @@ impl RegionProber {
             while let Ok(Some(answer)) = timeout_at(step_ends, asked.next()).await {
                 let Some(reached) = answer else { continue };
                 if steps >= PROBE_STEPS_MAX {
-                    tracing::info!(region = %RegionName(region), "a region is reached again");
+                    tracing::info!(region = %RegionName(region), "a region is reachable again");
                 }
                 return reached;
             }

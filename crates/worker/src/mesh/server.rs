@@ -132,7 +132,7 @@ impl<S: BackendService> MeshServer<S> {
                     let PeerConnection { peer, from, .. } = &connection;
                     match slots.try_acquire(peer.identity.role) {
                         Some(permit) => drop(connections.spawn(self.clone().serve_peer(connection, permit))),
-                        None => tracing::warn!(client.addr = %from, peer = %peer.identity, "rejected a connection: too many of this role"),
+                        None => tracing::warn!(client.addr = %from, peer = %peer.identity, "rejected a connection: too many connections from this role"),
                     }
                 },
                 accepted = listener.accept() => match accepted {

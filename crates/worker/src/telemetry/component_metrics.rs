@@ -42,16 +42,16 @@ const COUNTERS: [MetricSpec; 16] = [
     ("component_egress_denials", "Outgoing requests of guests that were denied", |reading| reading.egress_denials),
     ("component_health_failures", "Failed health checks", |reading| reading.health_failures),
     ("component_start_waits", "Starts of sandboxes that waited for a CPU", |reading| reading.start_waits),
-    ("component_abandoned", "Requests that continued after their client left", |reading| reading.abandoned),
-    ("component_abandoned_ended", "Sandboxes ended because an abandoned request did not finish", |reading| reading.abandoned_ended),
+    ("component_abandoned", "Requests that continued after their client disconnected", |reading| reading.abandoned),
+    ("component_abandoned_ended", "Sandboxes terminated because an abandoned request did not finish", |reading| reading.abandoned_ended),
     ("component_preloads", "Images made by preloading", |reading| reading.preloads),
     ("component_preload_failures", "Attempts to preload that made no image", |reading| reading.preload_failures),
 ];
 
 const GAUGES: [MetricSpec; 3] = [
-    ("component_memory_held", "Memory held by its sandboxes", |reading| reading.memory_held_bytes),
+    ("component_memory_held", "Memory held by the component's sandboxes", |reading| reading.memory_held_bytes),
     ("component_memory_peak", "Peak memory of one sandbox", |reading| reading.memory_peak_bytes),
-    ("component_image", "Memory of its preloaded images", |reading| reading.image_bytes),
+    ("component_image", "Memory of the component's preloaded images", |reading| reading.image_bytes),
 ];
 
 impl<E: Engine> Collector for ComponentMetrics<E> {

@@ -91,7 +91,7 @@ fn trap_message(component: &ComponentId, count: u64) -> String {
     let plural = if count == 1 { "guest" } else { "guests" };
     let seconds = HOUSEKEEPING_EVERY.as_secs();
     let ComponentId { app, component } = component;
-    format!("{count} {plural} trapped within {seconds} s; `shoal logs {}/{component}{}` has why", app.name, app.namespace.within())
+    format!("{count} {plural} trapped within {seconds} s; `shoal logs {}/{component}{}` shows why", app.name, app.namespace.within())
 }
 
 impl TrapEvents {
@@ -119,8 +119,8 @@ mod tests {
     #[test]
     fn trap_message_has_working_logs_command() {
         let message = |component: &str, count| trap_message(&component.parse().unwrap(), count);
-        assert_eq!(message("hello/web", 1), "1 guest trapped within 5 s; `shoal logs hello/web` has why");
-        assert_eq!(message("team/hello/web", 2), "2 guests trapped within 5 s; `shoal logs hello/web -n team` has why");
+        assert_eq!(message("hello/web", 1), "1 guest trapped within 5 s; `shoal logs hello/web` shows why");
+        assert_eq!(message("team/hello/web", 2), "2 guests trapped within 5 s; `shoal logs hello/web -n team` shows why");
     }
 
     #[test]

@@ -66,7 +66,7 @@ pub fn of_disk(directory: &std::path::Path) -> NodeHealth {
 fn add_stall(stalled_for: Duration, assignment: &AssignmentState, health: &mut NodeHealth) {
     use PlacementState::{Absent, Compiling, Fetched, Fetching};
     if stalled_for >= STALL_MAX {
-        health.disk_fault = Some("it cannot write to its disk (E0406): a write does not end".to_owned());
+        health.disk_fault = Some("it cannot write to its disk (E0406): a write is stalled".to_owned());
         let waiting = assignment.placements().iter().filter(|(_, local)| matches!(local.state, Absent | Fetching | Fetched | Compiling));
         health.blocked.extend(waiting.map(|(id, _)| *id));
     }

@@ -99,7 +99,7 @@ async fn make<S: BackendService>(gateway: LinkService<S>, call: CronCall) -> Res
         .header(header::CONTENT_LENGTH, 0)
         .extension(DeliveryAttempt(attempt))
         .body(Empty::new().map_err(|never| match never {}).boxed())
-        .map_err(|error| CronFailure { message: format!("no request can have this path: {error}"), is_transient: false })?;
+        .map_err(|error| CronFailure { message: format!("the path is not valid in a request: {error}"), is_transient: false })?;
     // The revision that has the trigger, also while a release tries another.
     let link = Link { from: revision.map(|revision| (component.app.clone(), revision)), to: component, depth: 0 };
     let (head, mut body) = gateway.call(link, request).await.into_parts();
@@ -117,6 +117,6 @@ async fn make<S: BackendService>(gateway: LinkService<S>, call: CronCall) -> Res
     match timeout(CRON_BODY_MAX, read).await {
         _ if !head.status.is_success() => Err(failure(format!("answered {status}"), status >= 500 || [408, 425, 429].contains(&status))),
         Ok(Ok(())) => Ok(()),
-        _ => Err(failure("its response broke off".to_owned(), true)),
+        _ => Err(failure("its response was interrupted".to_owned(), true)),
     }
 }

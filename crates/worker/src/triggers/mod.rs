@@ -55,7 +55,7 @@ pub fn spawn<S: BackendService, P: HealthProber>(
         };
         tokio::select! {
             () = async { while consumers.join_next().await.is_some() {} } => {}
-            () = drain_timeout => tracing::warn!(consumers = consumers.len(), "messages are not settled, and will be delivered again"),
+            () = drain_timeout => tracing::warn!(consumers = consumers.len(), "messages were not acknowledged, and will be delivered again"),
         }
         drop((consumers, running));
         // The worker treats an earlier end of a task as a failure.

@@ -95,7 +95,7 @@ async fn drain_names_the_open_requests_that_it_waits_for() {
     })
     .await;
     let name = name(&node);
-    let named = format!("1 instance left on {name}: feed/web.1 has 1 open request or stream (cut after 5 minutes)");
+    let named = format!("1 instance left on {name}: feed/web.1 has 1 open request or stream (terminated after 5 minutes)");
     eventually("the name of the instance", || async {
         node.shoal(&["node", "drain", &name, "--timeout", "1s"]).expect(4).out.contains(&named).then_some(())
     })

@@ -79,7 +79,8 @@ async fn a_node_whose_worker_keeps_dying_loses_its_instances() {
     let (sick, server) = (join_sick(&cluster, tempfile::tempdir().unwrap(), &[]).await, &cluster.nodes[0]);
     server.apply(&app("free", "hello", "scale: {replicas: 2}")).expect(0);
     until_sick_runs(server, "free", 1).await;
-    let healthy = eventually("a healthy worker", || async { Some(doctor(&sick)).filter(|said| said.contains("follows a server")) }).await;
+    let healthy =
+        eventually("a healthy worker", || async { Some(doctor(&sick)).filter(|said| said.contains("is connected to a server")) }).await;
     assert!(!healthy.contains("api.sock"), "{healthy}");
     let mut last = None;
     for _ in 0..3 {

@@ -214,7 +214,7 @@ async fn last_server_keeps_its_formation_flags_and_refuses_another_token() {
     let mut command = node::node_command("server", &stopped.path().join("data"), &stopped.path().join("ready.json"));
     command.args(["--mesh", "127.0.0.1:0"]).args(&flags);
     let output = run_expecting_failure(command).await;
-    assert!(output.err.contains("E0621") && output.err.contains("was formed with another one"), "{output:?}");
+    assert!(output.err.contains("E0621") && output.err.contains("was formed with a different token"), "{output:?}");
 
     // Without the list of members, which may be outdated, only the log shows that the cluster was formed.
     fs::remove_file(&token).expect("removed");
@@ -268,7 +268,7 @@ async fn reports_mismatched_peers_and_tokens_until_they_are_fixed() {
         async move { (log.contains("E0619") && log.contains("E0620")).then_some(log) }
     })
     .await;
-    assert!(log.contains("the cluster cannot be formed like this"), "{log}");
+    assert!(log.contains("the cluster cannot be formed with these settings"), "{log}");
     drop((first, second, third));
     fs::write(machines.token.path().join("token"), right).expect("written");
     machines.start_all().await.until_members(3, 3).await;
@@ -287,7 +287,7 @@ async fn rejects_contradictory_formation_flags() {
     let output = run(&["--expect", "2", "--peers", "127.0.0.1:1,127.0.0.1:2"]).await;
     assert!(output.err.contains("E0619") && output.err.contains("shoal formation-token create"), "{output:?}");
     let output = run(&["--join", "127.0.0.1:1", "--token-file", text(&token)]).await;
-    assert!(output.err.contains("E0609") && output.err.contains("it goes with --expect and --peers"), "{output:?}");
+    assert!(output.err.contains("E0609") && output.err.contains("it is used with --expect and --peers"), "{output:?}");
 }
 
 /// When the network blocks one direction, and the expected behavior.
@@ -321,7 +321,7 @@ async fn check_formation(sender: usize, receiver: usize, when: Partition) {
             until_waiting_for(&apis[sender], &format!("{} to answer", peers[receiver])).await;
             until_waiting_for(&apis[receiver], &format!("{} to answer", peers[sender])).await;
             let third = 3 - sender - receiver;
-            until_waiting_for(&apis[third], &format!("{}, the first of the peers, to found", peers[0])).await;
+            until_waiting_for(&apis[third], &format!("{}, the first of the peers, to create", peers[0])).await;
             for data in &data {
                 assert!(!data.join("node.json").exists() && !data.join("control/formation.json").exists(), "{}", data.display());
             }

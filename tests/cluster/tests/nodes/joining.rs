@@ -146,7 +146,7 @@ async fn rejects_the_data_directory_of_another_cluster_unchanged() {
         let good = fs::read_to_string(cluster.token(kind)).expect("a token");
         let output = run_rejected(kind, directory.path(), &cluster, &good).await;
         assert!(output.err.contains("E0609") && output.err.contains("and the token is for another"), "{output:?}");
-        assert!(output.err.contains("help: leave the token out"), "{output:?}");
+        assert!(output.err.contains("help: omit the token"), "{output:?}");
     }
     assert_eq!((identity_files(&server.path().join("data")), worker_identity()), (before, worker_before));
     assert_eq!(nodes(&cluster.nodes[0]).len(), 1, "a rejected node was registered");
@@ -183,7 +183,7 @@ async fn promotes_a_fourth_server_to_voter_on_request() {
     };
     let before = promotions();
     let output = promote(2, "node-b").expect(0);
-    assert!(output.out.contains("node-b votes already"), "{output:?}");
+    assert!(output.out.contains("node-b is already a voter"), "{output:?}");
     assert_eq!(promotions(), before, "a voter was promoted again");
 
     let output = promote(3, "member/node-d").expect(0);
@@ -195,7 +195,7 @@ async fn promotes_a_fourth_server_to_voter_on_request() {
         cluster.nodes[0].shoal(&["member", "list"]).err.contains("tolerates the loss of 1 member").then_some(())
     })
     .await;
-    assert!(promote(0, "node-d").expect(0).out.contains("node-d votes already"));
+    assert!(promote(0, "node-d").expect(0).out.contains("node-d is already a voter"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

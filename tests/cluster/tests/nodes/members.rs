@@ -378,7 +378,7 @@ async fn join_token_admits_only_its_role_and_cluster() {
     let worker = read("worker");
     let output = refused("server", &worker).await;
     assert!(output.contains("E0609") && output.contains("workers only"), "{output}");
-    assert!(output.contains("help: make one on a server with   shoal join-token create server"), "{output}");
+    assert!(output.contains("help: create a token on a server with   shoal join-token create server"), "{output}");
 
     let other_letter = if worker[20..].starts_with('x') { 'y' } else { 'x' };
     let mistyped = format!("{}{other_letter}{}", &worker[..20], &worker[21..]);

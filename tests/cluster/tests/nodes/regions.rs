@@ -153,7 +153,7 @@ async fn votes_spread_over_regions_and_both_leaders_move() {
     assert!(refused.code != 0 && refused.err.contains("no other server is ready to take it"), "{refused:?}");
     cluster.nodes[0].run("member transfer node-a").expect(0);
     cluster.join_server_with("us", &["--region", "us", "--no-worker"]).await;
-    cluster.nodes[0].until_says("member list", "does not survive the loss of region eu; that takes working servers in three").await;
+    cluster.nodes[0].until_says("member list", "does not survive the loss of region eu; that requires working servers in three").await;
     cluster.join_server_with("ap", &["--region", "ap", "--no-worker"]).await;
     until_voters(&cluster, &["node-a", "us", "ap"]).await;
     let first = &cluster.nodes[0];

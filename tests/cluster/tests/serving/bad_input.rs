@@ -285,6 +285,6 @@ fn lint_warns_about_mistyped_queues_and_topics() {
     assert_eq!(warnings.matches("did you mean the Queue `orders`?").count(), 1, "{warnings}");
     assert!(lint("{from: orders, topic: paid}").err.contains("the Queue `orders` has: placed"));
     for trigger in ["{from: orders, topic: placed}", "{from: elsewhere, topic: paid}"] {
-        assert!(lint(trigger).out.contains("nothing wrong"), "{trigger}");
+        assert!(lint(trigger).out.contains("no problems found"), "{trigger}");
     }
 }

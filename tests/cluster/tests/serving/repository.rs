@@ -238,7 +238,7 @@ async fn a_rename_with_a_change_is_refused_and_works_in_two_applies() {
     refused(&manifest("store", "a", "env: {A: b}"), "also changes `env`");
     refused(&manifest("store", "b", ""), "also changes the Config");
     prune_to(&node, &manifest("shop", "a", "env: {A: b}, placement: {nodeSelector: {disk: ssd}}"), "--detach").expect(0);
-    refused(&manifest("store", "a", "env: {A: b}"), "latest revision of shop does not serve");
+    refused(&manifest("store", "a", "env: {A: b}"), "latest revision of shop is not serving");
     node.apply(&manifest("shop", "a", "")).expect(0);
     prune_to(&node, &manifest("store", "a", ""), "").expect(0);
     prune_to(&node, &manifest("store", "b", "env: {A: b}"), "").expect(0);

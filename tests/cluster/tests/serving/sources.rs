@@ -160,7 +160,7 @@ async fn a_cluster_demands_signatures_of_cosign() {
         user.tool(&format!("cosign sign -y --key {key}.key {flags} {}", reference.trim_start_matches("oci://")));
     };
     let cluster = |key: &str| json!({"apiVersion": "shoal.dev/v1", "kind": "Cluster", "metadata": {"name": "cluster"}, "spec": {"signatures": [{"key": key, "namespaces": ["default"]}]}});
-    says(&user.node.apply(&cluster("ssh-ed25519 AAAA").to_string()).expect(1).err, "no public ECDSA P-256 key");
+    says(&user.node.apply(&cluster("ssh-ed25519 AAAA").to_string()).expect(1).err, "not a public ECDSA P-256 key");
     user.node.apply(&cluster(&fs::read_to_string(user.path("ours.pub")).expect("the key")).to_string()).expect(0);
 
     says(&user.apply(&guest("hello").display().to_string()).expect(7).err, "has no signature");
@@ -205,7 +205,7 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
     });
     let logins = tempfile::tempdir().expect("a temporary directory");
     let user = User::with_logins(logins.path()).await;
-    says(&user.apply(&format!("oci://{host}/good")).expect(1).err, "wants a login to pull good");
+    says(&user.apply(&format!("oci://{host}/good")).expect(1).err, "requires a login to pull good");
     registry::write_login(logins.path(), &host, "secret");
     for (source, cause) in [
         (format!("oci://{host}/image"), "is a container image"),
@@ -214,7 +214,7 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
         (format!("oci://{host}/endless"), "is longer than announced"),
         (format!("oci://{host}/good@{digest}"), "does not match the digest"),
         (format!("http://{file}/web.wasm@{}", Digest::of(b"")), "does not match the digest"),
-        (format!("oci://{host}/cut"), "broke off after"),
+        (format!("oci://{host}/cut"), "was interrupted after"),
         (format!("{host}/good:1"), "write `source: oci://"),
         ("http://files.example/web.wasm".to_owned(), "use https://"),
     ] {
@@ -293,8 +293,8 @@ async fn a_broken_credential_helper_is_named() {
     fs::write(logins.path().join("config.json"), r#"{"credsStore": "test"}"#).expect("written");
     for (script, cause) in [
         ("echo keyring is locked >&2; exit 1", "`docker-credential-test` has failed (exit status: 1): keyring is locked"),
-        ("echo garbage", "`docker-credential-test` prints no login"),
-        ("echo credentials not found in native keychain; exit 1", "wants a login"),
+        ("echo garbage", "`docker-credential-test` did not print credentials"),
+        ("echo credentials not found in native keychain; exit 1", "requires a login"),
         ("exec sleep 45", "`docker-credential-test` does not answer within 20 s"),
     ] {
         fs::write(&helper, format!("#!/bin/sh\n{script}\n")).expect("written");

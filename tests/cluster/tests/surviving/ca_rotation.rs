@@ -231,7 +231,7 @@ async fn clients_with_a_pinned_ca_switch_to_the_new_one() {
     };
     assert!(pinned_digest().contains(&old), "the pin changed without a request");
     let output = run(&["get", "nodes"], &|_| {}).expect(0);
-    assert!(output.err.contains("context lab now pins the new one"), "{output:?}");
+    assert!(output.err.contains("context lab now pins the new CA"), "{output:?}");
     assert!(pinned_digest().contains(&new) && !pinned_digest().contains(&old), "{}", pinned_digest());
     let output = run(&["get", "nodes"], &|_| {}).expect(0);
     assert!(!output.err.contains("rotated"), "the change was reported twice: {output:?}");

@@ -74,7 +74,7 @@ async fn drill_reaches_neither_the_saved_cluster_nor_its_services() {
     let (directory, restored) = copy_of(&live, &["--drill"]);
     assert!(restored.err.contains("queues hold 1 messages"), "{restored:?}");
     let error = refusal(server_in(&directory), &["--join", live.ready()["peer"].as_str().expect("an address")]).await;
-    assert!(error.contains("begins a new cluster"), "{error}");
+    assert!(error.contains("starts a new cluster"), "{error}");
     let copy = Node::start_in(directory, &["--name", "copy"]).await;
     until_written(&copy, "drill").await;
     assert_eq!(["saved", "drill"].map(|key| copy.shoal(&["store", "get", "data/notes", key]).expect(0).out), ["milk", "milk"]);

@@ -99,7 +99,7 @@ async fn three_machines_form_one_cluster() {
     assert_eq!(next_action(&mut bound[1].open("b", &token, &peers)).await.expect("it can"), FormationAction::Join(AUTHORITY));
     std::fs::remove_file(bound[0].data.path().join("control/formation.json")).expect("it was bound");
     let _second = bound[1].open("b", &token, &peers);
-    waits_for(&mut bound[0].open("a", &token, &peers), "which this machine does not found").await;
+    waits_for(&mut bound[0].open("a", &token, &peers), "which this machine is not creating").await;
     // Another token does not remove the binding.
     let config = FormationConfig {
         token: FormationToken::create(),
@@ -127,11 +127,11 @@ async fn waits_for_peers_with_other_token_or_list() {
     // Both are corrected. No other machine has to restart.
     let mut second = bound[1].open("b", &token, &peers);
     let third = bound[2].open("b", &token, &peers);
-    waits_for(&mut founder, "to have a name of its own: `b`").await;
+    waits_for(&mut founder, "to have a unique name: `b`").await;
     drop(third);
     let _third = bound[2].open("c", &token, &peers);
     assert_eq!(next_action(&mut founder).await.expect("it can"), FormationAction::Begin);
-    waits_for(&mut second, "the first of the peers, to found the cluster").await;
+    waits_for(&mut second, "the first of the peers, to create the cluster").await;
 }
 
 #[tokio::test]

@@ -63,7 +63,7 @@ fn first_peer_founds_after_all_others_are_bound() {
         bound("b", 1),
         bound("c", 2),
         &[
-            "waits for c:7071 to be free: it is bound to the cluster with the authority aibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaiba, which this machine does not found",
+            "waits for c:7071 to be free: it is bound to the cluster with the CA aibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaiba, which this machine is not creating",
         ],
     );
     // The founder lost its disk.
@@ -72,15 +72,15 @@ fn first_peer_founds_after_all_others_are_bound() {
         bound("b", 1),
         bound("c", 1),
         &[
-            "waits for b:7071 to be free: it is bound to the cluster with the authority aeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaq, which this machine does not found",
-            "waits for c:7071 to be free: it is bound to the cluster with the authority aeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaq, which this machine does not found",
+            "waits for b:7071 to be free: it is bound to the cluster with the CA aeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaq, which this machine is not creating",
+            "waits for c:7071 to be free: it is bound to the cluster with the CA aeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaqcaibaeaq, which this machine is not creating",
         ],
     );
     check(
         None,
         ProbeResult::InCluster,
         free("c"),
-        &["E0621: b:7071 belongs to a cluster already, and this machine, whose data directory is empty, does not found a second one"],
+        &["E0621: b:7071 already belongs to a cluster, and this machine, whose data directory is empty, will not create a second cluster"],
     );
     // A bound machine joins, independent of the probe results.
     let member = Some(ClusterBinding { token: TOKEN, authority: authority(1), part: FormationRole::Member });
@@ -101,19 +101,19 @@ fn reports_configuration_mistakes_per_peer() {
         ProbeResult::OtherToken,
         ProbeResult::Forming(seen("c", &other)),
         &[
-            "waits for b:7071 to have the same formation token: it has another one",
+            "waits for b:7071 to have the same formation token: its token differs",
             "waits for c:7071 to have the same --peers: it has a:7071,b:7071,d:7071",
         ],
     );
     let twin = ProbeResult::Forming(PeerStatus { name: "b".into(), ..seen("c", &list) });
+    check(None, ProbeResult::Forming(seen("b", &list)), twin, &["waits for c:7071 to have a unique name: `b` is taken by another peer"]);
+    let mirror = ProbeResult::Forming(PeerStatus { run: "run of a".into(), ..seen("b", &list) });
     check(
         None,
-        ProbeResult::Forming(seen("b", &list)),
-        twin,
-        &["waits for c:7071 to have a name of its own: `b` is taken by another peer"],
+        mirror,
+        ProbeResult::Forming(seen("c", &list)),
+        &["E0620: a:7071 and b:7071 in --peers are both addresses of this machine"],
     );
-    let mirror = ProbeResult::Forming(PeerStatus { run: "run of a".into(), ..seen("b", &list) });
-    check(None, mirror, ProbeResult::Forming(seen("c", &list)), &["E0620: a:7071 and b:7071 of --peers both lead to this machine"]);
 }
 
 #[test]
@@ -127,10 +127,10 @@ fn identifies_own_address_by_run_id() {
     };
     let a = ("a:7071", ProbeResult::Forming(seen("a", &list)));
     let b = ("b:7071", ProbeResult::Forming(seen("b", &list)));
-    check("run of b", &[a.clone(), b.clone()], "waits for a:7071, the first of the peers, to found");
+    check("run of b", &[a.clone(), b.clone()], "waits for a:7071, the first of the peers, to create");
     check("run of a", &[a.clone(), b.clone()], "Begin");
-    check("run of c", &[a.clone(), b], "E0620: none of the addresses in --peers (a:7071, b:7071) leads to this machine");
-    check("run of b", &[a], "one of --peers to lead to this machine");
+    check("run of c", &[a.clone(), b], "E0620: none of the addresses in --peers (a:7071, b:7071) belongs to this machine");
+    check("run of b", &[a], "an address in --peers to match this machine");
 }
 
 #[test]

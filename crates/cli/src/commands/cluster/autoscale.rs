@@ -50,29 +50,29 @@ const FAREWELL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Args)]
 #[command(after_help = "Example: shoal node autoscale --min 3 --max 20 --add ./create-vm --remove ./delete-vm")]
 pub struct AutoscaleArgs {
-    /// The fewest nodes that run instances, including servers and workers that were started by hand.
+    /// The minimum number of nodes that run instances, including servers and workers that were started by hand.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=5_000))]
     min: u32,
-    /// The most, including machines that were ordered and have not joined.
+    /// The maximum number of nodes, including machines that were requested and have not joined yet.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=5_000))]
     max: u32,
     /// Starts a machine with `shoal worker`. It gets the node's name as its argument, a join token on stdin, and the address
     /// to join in SHOAL_JOIN.
     #[arg(long, value_name = "PROGRAM")]
     add: PathBuf,
-    /// The regions in which --add can start a machine. If one of them lacks room, --add gets its name in SHOAL_REGION.
+    /// The regions in which --add can start a machine. If one of them lacks capacity, --add gets its name in SHOAL_REGION.
     #[arg(long, value_name = "REGION", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     regions: Vec<String>,
-    /// Deletes the machine whose name is its argument. It must also succeed if there is none.
+    /// Deletes the machine whose name is its argument. It must also succeed if the machine does not exist.
     #[arg(long, value_name = "PROGRAM")]
     remove: PathBuf,
-    /// How long instances must lack room before a machine is added.
+    /// How long instances must wait for capacity before a machine is added.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_wait)]
     add_after: Duration,
     /// How long a machine must be unneeded before it is removed.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_wait)]
     remove_after: Duration,
-    /// How long a program may run, a new machine may take to join, and an added one may be silent.
+    /// The timeout for --add and --remove, for a new machine to join, and for an added machine that stops reporting.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_wait)]
     timeout: Duration,
 }
@@ -271,7 +271,7 @@ impl Loop<'_> {
             }
             (None, Err(error)) => {
                 let pause = self.autoscaler.record_failed_remove(&machine, now);
-                self.complain(&error, &format!("{machine} still counts for --max; next try in {}", span(pause)));
+                self.complain(&error, &format!("{machine} still counts toward --max; retrying in {}", span(pause)));
             }
         }
         Ok(())

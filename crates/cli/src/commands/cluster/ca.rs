@@ -33,11 +33,9 @@ impl CaArgs {
 enum CaCommand {
     /// Show the digest, the expiry and the progress of a rotation.
     Show(ObjectOutputArgs),
-    /// Replace the authority while everything runs.
-    #[command(
-        after_help = "First all nodes trust the new authority, then it signs their certificates, then the old one is rejected. A node that is \
-                            offline meanwhile recovers automatically; join tokens and saved contexts stay valid. `shoal ca show` shows the progress."
-    )]
+    /// Replace the cluster's certificate authority (CA) without downtime.
+    #[command(after_help = "First all nodes trust the new CA, then it signs their certificates, then the old CA is rejected. A node that \
+                            is offline meanwhile recovers automatically; join tokens and saved contexts stay valid. `shoal ca show` shows the progress.")]
     Rotate {
         /// Do not ask for confirmation; required without a terminal.
         #[arg(short, long)]
@@ -52,10 +50,10 @@ pub async fn run(args: CaArgs, session: &Session) -> Outcome {
             session.terminal.print(args.text(&view, &view.digest, authority_text(&view, age::now())));
         }
         CaCommand::Rotate { yes } => {
-            require_confirmation(&session.terminal, yes, "the authority is not rotated", ROTATE_QUESTION)?;
+            require_confirmation(&session.terminal, yes, "the CA is not rotated", ROTATE_QUESTION)?;
             let view = session.client().await?.rotate_authority().await?;
             let next = view.rotation.as_ref().map_or(view.digest.as_str(), |rotation| rotation.next.as_str());
-            session.terminal.print(format!("authority: rotation to {next} started"));
+            session.terminal.print(format!("CA: rotation to {next} started"));
             session.terminal.hint("next: shoal ca show");
         }
     }
@@ -63,7 +61,7 @@ pub async fn run(args: CaArgs, session: &Session) -> Outcome {
 }
 
 const ROTATE_QUESTION: &str =
-    "Replace the authority? Every node gets a new certificate within seconds and nothing stops; the old key is destroyed.";
+    "Replace the CA? Every node gets a new certificate within seconds and nothing stops; the old key is destroyed.";
 
 /// The text of `shoal ca show` without `-o`.
 fn authority_text(view: &AuthorityView, now: Timestamp) -> String {
@@ -72,7 +70,7 @@ fn authority_text(view: &AuthorityView, now: Timestamp) -> String {
     let mut lines = vec![format!("digest    {}", view.digest), format!("ends      {day}")];
     if let Some(rotation) = &view.rotation {
         let (phase, does) = match rotation.phase {
-            RotationPhase::Learning => ("learning", "trust the next one"),
+            RotationPhase::Learning => ("learning", "trust the new CA"),
             RotationPhase::Renewing => ("renewing", "renew their certificates"),
         };
         lines.push(format!("next      {}", rotation.next));
@@ -82,10 +80,7 @@ fn authority_text(view: &AuthorityView, now: Timestamp) -> String {
         }
     }
     if !view.behind.is_empty() {
-        lines.push(format!(
-            "behind    {}: offline during the last rotation, with certificates of an old authority",
-            node_list(&view.behind)
-        ));
+        lines.push(format!("behind    {}: offline during the last rotation, with certificates of an old CA", node_list(&view.behind)));
     }
     for retired in &view.retired {
         lines.push(format!("replaced  {} {} ago", retired.digest, age::age(retired.at.0, now)));
@@ -149,7 +144,7 @@ mod tests {
         expect![[r#"
             digest    old
             ends      2036-11-18
-            behind    n1 (worker), n2 (worker), n3 (worker), n4 (worker), n5 (worker), n6 (worker), n7 (worker), n8 (worker) and 3 more: offline during the last rotation, with certificates of an old authority
+            behind    n1 (worker), n2 (worker), n3 (worker), n4 (worker), n5 (worker), n6 (worker), n7 (worker), n8 (worker) and 3 more: offline during the last rotation, with certificates of an old CA
             replaced  older 5s ago"#]]
         .assert_eq(&authority_text(&view(json!({"behind": many, "retired": retired})), now));
     }

@@ -26,7 +26,7 @@ const INSTANCES_NAMED_MAX: usize = 5;
 pub struct DrainArgs {
     /// The node.
     name: String,
-    /// Write and return, without waiting until the node is empty.
+    /// Submit the change and return without waiting until the node is empty.
     #[arg(long)]
     detach: bool,
     /// How long to wait. Open streams may hold an instance for 5 minutes after its replacement is ready.
@@ -121,7 +121,7 @@ fn open_requests(draining: &[&InstanceView], usage: &[InstanceUsage]) -> Option<
         let more = open.split_off(INSTANCES_NAMED_MAX).len();
         open.push(format!("and {more} more"));
     }
-    (!open.is_empty()).then(|| format!("{} (cut after 5 minutes)", open.join(", ")))
+    (!open.is_empty()).then(|| format!("{} (terminated after 5 minutes)", open.join(", ")))
 }
 
 /// The first instance on another node that a ready one of `left` waits for.
@@ -191,7 +191,7 @@ mod tests {
             assert_eq!(open_requests(&instances_on("c", &views), &usage).as_deref(), expected);
         };
         check(&[0], None);
-        check(&[0, 1, 3], Some("a/b.2 has 1 open request or stream, a/b.3 has 3 open requests or streams (cut after 5 minutes)"));
+        check(&[0, 1, 3], Some("a/b.2 has 1 open request or stream, a/b.3 has 3 open requests or streams (terminated after 5 minutes)"));
     }
 
     #[test]

@@ -33,7 +33,7 @@ enum FormationTokenCommand {
     },
 }
 
-const CREATED_HINT: &str = "machines with this token can join until the cluster is formed; afterwards it is useless
+const CREATED_HINT: &str = "machines with this token can join until the cluster is formed; afterwards the token is no longer valid
 next, on every machine: shoal server --data-dir /var/lib/shoal --expect 3 --peers A,B,C --token-file FILE";
 
 pub fn run(args: FormationTokenArgs, session: &Session) -> Outcome {

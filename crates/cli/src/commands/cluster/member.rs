@@ -33,19 +33,19 @@ enum MemberCommand {
         /// The member's node.
         name: String,
     },
-    /// Make a voter a learner; if only three vote, another server gets its vote.
+    /// Make a voter a learner; if there are only three voters, another server is promoted in its place.
     Demote {
         /// The member's node.
         name: String,
     },
-    /// Move votes so that the cluster survives the loss of a region or a zone; votes in other regions slow every write.
+    /// Reassign voters so that the cluster survives the loss of a region or a zone; voters in other regions slow every write.
     Spread,
     /// Remove a server and everything that runs on it from the cluster.
     #[command(visible_alias = "rm")]
     Remove {
         /// The member's node.
         name: String,
-        /// The server is lost for good; without this flag a silent server is not removed.
+        /// The server is permanently lost; without this flag a silent server is not removed.
         #[arg(long)]
         lost: bool,
         /// Do not ask for confirmation; required without a terminal.
@@ -183,16 +183,16 @@ mod tests {
         assert_eq!(survival(["eu"; 4], &["eu"], &[], false), "survives the loss of any one zone");
         assert_eq!(survival(["eu"; 4], &["eu"], &["a"], true), "does not survive the loss of zone a; next: shoal member spread");
         let lone = survival(["eu", "eu", "eu", "us"], &["eu"], &[""], false);
-        assert_eq!(lone, "does not survive the loss of region eu; that takes working servers in three regions");
+        assert_eq!(lone, "does not survive the loss of region eu; that requires working servers in three regions");
     }
 
     #[test]
     fn describes_fault_tolerance() {
         let tolerance = |tolerates| views::tolerance(&ClusterView { tolerates, ..cluster() });
-        assert_eq!(tolerance(0), "tolerates the loss of no more members: restart the silent ones, or remove them with --lost");
+        assert_eq!(tolerance(0), "cannot tolerate the loss of another member: restart the silent members, or remove them with --lost");
         let mut alone = ClusterView { tolerates: 0, ..cluster() };
         alone.members.truncate(1);
-        assert_eq!(views::tolerance(&alone), "tolerates the loss of no member; next: shoal join-token create server");
+        assert_eq!(views::tolerance(&alone), "cannot tolerate the loss of any member; next: shoal join-token create server");
         let mut closed = ClusterView { tolerates: 0, ..cluster() };
         closed.members.iter_mut().for_each(|member| member.address.clear());
         let message = views::tolerance(&closed);

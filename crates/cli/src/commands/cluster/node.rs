@@ -16,7 +16,7 @@ use crate::{
 };
 
 #[derive(Debug, Args)]
-#[command(after_help = "`shoal describe node NAME` shows one.")]
+#[command(after_help = "`shoal describe node NAME` shows the details of a node.")]
 pub struct NodeArgs {
     #[command(subcommand)]
     what: NodeCommand,
@@ -39,14 +39,14 @@ enum NodeCommand {
     Remove {
         /// The node.
         name: String,
-        /// The node is lost for good; without this flag a silent node is not removed.
+        /// The node is permanently lost; without this flag a silent node is not removed.
         #[arg(long)]
         lost: bool,
         /// Do not ask for confirmation; required without a terminal.
         #[arg(short, long)]
         yes: bool,
     },
-    /// Keep the instances of a node, but assign no new ones.
+    /// Keep the instances of a node, but assign no new instances to it.
     Cordon {
         /// The node.
         name: String,
@@ -59,7 +59,7 @@ enum NodeCommand {
     /// Move all instances of a node to other nodes without a failed request, and wait until it is empty; use it before
     /// a long stop or a removal.
     Drain(DrainArgs),
-    /// Add machines when instances lack room, and drain and remove those that are not needed; runs until Ctrl-C.
+    /// Add machines when instances wait for capacity, and drain and remove machines that are not needed; runs until Ctrl-C.
     Autoscale(AutoscaleArgs),
 }
 

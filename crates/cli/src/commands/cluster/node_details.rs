@@ -63,8 +63,8 @@ impl NodeDetails {
         if let Some(node) = &self.node {
             field("Worker:", worker_status(node, now));
             node.fault.iter().for_each(|fault| field("Fault:", sanitize(&format!("{}; {}", fault.message, fault.help))));
-            field("Memory:", format!("{} of {} booked", bytes(node.memory_booked.0), bytes(node.memory.0)));
-            field("Processor:", format!("{}m of {}m booked", node.cpu_booked.0, node.cpu.0));
+            field("Memory:", format!("{} of {} reserved", bytes(node.memory_booked.0), bytes(node.memory.0)));
+            field("CPU:", format!("{}m of {}m reserved", node.cpu_booked.0, node.cpu.0));
             let taints: Vec<String> = Taint::among(&node.labels).map(|taint| taint.to_string()).collect();
             if !taints.is_empty() {
                 field("Taints:", sanitize(&taints.join(", ")).to_string());
@@ -89,7 +89,9 @@ fn server_status(member: &MemberView) -> String {
         parts.push("leads".to_owned());
     }
     parts.extend(member.behind.filter(|_| !member.leader).map(|entries| format!("{entries} entries behind")));
-    parts.extend(member.heard.filter(|_| !member.leader).map(|ago| format!("heard {} ago", member_views::heard_text(ago.duration()))));
+    parts.extend(
+        member.heard.filter(|_| !member.leader).map(|ago| format!("last contact {} ago", member_views::heard_text(ago.duration()))),
+    );
     parts.join(", ")
 }
 
@@ -130,11 +132,11 @@ mod tests {
         expect![[r#"
             Name:        b
             Id:          node-5
-            Server:      voter, 12 entries behind, heard 1m1s ago
+            Server:      voter, 12 entries behind, last contact 1m1s ago
             Address:     10.0.0.2:7071
             Worker:      silent, last report 1m5s ago; its instances may still serve
-            Memory:      256Mi of 4Gi booked
-            Processor:   100m of 2000m booked
+            Memory:      256Mi of 4Gi reserved
+            CPU:         100m of 2000m reserved
 
             Instances:
               NAMESPACE   NAME          STATUS    REVISION   NODE   AGE   MESSAGE

@@ -183,7 +183,7 @@ async fn set(args: SetArgs, session: &Session) -> Outcome {
     // Checks that the server answers before a secret value is typed.
     let before = resources::find_secret(&name, session).await?;
     if session.terminal.interactive && sources.keys.len() > 1 {
-        session.terminal.hint(format!("the arguments after `{name}` are names of keys; type the value of each here"));
+        session.terminal.hint(format!("the arguments after `{name}` are key names; enter the value of each key at the prompt"));
     }
     let values = sources.read(session.terminal.interactive)?;
     let others = unnamed_keys(before.as_ref(), &values).join(", ");
@@ -223,7 +223,10 @@ async fn unset(args: UnsetArgs, session: &Session) -> Outcome {
     require_confirmation(&session.terminal, is_confirmed, "nothing was changed", &format!("Remove {keys} from secret {name}?"))?;
     let patch = SecretPatch { remove: args.keys.into_iter().collect(), ..SecretPatch::default() };
     if !try_patch(name, &patch, session).await? {
-        return Err(cannot_patch(name, "upgrade the servers, or give the keys that stay to   shoal secret set --replace".to_owned()));
+        return Err(cannot_patch(
+            name,
+            "upgrade the servers, or pass all keys that you want to keep to   shoal secret set --replace".to_owned(),
+        ));
     }
     session.terminal.print(format!("secret/{name} changed"));
     session.terminal.hint(format!("removed: {keys}"));

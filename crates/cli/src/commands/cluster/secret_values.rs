@@ -50,7 +50,7 @@ impl SecretSources {
         }
         let mut all: Vec<&String> = self.keys.iter().chain(self.files.iter().map(|(key, _)| key)).collect();
         if all.is_empty() {
-            return Err(Failure::usage("which values?", "shoal secret set NAME KEY < FILE, or --from-file KEY=FILE"));
+            return Err(Failure::usage("no values were given", "shoal secret set NAME KEY < FILE, or --from-file KEY=FILE"));
         }
         all.sort();
         if let Some(twice) = all.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -134,7 +134,7 @@ fn read_bounded(from: impl io::Read, what: &str) -> Result<Vec<u8>, Failure> {
 fn read_failure(what: &str, error: &io::Error) -> Failure {
     let why = match error.kind() {
         io::ErrorKind::Interrupted => "interrupted".to_owned(),
-        io::ErrorKind::UnexpectedEof => "it ended".to_owned(),
+        io::ErrorKind::UnexpectedEof => "the input ended".to_owned(),
         _ => io_error_text(error),
     };
     Failure::new(Exit::Error, format!("cannot read {what}: {why}; nothing was changed"), "")
@@ -161,7 +161,7 @@ mod tests {
         };
         check(&["password"], &["ca=ca.pem"], None);
         check(&[], &["all=-"], None);
-        check(&[], &[], Some("error: which values?"));
+        check(&[], &[], Some("error: no values were given"));
         check(&["a", "b", "a"], &[], Some("error: the key `a` is set twice"));
         check(&["a"], &["b=-"], Some("error: standard input is read for several values"));
         check(

@@ -135,7 +135,7 @@ fn unknown_namespace_warning(only: &Name, known: &[String]) -> Option<String> {
     if names().any(|name| name == only.as_str()) {
         return None;
     }
-    let meant = near(only.as_str(), names()).map_or_else(|| "this is a typing error".to_owned(), |name| format!("you meant `{name}`"));
+    let meant = near(only.as_str(), names()).map_or_else(|| "this is a typo".to_owned(), |name| format!("you meant `{name}`"));
     Some(format!("there is no namespace `{only}` yet; if {meant}"))
 }
 
@@ -152,6 +152,6 @@ mod tests {
         check("team", None);
         check("default", None);
         check("taem", Some("there is no namespace `taem` yet; if you meant `team`"));
-        check("payments", Some("there is no namespace `payments` yet; if this is a typing error"));
+        check("payments", Some("there is no namespace `payments` yet; if this is a typo"));
     }
 }

@@ -75,7 +75,8 @@ pub async fn look_up<T>(read: impl Future<Output = Result<Vec<T>, Failure>>, yes
 pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&ObjectId], session: &Session) -> Result<Vec<Problem>, Failure> {
     let mut warnings = Vec::new();
     let mut deletes = |what: String, count, noun, has_provider: bool| {
-        let help = if has_provider { "only a backup of the database holds them" } else { "only a snapshot brings them back" };
+        let help =
+            if has_provider { "they can only be restored from a database backup" } else { "they can only be restored from a snapshot" };
         let message = format!("deleting {what} deletes {}", counted(count, noun));
         warnings.extend((count != Some(0)).then(|| Problem::new(Code::E0433, message).help(help)));
     };

@@ -89,7 +89,7 @@ impl Provided {
                 format!("declare it again, or delete it:   shoal store discard {}", data.id)
             }
             (_, DataOwner::Other, Some(cluster)) => {
-                format!("it belongs to another cluster; if this one replaces that:   shoal store adopt --from {cluster}")
+                format!("it belongs to another cluster; if this cluster replaces it:   shoal store adopt --from {cluster}")
             }
             _ => "to use it, declare it and run:   shoal store adopt".to_owned(),
         };

@@ -35,7 +35,7 @@ Examples:
   shoal queue ls                                   all topics, their consumers and the lag
   shoal queue publish shop/orders '{\"order\": 7}' --delay 30s
   shoal queue peek shop/dead                       what failed, and why
-  shoal queue retry shop/dead                      try all of it again
+  shoal queue retry shop/dead                      retry all dead letters
   shoal queue purge shop/dead";
 
 #[derive(Debug, Subcommand)]
@@ -51,14 +51,14 @@ enum QueueCommand {
         #[command(flatten)]
         output: ListOutputArgs,
     },
-    /// Show the oldest messages of a topic, which stay in it; `-o json` has their whole bodies.
+    /// Show the oldest messages of a topic, without removing them; `-o json` includes the full bodies.
     Peek {
         #[arg(value_name = "QUEUE/TOPIC")]
         topic: String,
-        /// How many.
+        /// The maximum number of messages to show.
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
-        /// Only those after this id.
+        /// Only messages after this id.
         #[arg(long, value_name = "ID")]
         after: Option<u64>,
         #[command(flatten)]
@@ -67,7 +67,7 @@ enum QueueCommand {
     /// Publish a message.
     #[command(visible_alias = "send")]
     Publish(PublishArgs),
-    /// Give dead letters back to the components that failed on them.
+    /// Redeliver dead letters to the components that failed to process them.
     Retry {
         /// The dead-letter topic.
         #[arg(value_name = "QUEUE/TOPIC")]
@@ -102,7 +102,7 @@ struct PublishArgs {
     /// Deliver it after this time.
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     delay: Option<Duration>,
-    /// An idempotency key: a message with the same one is dropped for two minutes.
+    /// An idempotency key: a message with the same key is dropped for two minutes.
     #[arg(long)]
     key: Option<String>,
 }
@@ -209,12 +209,12 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome
     for ids in ids.chunks(WRITES_MAX) {
         moved += client.retry_messages(topic, &RetryRequest { ids: ids.to_vec() }).await?.messages;
     }
-    session.terminal.print(format!("{topic}: {} given back", messages(moved)));
+    session.terminal.print(format!("{topic}: {} requeued", messages(moved)));
     match (ids.len() as u64).saturating_sub(moved) {
         0 => Ok(Exit::Done),
         left => {
-            let help = "only a dead letter can be, while its topic has room and still has its consumer; `shoal queue peek` shows them";
-            Err(Failure::new(Exit::Error, format!("{} of {topic} could not be given back", messages(left)), help))
+            let help = "only dead letters can be requeued, and only if the original topic is not full and still has the consumer; `shoal queue peek` shows them";
+            Err(Failure::new(Exit::Error, format!("{} of {topic} could not be requeued", messages(left)), help))
         }
     }
 }

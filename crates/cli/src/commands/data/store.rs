@@ -52,10 +52,10 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 enum StoreCommand {
-    /// List buckets, or the keys of one.
+    /// List buckets, or the keys of a bucket.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Print the value of a key; into a file or a pipe, byte for byte.
+    /// Print the value of a key. Output to a file or a pipe is the exact bytes.
     Get {
         #[arg(value_name = "STORE/BUCKET")]
         bucket: String,
@@ -78,7 +78,7 @@ enum StoreCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Copy all keys to another store or bucket, with the time that they have left.
+    /// Copy all keys to another store or bucket, keeping their remaining TTL.
     Copy(CopyArgs),
     /// List data of stores and queues that is kept although nothing declares it.
     Unknown {
@@ -263,7 +263,7 @@ pub(super) fn read_input((what, bytes_max): (&str, usize), text: Option<&str>, f
         (None, None) => read(&mut io::stdin()).map_err(|error| unreadable("standard input", error))?,
     };
     if value.len() > bytes_max {
-        return Err(Failure::new(Exit::Error, format!("a {what} has at most {bytes_max} bytes"), "split the data into several parts"));
+        return Err(Failure::new(Exit::Error, format!("a {what} can have at most {bytes_max} bytes"), "split the data into several parts"));
     }
     Ok(value)
 }

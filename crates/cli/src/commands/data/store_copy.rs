@@ -41,16 +41,16 @@ pub struct CopyArgs {
     /// The store or the bucket to read.
     #[arg(value_name = "OLD[/BUCKET]")]
     from: String,
-    /// The store with buckets of the same names, or the bucket, to write.
+    /// The destination: a bucket, or a store with buckets of the same names.
     #[arg(value_name = "NEW[/BUCKET]")]
     to: String,
-    /// Go on copying changes. Ctrl-C copies the last ones, and ends.
+    /// Keep copying changes. Ctrl-C copies the remaining changes and exits.
     #[arg(short, long)]
     follow: bool,
-    /// First delete the keys that NEW has.
+    /// First delete all keys in NEW.
     #[arg(long)]
     replace: bool,
-    /// Do not ask before keys are deleted or get a shorter `ttl`; required for that without a terminal.
+    /// Do not ask before keys are deleted or get a shorter `ttl`; required in those cases without a terminal.
     #[arg(short, long)]
     yes: bool,
 }
@@ -97,7 +97,7 @@ pub async fn run(args: CopyArgs, session: &Session) -> Outcome {
         }
         if args.follow {
             is_following.set(true);
-            terminal.eprint(format!("following the changes: stop what writes to {}, then press Ctrl-C", args.from));
+            terminal.eprint(format!("following the changes: stop all writes to {}, then press Ctrl-C", args.from));
             try_join_all(transfers.iter_mut().map(|transfer| transfer.follow(&is_ending))).await?;
         }
         Ok::<(), Failure>(())
@@ -218,7 +218,9 @@ impl Transfer<'_> {
     }
 
     async fn start_again(&self) -> Result<(), ClientError> {
-        self.session.terminal.eprint(format!("{} was emptied, or has forgotten deletions: its copy starts again", self.from));
+        self.session
+            .terminal
+            .eprint(format!("{} was emptied, or no longer has the history of its deletions: restarting the copy", self.from));
         self.client.clear_bucket(&self.to).await.map(drop)
     }
 

@@ -20,15 +20,15 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(super) struct AdoptArgs {
-    /// Only this data of `shoal store unknown` [default: all that is stored under declared names].
+    /// Adopt only this entry of `shoal store unknown` [default: all data that is stored under declared names].
     id: Option<String>,
-    /// Also take data away from this cluster, as `shoal store unknown` names it.
+    /// Also adopt data that belongs to the given cluster, as listed by `shoal store unknown`.
     #[arg(long, value_name = "CLUSTER")]
     from: Option<String>,
-    /// The bucket or topic that gets it [default: the one of its name].
+    /// The bucket or topic that receives the data [default: the bucket or topic with the same name].
     #[arg(long, value_name = "OBJECT/NAME", requires = "id")]
     to: Option<String>,
-    /// Also if that holds data, which is then kept as unknown.
+    /// Adopt even if the destination holds data. That data is then kept as unknown data.
     #[arg(long, requires = "id")]
     replace: bool,
     /// Do not ask for confirmation; required without a terminal.
@@ -38,10 +38,10 @@ pub(super) struct AdoptArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct DiscardArgs {
-    /// Data of `shoal store unknown`.
+    /// The data, as listed by `shoal store unknown`.
     #[arg(value_name = "ID", required = true)]
     ids: Vec<String>,
-    /// The cluster that it belongs to, if that is another.
+    /// The cluster that owns the data, if it is not this cluster.
     #[arg(long, value_name = "CLUSTER")]
     from: Option<String>,
     /// Do not ask for confirmation; required without a terminal.
@@ -76,11 +76,11 @@ pub(super) async fn adopt(AdoptArgs { id, from, to, replace, yes }: AdoptArgs, s
     if !planned.items.is_empty() {
         terminal.eprint(table(&planned.items).render(None));
     }
-    planned.skipped.iter().for_each(|why| terminal.eprint(format!("not taken: {}", sanitize_line(why))));
-    let question = "Take it over? Nothing is deleted, but a cluster that has it now can no longer read or write it.";
-    require_confirmation(terminal, yes, "nothing is taken over", question)?;
+    planned.skipped.iter().for_each(|why| terminal.eprint(format!("not adopted: {}", sanitize_line(why))));
+    let question = "Adopt this data? Nothing is deleted, but a cluster that currently owns it can no longer read or write it.";
+    require_confirmation(terminal, yes, "nothing was adopted", question)?;
     let answer = client.adopt(&query).await?;
-    terminal.print(format!("buckets and topics taken over: {}", answer.adopted));
+    terminal.print(format!("buckets and topics adopted: {}", answer.adopted));
     provider_check::note_trouble(Vec::new(), session).await;
     Ok(if answer.adopted == 0 && !answer.skipped.is_empty() { Exit::Error } else { Exit::Done })
 }
@@ -94,7 +94,7 @@ pub(super) async fn discard(DiscardArgs { ids, from, yes }: DiscardArgs, session
     }
     terminal.eprint(table(&chosen).render(None));
     if chosen.iter().any(|data| data.kind == StoredKind::Retention) {
-        terminal.eprint("without the longer retention, the declared one deletes the messages that are older");
+        terminal.eprint("without the longer retention, messages older than the declared retention are deleted");
     }
     require_confirmation(terminal, yes, "nothing is deleted", "Delete this data?")?;
     for data in chosen {
@@ -109,7 +109,7 @@ fn table(all: &[StoredData]) -> Table {
     for data in all {
         let cluster = data.cluster.as_deref().unwrap_or_default();
         let cluster = match data.owner {
-            DataOwner::This => "this one".to_owned(),
+            DataOwner::This => "this cluster".to_owned(),
             DataOwner::Predecessor => format!("{cluster} (restored from)"),
             DataOwner::Other => cluster.to_owned(),
             DataOwner::Nobody => "none: the data has disappeared".to_owned(),

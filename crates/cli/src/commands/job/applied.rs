@@ -23,8 +23,9 @@ pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
     let job = all.clone().find(|app| app.spec.job.as_ref().is_some_and(JobSpec::runs_on_apply));
     if let Some((job, app)) = job.zip(all.find(|app| app.spec.job.is_none())) {
         let (job, app) = (job.id(), app.id());
-        terminal
-            .eprint(format!("warning: app/{app} is deployed whatever the result of job/{job}; for a migration, apply the Job alone first"));
+        terminal.eprint(format!(
+            "warning: app/{app} is deployed regardless of the result of job/{job}; for a migration, apply the Job alone first"
+        ));
     }
 }
 
@@ -70,7 +71,7 @@ pub(crate) async fn wait(object: &ObjectAnswer, answer: &ApplyAnswer, timeout: O
         end.print_failed_task(job, session).await;
         let is_old = object.outcome == Written::Unchanged || end.run.as_ref().is_some_and(|run| run.revision != revision);
         let is_earlier = end.exit == Exit::Done && is_old;
-        terminal.print(end.line(job, terminal.out_color) + if is_earlier { "; `shoal job run` starts another" } else { "" });
+        terminal.print(end.line(job, terminal.out_color) + if is_earlier { "; `shoal job run` starts another run" } else { "" });
         end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
         // The run of an earlier revision does not show that this one starts.
         if end.exit != Exit::Done || app.status.serving == Some(revision) || end.run.is_none_or(|run| run.revision == revision) {

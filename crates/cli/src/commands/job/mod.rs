@@ -23,16 +23,16 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
-    /// Start a run, show its log, and end with its result.
+    /// Start a run, show its log, and exit with its result.
     Run(RunArgs),
-    /// List the Jobs, or the runs of one.
+    /// List the Jobs, or the runs of a Job.
     #[command(visible_alias = "list")]
     Ls(ListArgs),
     /// Show what the tasks of a run have written.
     Logs(log::LogsArgs),
-    /// Wait for a run, and end with its result.
+    /// Wait for a run, and exit with its result.
     Wait(WaitArgs),
-    /// Cut the tasks of a run, and start no more.
+    /// Terminate the tasks of a run, and start no further tasks.
     Cancel(CancelArgs),
 }
 
@@ -53,7 +53,7 @@ pub struct RunArgs {
 
 #[derive(Debug, Args)]
 struct WaitOptions {
-    /// How long to wait for the result; the run goes on after that [default: as long as a task runs].
+    /// How long to wait for the result; the run continues after that [default: as long as a task runs].
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     timeout: Option<Duration>,
     #[command(flatten)]
@@ -132,7 +132,7 @@ async fn start(RunArgs { job, detach, wait, args }: RunArgs, session: &Session) 
         exit = follow(&job, &run, &wait, wait.output.is_plain(), session) => exit,
         () = interrupt::requested() => {
             let (number, within) = (run.number, session.namespace_flag(&job.namespace));
-            Err(Failure::new(Exit::TimedOut, format!("run {number} of {job} goes on"), format!("shoal job cancel {} --run {number}{within}", job.name)))
+            Err(Failure::new(Exit::TimedOut, format!("run {number} of {job} continues"), format!("shoal job cancel {} --run {number}{within}", job.name)))
         }
     };
     // Otherwise its tasks would wait a minute.
@@ -146,9 +146,10 @@ async fn start(RunArgs { job, detach, wait, args }: RunArgs, session: &Session) 
 fn warn_of_overlap(job: &AppView, session: &Session) {
     if let Some(open) = job.status.job.iter().flat_map(|status| &status.runs).find(|run| !run.has_ended()) {
         let id = job.id();
-        session
-            .terminal
-            .eprint(format!("warning: run {} of {id} has not ended; `shoal job run` starts another whatever `overlap` says", open.number));
+        session.terminal.eprint(format!(
+            "warning: run {} of {id} has not ended; `shoal job run` starts another run regardless of `overlap`",
+            open.number
+        ));
     }
 }
 
@@ -171,7 +172,7 @@ async fn follow(job: &AppId, run: &RunView, wait: &WaitOptions, shows_log: bool,
     let missing = match &end.run {
         _ if has_gaps => Some("the lines that the log has dropped: tasks wait for their reader once every node has release 0.3"),
         Some(last) if shows_log && run.is_attached => {
-            last.missing_output.as_deref().or((!last.is_attached).then_some("all after it was detached"))
+            last.missing_output.as_deref().or((!last.is_attached).then_some("everything after it was detached"))
         }
         _ => None,
     };

@@ -60,9 +60,9 @@ pub(super) async fn show(job: &AppId, run: &RunView, session: &Session) -> Outco
             let data =
                 data.map_err(|error| Failure::new(Exit::Error, format!("the output of run {} is damaged: {error}", run.number), ""))?;
             if printer.print(&chunk, data).is_err() {
-                let message = format!("the output of run {} of {job} is incomplete: stdout takes no more", run.number);
+                let message = format!("the output of run {} of {job} is incomplete: cannot write to stdout", run.number);
                 let wait = format!("shoal job wait {} --run {}{}", job.name, run.number, session.namespace_flag(&job.namespace));
-                return Err(Failure::new(Exit::Error, message, format!("the run goes on; for its result:   {wait}")));
+                return Err(Failure::new(Exit::Error, message, format!("the run continues; for its result:   {wait}")));
             }
             written.insert(chunk.position.source.clone(), chunk.position);
         }

@@ -94,7 +94,7 @@ pub(super) async fn find_run(job: &AppId, number: Option<u64>, session: &Session
         match number {
             Some(number) => {
                 let help = format!("`shoal job ls {name}{within}` lists its runs, and `shoal logs {name}{within}` has older lines");
-                Failure::new(Exit::NotFound, format!("job {job} keeps no run {number}"), help)
+                Failure::new(Exit::NotFound, format!("job {job} has no record of run {number}"), help)
             }
             None => Failure::new(Exit::NotFound, format!("job {job} has not run yet"), format!("shoal job run {name}{within}")),
         }

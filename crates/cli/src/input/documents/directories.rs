@@ -75,7 +75,7 @@ impl ManifestFiles {
             if path.is_dir() {
                 directories.extend(Some(path).filter(|path| !is_generated(path)));
             } else if !path.exists() && (has_extension || path.extension().is_none()) {
-                self.skipped.push(format!("{} is skipped: it is a link to nothing", path.display()));
+                self.skipped.push(format!("{} is skipped: it is a broken symbolic link", path.display()));
             } else if has_extension && path.is_file() && is_wanted(&path) {
                 self.paths.push(path);
             } else if has_extension && path.is_file() && !path.canonicalize().is_ok_and(|path| self.named.contains(&path)) {
@@ -88,7 +88,7 @@ impl ManifestFiles {
             if own.is_empty() {
                 self.paths.push(spin);
             } else if !spin.canonicalize().is_ok_and(|spin| self.named.contains(&spin)) {
-                self.skipped.push(format!("{} is skipped beside manifests; name it with -f", spin.display()));
+                self.skipped.push(format!("{} is skipped because the directory has manifests; name it with -f", spin.display()));
             }
         }
         Ok(directories)

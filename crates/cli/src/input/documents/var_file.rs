@@ -72,7 +72,7 @@ fn parse_line(text: &str, known: &Variables) -> Result<(String, Option<String>, 
     let name = parse_name(&uncommented[..end.unwrap_or(uncommented.len())]);
     let is_name = |sign: char| sign.is_alphanumeric() || "_.-[]".contains(sign);
     if name.is_empty() || !name.chars().all(is_name) {
-        return Err(("this line is not NAME=VALUE".to_owned(), "a value of several lines stands in quotes"));
+        return Err(("this line is not NAME=VALUE".to_owned(), "put a multi-line value in quotes"));
     }
     let Some(end) = end else { return Ok((name.to_owned(), known.inherited(name), line.len())) };
     let (template, length) = parse_value(&text[end + 1..]).map_err(|(what, help)| (format!("the value of `{name}` {what}"), help))?;
@@ -132,8 +132,8 @@ fn parse_quoted(text: &str, quote: char) -> Result<Option<(String, usize)>, Mess
         }
     }
     let help = match quote {
-        '"' => r#"close it behind the value; a `"` in it is written `\"`, and a `\` at its end `\\`"#,
-        _ => r#"close it behind the value; a value with a `'` in it stands in `"`"#,
+        '"' => r#"add the closing quote after the value; a `"` in it is written `\"`, and a `\` at its end `\\`"#,
+        _ => r#"add the closing quote after the value; a value with a `'` in it must be quoted with `"`"#,
     };
     Err((format!("begins with a {quote} that is not closed"), help))
 }

@@ -60,7 +60,7 @@ pub(super) async fn call(
         body: value.freeze(),
     };
     let too_large =
-        |what, most| error_response(&StoreError::TooLarge(format!("a {what} has at most {most} bytes, and this one has {bytes}")));
+        |what, most| error_response(&StoreError::TooLarge(format!("a {what} can have at most {most} bytes, and this one has {bytes}")));
     let response = match link {
         DataLink::Bucket(_) if bytes > VALUE_BYTES_MAX => too_large("value", VALUE_BYTES_MAX),
         DataLink::Queue(_) if bytes > BODY_BYTES_MAX => too_large("message", BODY_BYTES_MAX),
@@ -88,11 +88,13 @@ fn own_app(app: &AppId, links: Option<&dyn LinkClient>, request: DataRequest<'_>
             Err(BroadcastError::Backpressure) => (
                 StatusCode::TOO_MANY_REQUESTS,
                 "text/plain",
-                "too many broadcasts wait for another node; nobody got this one, send it again\n".to_owned(),
+                "too many broadcasts are queued for another node; this broadcast was not delivered, send it again\n".to_owned(),
             ),
-            Err(BroadcastError::InvalidChannel) => {
-                (StatusCode::BAD_REQUEST, "text/plain", "a channel has up to 128 letters, digits and - _ . : @ / % ~\n".to_owned())
-            }
+            Err(BroadcastError::InvalidChannel) => (
+                StatusCode::BAD_REQUEST,
+                "text/plain",
+                "a channel name can have up to 128 letters, digits and - _ . : @ / % ~\n".to_owned(),
+            ),
         }
     } else {
         (StatusCode::NOT_FOUND, "text/plain", "only GET /app and POST /channels/NAME are answered at http://shoal.internal\n".to_owned())

@@ -57,12 +57,15 @@ impl LinkTable {
         }
         if name.parse().is_ok_and(|name| is_there(&component.app.component(name))) {
             let line = self.links_line(component, name, name);
-            return Some(format!("to reach the component `{name}` of the app as {}, write in this one:\n  {line}", url(name)));
+            return Some(format!(
+                "to reach the component `{name}` of the app as {}, add this to the calling component:\n  {line}",
+                url(name)
+            ));
         }
         link?;
         if let Some(near) = near(name, self.0.keys().map(Name::as_str)) {
             let all: Vec<String> = self.0.keys().map(|name| format!("`{name}`")).collect();
-            return Some(format!("it has no link `{name}`, but {}: did you mean {}?", all.join(", "), url(near)));
+            return Some(format!("it has no link `{name}`, only {}: did you mean {}?", all.join(", "), url(near)));
         }
         let line = self.links_line(component, name, "COMPONENT");
         Some(format!(
@@ -233,11 +236,11 @@ mod tests {
         for url in ["https://api.internal/", "http://api.internal:8080/", "http://api/"] {
             check(url, Some("the link `api` is reached as http://api.internal/"));
         }
-        let line = "to reach the component `users` of the app as http://users.internal/, write in this one:\n  \
+        let line = "to reach the component `users` of the app as http://users.internal/, add this to the calling component:\n  \
                     links: {http: {api: {to: api}, users: {to: users}}}";
         check("http://users.internal/", Some(line));
         check("http://users/", Some(line));
-        check("http://apo.internal/", Some("it has no link `apo`, but `api`: did you mean http://api.internal/?"));
+        check("http://apo.internal/", Some("it has no link `apo`, only `api`: did you mean http://api.internal/?"));
         let line = "no component `mail` of the app runs, and a bucket or a Queue needs `links.store` or `links.queue`; to link another component under this name, replace COMPONENT:\n  \
                     links: {http: {api: {to: api}, mail: {to: COMPONENT}}}";
         check("http://mail.internal/", Some(line));

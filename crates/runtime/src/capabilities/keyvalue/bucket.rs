@@ -68,7 +68,7 @@ impl BucketHandle {
     pub(super) async fn add(self, key: String, delta: i64) -> Result<i64, StoreError> {
         match self.0.write(vec![Write::Add { key, delta, ttl_ms: None, condition: Condition::Always }]).await?.as_slice() {
             [Written::Added { sum, .. }] => Ok(*sum),
-            _ => Err(StoreError::InDoubt("the answer has no sum".to_owned())),
+            _ => Err(StoreError::InDoubt("the response does not contain the incremented value".to_owned())),
         }
     }
 

@@ -19,7 +19,7 @@ impl<T> Limited<T> {
     fn of(lifted: wasmtime::Result<T>) -> wasmtime::Result<Self> {
         match lifted {
             Err(error) if is_call_too_large(&error) => {
-                let message = format!("the keys and values of one call have at most {HOST_CALL_WITH_BUCKETS_BYTES_MAX} bytes");
+                let message = format!("the keys and values of one call can have at most {HOST_CALL_WITH_BUCKETS_BYTES_MAX} bytes");
                 Ok(Self(Err(StoreError::TooLarge(message))))
             }
             other => other.map(|value| Self(Ok(value))),

@@ -88,7 +88,7 @@ impl Cause {
 impl fmt::Display for Isolation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
-            Self::Shared => "beside other messages",
+            Self::Shared => "alongside other messages",
             Self::OwnSandbox => "in a sandbox of its own",
             Self::Alone => "alone",
         })

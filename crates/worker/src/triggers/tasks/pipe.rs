@@ -136,10 +136,10 @@ impl Pipe {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         let why = match () {
             () if buffer.bytes > RUN_OUTPUT_BYTES_MAX => "a task has not waited for the reader",
-            () if buffer.bytes > 0 && buffer.waits_since.elapsed() >= RUN_READER_STALL_MAX => "the reader took nothing for a minute",
+            () if buffer.bytes > 0 && buffer.waits_since.elapsed() >= RUN_READER_STALL_MAX => "the reader read nothing for a minute",
             () => return buffer,
         };
-        buffer.lost = Some(format!("all after the last line that was shown: {why}"));
+        buffer.lost = Some(format!("everything after the last line that was shown: {why}"));
         self.discard(&mut buffer);
         buffer
     }

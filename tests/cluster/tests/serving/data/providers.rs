@@ -108,7 +108,7 @@ async fn credentials_and_certificates_come_from_the_secret() {
     let plain = store_in("data", &postgres.provider());
     refused(node.apply(&plain), "the Secret `db`, which does not exist");
     refused(node.apply(&format!("{}---\n{plain}", SECRET.replace("username", "user"))), "the key `username` of the Secret `db`");
-    refused(node.apply(&plain.replace("postgres://", "postgres://ann:word@")), "they belong into the Secret");
+    refused(node.apply(&plain.replace("postgres://", "postgres://ann:word@")), "they belong in the Secret");
     let wrong = format!("{}---\n{plain}", SECRET.replace("password: secret", "password: wrong"));
     node.apply(&wrong).expect(0);
     until_described(&node, "password authentication failed").await;
@@ -304,7 +304,7 @@ async fn a_database_that_went_back_ends_watches_and_one_that_lost_a_bucket_is_re
     refused(node.shoal(&["store", "get", "data/notes", "a"]), "E0442");
     refused(node.shoal(&["store", "set", "data/notes", "a", "new"]), "shoal store adopt");
     node.apply(&store_in("away", &postgres.provider().replace("/postgres?", "/none?"))).expect(0);
-    refused(node.shoal(&["store", "adopt", "--yes"]), "taken over: 1; not those of the Store `away`");
+    refused(node.shoal(&["store", "adopt", "--yes"]), "taken over: 1; failed for the Store `away`");
     until_set(&node, "new").await;
 }
 
@@ -318,7 +318,7 @@ async fn a_message_outlasts_the_outage_of_a_database_that_its_consumer_needs() {
     postgres.crash();
     until_metric(&node, "shoal_provider_up{namespace=\"default\",kind=\"Store\",name=\"data\"} 0").await;
     node.shoal(&["queue", "publish", "shop/orders", "once"]).expect(0);
-    let held = "message 1 of shop/orders failed, and comes again: the database";
+    let held = "message 1 of shop/orders failed, and will be redelivered: the database";
     eventually(held, || async { node.shoal(&["logs", "orders"]).out.contains(held).then_some(()) }).await;
     postgres.run().await;
     assert_eq!(queue::until_messages(&node, "orders", 0).await["totals"]["handled"], 1);

@@ -57,7 +57,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     until_logged(server, " order.placed text/plain").await;
     until_logged(
         server,
-        &format!("message {broken} of shop/orders failed at attempt 1 (status 500: cannot handle broken) and comes again in "),
+        &format!("message {broken} of shop/orders failed at attempt 1 (status 500: cannot handle broken) and will be redelivered in "),
     )
     .await;
     until_logged(
@@ -81,7 +81,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     until_metric(server, "shoal_queue_messages{namespace=\"default\",queue=\"shop\",topic=\"dead\"} 2").await;
 
     let retried = server.shoal(&["queue", "retry", "shop/dead"]).expect(0);
-    assert_eq!(retried.out, "shop/dead: 2 messages given back\n");
+    assert_eq!(retried.out, "shop/dead: 2 messages requeued\n");
     assert!(retried.err.contains("2 messages to be delivered again"), "{retried:?}");
     eventually("the dead letter under its first id", || async {
         let logs = server.shoal(&["logs", "orders"]).out;
@@ -90,7 +90,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
         matches!(events[..], [first, again] if first == again).then_some(())
     })
     .await;
-    assert!(server.shoal(&["queue", "retry", "shop/orders", &later.to_string()]).expect(1).err.contains("only a dead letter"));
+    assert!(server.shoal(&["queue", "retry", "shop/orders", &later.to_string()]).expect(1).err.contains("only dead letters"));
 }
 
 async fn lag_scales_a_consumer_from_zero_and_back(backend: &mut Backend) {

@@ -94,7 +94,7 @@ async fn sends_complete_chains_also_for_ip_addresses() {
     assert!(!metrics.contains("shoal_gateway_certificate_broken{"), "{metrics}");
     assert!(metrics.contains("shoal_gateway_certificate_renew_by_seconds{name=\"the-address\"}"), "{metrics}");
     let log = node.log();
-    assert_eq!(log.matches("`*.localhost` (a wildcard needs two labels behind it)").count(), 1, "{log}");
+    assert_eq!(log.matches("`*.localhost` (a wildcard must be followed by at least two labels)").count(), 1, "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

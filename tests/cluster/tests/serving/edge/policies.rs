@@ -355,7 +355,7 @@ async fn a_failed_apply_opens_only_what_it_has_closed() {
 
     node.apply(&app("versioned", BY_KEYS, "env: {VERSION: canary}", "steps: [{weight: 50}]")).expect(0);
     check_guarded(&node, "canary").await;
-    fail("its `auth` still holds");
+    fail("its `auth` still applies");
     eventually("the canary to end", || async { (node.json("get app api")["status"]["instances"].as_array()?.len() == 1).then_some(()) })
         .await;
     check_guarded(&node, "open").await;
@@ -384,7 +384,7 @@ async fn a_wrong_issuer_is_rolled_back_without_traffic_and_a_wrong_audience_is_r
     };
     apply("", "api").expect(0);
     apply("/", "api");
-    assert!(until_release(&node, "stage", "rolledBack").await["rollout"]["message"].to_string().contains("it calls itself"));
+    assert!(until_release(&node, "stage", "rolledBack").await["rollout"]["message"].to_string().contains("it identifies itself"));
     assert!(apply("", "other").expect(0).err.contains("changes its `auth`"));
     for _ in 0..3 {
         until_answered(&node, &[("authorization", &issuer.bearer(1, "api"))], 401).await;
@@ -392,5 +392,5 @@ async fn a_wrong_issuer_is_rolled_back_without_traffic_and_a_wrong_audience_is_r
     node.until_says("why api", "refuses 3 of 3 requests").await;
     assert!(apply("", "other").expect(0).err.contains("warning: api: web of r3 refuses"));
     run(&node, "rollout promote app/api --full").expect(0);
-    node.until_says("why api", "were turned away").await;
+    node.until_says("why api", "were rejected").await;
 }

@@ -186,7 +186,7 @@ async fn a_component_gets_events_and_answers_with_messages_state_and_channels() 
     assert_eq!(metric(&node, "websocket_messages_total{direction=\"in\"}").await, 15);
     assert_eq!(metric(&node, "websocket_broadcasts_total").await, 7);
     let why = node.shoal(&["why", &format!("ws://{HOST}/")]).expect(0).out;
-    assert!(why.contains("it takes WebSockets"), "{why}");
+    assert!(why.contains("it accepts WebSockets"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -212,7 +212,7 @@ async fn handshakes_are_refused_and_failures_of_the_component_close_the_socket()
     let refused = handshake(&node, "/", &[("do-status", "402"), ("do-x-price", "5"), ("do-show", "x-shoal-event")]).await;
     assert_eq!((refused.status, refused.header("x-price"), &*refused.body), (402, "5", "open"));
     let why = node.shoal(&["why", &format!("ws://{HOST}/plain")]).expect(1).out;
-    assert!(why.contains("it takes no WebSockets"), "{why}");
+    assert!(why.contains("it does not accept WebSockets"), "{why}");
     let forged = [("x-shoal-event", "message"), ("x-shoal-connection", "1"), ("x-shoal-state", "admin")];
     let show = [("do-show", "x-shoal-event x-shoal-connection x-shoal-state")];
     assert_eq!(send(&node, "POST", "/", &[&forged[..], &show].concat(), "").await.body, "- - -");
@@ -223,7 +223,7 @@ async fn handshakes_are_refused_and_failures_of_the_component_close_the_socket()
         ("status: 404", "the component answered 404"),
         ("panic: on purpose", "E03"),
         ("websocket-close: 1005", "websocket-close"),
-        ("websocket-subscribe: a b", "a channel has"),
+        ("websocket-subscribe: a b", "a channel name can have"),
         (&format!("websocket-subscribe: {channels}"), "64 channels"),
         (&format!("websocket-state: {}", "x".repeat(4097)), "4 KiB"),
         (&format!("repeat: {}\n\nx", MIB + 1), "1 MiB"),

@@ -33,7 +33,7 @@ impl Variables<'_> {
 
     fn interpolate_at(&self, template: &str, depth: usize) -> Result<String, MessageAndHelp> {
         if depth > DEPTH_MAX {
-            return Err(error("has too many defaults within defaults", "give the inner ones a line of their own"));
+            return Err(error("has too many nested defaults", "define the inner defaults on separate lines"));
         }
         let mut filled = String::new();
         let mut rest = template;
@@ -55,7 +55,7 @@ impl Variables<'_> {
                 filled.push('$');
             }
             if filled.len() > MANIFEST_EXPANDED_BYTES_MAX {
-                return Err(error("is too long with its variables written out", "use shorter values or fewer of them"));
+                return Err(error("is too long after variable expansion", "use shorter values or fewer of them"));
             }
         }
         filled.push_str(rest);
@@ -81,7 +81,7 @@ impl Variables<'_> {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
             (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.interpolate_at(other, depth + 1),
             (Some(("+", _)), None) => Ok(String::new()),
-            (Some(("?", _)), None) => Err(error("needs a variable that has no value", "set it in the environment, or in a line before")),
+            (Some(("?", _)), None) => Err(error("needs a variable that has no value", "set it in the environment, or on an earlier line")),
             _ => Err(malformed()),
         }
     }
@@ -114,14 +114,14 @@ fn error(what: &str, help: &'static str) -> MessageAndHelp {
 }
 
 fn not_set() -> MessageAndHelp {
-    let help = "for a `$` itself write `$$`, or put the value in `'`; a variable is set in a line before or in the environment, or has a \
-                default: ${NAME:-DEFAULT}";
+    let help = "for a literal `$` write `$$`, or put the value in `'`; a variable must be set on an earlier line or in the \
+                environment, or have a default: ${NAME:-DEFAULT}";
     error("names a variable that is not set", help)
 }
 
 fn malformed() -> MessageAndHelp {
-    let help = "write ${NAME} or ${NAME:-DEFAULT}; for a `$` itself write `$$`, or put the value in `'`";
-    error("has a `${` that opens no variable", help)
+    let help = "write ${NAME} or ${NAME:-DEFAULT}; for a literal `$` write `$$`, or put the value in `'`";
+    error("has a `${` without a valid variable reference", help)
 }
 
 #[cfg(test)]
@@ -158,13 +158,13 @@ mod tests {
             ("pa$word", "names a variable that is not set"),
             ("${NONE}", "names a variable that is not set"),
             ("${EMPTY:?why}", "needs a variable that has no value"),
-            ("${HOST", "opens no variable"),
-            ("${}", "opens no variable"),
-            ("${var.host}", "opens no variable"),
-            ("${HOST:}", "opens no variable"),
-            ("${HOST/a/ä}", "opens no variable"),
-            (&"${A:-".repeat(20_000), "opens no variable"),
-            (&format!("{}{}", "${A:-".repeat(20), "}".repeat(20)), "too many defaults"),
+            ("${HOST", "without a valid variable reference"),
+            ("${}", "without a valid variable reference"),
+            ("${var.host}", "without a valid variable reference"),
+            ("${HOST:}", "without a valid variable reference"),
+            ("${HOST/a/ä}", "without a valid variable reference"),
+            (&"${A:-".repeat(20_000), "without a valid variable reference"),
+            (&format!("{}{}", "${A:-".repeat(20), "}".repeat(20)), "too many nested defaults"),
             (&"$HOST".repeat(500_000), "too long"),
         ] {
             let (what, _) = fill(template).expect_err("refused");

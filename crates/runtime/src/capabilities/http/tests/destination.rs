@@ -171,7 +171,7 @@ fn denial_suggests_rule_that_allows_request() {
     let no_rule = |rules: &str| format!("no rule of `hello/web` allows it [{rules}]}}");
     check("http://api.example/", &[], &[], &no_rule(r#""http://api.example:80""#));
     check("http://10.0.0.9:7070/", &[], &[], &no_rule(r#""http://10.0.0.9:7070""#));
-    check("http://-/", &[], &[], "no rule of `hello/web` allows it, and no rule can: it is not a host");
+    check("http://-/", &[], &[], "no rule of `hello/web` allows it, and no rule can allow it: it is not a host");
     for name in ["localhost", "LOCALHOST.", "app.localhost"] {
         let url = format!("http://{name}:9000/");
         check(&url, &[], &[], &no_rule(r#""http://127.0.0.1:9000", "http://[::1]:9000""#));
