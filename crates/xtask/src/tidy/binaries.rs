@@ -5,7 +5,8 @@ use super::offence::Offence;
 const HERE: &str = "crates/xtask/src/tidy/binaries.rs";
 
 /// Files, and directories with a final `/`, that may be binary, with the reason.
-const ALLOWED: [(&str, &str); 3] = [
+const ALLOWED: [(&str, &str); 4] = [
+    ("docs/dashboard.png", "a screenshot of the dashboard"),
     ("docs/demo.png", "a screenshot of the demo"),
     ("tests/formats/", "data recorded by earlier releases, which the current code cannot reproduce"),
     ("tests/fuzz/seeds/", "small inputs in the binary formats that are fuzzed"),
