@@ -40,7 +40,7 @@ impl RolloutArgs {
 
 #[derive(Debug, Subcommand)]
 enum RolloutCommand {
-    /// Show the progress until the rollout has succeeded or failed.
+    /// Show the progress until the new revision serves, fails, or waits for `promote` or `resume`.
     Status {
         /// The app.
         #[arg(value_name = "app/NAME")]

@@ -215,7 +215,7 @@ pub fn revision_status(view: &RevisionView) -> &'static str {
         (_, true, true) => "serving",
         (_, true, false) => "serving, replaced",
         (_, false, true) => "wanted",
-        (Some(Unserved::Unready), false, false) => "never served",
+        (Some(Unserved::Unready), false, false) => "never promoted",
         (None, false, false) => "old",
     }
 }
@@ -478,7 +478,7 @@ mod tests {
             APP     REVISION   STATUS              BY    WHAT      AGE
             hello   r5         failed              ann   -         3m12s
             hello   r4         serving, replaced   ann   -         3m12s
-            hello   r3         never served        ann   -         3m12s
+            hello   r3         never promoted      ann   -         3m12s
             hello   r2         failed              ann   -         3m12s
             hello   r1         old                 ann   created   3m12s"#]],
         );
