@@ -32,7 +32,8 @@ fn render_problem(problem: &Problem, source: &impl Fn(&str) -> Option<String>, c
     let help: Vec<_> = problem.help.lines().map(|help| format!("{margin} {style}={style:#} help: {}\n", printable(help))).collect();
     let title = Level::ERROR.primary_title(printable(&problem.message)).id(printable(&problem.code));
     let report = renderer.term_width(COLUMNS_MAX).render(&[Group::with_title(title).elements(snippet)]);
-    format!("{report}\n{position}{}", help.concat())
+    let lines: Vec<_> = report.lines().map(str::trim_end).collect();
+    format!("{}\n{position}{}", lines.join("\n"), help.concat())
 }
 
 fn snippet(span: &Span, text: &str, label: &str) -> Option<Snippet<'static, Annotation<'static>>> {

@@ -202,21 +202,21 @@ fn limits_nesting_and_size() {
             error[E0108]: app.yaml has more than 64 levels of nesting
              --> app.yaml:1:66
               |
-            1 | …[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[…
-              |                                          ^ reading stopped here
+            1 | [[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[...
+              |                                                                  ^ reading stopped here
               = help: write fewer levels; a manifest needs ten
         "#]],
     );
     check(
         &(0..80).map(|depth| format!("{}a:\n", " ".repeat(depth))).collect::<String>(),
         expect![[r#"
-        error[E0108]: app.yaml has more than 64 levels of nesting
-          --> app.yaml:65:65
-           |
-        65 |                                                                 a:
-           |                                                                 ^ reading stopped here
-           = help: write fewer aliases or levels; a manifest needs ten levels and seldom an alias
-    "#]],
+            error[E0108]: app.yaml has more than 64 levels of nesting
+              --> app.yaml:65:65
+               |
+            65 | ...                   a:
+               |                       ^ reading stopped here
+               = help: write fewer aliases or levels; a manifest needs ten levels and seldom an alias
+        "#]],
     );
     check(
         &format!("a: {}\n", "x".repeat(2 << 20)),
@@ -228,13 +228,13 @@ fn limits_nesting_and_size() {
     check(
         &format!("a: [{}]\n", "1,".repeat(200_000)),
         expect![[r#"
-        error[E0108]: app.yaml has more than 100000 values once its aliases are expanded
-         --> app.yaml:1:199999
-          |
-        1 | …1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,…
-          |                                          ^ reading stopped here
-          = help: write fewer aliases or levels; a manifest needs ten levels and seldom an alias
-    "#]],
+            error[E0108]: app.yaml has more than 100000 values once its aliases are expanded
+             --> app.yaml:1:199999
+              |
+            1 | ...,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1...
+              |                                                                         ^ reading stopped here
+              = help: write fewer aliases or levels; a manifest needs ten levels and seldom an alias
+        "#]],
     );
     let output = outcome(&"---\na: 1\n".repeat(1_001), None, &[]);
     assert!(output.starts_with("error[E0108]: app.yaml holds more than 1000 documents"), "{output}");
