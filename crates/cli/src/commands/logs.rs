@@ -132,7 +132,10 @@ pub(super) async fn follow(mut query: LogQuery, session: &Session, show: impl Fn
             },
             Err(error) => Some(error),
         };
-        query = LogQuery { since: recent.resume_from().map(Into::into).or(query.since), tail: None, ..query };
+        let resume_from = recent.resume_from();
+        // Without a line to resume from, `--tail 0` must still skip the history.
+        let tail = query.tail.filter(|tail| *tail == 0 && resume_from.is_none());
+        query = LogQuery { since: resume_from.map(Into::into).or(query.since), tail, ..query };
         reconnect.backoff(broke).await?;
     }
 }
