@@ -115,11 +115,27 @@ pub async fn run(args: TokenArgs, session: &Session) -> Outcome {
         }
         TokenCommand::Revoke { id } => {
             let id = id.strip_prefix("token/").unwrap_or(&id);
-            session.client().await?.revoke_token(id).await?;
+            let client = session.client().await?;
+            let rule = login_rule_of(id, session).await;
+            client.revoke_token(id).await?;
             session.terminal.print(format!("token/{id} revoked"));
+            if let Some(rule) = rule {
+                session.terminal.eprint(format!(
+                    "warning: its holder can renew the login; disable the account at the identity provider, or change the rule `{rule}`"
+                ));
+            }
             Ok(Exit::Done)
         }
     }
+}
+
+/// The single sign-on rule that issued the token `id`. Such a token is named `RULE:USER`.
+async fn login_rule_of(id: &str, session: &Session) -> Option<String> {
+    let client = session.client().await.ok()?;
+    let token = client.tokens().await.ok()?.items.into_iter().find(|token| token.id == id)?;
+    let (rule, _) = token.name.split_once(':')?;
+    let providers = client.login_providers().await.ok()?;
+    providers.iter().any(|provider| provider.rule.as_str() == rule).then(|| rule.to_owned())
 }
 
 /// Declared namespaces and those that contain objects, as `namespace/NAME`.
