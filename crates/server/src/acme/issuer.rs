@@ -216,7 +216,7 @@ impl From<Error> for OrderError {
                 let detail = problem.detail.as_deref().unwrap_or("no details");
                 Self::new(acme::cause_of_error_type(kind), &format!("the issuer said: {detail} ({kind})"))
             }
-            Error::Json(_) => Self::other("the issuer's answer is not that of an ACME server; check `acme.directory` of the Cluster"),
+            Error::Json(_) => Self::other("the issuer did not send a valid ACME response; check `acme.directory` of the Cluster"),
             Error::Other(cause) => cause.downcast::<Self>().map_or_else(|cause| Self::other(chain(&*cause)), |deferral| *deferral),
             other => Self::other(chain(&other)),
         }

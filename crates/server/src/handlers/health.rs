@@ -36,7 +36,7 @@ pub(crate) async fn ready(State(context): State<Arc<ServerContext>>) -> Response
     let leaderless = is_leaderless.then(|| NO_LEADER_WARNING.to_owned());
     let mut view = ReadyView { trouble: leaderless.into_iter().chain(unsaved).collect(), ..view };
     if context.divergence.is_diverged() {
-        view.waits_for.push("its state to match that of the majority (E0618)".to_owned());
+        view.waits_for.push("its state to match the majority's state (E0618)".to_owned());
         view.ready = false;
     }
     let status = if view.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
