@@ -3,6 +3,8 @@
 
 # The program needs only glibc, at least as recent as on the build machine.
 FROM debian:trixie-slim
+# Backups to S3 use the CA certificates of the system.
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY shoal /usr/local/bin/shoal
 RUN useradd --system --create-home --home-dir /var/lib/shoal shoal
 # No USER: the entry point changes to `shoal`, and the worker to a user that cannot read the keys of the cluster.
