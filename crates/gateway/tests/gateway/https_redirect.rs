@@ -38,7 +38,7 @@ async fn redirects_plain_http_to_the_same_url() {
     let json = bench.ask("GET / HTTP/1.1\r\nHost: hello.localhost\r\nAccept: application/json\r\n\r\n").await;
     assert!(json.status == 308 && json.body.starts_with("{\"error\":{\"code\":\"E0514\""), "{json:?}");
     assert_eq!(bench.calls(), 0);
-    bench.log.wait_for(&format!("DELETE HELLO.localhost:{http} /a%20b//c hello/web.- 308 in=0 out=95 E0514")).await;
+    bench.log.wait_for(&format!("DELETE HELLO.localhost:{http} /a%20b//c hello/web.- 308 in=0 out=93 E0514")).await;
     assert_eq!(bench.metric("gateway_refused_total{reason=\"E0514\"}"), Some(5.0));
     let counted = "gateway_requests_total{namespace=\"default\",app=\"hello\",component=\"web\",code=\"308\"}";
     wait_until("the answers are counted", || bench.metric(counted) == Some(5.0)).await;

@@ -77,6 +77,7 @@ async fn new_revision_serves_only_when_ready() {
     worker.report_as_wanted().await;
     let mut lines = plane.client.watch_app(&id("hello")).await.expect("a stream");
     status(&mut lines, |app| app.status.rollout.phase == RolloutPhase::Done).await;
+    assert!(!worker.next().await.programs[0].checks_start, "the start check ends with the rollout");
 
     let answer = plane.apply(vec![document("hello", &second, "hello.localhost", 1)]).await.expect("a good app");
     assert_eq!((answer.objects[0].outcome, answer.objects[0].revision), (Outcome::Changed, RevisionNumber(2)));
@@ -113,6 +114,7 @@ async fn failed_revision_keeps_old_one_serving() {
     worker.report_as_wanted().await;
     let mut lines = plane.client.watch_app(&id("hello")).await.expect("a stream");
     status(&mut lines, |app| app.status.rollout.phase == RolloutPhase::Done).await;
+    assert!(!worker.next().await.programs[0].checks_start, "the start check ends with the rollout");
     plane.apply(vec![document("hello", &second, "hello.localhost", 1)]).await.expect("a good app");
     worker.next().await;
     let failed = || Phase::Failed { code: "E0301".into(), message: "the compiler refuses".into() };

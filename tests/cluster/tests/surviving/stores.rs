@@ -150,7 +150,7 @@ async fn data_survives_a_power_cut_of_all_servers_a_recovery_and_a_restore() {
     drop(nodes);
     let directory = survivor.cut_power();
     let recovered = offline(&["recover", "--yes", &name], &directory.path().join("data")).expect(0);
-    assert!(recovered.err.contains("of 1 keys and messages"), "{recovered:?}");
+    assert!(recovered.err.contains("has 1 keys and messages"), "{recovered:?}");
     let survivor = Node::start_in(directory, &["--name", &name]).await;
     survivor.shoal(&["store", "set", "data/notes", "b", "after the recovery"]).expect(0);
 
