@@ -44,7 +44,7 @@ pub fn measure(bench: &Bench, workers: usize, rounds: usize) -> Result<Section> 
     let background = BackgroundLoad::start()?;
     let costs = costs(bench, workers, rounds)?;
     let how = format!(
-        "{SERVERS} servers and {workers} workers; a new app with one instance, until it is ready; CPU time above that of idle nodes; \
+        "{SERVERS} servers and {workers} workers; a new app with one instance, until it is ready; CPU time minus the idle CPU time; \
          medians of {rounds} rounds of {APPLIES_PER_ROUND}; {}",
         background.finish()?
     );

@@ -17,7 +17,7 @@ use crate::process;
 const CALL_ROWS: [&str; 8] =
     ["hello", "hello-wasmtime", "hello-reused", "hello-reused-wasmtime", "hop", "hop-nginx", "link-local", "read-spread"];
 
-/// CPU time in microseconds, beside that of something comparable.
+/// CPU time in microseconds, with a baseline.
 struct Comparison {
     what: &'static str,
     micros: f64,

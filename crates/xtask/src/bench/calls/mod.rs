@@ -1,4 +1,4 @@
-//! CPU time of requests that do what those of real apps do: a hop, a call over a link, to a Store or to a Queue, on three nodes. Must never
+//! CPU time of typical requests of real apps: a hop, a call over a link, to a Store or to a Queue, on three nodes. Must never
 //! count a wrong answer, or hide a goal that is missed or a row that did not run.
 
 mod baselines;
