@@ -8,12 +8,32 @@ export type AnyFunction = (...values: unknown[]) => unknown;
 /** Where the program finds the directory of its project. */
 export const PROJECT = "/app";
 
+/** The remedy for whatever has no other. */
+export const UPSTREAM = "run the program behind an `upstream`";
+
+/** A warning can contain data of a request. */
+const WARNINGS_MAX = 100;
+const WARNING_LENGTH_MAX = 500;
+
+const warnings = new Set<string>();
+
 export function coded(code: string, message: string, Kind: new (message: string) => Error = Error): Failure {
   return Object.assign(new Kind(message), { code });
 }
 
-export function unsupported(what: string, remedy = ""): Failure {
-  return coded("ERR_NOT_SUPPORTED", `${what} is not available in Shoal${remedy && `: ${remedy}`}`);
+/** Logs `message` unless this sandbox has already logged it. */
+export function warnOnce(message: string): void {
+  const line = message.slice(0, WARNING_LENGTH_MAX).replace(/\s/g, " ");
+  if (warnings.size >= WARNINGS_MAX || warnings.has(line)) return;
+  warnings.add(line);
+  host.print(2, `warning: ${line}\n`);
+}
+
+/** The error of a refused call. It is also logged, because programs catch errors and continue without the feature. */
+export function unsupported(what: string, remedy = UPSTREAM): Failure {
+  const message = `${what} is not available in Shoal: ${remedy}`;
+  warnOnce(message);
+  return coded("ERR_NOT_SUPPORTED", message);
 }
 
 /** Functions or classes of `module` that throw when they are used. */
