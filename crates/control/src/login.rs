@@ -55,6 +55,8 @@ pub enum LoginRefusal {
     Claims(String),
     #[error("it was already exchanged")]
     Replayed,
+    #[error("it was issued before the cluster was restored or recovered, and may have been exchanged")]
+    BeforeRecovery,
 }
 
 impl From<LoginRefusal> for ErrorDetail {
@@ -65,6 +67,7 @@ impl From<LoginRefusal> for ErrorDetail {
             LoginRefusal::Early => "check the clocks of the server and the issuer",
             LoginRefusal::LongLived => "request an ID token with a shorter lifetime",
             LoginRefusal::Replayed => "get a new ID token; if a CI job outlasts its login, raise `ttl` of the login rule",
+            LoginRefusal::BeforeRecovery => "log in again, or run the CI job again; some providers backdate their tokens by five minutes",
             _ => "ask an admin to check `logins` in   shoal get cluster -o yaml",
         };
         Self::new(Code::E0423, format!("the ID token was refused: {refusal}"), help)
@@ -91,7 +94,6 @@ pub fn candidate_rules<'a>(
     }
     rules.retain(|rule| claims.audiences.contains(&rule.audience));
     let now = now.0 / 1_000;
-    let issued_at = claims.to_json()["iat"].as_f64().unwrap_or_default() as u64;
     if rules.is_empty() {
         return Err(LoginRefusal::Audience(printable(&claims.audiences.join(", "))));
     }
@@ -101,13 +103,25 @@ pub fn candidate_rules<'a>(
     if claims.expires.saturating_add(SKEW_SECONDS) < now {
         return Err(LoginRefusal::Expired);
     }
-    if claims.not_before.max(issued_at) > now + SKEW_SECONDS {
+    if claims.not_before.max(issued_at(claims)) > now + SKEW_SECONDS {
         return Err(LoginRefusal::Early);
     }
     if claims.expires > now + SKEW_SECONDS + VALIDITY_DAYS_MAX * 86_400 {
         return Err(LoginRefusal::LongLived);
     }
     Ok(rules)
+}
+
+/// Refuses a token whose exchange the cluster may have lost in a recovery at `recovered_at`.
+///
+/// # Errors
+/// The token may have been issued before that time.
+pub fn check_recovery(claims: &Claims, recovered_at: Option<Timestamp>, now: Timestamp) -> Result<(), LoginRefusal> {
+    // A recovery with a clock that was far ahead must not prevent all logins.
+    let recovered_at = recovered_at.map(|at| at.0 / 1_000).filter(|at| *at <= now.0 / 1_000 + SKEW_SECONDS);
+    // The earliest time at which a token without `iat` would have been accepted.
+    let accepted_from = claims.expires.saturating_sub(SKEW_SECONDS + VALIDITY_DAYS_MAX * 86_400);
+    if recovered_at.is_some_and(|at| issued_at(claims).max(accepted_from) < at) { Err(LoginRefusal::BeforeRecovery) } else { Ok(()) }
 }
 
 /// The first rule whose required claims are all present.
@@ -156,6 +170,10 @@ pub fn grant(rule: &LoginRule, cluster_version: Index, id_token: &Unverified<'_>
         subject: Digest::of(format!("{} {}", rule.issuer, claims["sub"]).as_bytes()).0,
         cluster_version,
     }
+}
+
+fn issued_at(claims: &Claims) -> u64 {
+    claims.to_json()["iat"].as_f64().unwrap_or_default() as u64
 }
 
 fn mismatch(claims: &Value, name: &str, pattern: &str) -> Option<String> {

@@ -19,6 +19,9 @@ pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Where Let's Encrypt publishes the terms to which an account agrees.
 pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 
+/// Marks a Cluster from which a server has removed `logins` for a client that cannot read them. Such a Cluster cannot be applied.
+pub const INCOMPLETE_ANNOTATION: &str = "shoal.dev/incomplete";
+
 /// What holds for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -24,6 +24,8 @@ record! {
         "jwksUri": Shape::Text => optional jwks_uri: Option<String>,
         /// Required claims. Each claim must equal the value, or be a list that contains it. A trailing `*` matches any suffix.
         "claims": Shape::Map(&Shape::Raw) => optional claims: BTreeMap<String, String>,
+        /// The entry of `claims` that identifies the caller, if Shoal does not know that claim. Users must not be able to set it.
+        "identityClaim": Shape::Raw => optional identity_claim: Option<String>,
         /// The role of the API token.
         "role": Shape::Word(&["viewer", "deployer", "admin"]); default("viewer") printed() => role: LoginRole,
         /// Restricts the API token to this namespace.

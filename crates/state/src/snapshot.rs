@@ -112,6 +112,7 @@ impl State {
             .chain((!self.timelines.is_empty()).then(|| RecordV1::Timelines(self.timelines.to_vec())))
             .chain(self.logins.iter().map(|(id_token, login)| RecordV1::Login(*id_token, Cow::Borrowed(login))))
             .chain(self.typed_causes())
+            .chain(self.recovered_at.map(RecordV1::RecoveredAt))
     }
 
     fn typed_causes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

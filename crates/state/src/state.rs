@@ -4,7 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use model::{
     cron::TimerId,
-    id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber},
+    id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp},
 };
 use rpds::RedBlackTreeMapSync;
 
@@ -53,6 +53,7 @@ pub struct State {
     pub(crate) reported_hashes: ReportedHashes,
     pub(crate) authorities: Arc<Authorities>,
     pub(crate) is_drill: bool,
+    pub(crate) recovered_at: Option<Timestamp>,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By host.
@@ -100,6 +101,7 @@ impl State {
             reported_hashes: ReportedHashes::empty(),
             authorities: Arc::default(),
             is_drill: false,
+            recovered_at: None,
             settings: None,
             acme_account: None,
             acme_failures: RedBlackTreeMapSync::new_sync(),

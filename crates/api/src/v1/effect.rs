@@ -49,6 +49,13 @@ pub enum Effect {
         /// The directory of the new issuer.
         issuer: String,
     },
+    /// A login rule is removed or changed, which revokes the API tokens that it has issued.
+    LoginsRevoked {
+        /// The name of the rule.
+        rule: String,
+        /// The number of its unexpired tokens.
+        tokens: u64,
+    },
     /// An effect that this version does not know.
     #[serde(other)]
     Unknown,
@@ -70,7 +77,14 @@ pub struct SecretKey {
 impl Effect {
     /// Whether something that works now is taken away, which is said before it happens.
     pub fn is_loss(&self) -> bool {
-        matches!(self, Self::HostGoes { .. } | Self::SecretReplaced(_) | Self::SecretRemoved(_) | Self::CertificatesReplaced { .. })
+        matches!(
+            self,
+            Self::HostGoes { .. }
+                | Self::SecretReplaced(_)
+                | Self::SecretRemoved(_)
+                | Self::CertificatesReplaced { .. }
+                | Self::LoginsRevoked { .. }
+        )
     }
 
     /// The Job that gets a run.
@@ -104,6 +118,10 @@ impl fmt::Display for Effect {
                     "the certificates of {}{more} are replaced at once by certificates from {issuer}; browsers do not trust a staging issuer",
                     named.join(", ")
                 )
+            }
+            Self::LoginsRevoked { rule, tokens } => {
+                let noun = if *tokens == 1 { "token" } else { "tokens" };
+                write!(out, "removing or changing the login rule `{rule}` revokes its {tokens} unexpired {noun}")
             }
             Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
         }

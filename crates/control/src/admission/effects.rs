@@ -1,7 +1,7 @@
-//! What a change does beyond its fields: runs, hosts, certificates and values of Secrets. `plan`, `apply` and `rollout undo` all read it from the states before and
-//! after their dry run.
+//! What a change does beyond its fields: runs, hosts, certificates, logins and values of Secrets. `plan`, `apply` and `rollout undo` all
+//! read it from the states before and after their dry run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::{Effect, SecretKey};
 use model::{
@@ -24,6 +24,7 @@ use crate::{
 
 pub fn of_request(key: &ClusterKey, before: &State, after: &State, request: &ValidatedRequest) -> Vec<Effect> {
     let mut effects = Vec::from_iter(of_issuer(before, after));
+    effects.extend(of_logins(before, after));
     for (_, document) in &request.values {
         if let Document::Secret(secret) = document {
             effects.extend(of_secret(key, before, after, &secret.id()));
@@ -68,6 +69,16 @@ fn of_issuer(before: &State, after: &State) -> Option<Effect> {
     let hosts: BTreeSet<String> =
         acme::wanted(after).into_iter().filter(|(id, _)| is_of_another(id)).map(|(_, wanted)| wanted.host).collect();
     (!hosts.is_empty()).then(|| Effect::CertificatesReplaced { hosts: hosts.into_iter().collect(), issuer })
+}
+
+fn of_logins(before: &State, after: &State) -> Vec<Effect> {
+    let Some(settings) = after.settings().filter(|settings| Some(*settings) != before.settings()) else { return Vec::new() };
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for token in before.api_tokens().filter(|token| !token.is_expired(settings.changed_at) && after.api_token(&token.id).is_none()) {
+        // The name of a login starts with the name of its rule.
+        *counts.entry(token.name.split(':').next().unwrap_or_default()).or_default() += 1;
+    }
+    counts.into_iter().map(|(rule, tokens)| Effect::LoginsRevoked { rule: rule.to_owned(), tokens }).collect()
 }
 
 fn hosts<'a>(state: &'a State, app: &AppId, revision: RevisionNumber) -> impl Iterator<Item = &'a str> + use<'a> {

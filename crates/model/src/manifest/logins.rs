@@ -27,7 +27,11 @@ const PUBLIC_ISSUERS: [(&str, &[&str]); 5] = [
 /// The tenant of all personal Microsoft accounts.
 const MICROSOFT_CONSUMERS: &str = "9188040d-6c67-4c5b-b112-36a304b66dad";
 
-/// Claims that all users of an issuer share, or can choose freely.
+/// Claims that identify a caller at any other issuer. A claim that is not listed counts only as the rule's `identityClaim`.
+const IDENTITY_CLAIMS: &[&str] =
+    &["sub", "email", "groups", "roles", "oid", "tid", "repository_id", "repository_owner_id", "project_id", "namespace_id"];
+
+/// Claims that all users of an issuer share, or can choose freely. They cannot be an `identityClaim`.
 const COMMON_CLAIMS: &str = "iss aud azp client_id typ ver acr amr nonce scope token_use email_verified name given_name family_name \
     nickname locale ref ref_type ref_path ref_protected base_ref head_ref branch environment environment_protected deployment_tier \
     event_name pipeline_source workflow runner_environment repository_visibility project_visibility user_access_level";
@@ -73,22 +77,22 @@ fn identifies_caller(rule: &LoginRule) -> Result<(), String> {
     let mut exact = rule.claims.iter().filter(|(_, value)| !value.ends_with('*')).map(|(name, _)| name.as_str());
     let host = Url::parse(&rule.issuer).map_or("", |url| url.host);
     let public = PUBLIC_ISSUERS.iter().find(|(known, _)| known.eq_ignore_ascii_case(host)).map(|(_, claims)| *claims);
-    let identifying = if rule.issuer.contains(MICROSOFT_CONSUMERS) { Some(["oid", "sub"].as_slice()) } else { public };
-    // In the token of a GitLab job, `groups_direct` describes the user who triggered the job, in any project.
-    let identifies = |name: &str| match identifying {
-        Some(claims) => claims.contains(&name) && (name != "groups_direct" || rule.device_flow.is_some()),
-        None => !COMMON_CLAIMS.split(' ').any(|common| common == name),
+    let Some(claims) = (if rule.issuer.contains(MICROSOFT_CONSUMERS) { Some(["oid", "sub"].as_slice()) } else { public }) else {
+        let declared = rule.identity_claim.as_deref().filter(|name| !COMMON_CLAIMS.split(' ').any(|common| common == *name));
+        if exact.any(|name| IDENTITY_CLAIMS.contains(&name) || declared == Some(name)) {
+            return Ok(());
+        }
+        return Err(format!(
+            "in `claims`, require an exact value for one of: {}; or name another claim that users cannot set in `identityClaim`",
+            IDENTITY_CLAIMS.join(", ")
+        ));
     };
-    if exact.any(identifies) {
+    // In the token of a GitLab job, `groups_direct` describes the user who triggered the job, in any project.
+    let claims: Vec<_> = claims.iter().copied().filter(|name| *name != "groups_direct" || rule.device_flow.is_some()).collect();
+    if exact.any(|name| claims.contains(&name)) {
         return Ok(());
     }
-    Err(match identifying {
-        Some(claims) => format!(
-            "in `claims`, require an exact value for one of: {}",
-            claims.iter().copied().filter(|name| identifies(name)).collect::<Vec<_>>().join(", ")
-        ),
-        None => "in `claims`, require an exact value for a claim that identifies the caller, such as groups or sub".to_owned(),
-    })
+    Err(format!("in `claims`, require an exact value for one of: {}", claims.join(", ")))
 }
 
 #[cfg(test)]
@@ -131,8 +135,24 @@ mod tests {
             ("https://login.microsoftonline.com/1234/v2.0", json!({"tid": "1234"}), true),
             ("https://id.example", json!({"groups": "ops"}), true),
             ("https://id.example", json!({"sub": "*", "ref": "main", "nickname": "ana"}), false),
+            ("https://id.example", json!({"plan": "free"}), false),
+            ("https://id.example", json!({"user_metadata.roles": "ops"}), false),
         ] {
             check(&[rule(&json!({"issuer": issuer, "claims": claims}))], (!is_valid).then_some("could admit any user"));
+        }
+    }
+
+    #[test]
+    fn an_admin_can_declare_the_identity_claim_of_an_unknown_issuer() {
+        for (issuer, claims, declared, is_valid) in [
+            ("https://id.example", json!({"realm_access.roles": "ops"}), "realm_access.roles", true),
+            ("https://id.example", json!({"team": "ops*"}), "team", false),
+            ("https://id.example", json!({"plan": "free"}), "team", false),
+            ("https://id.example", json!({"email_verified": "true"}), "email_verified", false),
+            (GITHUB, json!({"repository": "acme/shop"}), "repository", false),
+        ] {
+            let rule = rule(&json!({"issuer": issuer, "claims": claims, "identityClaim": declared}));
+            check(&[rule], (!is_valid).then_some("could admit any user"));
         }
     }
 

@@ -75,6 +75,7 @@ async fn log_in(context: &Arc<ServerContext>, request: &LoginRequest, address: &
         if let Some(result) = recorded_result(context, &id_token, &token) {
             return result;
         }
+        login::check_recovery(&id_token.claims, context.state().recovered_at(), clock::now()).map_err(refused)?;
         let _slot = context.logins.write_slots.acquire().await.expect("the semaphore is never closed");
         let now = clock::now();
         let grant = login::grant(rule, version, &id_token, &token, now);

@@ -9,6 +9,7 @@ use api::v1::{
 use axum::{
     Extension,
     extract::{Path, State},
+    http::{HeaderMap, header::USER_AGENT},
 };
 use control::admission::{
     caller::Caller,
@@ -22,6 +23,7 @@ use control::admission::{
 use data_encoding::BASE64;
 use model::{
     Code,
+    cluster::INCOMPLETE_ANNOTATION,
     id::{Index, Name, ObjectId},
     object::SecretType,
 };
@@ -206,9 +208,19 @@ pub(crate) async fn delete_secret(
     Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
 }
 
-pub(crate) async fn settings(State(context): State<Arc<ServerContext>>) -> JsonResponse<SettingsView> {
+pub(crate) async fn settings(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> JsonResponse<SettingsView> {
     let state = context.state();
-    JsonResponse(SettingsView { cluster: change_set::cluster_of(&state), serves_sites: compatibility::serves_sites(&state) })
+    let mut cluster = change_set::cluster_of(&state);
+    // Such a client rejects unknown fields, and reads the Cluster before it deploys a site or an image from a registry.
+    if !cluster.spec.logins.is_empty() && is_client_before_0_4(&headers) {
+        cluster.spec.logins.clear();
+        cluster.metadata.annotations.insert(INCOMPLETE_ANNOTATION.to_owned(), "upgrade the client to see spec.logins".to_owned());
+    }
+    JsonResponse(SettingsView { cluster, serves_sites: compatibility::serves_sites(&state) })
+}
+
+fn is_client_before_0_4(headers: &HeaderMap) -> bool {
+    super::jobs::is_client_of_0_2(headers) || headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/0.3."))
 }
 
 pub(crate) async fn namespaces(

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use model::id::Timestamp;
+
 use super::{apps::refuse_above, objects::refuse_version_conflict};
 use crate::{
     applied::Applied,
@@ -16,6 +18,11 @@ impl State {
     /// Whether the ID token with this digest was exchanged.
     pub fn has_login(&self, id_token: &[u8; 32]) -> bool {
         self.logins.contains_key(id_token)
+    }
+
+    /// The time of the last recovery or restore. [`Self::has_login`] may have forgotten earlier exchanges.
+    pub fn recovered_at(&self) -> Option<Timestamp> {
+        self.recovered_at
     }
 
     /// Inserts a record from a snapshot, and returns whether it is a duplicate.
@@ -53,6 +60,13 @@ impl State {
         Ok(applied)
     }
 
+    /// A snapshot may contain logins that were revoked after it was saved.
+    pub(super) fn revoke_all_logins(&mut self) {
+        for login in self.logins.values() {
+            self.api_tokens.remove(&login.token);
+        }
+    }
+
     /// Revokes the API tokens of every rule whose digest is not in `rules`.
     /// Refuses to revoke the caller's own token, which could lock every admin out.
     pub(super) fn revoke_logins_except(&mut self, user: &UserCommand, rules: &BTreeSet<[u8; 32]>) -> Result<(), Refused> {
@@ -70,7 +84,7 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use model::id::{Digest, Index, Timestamp, TokenId};
+    use model::id::{Digest, Index, TokenId};
 
     use super::*;
     use crate::command::{Change, Command, CreateApiToken};

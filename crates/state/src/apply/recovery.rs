@@ -7,7 +7,7 @@ use model::id::{Index, NodeId, PlacementId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{NodeKeys, RESTORE_SCHEMA, Recover, Restore},
+    command::{LOGIN_SCHEMA, NodeKeys, RESTORE_SCHEMA, Recover, Restore},
     event::EventKind,
     limits::{AUTHORITY_BYTES_MAX, RECOVERY_STEP, truncated},
     record::NodeRecord,
@@ -55,6 +55,9 @@ impl State {
         let message = format!("the group was recovered with {}; {retired} servers lost their role", truncated(&facts.name));
         self.record_event(*at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
         self.raise_schema(*at);
+        if self.has_schema(LOGIN_SCHEMA) {
+            self.recovered_at = Some(*at);
+        }
         Ok(Applied::Recovered { node: *node, retired })
     }
 
@@ -81,6 +84,7 @@ impl State {
         }
         let tokens: Vec<_> = self.join_tokens.values().map(|token| token.id.clone()).collect();
         tokens.iter().for_each(|token| self.join_tokens.remove(token));
+        self.revoke_all_logins();
         self.record_predecessor();
         let index = self.index;
         if let Some(cluster) = self.cluster.get_mut(&()) {

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use model::{
     cron::TimerId,
     frozen::ScaleV1,
-    id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber},
+    id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +86,8 @@ pub(super) enum RecordV1<'a> {
     PendingKinds(AppId, Vec<(InstanceId, PendingKind)>),
     /// Only from schema 17 on.
     AcmeFailureCause(String, AcmeFailureCause),
+    /// Only after a recovery or a restore, from schema 17 on.
+    RecoveredAt(Timestamp),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -138,6 +140,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Login(..) => 37,
         RecordV1::PendingKinds(..) => 38,
         RecordV1::AcmeFailureCause(..) => 39,
+        RecordV1::RecoveredAt(_) => 40,
         RecordV1::End(_) => u8::MAX,
     }
 }

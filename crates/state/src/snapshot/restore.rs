@@ -139,6 +139,7 @@ impl SnapshotRestore {
             RecordV1::PendingKinds(app, kinds) => self.merge_pending_kinds(&app, kinds)?,
             RecordV1::AcmeFailureCause(host, cause) => self.merge_acme_cause(&host, cause)?,
             RecordV1::Login(id_token, login) => state.load_login(id_token, login.into_owned()),
+            RecordV1::RecoveredAt(at) => state.recovered_at.replace(at).is_some(),
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1

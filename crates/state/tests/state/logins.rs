@@ -37,7 +37,7 @@ pub fn login(state: &State, number: u64, rule: u8, subject: u8) -> Change {
 }
 
 /// Has one login for each of the rules 1 and 2, and was restored from a snapshot.
-fn cluster_with_logins() -> Cluster {
+pub fn cluster_with_logins() -> Cluster {
     let mut cluster = Cluster::with_schema(LOGIN_SCHEMA);
     cluster.request(put_rules(&[1, 2])).expect("the rules are stored");
     for rule in [1, 2] {

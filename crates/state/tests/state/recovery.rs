@@ -196,6 +196,16 @@ fn repeated_restore_keeps_what_the_new_cluster_has() {
 }
 
 #[test]
+fn restore_revokes_logins_and_records_its_time() {
+    let mut cluster = crate::logins::cluster_with_logins();
+    assert_eq!((cluster.state.api_tokens().count(), cluster.state.recovered_at()), (2, None));
+    let mut entry = restoring(&cluster, "z", 42, false);
+    entry.recover.facts.schema = state::command::LOGIN_SCHEMA;
+    restore(&mut cluster, &entry).expect("restores");
+    assert_eq!((cluster.state.api_tokens().count(), cluster.state.recovered_at()), (0, Some(entry.recover.at)));
+}
+
+#[test]
 fn drill_lasts_until_the_next_restore() {
     let mut cluster = group();
     for (id, is_drill) in [(42, true), (43, false)] {
