@@ -18,15 +18,16 @@ use std::{
 use api::v1::LogEntry;
 use tokio::sync::Notify;
 
-use crate::limits::{EXPORT_BATCH_BYTES, EXPORT_BATCH_LINES_MAX};
+use crate::limits::{EXPORT_BATCH_BYTES, EXPORT_BATCH_LINES_MAX, EXPORT_BYTES_MIN, EXPORT_DISK_RESERVE_BYTES};
 
 const OPEN_FILE: &str = "open.ndjson";
 
-/// A bounded queue with one consumer. When it is full, the oldest batch is dropped.
+/// A bounded queue with one consumer. When it is full or the disk reaches its reserve, the oldest batch is dropped.
 #[derive(Debug)]
 pub struct ExportQueue {
     directory: PathBuf,
     bytes_max: u64,
+    disk_reserve_bytes: u64,
     files: Mutex<Files>,
     written: Notify,
     /// The pending lines that are in the open file.
@@ -75,6 +76,7 @@ impl ExportQueue {
         let queue = Self {
             directory,
             bytes_max,
+            disk_reserve_bytes: EXPORT_DISK_RESERVE_BYTES,
             pending: AtomicU64::new(closed.iter().map(|batch| batch.lines).sum::<u64>() + open.lines),
             files: Mutex::new(Files { closed: closed.into(), open, writer: None }),
             written: Notify::new(),
@@ -194,9 +196,13 @@ impl ExportQueue {
             Ok(()) => files.closed.push_back(batch),
             Err(_) => self.finish(batch, 0),
         }
-        while files.closed.iter().map(|batch| batch.bytes).sum::<u64>() > self.bytes_max
+        let mut queued: u64 = files.closed.iter().map(|batch| batch.bytes).sum();
+        let free = procfs::free_disk_bytes(&self.directory).unwrap_or(u64::MAX);
+        let capacity = queued.saturating_add(free).saturating_sub(self.disk_reserve_bytes).max(EXPORT_BYTES_MIN).min(self.bytes_max);
+        while queued > capacity
             && let Some(oldest) = files.closed.pop_front()
         {
+            queued -= oldest.bytes;
             self.finish(oldest, 0);
         }
     }
@@ -278,6 +284,17 @@ mod tests {
         let queue = ExportQueue::open(directory.path().to_owned(), 300_000);
         append(&queue, 0..5_000);
         check_export(&queue, 3_000..5_000, 3_000);
+    }
+
+    #[test]
+    fn a_disk_within_its_reserve_shrinks_the_queue() {
+        let directory = tempfile::tempdir().unwrap();
+        let queue = ExportQueue { disk_reserve_bytes: u64::MAX, ..ExportQueue::open(directory.path().to_owned(), EXPORT_BYTES_MAX) };
+        append(&queue, 0..30_000);
+        let bytes: u64 = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).sum();
+        assert!((EXPORT_BYTES_MIN / 2..=EXPORT_BYTES_MIN).contains(&bytes), "{bytes}");
+        let dropped = queue.counts().dropped;
+        check_export(&queue, dropped..30_000, dropped);
     }
 
     #[test]

@@ -9,6 +9,12 @@ pub const FILE_BYTES_MAX: u64 = 8 << 20;
 /// Disk space of one export queue: four minutes of a component at both default rate limits, including the metadata of each line.
 pub const EXPORT_BYTES_MAX: u64 = 128 << 20;
 
+/// Free disk space that an export queue leaves to the control plane, as Stores and Queues do.
+pub const EXPORT_DISK_RESERVE_BYTES: u64 = 256 << 20;
+
+/// Disk space that an export queue may use even within the reserve, so that a working collector still receives every line.
+pub const EXPORT_BYTES_MIN: u64 = 2 << 20;
+
 /// Lines per exported batch: the limit of Datadog's log intake.
 pub const EXPORT_BATCH_LINES_MAX: u64 = 1_000;
 

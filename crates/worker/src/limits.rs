@@ -220,6 +220,10 @@ pub const LOG_BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Retries of a batch that a working collector refuses: enough to get past one faulty replica behind a load balancer.
 pub const LOG_REFUSAL_RETRIES: u32 = 3;
 
+/// How long a batch is retried after status 429 before it counts as refused: two windows of a rate limit per minute, and less than
+/// the queue holds.
+pub const LOG_THROTTLED_MAX: Duration = Duration::from_secs(120);
+
 /// Timeout for the last spans and log lines when the worker exits.
 pub const LAST_EXPORT_MAX: Duration = Duration::from_secs(2);
 
