@@ -39,6 +39,7 @@ mod preload;
 mod program;
 mod program_config;
 mod request;
+mod request_mark;
 mod reuse;
 mod room;
 mod runtime;

@@ -242,6 +242,9 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 /// Bytes per line written by the host: a backtrace of 20 frames with long names.
 pub(crate) const HOST_LINE_BYTES_MAX: usize = 16 << 10;
 
+/// Bytes of a request id with which a guest marks its output: the longest id that the gateway accepts.
+pub(crate) const MARKED_ID_BYTES_MAX: usize = 128;
+
 /// Bytes of guest output per call.
 pub(crate) const OUTPUT_CHUNK_BYTES_MAX: usize = 64 << 10;
 

@@ -19,6 +19,7 @@ use crate::{
     lifecycle::start_record::StartRecord,
     limits,
     request::{Trace, TraceId},
+    request_mark::RequestMark,
 };
 
 /// Receives the log lines of all sandboxes. Called on the request path: must not block, and drops lines when it is
@@ -86,7 +87,7 @@ pub(crate) struct SandboxLog(Arc<LogContext>);
 struct LogContext {
     source: Arc<ProgramLog>,
     /// Changes when the sandbox is reused.
-    request: Mutex<(Option<Arc<str>>, Option<TraceId>)>,
+    request: Mutex<RequestMark>,
     usage: OnceLock<Arc<RequestUsage>>,
     /// Set only for preloading and for a start check.
     start: OnceLock<Box<Mutex<StartRecord>>>,
@@ -108,7 +109,7 @@ impl SandboxLog {
         Self(Arc::new(LogContext {
             task_output,
             source: Arc::clone(source),
-            request: Mutex::new((request_id, None)),
+            request: Mutex::new(RequestMark { request_id, trace_id: None }),
             usage: OnceLock::new(),
             start: OnceLock::new(),
         }))
@@ -146,7 +147,7 @@ impl SandboxLog {
             text.truncate(text.floor_char_boundary(limits::HOST_LINE_BYTES_MAX));
             text.push_str(" … (cut)");
         }
-        self.line(LogSource::Host, text, &[], false);
+        self.line(LogSource::Host, text, &[], false, RequestMark::default());
     }
 
     /// Logs a guest failure, subject to the rate limit.
@@ -166,7 +167,7 @@ impl SandboxLog {
     /// Sets the request of the following lines. Lines without a request have no trace.
     pub(crate) fn set_request(&self, request_id: Option<Arc<str>>, trace: Option<&Trace>) {
         let trace_id = trace.filter(|_| request_id.is_some()).and_then(Trace::id);
-        *self.0.request.lock().unwrap_or_else(PoisonError::into_inner) = (request_id, trace_id);
+        *self.0.request.lock().unwrap_or_else(PoisonError::into_inner) = RequestMark { request_id, trace_id };
     }
 
     pub(crate) fn is_task(&self) -> bool {
@@ -182,12 +183,14 @@ impl SandboxLog {
         &self.0.source.component
     }
 
-    fn line(&self, stream: LogSource, text: String, written: &[u8], continues: bool) {
+    /// The guest's `mark` counts only while the host does not know the request.
+    fn line(&self, stream: LogSource, text: String, written: &[u8], continues: bool, mark: RequestMark) {
         if stream != LogSource::Host {
             self.update_start_record(|record| record.printed(&text, stream == LogSource::Stderr));
         }
         let ProgramLog { component, revision, sink, .. } = &*self.0.source;
-        let (request_id, trace_id) = self.0.request.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.0.request.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let RequestMark { request_id, trace_id } = if known.request_id.is_some() { known } else { mark };
         let line = LogRecord { component: component.clone(), revision: *revision, stream, request_id, trace_id, text };
         match &self.0.task_output {
             Some(output) => output.write(line, written, continues),
@@ -203,7 +206,8 @@ pub(crate) struct GuestOutput(Arc<Mutex<LineBuffer>>);
 
 impl GuestOutput {
     pub(crate) fn new(log: SandboxLog, stream: LogSource) -> Self {
-        Self(Arc::new(Mutex::new(LineBuffer { log, stream, line: Vec::new(), prefix_bytes: 0 })))
+        let (mark, line_mark) = Default::default();
+        Self(Arc::new(Mutex::new(LineBuffer { log, stream, line: Vec::new(), prefix_bytes: 0, mark, line_mark })))
     }
 
     pub(crate) fn write_bytes(&self, bytes: &[u8]) {
@@ -260,11 +264,24 @@ struct LineBuffer {
     line: Vec<u8>,
     /// How much of `line` is not from the guest.
     prefix_bytes: usize,
+    /// The guest's last mark.
+    mark: RequestMark,
+    /// The mark of all parts of `line`; empty if they differ.
+    line_mark: RequestMark,
 }
 
 impl LineBuffer {
     fn write(&mut self, bytes: &[u8]) {
+        if let Some(mark) = RequestMark::parse(bytes).filter(|_| !self.log.is_task()) {
+            self.mark = mark;
+            return;
+        }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if self.line.is_empty() {
+                self.line_mark = self.mark.clone();
+            } else if self.line_mark != self.mark {
+                self.line_mark = RequestMark::default();
+            }
             let (mut text, ended) = match piece.split_last() {
                 Some((b'\n', text)) => (text, true),
                 _ => (piece, false),
@@ -306,7 +323,7 @@ impl LineBuffer {
     fn emit(&mut self, continues: bool) {
         let line = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
         let text = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line)).into_owned();
-        self.log.line(self.stream, text, &self.line[std::mem::take(&mut self.prefix_bytes)..], continues);
+        self.log.line(self.stream, text, &self.line[std::mem::take(&mut self.prefix_bytes)..], continues, self.line_mark.clone());
         self.line.clear();
     }
 }
@@ -330,7 +347,7 @@ mod tests {
         }
     }
 
-    fn check(writes: &[&[u8]], expected: &[&str]) {
+    fn capture(request_id: Option<&str>, writes: &[&[u8]]) -> Vec<LogRecord> {
         let captured = Arc::new(CapturedRecords::default());
         let source = Arc::new(ProgramLog {
             component: "hello/web".parse().unwrap(),
@@ -339,12 +356,16 @@ mod tests {
             sink: Arc::clone(&captured) as _,
             failures: FailureLog::default(),
         });
-        let mut output = GuestOutput::new(SandboxLog::new(&source, Some("request-1".into())), LogSource::Stdout);
+        let mut output = GuestOutput::new(SandboxLog::new(&source, request_id.map(Arc::from)), LogSource::Stdout);
         for bytes in writes {
             output.write(Bytes::copy_from_slice(bytes)).unwrap();
         }
         drop(output);
-        let lines = captured.0.lock().unwrap();
+        std::mem::take(&mut *captured.0.lock().unwrap())
+    }
+
+    fn check(writes: &[&[u8]], expected: &[&str]) {
+        let lines = capture(Some("request-1"), writes);
         assert_eq!(lines.iter().map(|line| line.text.as_str()).collect::<Vec<_>>(), expected);
         assert!(lines.iter().all(|line| line.stream == LogSource::Stdout && line.request_id.as_deref() == Some("request-1")));
     }
@@ -356,6 +377,26 @@ mod tests {
         check(&[b"on", b"e\r\nrest"], &["one", "rest"]);
         check(&[b"\n\n"], &["", ""]);
         check(&[b"caf\xc3", b"\xa9 \xff\n"], &["café \u{fffd}"]);
+    }
+
+    #[test]
+    fn marks_name_the_request_while_the_host_does_not_know_it() {
+        const A: &str = "\x1b_shoal-request a 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\x1b\\";
+        const B: &str = "\x1b_shoal-request b invalid\x1b\\";
+        const END: &str = "\x1b_shoal-request\x1b\\";
+        let forged = format!("{A}\n");
+        for (known, writes, expected) in [
+            (None, vec![A, "1\n2\n", B, "3\n", END, "4\n"], "a+ a+ b -"),
+            (None, vec![A, "1", END, A, "2\n", END], "a+"),
+            (None, vec![A, "1", END, B, "2\n", END], "-"),
+            (None, vec![A, "\x1b_shoal-request \n\x1b\\", "1\n"], "-"),
+            (None, vec![forged.as_str(), "1\n"], "- -"),
+            (Some("c"), vec![A, "1\n"], "c"),
+        ] {
+            let lines = capture(known, &writes.iter().map(|write| write.as_bytes()).collect::<Vec<_>>());
+            let ids = |line: &LogRecord| format!("{}{}", line.request_id.as_deref().unwrap_or("-"), line.trace_id.map_or("", |_| "+"));
+            assert_eq!(lines.iter().map(ids).collect::<Vec<_>>().join(" "), expected, "{writes:?}");
+        }
     }
 
     #[test]

@@ -35,6 +35,7 @@ use crate::{
     preload::{image::Preloadable, node_images::NodeImages},
     program::{Program, SandboxMemory},
     program_config::ProgramConfig,
+    request_mark::REQUEST_MARKS_VARIABLE,
     reuse::{eviction::IdleSandboxes, policy::SandboxMode},
     settings::Settings,
     shared_state::SharedState,
@@ -253,6 +254,9 @@ impl Runtime {
         let keeps_running = config.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running());
         if keeps_running {
             config.env.insert(KEEP_RUNNING_VARIABLE.to_owned(), "1".to_owned());
+        }
+        if has_lifecycle {
+            config.env.insert(REQUEST_MARKS_VARIABLE.to_owned(), "1".to_owned());
         }
         // With a single sandbox an image saves no start, and making the image would run the program a second time.
         let preloadable = code.preloadable(linker, &linked).filter(|_| !config.is_task && !keeps_running);
