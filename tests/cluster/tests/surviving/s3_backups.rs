@@ -6,7 +6,7 @@ use std::{
     net::{TcpListener, TcpStream},
     os::unix::fs::MetadataExt as _,
     process::{Command, Stdio},
-    sync::mpsc,
+    sync::{Arc, mpsc},
 };
 
 use cluster_tests::{
@@ -18,6 +18,8 @@ use cluster_tests::{
     store,
 };
 use rustix::process::{Pid, Signal, kill_process};
+use rustls::{ServerConfig, pki_types::PrivateKeyDer};
+use tokio_rustls::TlsAcceptor;
 
 const VALUE: &str = "a customer's address";
 const NOT_EXPORTED: &str = "has not been exported";
@@ -133,6 +135,7 @@ async fn failures_are_explained_and_harm_no_earlier_backup() {
     fs::write(node.data().with_file_name("downloaded"), good).expect("written");
     check(&mut operator.command("restore downloaded --key-file key --data-dir second"), 0, "restored");
     check_instance_role(&operator);
+    check_https(&operator).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,6 +207,29 @@ fn check_instance_role(operator: &Operator<'_>) {
         let mut command = operator.save("role");
         command.env("AWS_METADATA_ENDPOINT", format!("http://{metadata}"));
         check(command.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY"), code, text);
+    }
+}
+
+/// `AWS_CA_BUNDLE` makes a private certificate trusted, here that of a TLS proxy to the bucket.
+async fn check_https(operator: &Operator<'_>) {
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).expect("a key");
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("ring supports them").with_no_client_auth();
+    let acceptor = TlsAcceptor::from(Arc::new(builder.with_single_cert(vec![certified.cert.der().clone()], key).expect("its key")));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (endpoint, target) = (format!("https://{}", listener.local_addr().expect("bound")), operator.bucket.address.clone());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (handshake, server) = (acceptor.accept(client), tokio::net::TcpStream::connect(target.clone()));
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut handshake.await?, &mut server.await?).await });
+        }
+    });
+    let bundle = operator.node.write("ca.pem", &certified.cert.pem());
+    for (line, text) in
+        [("save s3://shoal/tls --data-dir data", "saved"), ("restore s3://shoal/tls --key-file key --data-dir tls", "restored")]
+    {
+        check(operator.command(line).env("AWS_ENDPOINT_URL", &endpoint).env("AWS_CA_BUNDLE", &bundle), 0, text);
     }
 }
 

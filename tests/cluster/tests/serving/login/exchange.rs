@@ -18,23 +18,23 @@ use super::{
     issuer::{Issuer, encode, now},
 };
 
-async fn exchange(node: &Node, body: &Value) -> Answer {
+pub async fn exchange(node: &Node, body: &Value) -> Answer {
     let request = Request::post("/v1/login").header("host", "localhost").header("content-type", "application/json");
     raw::send(&node.api, request.body(Full::from(body.to_string())).unwrap()).await.unwrap()
 }
 
-async fn accepted(node: &Node, body: &Value) -> String {
+pub async fn accepted(node: &Node, body: &Value) -> String {
     let answer = exchange(node, body).await;
     assert_eq!(answer.status, 200, "{answer:?}");
     serde_json::from_str::<Value>(&answer.body).unwrap()["token"].as_str().unwrap().to_owned()
 }
 
-async fn check_refused(node: &Node, id_token: &str, reason: &str) {
+pub async fn check_refused(node: &Node, id_token: &str, reason: &str) {
     let answer = exchange(node, &json!({"idToken": id_token})).await;
     assert!(answer.status == 401 && answer.body.contains(reason), "{reason}: {answer:?}");
 }
 
-async fn status(node: &Node, token: &str, path: &str) -> u16 {
+pub async fn status(node: &Node, token: &str, path: &str) -> u16 {
     let request = Request::get(path).header("host", "localhost").header("authorization", format!("Bearer {token}"));
     raw::send(&node.api, request.body(Full::default()).unwrap()).await.unwrap().status
 }

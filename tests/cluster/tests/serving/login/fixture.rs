@@ -40,10 +40,11 @@ impl Remote {
         check(self.command(words).arg("--data-dir").arg(self.node.data()), 0, "")
     }
 
-    /// Revokes the only token.
-    pub fn revoke_token(&self) {
+    /// Revokes the only token, and returns standard error.
+    pub fn revoke_token(&self) -> String {
         let name = self.as_owner("token list -o name");
-        self.as_owner(&format!("token revoke {}", name.trim().trim_start_matches("token/")));
+        let mut command = self.command(&format!("token revoke {}", name.trim().trim_start_matches("token/")));
+        CommandOutput::from(command.arg("--data-dir").arg(self.node.data()).output().unwrap()).expect(0).err
     }
 
     #[track_caller]

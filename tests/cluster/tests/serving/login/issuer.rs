@@ -26,6 +26,8 @@ pub struct Issuer {
     pub is_user_disabled: AtomicBool,
     /// The number of ID tokens so far.
     pub issued: AtomicU64,
+    /// The number of requests for the key set.
+    pub key_fetches: AtomicU64,
     was_polled: AtomicBool,
     key: Mutex<EcdsaKeyPair>,
 }
@@ -39,6 +41,7 @@ impl Issuer {
             is_down: false.into(),
             is_user_disabled: false.into(),
             issued: AtomicU64::new(0),
+            key_fetches: AtomicU64::new(0),
             was_polled: false.into(),
             key: Mutex::new(new_key()),
         });
@@ -93,6 +96,7 @@ impl Issuer {
                 "device_authorization_endpoint": url("/device"), "scopes_supported": ["openid", "groups"],
             }),
             "/keys" => {
+                self.key_fetches.fetch_add(1, SeqCst);
                 let point = self.key.lock().unwrap().public_key().as_ref().to_vec();
                 let (x, y) = (BASE64URL_NOPAD.encode(&point[1..33]), BASE64URL_NOPAD.encode(&point[33..]));
                 json!({"keys": [{"kty": "EC", "crv": "P-256", "x": x, "y": y}]})

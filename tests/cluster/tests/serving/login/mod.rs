@@ -2,6 +2,8 @@
 
 mod exchange;
 mod fixture;
+mod flood;
 mod issuer;
 mod jobs;
 mod people;
+mod rules;

@@ -107,7 +107,7 @@ async fn a_login_is_renewed_or_says_what_to_do() {
 
     issuer.is_down.store(true, SeqCst);
     run("whoami", 0, "staff:ana");
-    remote.revoke_token();
+    assert!(remote.revoke_token().contains("can renew the login"));
     run("whoami", 10, "is unavailable");
     issuer.is_down.store(false, SeqCst);
     run("whoami", 0, "staff:ana");
