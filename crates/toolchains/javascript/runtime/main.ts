@@ -3,6 +3,7 @@ import "./globals.ts";
 import { Exchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
 import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
+import { printForRequest } from "./core/output.ts";
 import { beginPreparation } from "./core/preload.ts";
 import { define, tag } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
@@ -38,7 +39,7 @@ let entry: Record<string, unknown> | undefined;
 
 tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
-Object.assign(console, Console({ write: (text) => host.print(1, text) }, { write: (text) => host.print(2, text) }));
+Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule });
 
 function crash(error: unknown): never {

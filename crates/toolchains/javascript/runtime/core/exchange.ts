@@ -68,6 +68,7 @@ export class Exchange {
     this.#isClosed = true;
     if (error) this.#writer?.abort();
     this.cause.exchange = undefined;
+    this.cause.closedInTurn = loop.turns;
     host.closeExchange(this.#handle);
     release();
     const { onClose } = this;

@@ -11,6 +11,8 @@ export type Pairs = [name: string, value: string][];
 export interface Cause {
   /** Until its response has ended. */
   exchange?: Handle<"exchange">;
+  /** The turn in which its response has ended. */
+  closedInTurn?: number;
   readonly headers: Pairs;
 }
 

@@ -31,6 +31,7 @@ interface Operation {
 export const loop = {
   isJob: false,
   isResting: false,
+  turns: 0,
   /** `reuse.keepRunning`: the node sends wake requests, and the loop does not rest between them. */
   keepsRunning: false,
   /** Set when a socket has read or is closing. */
@@ -149,6 +150,7 @@ export function removeTimer(timer: Timer): void {
 
 /** One entry from the engine. */
 export function turn(scope: Scope | undefined, work: () => void): void {
+  loop.turns++;
   guarded(scope, work);
   drain();
   if (loop.onEmpty && isEmpty()) {

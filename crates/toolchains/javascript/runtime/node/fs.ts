@@ -3,7 +3,8 @@ import path from "node:path";
 import { Readable } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { host } from "../core/host.ts";
-import { withCallback } from "../core/loop.ts";
+import { withCallback, within } from "../core/loop.ts";
+import { printBytes } from "../core/output.ts";
 import { type AnyFunction, type Callback, coded, define, type Failure, refusing, takeCallback } from "../core/support.ts";
 import { asBuffer, encoded, toBytes } from "./buffer.ts";
 import { PROMISIFIED } from "./timers.ts";
@@ -137,7 +138,7 @@ const BY_DESCRIPTOR = {
   },
   write(descriptor: number, data: string | Uint8Array, offset = 0, length = Infinity): number {
     const bytes = typeof data === "string" ? toBytes(data) : data.subarray(offset, offset + length);
-    host.print(descriptor === 1 || descriptor === 2 ? descriptor : readOnly(descriptor), bytes);
+    printBytes(descriptor === 1 || descriptor === 2 ? descriptor : readOnly(descriptor), bytes);
     return bytes.length;
   },
   close: (descriptor: number) => void descriptors.delete(descriptor),
@@ -198,6 +199,9 @@ for (const [name, work] of Object.entries({ ...BY_PATH, ...BY_DESCRIPTOR })) {
   Object.assign(fs, { [name]: withCallback(work), [`${name}Sync`]: work });
   if (name in BY_PATH) fsPromises[name] = async (...values: unknown[]) => (work as AnyFunction)(...values);
 }
+
+// An asynchronous logger, such as pino, writes the line of one request in the callback of another request.
+fs.write = withCallback((...values) => within(undefined, () => (BY_DESCRIPTOR.write as AnyFunction)(...values)));
 
 for (const name of ["realpath", "realpathSync"]) define(fs[name] as AnyFunction, { native: fs[name] });
 

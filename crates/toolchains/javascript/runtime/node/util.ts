@@ -4,6 +4,7 @@ import { Readable, Writable } from "node:stream";
 import base from "node:util";
 import { format, formatWithOptions, inspect, stripVTControlCharacters } from "node-inspect-extracted";
 import { host } from "../core/host.ts";
+import { printBytes } from "../core/output.ts";
 import { type AnyFunction, refusing } from "../core/support.ts";
 import { KeyObject } from "./crypto/keys.ts";
 import { CryptoKey } from "./crypto/web-keys.ts";
@@ -43,7 +44,7 @@ export const util = {
 
 function output(fd: number): Writable {
   const write = (chunk: Buffer, _: string, done: () => void): void => {
-    host.print(fd, chunk);
+    printBytes(fd, chunk);
     done();
   };
   return Object.assign(new Writable({ write }), { fd, _isStdio: true });

@@ -10,6 +10,7 @@ pub(crate) mod native_packages;
 pub(crate) mod parity;
 pub(crate) mod preloading;
 pub(crate) mod python;
-pub(crate) mod services;
+pub(crate) mod request_ids;
+mod services;
 pub(crate) mod spellings;
 pub(crate) mod templates;

@@ -53,7 +53,13 @@ func Read(fd int, buffer []byte) (int, error) {
 	return count, err
 }
 
+// ShoalWriteOutput wraps the writes to the standard streams.
+var ShoalWriteOutput func(write func(int, []byte) (int, error), fd int, bytes []byte) (int, error)
+
 func Write(fd int, bytes []byte) (int, error) {
+	if ShoalWriteOutput != nil && (fd == Stdout || fd == Stderr) {
+		return ShoalWriteOutput(native_Write, fd, bytes)
+	}
 	file := shoalFiles[int32(fd)]
 	if file == nil {
 		return native_Write(fd, bytes)

@@ -64,7 +64,7 @@ func start(first *task) {
 	if initialized != nil {
 		return
 	}
-	initialized = make(chan struct{})
+	initialized, firstID = make(chan struct{}), first.id
 	go func() {
 		*runtime.ShoalCause() = first.id
 		runtime.ShoalInitialize()

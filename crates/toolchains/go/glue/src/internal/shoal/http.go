@@ -73,6 +73,7 @@ func (e *Exchange) Receive() (Request, *Incoming) {
 	_, head.Authority = text(requestGetAuthority)
 	_, head.Target = text(requestGetTarget)
 	head.Headers = takeFields(requestGetHeaders(e.request))
+	e.task.identify(head.Headers)
 	return head, consume(e.request, requestConsumeBody)
 }
 

@@ -28,6 +28,8 @@ type task struct {
 	alarmAt int64
 	isWoken bool
 	isDone  bool
+
+	requestID, traceparent string
 }
 
 var (
