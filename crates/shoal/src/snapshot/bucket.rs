@@ -14,7 +14,7 @@ use transport::ClusterKey;
 
 use super::destination::{self, Piece, SavedSnapshot};
 
-pub(super) const SETTINGS_HELP: &str = "check the bucket, its permissions, AWS_REGION, AWS_ENDPOINT_URL and the credentials";
+pub(super) const SETTINGS_HELP: &str = "check the bucket, its permissions, AWS_REGION, AWS_ENDPOINT_URL, AWS_CA_BUNDLE and the credentials";
 
 pub(super) struct BucketDestination<'a> {
     url: &'a str,
