@@ -189,6 +189,9 @@ pub const TOKEN_NAME_BYTES_MAX: usize = 128;
 /// The body of a login, which anyone can send: an ID token and two short fields.
 pub const LOGIN_BODY_BYTES_MAX: usize = web_token::TOKEN_BYTES_MAX + 1_024;
 
+/// Concurrent logins on one connection. Each holds its ID token while it waits, and HTTP/2 would allow 200 per connection.
+pub const LOGINS_PER_CONNECTION_MAX: usize = 4;
+
 /// Logins that are written concurrently. Further logins wait, so that they cannot fill the write queue.
 pub const LOGIN_WRITES_MAX: usize = 4;
 

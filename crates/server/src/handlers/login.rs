@@ -26,8 +26,8 @@ use crate::{
     context::ServerContext,
     extract::{JsonResponse, parse_json, read_json_body},
     forward::{self, LeaderRoute},
-    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, RETRY_SECRET_BYTES_MIN},
-    listener::request_source::RequestSource,
+    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN},
+    listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
 };
 
 pub(crate) async fn providers(State(context): State<Arc<ServerContext>>) -> JsonResponse<List<LoginProvider>> {
@@ -41,6 +41,10 @@ pub(crate) async fn providers(State(context): State<Arc<ServerContext>>) -> Json
 }
 
 pub(crate) async fn exchange(State(context): State<Arc<ServerContext>>, request: Request) -> Result<Response, ApiError> {
+    if request.extensions().get::<ConnectionOwner>().is_some_and(|owner| owner.pending_requests() > LOGINS_PER_CONNECTION_MAX) {
+        context.metrics.logins_failed.inc();
+        return Err(ApiError::new(Code::E0407, "the connection has too many concurrent requests for a login", "send one login at a time"));
+    }
     let source = request.extensions().get::<RequestSource>().copied().unwrap_or(RequestSource::OtherUser(None));
     let address = match source {
         RequestSource::Server => authentication::authenticate(source, request.headers(), &context.state(), clock::now())?.source_address,

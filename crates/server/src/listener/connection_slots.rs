@@ -57,8 +57,9 @@ impl ConnectionOwner {
         PendingRequest(self.clone())
     }
 
-    fn has_pending_request(&self) -> bool {
-        self.0.pending_requests.load(Ordering::Relaxed) > 0
+    /// The number of requests without response headers.
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.0.pending_requests.load(Ordering::Relaxed)
     }
 }
 
@@ -104,7 +105,7 @@ impl ConnectionSlots {
         let mut held = BTreeMap::<_, usize>::new();
         self.open.iter().for_each(|(_, owner)| *held.entry(owner.0.client.get()).or_default() += 1);
         let weight = |(place, (_, owner)): &(usize, &(AbortHandle, ConnectionOwner))| {
-            (held.get(&owner.0.client.get()).copied(), !owner.has_pending_request(), Reverse(*place))
+            (held.get(&owner.0.client.get()).copied(), owner.pending_requests() == 0, Reverse(*place))
         };
         self.open.iter().enumerate().max_by_key(weight).map(|(place, _)| place)
     }

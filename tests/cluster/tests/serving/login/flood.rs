@@ -1,14 +1,22 @@
 //! A flood of exchanges writes only the accepted logins, shares its requests to the issuer, and locks no operator out.
 
-use std::sync::atomic::Ordering::SeqCst;
+use std::{
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
 
-use cluster_tests::node::Node;
-use futures_util::{StreamExt as _, stream};
+use bytes::Bytes;
+use cluster_tests::{DEADLINE, node::Node, raw};
+use futures_util::{StreamExt as _, future::select_all, stream};
+use http_body_util::StreamBody;
+use hyper::{body::Frame, client::conn::http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
+use transport::{AuthorityPin, Protocol, SystemClock};
 
 use super::{
     exchange::{accepted, exchange, status},
-    fixture::{cluster_manifest, rule},
+    fixture::{Remote, cluster_manifest, rule},
     issuer::Issuer,
 };
 
@@ -48,4 +56,21 @@ async fn a_flood_is_bounded_and_locks_no_operator_out() {
     // Every write has an audit entry.
     let audit = node.run("audit").expect(0).out;
     assert_eq!(audit.lines().filter(|line| line.contains(" token/")).count(), LOGINS_PER_SUBJECT + 3, "{audit}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_holds_only_a_few_logins() {
+    let remote = Remote::start("").await;
+    let authority = remote.ca_digest.parse().unwrap();
+    let pin = AuthorityPin { authority, clock: Arc::new(SystemClock), protocol: Protocol::Http2, connect_max: DEADLINE };
+    let dialed = transport::dial_pinned(remote.url.trim_start_matches("https://"), &pin).await.unwrap();
+    let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(dialed.stream)).await.unwrap();
+    tokio::spawn(connection);
+    let endless = (0..5).map(|_| {
+        let request = http::Request::post(format!("{}/v1/login", remote.url)).header("content-type", "application/json");
+        Box::pin(sender.send_request(request.body(StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>())).unwrap()))
+    });
+    let (first, _, _others) = select_all(endless).await;
+    let answer = raw::read(first.unwrap()).await.unwrap();
+    assert!(answer.status == 503 && answer.body.contains("too many concurrent requests"), "{answer:?}");
 }
