@@ -81,12 +81,16 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     remove_headers(headers, is_hop_by_hop);
 }
 
+/// Whether the gateway sets or checks a request header, so that a client must not be able to pass it by another way.
+pub(crate) fn is_controlled(name: &str) -> bool {
+    let is_framing = matches!(name, "host" | "content-length" | "content-type" | "authorization" | "x-request-id" | "proxy");
+    let is_override = matches!(name, "x-http-method-override" | "x-http-method" | "x-method-override");
+    is_framing || is_override || is_hop_by_hop(name) || is_forwarding(name) || is_proxy_claim(name) || is_internal_header(name)
+}
+
 /// Removes request trailers that a component might treat as headers.
 pub(crate) fn strip_request_trailers(trailers: &mut HeaderMap) {
-    let framing = |name: &str| matches!(name, "host" | "content-length" | "content-type" | "authorization" | "x-request-id" | "proxy");
-    let is_override = |name: &str| matches!(name, "x-http-method-override" | "x-http-method" | "x-method-override");
-    let is_of_proxy = |name: &str| is_hop_by_hop(name) || is_forwarding(name) || is_proxy_claim(name) || is_internal_header(name);
-    remove_headers(trailers, |name| is_of_proxy(name) || framing(name) || is_override(name) || name.contains('_'));
+    remove_headers(trailers, |name| is_controlled(name) || name.contains('_'));
 }
 
 /// Removes response trailers that are hop-by-hop, describe the length, or belong to the gateway.

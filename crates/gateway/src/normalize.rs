@@ -15,6 +15,7 @@ use tower::Service;
 
 use crate::{
     connection::head_scan::HeadFacts,
+    grpc_metadata,
     headers::{is_internal_header, remove_headers},
     host,
     https_redirect::{HTTP_PORT, HTTPS_PORT},
@@ -73,6 +74,7 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     check_lengths(parts)?;
     let host = normalize_host(parts)?;
     let path = check_target(parts)?;
+    grpc_metadata::set_aside(parts);
     drop_ambiguous_names(&mut parts.headers);
     if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
         parts.headers.insert("x-shoal-attempt", (*attempt).into());

@@ -35,6 +35,7 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
+    grpc_metadata,
     headers::{is_internal_header, is_proxy_claim, remove_headers},
     limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
@@ -94,8 +95,11 @@ fn is_only_attempt(routed: &RoutedRequest, permit: &Permit) -> bool {
 
 fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
     let RoutedRequest { mut request, exchange, route, deadline, .. } = routed;
-    if route.rule.is_upstream && !exchange.connection.peer_trusted {
-        remove_headers(request.headers_mut(), is_proxy_claim);
+    if route.rule.is_upstream {
+        grpc_metadata::restore(&mut request);
+        if !exchange.connection.peer_trusted {
+            remove_headers(request.headers_mut(), is_proxy_claim);
+        }
     }
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());

@@ -12,11 +12,13 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use model::{Code, problem::chain, upstream::Protocol};
 use runtime::{EgressStream, TargetError};
+use tokio::{io::AsyncReadExt as _, time::timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     budget::ConnectionPermit,
-    limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, WINDOW_BYTES},
+    headers,
+    limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, IDLE_TIMEOUT, SERVER_CLOSE_TIMEOUT, WINDOW_BYTES},
     socket::Socket,
     upload::Upload,
 };
@@ -110,6 +112,9 @@ impl Connection {
     pub async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, SendError> {
         let (sent, received_bytes) = match &mut self.sender {
             Sender::Http1(sender) => {
+                if headers::asks_to_close(&request) {
+                    self.socket.set_single_use();
+                }
                 self.socket.start_counting();
                 (sender.try_send_request(request).await, self.socket.stop_counting())
             }
@@ -125,6 +130,15 @@ impl Connection {
                 SendError { error: TargetError::new(Code::E0523, message), delivery: Delivery::Received }
             }
         })
+    }
+
+    /// Sends the rest of the upload, and lets the server close a single-use connection first.
+    pub async fn close_after_server(mut self) {
+        if let Sender::Http1(sender) = &mut self.sender {
+            let _ = timeout(IDLE_TIMEOUT, sender.ready()).await;
+        }
+        self.tasks.disarm().cancel();
+        let _ = timeout(SERVER_CLOSE_TIMEOUT, self.socket.read_u8()).await;
     }
 
     /// Leaves the socket to the receiver of a 101 response.

@@ -34,6 +34,13 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
     for name in [EXPECT, PROXY, DIRECTORY_HEADER] {
         headers.remove(name);
     }
+    // The gateway passes such names on as gRPC metadata, but a CGI-style server would read an underscore as a hyphen.
+    if protocol == Protocol::Http1 {
+        let ambiguous: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().contains('_')).cloned().collect();
+        for name in ambiguous {
+            headers.remove(name);
+        }
+    }
     if let Some(host) = headers.get(HOST).cloned() {
         headers.entry(X_FORWARDED_HOST).or_insert(host);
     }
@@ -51,6 +58,15 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     }
+}
+
+/// Asks the server to close the connection after its response.
+pub fn ask_to_close(request: &mut Request<Upload>) {
+    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+}
+
+pub fn asks_to_close(request: &Request<Upload>) -> bool {
+    request.headers().get(CONNECTION).is_some_and(|value| value == "close")
 }
 
 /// Sets the host of `request` to `host`, or without one to the host of `target`.

@@ -23,8 +23,12 @@ pub const IDLE_CONNECTIONS_MAX: usize = 128;
 /// Below the 60 s after which many firewalls and servers drop a connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For a request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
+/// For an HTTP/2 request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
 pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
+
+/// How long a server gets to close a single-use connection first. The side that closes first blocks its port for a minute, which
+/// would limit a node to about 500 requests per second to one server.
+pub const SERVER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Detects a lost server behind a silent stream or WebSocket.
 pub const TCP_KEEPALIVE: Duration = Duration::from_secs(60);

@@ -119,6 +119,11 @@ impl Proxy {
 
     async fn send_with_retries(&self, mut request: Request<Upload>, call: &Call) -> Result<Response<UpstreamBody>, CallError> {
         let is_repeatable = is_read(request.method()) && request.body().is_end_stream();
+        // An HTTP/1.1 server may close a kept connection at any time, and the client cannot tell whether it has read the request.
+        let is_single_use = !is_repeatable && call.protocol == Protocol::Http1 && !call.is_tunnel;
+        if is_single_use {
+            headers::ask_to_close(&mut request);
+        }
         let mut tried = Vec::new();
         let mut sends = 0;
         let mut was_sent = false;
@@ -126,7 +131,8 @@ impl Proxy {
         while let Some(lease) = self.pick(&tried).await {
             let server = &lease.0;
             // A server that has closed one idle connection is probably closing all of them.
-            let idle = if last_error.is_none() && !call.is_tunnel { server.take_idle(is_repeatable) } else { None };
+            let may_reuse = last_error.is_none() && !call.is_tunnel && !is_single_use;
+            let idle = if may_reuse { server.take_idle(is_repeatable) } else { None };
             let is_reused = idle.is_some();
             let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.context.budget.try_acquire().map(ConnectionSlot::New));
             let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(was_sent))) };

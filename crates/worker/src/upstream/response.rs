@@ -51,9 +51,11 @@ impl UpstreamBody {
     }
 
     fn finish(&mut self) {
-        // hyper would send the next request as HTTP/1.0 too, and drop a body of unknown length.
-        if let Some(connection) = self.connection.take().filter(|_| self.version != Version::HTTP_10) {
-            self.lease.0.keep_idle(connection);
+        match self.connection.take() {
+            Some(connection) if connection.socket.is_single_use() => drop(tokio::spawn(connection.close_after_server())),
+            // hyper would send the next request as HTTP/1.0 too, and drop a body of unknown length.
+            Some(connection) if self.version != Version::HTTP_10 => self.lease.0.keep_idle(connection),
+            _ => {}
         }
     }
 

@@ -23,13 +23,15 @@ struct SocketState {
     /// Counts while an HTTP/1 request waits for its response.
     received_bytes: Option<usize>,
     is_http1: bool,
+    /// The server was asked to close the connection after its response.
+    is_single_use: bool,
 }
 
 impl Socket {
     pub fn new(stream: EgressStream, is_http1: bool) -> Self {
         // It fails only on a broken socket, which the first read reports.
         let _ = SockRef::from(stream.tcp()).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE));
-        Self(Arc::new(Mutex::new(SocketState { stream: TokioIo::new(stream), received_bytes: None, is_http1 })))
+        Self(Arc::new(Mutex::new(SocketState { stream: TokioIo::new(stream), received_bytes: None, is_http1, is_single_use: false })))
     }
 
     /// Whether the server has neither closed it nor sent anything. The kernel knows that earlier than hyper.
@@ -46,6 +48,14 @@ impl Socket {
     /// Returns the bytes received since [`Self::start_counting`].
     pub fn stop_counting(&self) -> usize {
         self.lock().received_bytes.take().unwrap_or(0)
+    }
+
+    pub fn set_single_use(&self) {
+        self.lock().is_single_use = true;
+    }
+
+    pub fn is_single_use(&self) -> bool {
+        self.lock().is_single_use
     }
 
     pub fn set_upgraded(&self) {
@@ -106,6 +116,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_shutdown(cx)
+        let mut state = self.lock();
+        if state.is_single_use { Poll::Ready(Ok(())) } else { Pin::new(&mut state.stream).poll_shutdown(cx) }
     }
 }

@@ -136,6 +136,12 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
                 raw::send(&node.http, request.header("host", format!("{name}.localhost")).body("a".into()).unwrap()).await.unwrap();
             let forwarded = format!("x-forwarded-for: 127.0.0.1\nx-forwarded-host: {name}.localhost\nx-forwarded-proto: http");
             assert_eq!(answer.body, format!("POST /\ncontent-length: 1\nhost: {host}\n{forwarded}\nb\"a\""));
+            let metadata = ["user_id", "x_forwarded_for", "x_shoal_caller", "tenant_id", "tenant-id"];
+            let request = metadata.into_iter().fold(Request::post("/"), |request, name| request.header(name, "0"));
+            let request = request.header("host", format!("{name}.localhost")).header("content-type", "application/grpc");
+            let answer = raw::send(&node.http, request.body("a".into()).unwrap()).await.unwrap();
+            let passed: Vec<&str> = answer.body.lines().filter(|line| line.contains('_')).collect();
+            assert_eq!(passed.join(", "), if name == "grpc" { "user_id: 0" } else { "" }, "{name}");
             let answer = send(node, name, "GET /forged").await;
             assert_eq!((answer.status, answer.header("x-shoal-refused"), answer.header("x-large").len()), (200, "", 50_000));
         }
@@ -175,7 +181,9 @@ async fn a_request_is_repeated_only_if_it_is_a_read_that_lost_its_connection() {
             let mut client = start_exchange(node, "one", Version::HTTP_2, "POST /error", ANY).await;
             run(&mut client, &[Write(900_000), Head, ReadAll]).await;
             assert_eq!(client.transcript(), "503 length=4 busy", "an early response");
-            assert_eq!([send(node, "one", "GET /keep").await.status, send(node, "one", "GET /").await.status], [200; 2]);
+            for line in ["GET /keep", "POST /", "GET /"] {
+                assert_eq!(send(node, "one", line).await.status, 200, "{line} beside a kept connection that is about to be closed");
+            }
         }
         let answer = send(node, "slow", "GET /hang").await;
         assert_eq!(summary(&answer), "504 E0524");

@@ -132,7 +132,8 @@ async fn respond(request: Request<Incoming>, state: Arc<State>) -> Result<Respon
         "/file" if head.headers.contains_key("range") => (response.status(206).header("content-range", "bytes 2-4/10"), "234".to_owned()),
         "/file" => (response.header("etag", "\"1\"").header("accept-ranges", "bytes"), "0123456789".to_owned()),
         _ => {
-            let headers = head.headers.iter().filter(|(name, _)| !matches!(name.as_str(), "x-request-id" | "traceparent" | "via"));
+            let headers =
+                head.headers.iter().filter(|(name, _)| !["x-request-id", "traceparent", "via", "connection"].contains(&name.as_str()));
             let mut lines: Vec<_> = headers.map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
             lines.extend(head.uri.authority().map(|authority| format!("host: {authority}")));
             lines.sort();
