@@ -12,7 +12,10 @@ use model::{
     provider::DatabaseUrl,
     reuse::ReuseMode,
 };
-use state::State;
+use state::{
+    State,
+    command::{NodeFacts, UPSTREAM_SCHEMA},
+};
 
 use crate::admission::{
     documents::{ArtifactInspection, ValidatedApp},
@@ -40,6 +43,18 @@ pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
     app.spec.components.iter().find_map(|(name, component)| {
         version_gates::of_component(component).find_map(|(field, gate)| schema_problem(state, name, field, gate))
     })
+}
+
+/// E0414 for a node that wants to join, and whose gateway would break the guarantees of an upstream: it could repeat a PUT, and
+/// supports neither WebSockets nor `auth` there.
+pub fn unsupported_newcomer(state: &State, node: &NodeFacts) -> Option<Problem> {
+    if node.schema >= UPSTREAM_SCHEMA {
+        return None;
+    }
+    let mut revisions = state.apps().flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
+    let revision = revisions.find(|revision| revision.frozen.spec.components.iter().any(|component| component.is_upstream()))?;
+    let message = format!("{} runs shoal {}, which cannot serve the `upstream` of app `{}`", node.name, node.release, revision.app);
+    Some(Problem::new(Code::E0414, message).help(concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on this machine, then join again")))
 }
 
 /// E0414 while a server cannot read Stores and Queues.
@@ -144,12 +159,15 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use state::command::{
-        BOOKING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA, SCHEDULING_SCHEMA,
-        STORE_SCHEMA, UPSTREAM_SCHEMA,
+        BOOKING_SCHEMA, CRON_SCHEMA, Change, Deploy, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
+        SCHEDULING_SCHEMA, STORE_SCHEMA,
     };
 
     use super::*;
-    use crate::admission::links::tests::{app, cluster};
+    use crate::{
+        admission::links::tests::{app, cluster},
+        views::fixture,
+    };
 
     #[test]
     fn refuses_a_provider_beside_an_old_node() {
@@ -162,6 +180,18 @@ mod tests {
         let app = app("shop", "web: {upstream: {targets: ['http://old.example']}}");
         let code = |schema| unsupported_field(&cluster(schema), &app).map(|problem| problem.code);
         assert_eq!([code(UPSTREAM_SCHEMA - 1), code(UPSTREAM_SCHEMA)], [Some(Code::E0414.into()), None]);
+    }
+
+    #[test]
+    fn refuses_an_old_newcomer_only_beside_an_upstream() {
+        let mut state = fixture::founded_with(UPSTREAM_SCHEMA);
+        let is_refused = |state: &State| {
+            [UPSTREAM_SCHEMA - 1, UPSTREAM_SCHEMA].map(|schema| unsupported_newcomer(state, &fixture::worker("two", 3, schema)).is_some())
+        };
+        assert_eq!(is_refused(&state), [false, false]);
+        let deploy = Deploy::of(&app("shop", "web: {upstream: {targets: ['http://old.example']}}")).expect("it needs no digest");
+        fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy)));
+        assert_eq!(is_refused(&state), [true, false]);
     }
 
     #[test]

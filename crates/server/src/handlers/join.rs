@@ -9,7 +9,7 @@ use bootstrap::founding::{
     advertised_address,
     node_facts::{facts, server_addresses},
 };
-use control::membership::joining;
+use control::{admission::compatibility, membership::joining};
 use model::{
     Code,
     id::{InvalidId, TokenId},
@@ -48,6 +48,10 @@ pub(crate) async fn join(
         None => CommandV1::Join(join.clone()),
     });
     reject_before_writing(&context, &command).await?;
+    if let Some(problem) = compatibility::unsupported_newcomer(&context.state(), &join.node) {
+        count_rejected_join(&context, &problem.message);
+        return Err(ApiError::of_problem(problem));
+    }
     if let Some(name) = &request.replaces {
         reject_replacing_live_node(&context, &request.node, name, join.node.keys)?;
     }

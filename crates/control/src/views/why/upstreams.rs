@@ -65,7 +65,7 @@ fn target_steps(
         .collect()
 }
 
-/// A worker that was downgraded, or joined later.
+/// A worker that was downgraded.
 fn older_gateway(view: &StateView, revision: &Revision) -> Option<WhyStep> {
     let node = view.state.node_below(UPSTREAM_SCHEMA)?;
     let (state, effect) = if revision.frozen.has_auth() {
