@@ -1,6 +1,8 @@
 //! `cargo xtask package`: an archive that runs a node on a machine without Rust. Owns the contents of the archive; `deploy/package/install.sh` owns
 //! the installed paths.
 
+#[cfg(test)]
+mod download_tests;
 mod files;
 mod licenses;
 mod manual;

@@ -59,10 +59,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let binary = options.program.build(root)?;
     let version: Value = serde_json::from_str(&process::output(Command::new(&binary).args(["version", "--client", "-o", "json"]))?)?;
     check_origin(root, version["client"]["commit"].as_str()).with_context(|| format!("{} is not of this commit", binary.display()))?;
-    let archives = package::pack(root, &binary)?;
-    let checksums = write_checksums(&archives)?;
+    let [archive, engine_archive] = package::pack(root, &binary)?;
+    let installer = archive.with_file_name("get-shoal.sh");
+    fs::copy(root.join("deploy/download/get-shoal.sh"), &installer).context("copying get-shoal.sh")?;
+    let files = [archive, engine_archive, installer];
+    let checksums = write_checksums(&files)?;
     formats::record(root, VERSION, &binary)?;
-    for file in archives.iter().chain([&checksums]) {
+    for file in files.iter().chain([&checksums]) {
         println!("{}", file.display());
     }
     let changed = git(root, &["status", "--short"])?;

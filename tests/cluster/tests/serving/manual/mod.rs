@@ -65,8 +65,9 @@ const OTHER_PAGES: [(&str, &str); 17] = [
 ];
 
 /// A line with one of these needs other machines, root, a person, or another program. It is left out.
-const LEFT_OUT: [&str; 16] = [
+const LEFT_OUT: [&str; 17] = [
     "cargo ",
+    "get-shoal.sh",
     "sudo ",
     "systemctl ",
     "install -m",
