@@ -379,7 +379,7 @@ pub(crate) const SOCKET_RETAINED_BYTES: usize = 64 << 10;
 /// Pairs of address and name that a program remembers from its lookups.
 pub(crate) const RESOLVED_ADDRESSES_MAX: usize = 1_024;
 
-/// How long an address may be connected to under the name that resolved to it. Clients look names up for each connection.
+/// How long an address may be connected to under the name that resolved to it, before the name is looked up again.
 pub(crate) const RESOLVED_ADDRESS_LIFE: Duration = Duration::from_secs(600);
 
 /// Bytes of keys or values that one call of a key-value interface returns: the host holds them beside the guest's copy.

@@ -126,6 +126,10 @@ impl SandboxLog {
         }
     }
 
+    pub(crate) fn has_start_record(&self) -> bool {
+        self.0.start.get().is_some()
+    }
+
     pub(crate) fn start_record(&self) -> StartRecord {
         self.0.start.get().map(|record| record.lock().unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
     }

@@ -94,6 +94,9 @@ pub const STARTS_MAX: usize = 8;
 /// timeout, a top level that hangs must not keep an old Secret in use.
 pub const PRELOAD_WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// How often a reload asks whether the next attempt of a failed top level is due.
+pub const PRELOAD_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Programs in one report with the reason why they are not preloaded: at most 100 KB. The log has the reasons of the others.
 pub const NOT_PRELOADED_REPORTED_MAX: usize = 250;
 

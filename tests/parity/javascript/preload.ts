@@ -41,6 +41,8 @@ const topLevels: Record<string, () => unknown> = {
     socket.destroy();
   },
   outage: () => fetch(`http://${process.env.CLOSED}/`).catch(() => "default"),
+  limited: async () => (await fetch(`http://${process.env.PEER}/limited`)).text(),
+  cut: async () => (await fetch(`http://${process.env.PEER}/cut`)).text().catch(() => "default"),
   refused: () => tryConnection(Number(process.env.CLOSED?.split(":")[1]), "127.0.0.1"),
   denied: () => tryConnection(Number(process.env.CLOSED?.split(":")[1]), "::1"),
   async fallback() {

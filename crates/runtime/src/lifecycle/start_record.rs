@@ -12,7 +12,7 @@ pub(crate) struct StartRecord {
     pub(crate) has_http_call: bool,
     /// HTTP requests that still wait for a response, or that the guest has cancelled.
     pub(crate) unanswered_http_calls: u64,
-    /// An HTTP request got no response, or a 5xx.
+    /// An HTTP request got no complete response, or a status that asks for a retry.
     pub(crate) has_failed_http_call: bool,
     stdout: VecDeque<String>,
     stderr: VecDeque<String>,

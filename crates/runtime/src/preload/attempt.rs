@@ -16,6 +16,7 @@ use crate::{
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
     handler::HandlerInstance,
+    lifecycle::start_record::StartRecord,
     logs::SandboxLog,
     meter::CpuMeter,
     node_memory::image_charge::ImageCharge,
@@ -50,7 +51,9 @@ pub(super) async fn run(program: Arc<Program>, preload: Arc<Preload>, ordinal: u
         Err(obstacle) => {
             program.metrics.count(&program.metrics.preload_failures);
             preload.fail(obstacle.clone());
-            if let Obstacle::Failed(error @ (SandboxError::Timeout { .. } | SandboxError::CpuTime { .. })) = obstacle {
+            if let Obstacle::Failed(error @ (SandboxError::Timeout { .. } | SandboxError::CpuTime { .. })) = obstacle
+                && !program.has_image()
+            {
                 end.send_replace(Some(error));
             }
         }
@@ -63,16 +66,10 @@ async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32
     log.begin_start_record();
     let (meter, begin) = (program.meter(&log), Instant::now());
     let prepared = program.shared.ending.run_until_cancelled(run_top_level(program, preload, ordinal, &meter)).await;
-    let prepared = prepared.ok_or(SandboxError::Ended { reason: "the node stopped it" })??;
+    let mut prepared = prepared.ok_or(SandboxError::Ended { reason: "the node stopped it" })??;
     let took = begin.elapsed();
-    // The program may have fallen back to a default, which an image or a warm sandbox would keep after the outage.
-    let record = log.start_record();
-    if record.has_failed_http_call || (record.unanswered_http_calls > 0 && prepared.memory.is_ok()) {
-        return Err(Obstacle::FailedCall);
-    }
-    // An open socket may still be connecting, and prevents an image anyway.
-    if let Some(destination) = record.unreachable().filter(|_| !prepared.sandbox.store.data().has_sockets()) {
-        return Err(Obstacle::Unreachable(destination.to_owned()));
+    if let Some(outage) = outage(&log.start_record(), &prepared) {
+        prepared.memory = Err(outage);
     }
     let _turn = if prepared.memory.is_ok() { Some(program.shared.images.build_turn.lock().await) } else { None };
     let (program, preload) = (Arc::clone(program), Arc::clone(preload));
@@ -86,6 +83,16 @@ async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32
         image
     };
     Ok((tokio::task::spawn_blocking(build).await.map_err(|_| Obstacle::BuildFailed)??, took))
+}
+
+/// After an outage the program may have fallen back to a default, which an image or a sandbox that is kept warm would preserve.
+fn outage(record: &StartRecord, prepared: &Prepared) -> Option<Obstacle> {
+    if record.has_failed_http_call || (record.unanswered_http_calls > 0 && prepared.memory.is_ok()) {
+        return Some(Obstacle::FailedCall);
+    }
+    // An open socket may still be connecting, and prevents an image anyway.
+    let destination = record.unreachable().filter(|_| !prepared.sandbox.store.data().has_sockets())?;
+    Some(Obstacle::Unreachable(destination.to_owned()))
 }
 
 async fn run_top_level(program: &Arc<Program>, preload: &Preload, ordinal: u32, meter: &Arc<CpuMeter>) -> Result<Prepared, SandboxError> {

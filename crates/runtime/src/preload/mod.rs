@@ -17,14 +17,31 @@ use crate::{program::Program, reuse::policy::SandboxMode};
 impl Program {
     /// Begins to preload in the instance `ordinal`, if the component asks for it and an attempt is due. Otherwise a request does that.
     /// The future waits for the attempt, which goes on when the future is dropped.
+    ///
+    /// A first attempt waits for a free CPU, unless a request begins it earlier. Otherwise the top levels of all programs would reach
+    /// their timeouts together when a worker restarts.
     pub fn preload(self: &Arc<Self>, ordinal: u32) -> impl Future<Output = ()> + Send + use<> {
-        let attempt = self.running_attempt(ordinal);
-        async move {
-            if let Some(attempt) = attempt {
+        let attempt = |program: Arc<Self>| async move {
+            let turns = &program.shared.images.attempt_turns;
+            let _turn = if program.has_preload_state() { None } else { program.shared.ending.run_until_cancelled(turns.acquire()).await };
+            if !program.shared.ending.is_cancelled()
+                && let Some(attempt) = program.running_attempt(ordinal)
+            {
                 // A failure is in the log.
                 let _ = attempt.ended().await;
             }
+        };
+        let task = self.preload.is_some().then(|| self.shared.tasks.spawn(attempt(Arc::clone(self))));
+        async move {
+            if let Some(task) = task {
+                let _ = task.await;
+            }
         }
+    }
+
+    /// Whether the top level has crashed or reached a limit in the last attempt, so that a plain start would probably fail too.
+    pub fn has_failed_top_level(&self) -> bool {
+        self.preload.as_ref().is_some_and(|preload| preload.has_failed())
     }
 
     /// Why the program is not preloaded although it asks for it, as `REASON; FIX`.

@@ -2,14 +2,17 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use super::state::Preload;
+use crate::background_pool::BackgroundPool;
 
 pub(crate) struct NodeImages {
     programs: Mutex<Vec<Weak<Preload>>>,
     /// Each image is an open file, however small it is.
     pub(super) count_max: usize,
+    /// One permit per CPU, for attempts that no request waits for.
+    pub(super) attempt_turns: Semaphore,
     /// Images are built one at a time, since that work is outside the CPU share of any program.
     pub(super) build_turn: tokio::sync::Mutex<()>,
     /// Notified when the obstacle of any program changes.
@@ -18,7 +21,8 @@ pub(crate) struct NodeImages {
 
 impl NodeImages {
     pub(crate) fn new(count_max: usize) -> Self {
-        Self { programs: Mutex::default(), count_max, build_turn: tokio::sync::Mutex::default(), changed: Arc::default() }
+        let attempt_turns = Semaphore::new(BackgroundPool::threads());
+        Self { programs: Mutex::default(), count_max, attempt_turns, build_turn: tokio::sync::Mutex::default(), changed: Arc::default() }
     }
 
     pub(crate) fn add(&self, preload: &Arc<Preload>) {

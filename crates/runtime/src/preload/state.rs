@@ -79,15 +79,19 @@ struct Kept {
     image: Image,
     made: Instant,
     used: Instant,
+    /// A new sandbox has crashed, so requests prefer to wait for the next image.
+    is_suspect: bool,
 }
 
 impl Origin {
     /// The sandbox trapped or exited. Right after its start the age of the image may be the cause, such as a timer that has expired, and
-    /// every further sandbox would fail too. The next request then makes a new image, at no more cost than a plain start.
+    /// every further sandbox would fail too. The next request then makes a new image, at no more cost than a plain start. The cause may
+    /// also be the request, so the image stays until it is replaced.
     pub(crate) fn crashed(&self) {
         let mut state = self.preload.state();
-        let State { phase: Phase::Ended { retry_at, .. }, kept, .. } = &mut *state else { return };
-        if self.started.elapsed() <= EARLY_CRASH_WITHIN && kept.take_if(|kept| self.started >= kept.made + RETRY_DELAY_MIN).is_some() {
+        let State { phase: Phase::Ended { at, retry_at }, kept: Some(kept), .. } = &mut *state else { return };
+        if self.started.elapsed() <= EARLY_CRASH_WITHIN && self.started >= *at + RETRY_DELAY_MIN && !kept.is_suspect {
+            kept.is_suspect = true;
             self.preload.log.write_host_line("a sandbox failed right after its start, so the top level will run again".to_owned());
             *retry_at = Some(Instant::now());
         }
@@ -128,7 +132,7 @@ impl Preload {
         };
         is_due.then(|| {
             let (end, ended) = watch::channel(None);
-            let can_serve = state.kept.is_some() || (reuses_sandboxes && has_sandboxes);
+            let can_serve = state.kept.as_ref().is_some_and(|kept| !kept.is_suspect) || (reuses_sandboxes && has_sandboxes);
             let attempt = Attempt { holds_requests: !can_serve, ended };
             state.phase = Phase::Running(attempt.clone());
             (attempt, Some(end))
@@ -140,7 +144,7 @@ impl Preload {
         self.log.write_host_line(format!("preloaded: the top level ran in {millis} ms; the image has {mebibytes} MiB"));
         let (mut state, now) = (self.state(), Instant::now());
         state.phase = Phase::Ended { at: now, retry_at: None };
-        state.kept = Some(Kept { image, made: now, used: now });
+        state.kept = Some(Kept { image, made: now, used: now, is_suspect: false });
         state.obstacle = None;
         self.changed.notify_one();
     }
@@ -148,7 +152,8 @@ impl Preload {
     pub(super) fn fail(&self, obstacle: Obstacle) {
         let mut state = self.state();
         state.phase = Phase::Ended { at: Instant::now(), retry_at: None };
-        if state.kept.is_some() {
+        if let Some(kept) = &mut state.kept {
+            kept.is_suspect = false;
             self.log.write_host_line(format!("the image was not replaced: {obstacle}"));
         } else {
             self.fall_back(&mut state, obstacle);
@@ -203,6 +208,10 @@ impl Preload {
 
     pub(super) fn obstacle(&self) -> Option<String> {
         self.state().obstacle.as_ref().map(ToString::to_string)
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.state().obstacle, Some(Obstacle::Failed(_)))
     }
 
     pub(super) fn was_tried(&self) -> bool {

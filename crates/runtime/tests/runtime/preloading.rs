@@ -168,3 +168,33 @@ async fn only_a_new_sandbox_that_crashes_replaces_an_older_image() {
         assert_eq!(top_levels(&bench), expected, "{code}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_keeps_the_image_if_it_cannot_be_replaced() {
+    let bench = TestRuntime::new();
+    let program = bench.program_from_wat(&guest("HANDLE", "unreachable"));
+    program.preload(0).await;
+    bench.runtime.set_memory_capacity(5 * MIB);
+    advance(Duration::from_secs(60)).await;
+    for _ in 0..4 {
+        assert_eq!(fetch(&program, "/").await.unwrap_err().code(), "E0304");
+    }
+    assert!(bench.lines.of(LogSource::Host).iter().any(|line| line.starts_with("the image was not replaced")));
+    assert_eq!((top_levels(&bench), bench.runtime.memory().image_bytes), (2, MIB));
+}
+
+#[tokio::test(start_paused = true)]
+async fn programs_preload_in_turn_unless_a_request_waits() {
+    let bench = TestRuntime::new();
+    let cpus = std::thread::available_parallelism().unwrap().get();
+    let slow = bench.open(&wat::parse_str(guest("PREPARE", "(call $block (call $timer (i64.const 10000000000)))")).unwrap());
+    let programs: Vec<_> = (0..cpus + 2).map(|_| bench.runtime.program(&slow, config()).unwrap()).collect();
+    let attempts: Vec<_> = programs.iter().map(|program| program.preload(0)).collect();
+    tokio::task::yield_now().await;
+    let begun = || programs.iter().filter(|program| program.has_preload_state()).count();
+    assert!(begun() <= cpus);
+    let waiting = programs.last().unwrap();
+    assert!(fetch(waiting, "/").now_or_never().is_none() && waiting.has_preload_state());
+    join_all(attempts).await;
+    assert_eq!(begun(), cpus + 2);
+}

@@ -277,6 +277,14 @@ impl<E: Engine> RunningAgent<E> {
     fn reload_ended(&mut self, key: ProgramKey, result: Result<JobOutput<Arc<ProgramSlot<E>>>, JobError>) {
         let job = Job::Reload(key.clone());
         match result {
+            // The values that made it fail have been corrected meanwhile.
+            Ok(JobOutput::Started(slot))
+                if slot.guest().is_some_and(|guest| guest.has_failed_top_level())
+                    && self.state.program(&key).is_some_and(|assigned| !is_same_program(assigned, slot.assigned()))
+                    && self.agent.programs.contains(&key) =>
+            {
+                self.reload(key);
+            }
             Ok(JobOutput::Started(slot)) if self.agent.programs.contains(&key) => {
                 self.failures.remove(&job);
                 tracing::info!(component = %key.component, revision = %key.revision, "reloaded a program with new values");

@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 
 use crate::{
     assignment::{secrets::SecretValues, state::ProgramKey},
-    limits::{PRELOAD_WAIT_MAX, PROGRAM_SHARDS, REOPEN_FAILED_FOR},
+    limits::{PRELOAD_RECHECK_INTERVAL, PRELOAD_WAIT_MAX, PROGRAM_SHARDS, REOPEN_FAILED_FOR},
     programs::{
         engine::{CheckOutcome, Engine, JobError, RetryPolicy},
         health::HealthProber,
@@ -167,8 +167,17 @@ impl<E: Engine> Programs<E> {
             return;
         };
         let attempt = guest.preload(placement.ordinal);
+        let is_reload = self.contains(&ProgramKey::of(&slot.assigned));
+        let attempts = async {
+            attempt.await;
+            // The old values still work. They must not stay in use for long, because they may have been revoked.
+            while is_reload && guest.has_failed_top_level() {
+                tokio::time::sleep(PRELOAD_RECHECK_INTERVAL).await;
+                guest.preload(placement.ordinal).await;
+            }
+        };
         if is_successor {
-            let _ = tokio::time::timeout(PRELOAD_WAIT_MAX, attempt).await;
+            let _ = tokio::time::timeout(PRELOAD_WAIT_MAX, attempts).await;
         }
     }
 

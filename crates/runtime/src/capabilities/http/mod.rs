@@ -22,6 +22,7 @@ pub(crate) mod target_connector;
 use std::{collections::BTreeMap, sync::Arc};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
+use http_body_util::BodyExt as _;
 use model::{
     egress::{Egress, Verdict},
     id::{AppId, ComponentId, Name, RevisionNumber},
@@ -186,12 +187,23 @@ fn note_failure(
         record.has_http_call = true;
         record.unanswered_http_calls += 1;
     });
-    Box::new(futures_util::FutureExt::inspect(call, move |result| {
-        log.update_start_record(|record| record.unanswered_http_calls -= 1);
-        let is_denied = matches!(result, Err(Error::HttpRequestDenied));
-        if !is_denied && result.as_ref().ok().is_none_or(|(response, _)| response.status().is_server_error()) {
-            log.update_start_record(|record| record.has_failed_http_call = true);
+    Box::new(futures_util::FutureExt::map(call, move |result| {
+        if !log.has_start_record() {
+            return result;
         }
+        let has_failed = match &result {
+            Ok((response, _)) => response.status().is_server_error() || matches!(response.status().as_u16(), 408 | 429),
+            Err(error) => !matches!(error, Error::HttpRequestDenied),
+        };
+        log.update_start_record(|record| {
+            record.unanswered_http_calls -= 1;
+            record.has_failed_http_call |= has_failed;
+        });
+        let note_cut_body = move |error: Error| {
+            log.update_start_record(|record| record.has_failed_http_call = true);
+            error
+        };
+        result.map(|(response, completion)| (response.map(|body| body.map_err(note_cut_body).boxed_unsync()), completion))
     }))
 }
 

@@ -8,6 +8,7 @@ use std::{
     time::Instant,
 };
 
+use futures_util::FutureExt as _;
 use model::egress::Scheme;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::AbortOnDropHandle;
@@ -27,6 +28,7 @@ pub(crate) struct TcpEgress {
     resolved: Mutex<VecDeque<Resolved>>,
 }
 
+#[derive(Clone)]
 struct Resolved {
     address: IpAddr,
     name: String,
@@ -133,18 +135,17 @@ impl TcpEgress {
         log: SandboxLog,
     ) -> impl Future<Output = bool> + Send + Sync + use<> {
         let ip = address.ip().to_canonical();
-        let mut hosts: Vec<String> = {
+        let names: Vec<Resolved> = {
             let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
-            let current = resolved.iter().rev().filter(|known| known.address == ip && known.at.elapsed() < limits::RESOLVED_ADDRESS_LIFE);
-            current.map(|known| known.name.clone()).collect()
+            resolved.iter().rev().filter(|known| known.address == ip).cloned().collect()
         };
-        hosts.push(ip.to_string());
         let server = self.server_name(address);
         let egress = Arc::clone(&self.egress);
         egress.count_call();
         let check = AbortOnDropHandle::new(self.egress.connector().executor().spawn(async move {
             let mut first_refusal = None;
-            for host in hosts {
+            let resolve = |name| egress.connector().resolve(name).map(|found| found.ok()?.ok());
+            for host in current_names(names, Instant::now(), resolve).await.into_iter().chain([ip.to_string()]) {
                 let destination = Destination { scheme: Scheme::Tcp, host, port: address.port() };
                 let Err(error) = egress.connector().check_address(&destination, ip).await else {
                     log.update_start_record(|record| record.attempted(server));
@@ -161,6 +162,21 @@ impl TcpEgress {
         }));
         async move { check.await.unwrap_or(false) }
     }
+}
+
+/// The names that still stand for their address. Only if all lookups have expired are they repeated: a program may look a name up once,
+/// at its top level, and connect to the address much later.
+async fn current_names<F>(names: Vec<Resolved>, now: Instant, resolve: impl Fn(String) -> F) -> Vec<String>
+where
+    F: Future<Output = Option<Vec<IpAddr>>>,
+{
+    let (mut current, expired): (Vec<_>, Vec<_>) = names.into_iter().partition(|known| now - known.at < limits::RESOLVED_ADDRESS_LIFE);
+    for known in expired {
+        if current.is_empty() && resolve(known.name.clone()).await.iter().flatten().any(|found| found.to_canonical() == known.address) {
+            current.push(known);
+        }
+    }
+    current.into_iter().map(|known| known.name).collect()
 }
 
 /// `name` as DNS and the rules have it: in lower case, and with Unicode labels in their ASCII form (IDNA).
@@ -186,6 +202,18 @@ fn lookup_error(error: &ConnectError) -> LookupError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_expired_name_counts_only_if_it_still_has_the_address() {
+        let (address, other, at) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]), Instant::now());
+        let later = at + limits::RESOLVED_ADDRESS_LIFE;
+        for (now, answer, expected) in
+            [(at, None, 1), (later, Some(vec![other, address]), 1), (later, Some(vec![other]), 0), (later, None, 0)]
+        {
+            let names = vec![Resolved { address, name: "db".to_owned(), at }];
+            assert_eq!(current_names(names, now, |_| std::future::ready(answer.clone())).await.len(), expected, "{answer:?}");
+        }
+    }
 
     #[test]
     fn converts_names_to_ascii() {

@@ -125,17 +125,26 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
     assert_eq!(layouts.len(), 8, "{runs:?}");
 }
 
-/// Answers every GET with `ok`. Returns its address.
+/// Answers a GET with `ok`, except for `/limited` and `/cut`. Returns its address.
 async fn start_peer() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut lines = BufReader::new(stream).lines();
+                const OK: &str = "200 OK\r\ncontent-length: 2";
+                let (mut lines, mut head) = (BufReader::new(stream).lines(), OK);
                 while let Ok(Some(line)) = lines.next_line().await {
-                    if line.is_empty() {
-                        let _ = lines.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
+                    match line.split(' ').nth(1) {
+                        Some("/limited") => head = "429 Too Many Requests\r\ncontent-length: 2",
+                        Some("/cut") => head = "200 OK\r\ncontent-length: 3",
+                        _ if line.is_empty() => {
+                            let _ = lines.get_mut().write_all(format!("HTTP/1.1 {head}\r\n\r\nok").as_bytes()).await;
+                            if head != OK {
+                                return;
+                            }
+                        }
+                        _ => {}
                     }
                 }
             });
@@ -165,6 +174,8 @@ async fn check_preloading(node: &Node, project: &Path) {
         ("network", None),
         ("refresh", Some("uses the network and leaves a timer (preload.ts:".to_owned())),
         ("outage", Some("made an HTTP request that failed".to_owned())),
+        ("limited", Some("made an HTTP request that failed".to_owned())),
+        ("cut", Some("made an HTTP request that failed".to_owned())),
         ("nanoid", Some("draws secure random bytes (node_modules/nanoid/index.js:".to_owned())),
         ("key", Some("draws secure random bytes (preload.ts:".to_owned())),
         ("connection", Some(format!("keeps a connection to {peer} (preload.ts:"))),

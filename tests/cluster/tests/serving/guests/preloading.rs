@@ -35,7 +35,8 @@ async fn an_image_outlasts_idle_time_but_not_its_secret_and_why_explains_a_plain
     let status = || async { raw::get(&node.http, "fast.localhost", "/").await.expect("an answer").status };
     let labels = r#"{namespace="default",app="fast",component="web"}"#;
     set_secret(&node, "xqzjvkw");
-    deploy(&node, "fast", GUEST);
+    let fails_with_one_letter = "(if (i32.eq (i32.load (global.get $next-status)) (i32.const 211)) (then unreachable))";
+    deploy(&node, "fast", &GUEST.replace("(;PREPARE;)", fails_with_one_letter));
     node.until_says("logs fast", "preloaded: the top level ran in").await;
     deploy(&node, "slow", &GUEST.replace("(;PREPARE;)", "(return (global.get $declined))"));
     deploy(&node, "plain", &GUEST.replace(r#"(export "shoal-preload")"#, ""));
@@ -60,4 +61,8 @@ async fn an_image_outlasts_idle_time_but_not_its_secret_and_why_explains_a_plain
     let why = node.until_says("why slow", "is not preloaded: it has its reasons").await.expect(0).out;
     assert!(why.contains("ask them"), "{why}");
     assert!(!node.run("why fast").expect(0).out.contains("preload"));
+
+    set_secret(&node, "x");
+    until_metric(&node, &format!("shoal_component_preload_failures_total{labels} 2")).await;
+    assert_eq!(status().await, 213, "the old program serves while the top level of the new program is retried");
 }
