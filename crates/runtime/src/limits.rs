@@ -268,6 +268,9 @@ pub(crate) const AFTER_RESPONSE: Duration = Duration::from_secs(30);
 /// Time between two sandboxes that a waiting request ends. One needs less than that to give back its memory.
 pub(crate) const DISPLACE_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How long a sandbox must have lingered before a waiting request ends it. Every guest needs a moment to return after its response.
+pub(crate) const LINGER_MIN: Duration = Duration::from_millis(250);
+
 /// Slots per guest that may work after its response, for one program. Such guests have no request, so they must leave
 /// slots to others. 1,000 slots allow 125 of them, more than the default of 100 concurrent requests.
 pub(crate) const SLOTS_PER_PERMIT_AFTER_RESPONSE: u32 = 8;
@@ -397,6 +400,9 @@ pub(crate) const START_CPU_NANOS_MAX: u64 = 3_000_000_000;
 
 /// Multiple of the fastest start of a program beyond which a new sandbox is taken to compute for its request.
 pub(crate) const START_CPU_VARIATION: u64 = 3;
+
+/// Multiple of the shortest start of a program beyond which a new sandbox is taken to wait for its request.
+pub(crate) const START_TIME_VARIATION: u32 = 3;
 
 /// A start is delayed by this fraction of its own CPU time for a guest that may be about to finish.
 pub(crate) const START_DELAY_DIVISOR: u64 = 4;

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::limits;
 
@@ -19,6 +19,7 @@ pub(crate) struct LingeringSandboxes(Mutex<VecDeque<Lingering>>);
 
 struct Lingering {
     ordinal: u32,
+    since: Instant,
     displace: oneshot::Sender<()>,
 }
 
@@ -48,7 +49,7 @@ impl LingeringSandboxes {
         let (displace, displaced) = oneshot::channel();
         let mut all = self.all();
         all.retain(|other| !other.displace.is_closed());
-        push(&mut all, Lingering { ordinal, displace });
+        push(&mut all, Lingering { ordinal, since: Instant::now(), displace });
         displaced
     }
 
@@ -59,16 +60,17 @@ impl LingeringSandboxes {
         loop {
             match tokio::time::timeout(pause, &mut wait).await {
                 Ok(outcome) => return outcome,
-                Err(_) if is_waiting() => self.displace_first(wanted.ordinal),
+                Err(_) if is_waiting() => self.displace_first(wanted.ordinal, limits::LINGER_MIN.min(wanted.wait_max / 2)),
                 Err(_) => return wait.await,
             }
             pause = limits::DISPLACE_INTERVAL;
         }
     }
 
-    fn displace_first(&self, ordinal: u32) {
+    fn displace_first(&self, ordinal: u32, age_min: Duration) {
         let mut all = self.all();
-        let first = all.iter().position(|other| other.ordinal == ordinal && !other.displace.is_closed());
+        let first =
+            all.iter().position(|other| other.ordinal == ordinal && other.since.elapsed() >= age_min && !other.displace.is_closed());
         let first = first.and_then(|index| all.remove(index));
         drop(all);
         if let Some(first) = first {
@@ -80,5 +82,21 @@ impl LingeringSandboxes {
     fn all(&self) -> MutexGuard<'_, VecDeque<Lingering>> {
         // Each change is atomic under the lock, so the list is consistent after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guest_that_has_just_responded_is_not_displaced() {
+        let wanted = PlaceWanted { ordinal: 0, wait_max: Duration::from_secs(10), waited: Duration::from_secs(6) };
+        for (wait, is_displaced) in [(limits::LINGER_MIN / 2, false), (limits::LINGER_MIN * 2, true)] {
+            let sandboxes = LingeringSandboxes::default();
+            let mut displaced = sandboxes.add(0);
+            sandboxes.displace_during(wanted, || true, tokio::time::sleep(wait)).await;
+            assert_eq!(displaced.try_recv().is_ok(), is_displaced);
+        }
     }
 }

@@ -38,6 +38,11 @@ impl Program {
         self.lifecycle.is_some()
     }
 
+    /// Whether the first request of a sandbox runs the top level of a program, which may take seconds and may wait for other servers.
+    pub(crate) fn starts_slowly(&self) -> bool {
+        self.lifecycle.is_some() && !self.has_image()
+    }
+
     /// Runs the program in the instance `ordinal` until it is ready for requests. Call it before the program has clients.
     pub async fn check_start(self: &Arc<Self>, ordinal: u32) -> Result<(), Box<StartFailure>> {
         let Some(lifecycle) = &self.lifecycle else { return Ok(()) };

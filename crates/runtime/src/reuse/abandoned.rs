@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
@@ -27,8 +28,8 @@ pub(crate) struct Continuation {
     pub(super) pool: Arc<SandboxPool>,
     /// When the request times out, unless its response has started.
     pub(super) deadline: Instant,
-    /// It is the first request of its sandbox.
-    pub(super) is_start: bool,
+    /// When its sandbox was created, if it is the first request of that sandbox.
+    pub(super) started: Option<Instant>,
     /// Set when the client leaves; none without a request body.
     pub(super) has_left: Option<Arc<AtomicBool>>,
 }
@@ -61,9 +62,12 @@ impl Continuation {
         if let Some(has_left) = &self.has_left {
             has_left.store(true, SeqCst);
         }
-        let latest = Instant::now() + limits::ABANDONED_TIME_MAX;
-        let deadline = if matches!(unread, Unread::Head(_)) { self.deadline.min(latest) } else { latest };
-        let displaced = program.lingering.add_first(self.pool.ordinal);
+        // The only sandbox of a program that keeps running has all its state, so a disconnect must not end it.
+        let keeps_running = program.keeps_running();
+        let is_valuable = keeps_running || (self.started.is_some() && program.starts_slowly());
+        let latest = Instant::now() + if is_valuable { program.timeout } else { limits::ABANDONED_TIME_MAX };
+        let deadline = if matches!(unread, Unread::Head(_)) && !keeps_running { self.deadline.min(latest) } else { latest };
+        let displaced = OptionFuture::from((!keeps_running).then(|| program.lingering.add_first(self.pool.ordinal)));
         let lingering = program.metrics.begin_lingering();
         program.metrics.count(&program.metrics.abandoned);
         let tasks = &program.shared.tasks;
@@ -74,8 +78,8 @@ impl Continuation {
                 // A program that ends keeps no sandbox.
                 () = program.shared.ending.cancelled() => None,
                 () = tokio::time::sleep_until(deadline) => Some(TOO_SLOW),
-                _ = displaced => Some(IN_THE_WAY),
-                () = unread.discard() => Some(TOO_LARGE),
+                Some(_) = displaced => Some(IN_THE_WAY),
+                () = unread.dispose(keeps_running) => Some(TOO_LARGE),
                 failure = self.run(&program, &mut guest) => failure,
             };
             if let Some(failure) = failure {
@@ -92,16 +96,18 @@ impl Continuation {
     /// cost. A start may finish, because the next sandbox would have to repeat it.
     async fn run(&self, program: &Program, guest: &mut GuestTask) -> Option<&'static str> {
         let gate = &program.reuse.gate;
-        let yields_at = Instant::now() + Duration::from_nanos(gate.start_nanos()).min(limits::ABANDONED_BLOCKING_MAX);
+        let start_time = if program.starts_slowly() { gate.plain_start_time() } else { Duration::ZERO };
+        let yields_at = Instant::now() + Duration::from_nanos(gate.start_nanos()).max(start_time).min(limits::ABANDONED_BLOCKING_MAX);
         loop {
             let before = guest.meter().total_nanos();
             // A failure of the guest is already logged.
             tokio::time::timeout(limits::ABANDONED_CHECK_INTERVAL, &mut *guest).await.err()?;
             let total = guest.meter().total_nanos();
             let computes = Duration::from_nanos(total - before) >= limits::ABANDONED_IDLE_CPU;
-            let is_starting = self.is_start && computes && total < gate.start_nanos_max();
+            let may_wait = |started: Instant| started.elapsed() / limits::START_TIME_VARIATION < start_time;
+            let is_starting = self.started.is_some_and(|started| may_wait(started) || (computes && total < gate.start_nanos_max()));
             let is_wanted = self.pool.permits.available_permits() == 0 && program.metrics.waiting() > 0;
-            if is_wanted && !is_starting && Instant::now() >= yields_at {
+            if is_wanted && !is_starting && !program.keeps_running() && Instant::now() >= yields_at {
                 return Some(IN_THE_WAY);
             }
         }
@@ -109,8 +115,9 @@ impl Continuation {
 }
 
 impl Unread {
-    /// Reads and discards the response. Returns only if it is too large.
-    async fn discard(&mut self) {
+    /// Reads and discards the response. Returns only if it is too large, unless it `closes` a long response: the guest's
+    /// next write then fails, so that the guest can return.
+    async fn dispose(&mut self, closes: bool) {
         if let Self::Head(answer) = self
             && !answer.is_terminated()
             && let Ok(Ok(response)) = answer.await
@@ -118,18 +125,28 @@ impl Unread {
             *self = Self::Body(response.into_body());
         }
         if let Self::Body(body) = self {
-            let mut bytes = 0;
-            while let Some(Ok(frame)) = body.frame().await {
-                bytes += frame.data_ref().map_or(0, Bytes::len);
-                if bytes > limits::ABANDONED_BYTES_MAX {
-                    return;
-                }
+            if closes {
+                let _ = tokio::time::timeout(limits::ABANDONED_BLOCKING_MAX, discard(body)).await;
+            } else if !discard(body).await {
+                return;
             }
             // With a `content-length`, a guest of WASI 0.3 learns only by the drop that its response was sent.
             *body = WasiBody::default();
         }
         pending().await
     }
+}
+
+/// Returns whether `body` has ended within the size limit.
+async fn discard(body: &mut WasiBody) -> bool {
+    let mut bytes = 0;
+    while let Some(Ok(frame)) = body.frame().await {
+        bytes += frame.data_ref().map_or(0, Bytes::len);
+        if bytes > limits::ABANDONED_BYTES_MAX {
+            return false;
+        }
+    }
+    true
 }
 
 impl<B: Body> Upload<B> {

@@ -40,10 +40,14 @@ pub(super) async fn handle(
     }
     let wanted = program.place_wanted(params.ordinal, params.limit, params.waited);
     let wait = wait_for_sandbox(&program, &pool, &waiter, params.limit, params.waited, &mut answered);
-    let waited = match program.lingering.displace_during(wanted, || waiter.is_waiting(), wait).await? {
+    let mut waited = match program.lingering.displace_during(wanted, || waiter.is_waiting(), wait).await? {
         WaitOutcome::Answered(answer) => Ok(answer),
-        WaitOutcome::Taken { left } => tokio::time::timeout(left, answered).await,
+        WaitOutcome::Taken { left } => tokio::time::timeout(left, &mut answered).await,
     };
+    // The timeout of a health check would end every start.
+    if waited.is_err() && params.is_check && waiter.is_in_starting_sandbox() && program.starts_slowly() {
+        waited = tokio::time::timeout(program.timeout.saturating_sub(params.limit), &mut answered).await;
+    }
     match waited {
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),
         Ok(Ok(answer)) => Err(program.invalid_response_error(Some(answer), &response_context.log())),

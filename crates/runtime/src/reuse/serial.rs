@@ -1,7 +1,7 @@
 //! Reuses sandboxes serially: a request takes an idle sandbox, runs it like a fresh one, and returns it to the pool.
 //!
 //! A sandbox is kept only if its guest returns after a finished response. Any other may hold half a request, such as an
-//! open transaction.
+//! open transaction. With `reuse.keepRunning` it is enough that the guest returns, as the program would otherwise lose its state.
 
 use std::{
     error::Error,
@@ -216,6 +216,9 @@ impl ActiveSandbox {
     {
         self.sandbox.permit = Some(permit);
         let RequestParams { request_id, scheme, ordinal, limit, is_check, trace, .. } = params;
+        // The timeout of a health check would end every start.
+        let is_starting_check = is_check && self.instance.is_none() && program.starts_slowly();
+        let (limit, left) = if is_starting_check { (program.timeout, program.timeout) } else { (limit, left) };
         let mut response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id));
         let request = Upload::wrap(request);
         // A failed health check must end its sandbox, and a request that may not wait could not displace this request.
@@ -225,7 +228,7 @@ impl ActiveSandbox {
                 pool: Arc::clone(&pool),
                 deadline: Instant::now() + left,
                 has_left,
-                is_start: self.instance.is_none(),
+                started: self.instance.is_none().then_some(self.born),
             }));
         }
         self.log.set_request(Some(request_id), trace.as_ref());
@@ -281,7 +284,7 @@ impl ActiveSandbox {
             let result = Err(self.sandbox.failure(&error));
             return GuestExit { result, sandbox: Some(self.sandbox), on_exit: None };
         }
-        if !self.sandbox.store.data().response.is_finished() {
+        if !self.sandbox.store.data().response.is_finished() && !program.keeps_running() {
             return GuestExit { result: Ok(()), sandbox: Some(self.sandbox), on_exit: None };
         }
         let rest = self.into_warm(&pool);

@@ -292,6 +292,7 @@ impl DriverRun {
     async fn start_sandbox(&self) -> Result<WarmSandbox, SandboxError> {
         let program = &self.program;
         let log = self.shared_sandbox.meter.log().clone();
+        self.shared_sandbox.set_starting(true);
         // Queued requests wait while the sandbox waits for memory.
         self.shared_sandbox.set_blocked(true);
         let (reservation, _) =
@@ -397,6 +398,7 @@ impl DriverRun {
         self.received_request.store(true, Relaxed);
         Ok(Some(async move {
             let read = call.finish(service, accessor).await?;
+            self.shared_sandbox.set_starting(false);
             if let Some(claim) = &self.claim {
                 claim.record_response(self.shared_sandbox.meter.total_nanos());
             }
@@ -432,7 +434,7 @@ struct GuestDriver {
     idle_cpu: IdleCpuBudget,
     /// Time limit for work without clients.
     abandon_timer: Option<Pin<Box<Sleep>>>,
-    /// Set while it has no client and takes no further request.
+    /// Set while it has no client, and is closed or full of abandoned requests.
     displaced: Option<Displaced>,
     /// The run returned by itself and has reported any failure.
     finished: bool,
@@ -489,10 +491,14 @@ impl GuestDriver {
     fn poll_abandoned(&mut self, context: &mut Context<'_>) -> Poll<GuestExit> {
         let DriverRun { program, pool, shared_sandbox, .. } = &*self.driver_run;
         if shared_sandbox.has_waiters() {
-            self.abandon_timer = None;
+            (self.abandon_timer, self.displaced) = (None, None);
             return Poll::Pending;
         }
-        if shared_sandbox.is_closed()
+        let is_full = shared_sandbox.free_capacity(&pool.policy) == 0 && !program.keeps_running();
+        if !is_full && !shared_sandbox.is_closed() {
+            self.displaced = None;
+        }
+        if (is_full || shared_sandbox.is_closed())
             && Pin::new(self.displaced.get_or_insert_with(|| program.lingering.add(pool.ordinal))).poll(context).is_ready()
         {
             program.report_displaced(shared_sandbox.meter.log());

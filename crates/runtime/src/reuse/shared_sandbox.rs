@@ -46,6 +46,8 @@ pub(super) struct SharedSandbox {
     awaits_cpu: AtomicBool,
     /// It was started and its driver has polled the queue.
     started: AtomicBool,
+    /// It is new, and has not responded to any request yet.
+    is_starting: AtomicBool,
     /// Guest tasks and their requests.
     tasks: Mutex<Vec<(GuestTaskId, Arc<PendingRequest>)>>,
 }
@@ -85,6 +87,7 @@ impl SharedSandbox {
             blocked: AtomicBool::new(false),
             awaits_cpu: AtomicBool::new(false),
             started: AtomicBool::new(false),
+            is_starting: AtomicBool::new(false),
             tasks: Mutex::default(),
         })
     }
@@ -175,6 +178,10 @@ impl SharedSandbox {
 
     pub(super) fn has_started(&self) -> bool {
         self.started.load(SeqCst)
+    }
+
+    pub(super) fn set_starting(&self, is_starting: bool) {
+        self.is_starting.store(is_starting, SeqCst);
     }
 
     pub(super) fn set_computing(&self, computing: bool) {
@@ -273,6 +280,11 @@ impl ResponseWaiter {
     /// Whether the request is still queued.
     pub(super) fn is_waiting(&self) -> bool {
         self.0.is_waiting()
+    }
+
+    /// Whether the request is in a sandbox that has not responded to any request yet.
+    pub(super) fn is_in_starting_sandbox(&self) -> bool {
+        matches!(&*self.0.state(), RequestState::Assigned(sandbox) if sandbox.is_starting.load(SeqCst))
     }
 
     /// Counts the request as waiting for as long as it is queued.

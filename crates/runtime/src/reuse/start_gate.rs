@@ -28,6 +28,8 @@ pub(super) struct StartGate {
     guests: Mutex<Vec<Arc<Activity>>>,
     /// The least CPU time that a sandbox has needed until its first response, without an image and with an image.
     start_nanos: [AtomicU64; 2],
+    /// The least elapsed time until the first response of a sandbox without an image; `u64::MAX` before there is one.
+    plain_start_millis: AtomicU64,
     has_image: AtomicBool,
     /// Held by the first waiter.
     front: Semaphore,
@@ -40,6 +42,7 @@ pub(super) struct CpuClaim {
     activity: Arc<Activity>,
     is_start: bool,
     has_image: bool,
+    begun: Instant,
 }
 
 /// The waker of a guest. A guest that is not woken during its turn waits.
@@ -65,6 +68,7 @@ impl StartGate {
             cpus,
             guests: Mutex::default(),
             start_nanos,
+            plain_start_millis: AtomicU64::new(u64::MAX),
             has_image: AtomicBool::new(false),
             front: Semaphore::new(1),
             changed: Notify::new(),
@@ -79,6 +83,11 @@ impl StartGate {
     /// The expected CPU time of the next start.
     pub(super) fn start_nanos(&self) -> u64 {
         self.start_nanos[usize::from(self.has_image.load(Relaxed))].load(Relaxed)
+    }
+
+    /// How long a start without an image takes, including its waits. Practically endless until a start has finished.
+    pub(super) fn plain_start_time(&self) -> Duration {
+        Duration::from_millis(self.plain_start_millis.load(Relaxed))
     }
 
     /// The CPU time beyond which a new sandbox is not starting any more.
@@ -150,7 +159,7 @@ impl StartGate {
             task: Waker::noop().clone(),
         })));
         self.guests().push(Arc::clone(&activity));
-        Some(CpuClaim { gate: Arc::clone(self), activity, is_start, has_image: self.has_image.load(Relaxed) })
+        Some(CpuClaim { gate: Arc::clone(self), activity, is_start, has_image: self.has_image.load(Relaxed), begun: Instant::now() })
     }
 
     fn starts_quickly(&self) -> bool {
@@ -199,6 +208,9 @@ impl CpuClaim {
         }
         if self.is_start {
             self.gate.start_nanos[usize::from(self.has_image)].fetch_min(cpu_nanos, Relaxed);
+        }
+        if self.is_start && !self.has_image {
+            self.gate.plain_start_millis.fetch_min(self.begun.elapsed().as_millis() as u64, Relaxed);
         }
         state.expires_at = state.expires_at.min(Instant::now() + grace(self.gate.start_nanos()));
     }

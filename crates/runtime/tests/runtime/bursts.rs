@@ -160,6 +160,13 @@ async fn abandoned_long_polls_make_way_for_a_waiting_request() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_concurrent_sandbox_that_is_full_of_abandoned_requests_makes_way() {
+    let service = Service::new("keeper", ReuseMode::Concurrent, 1);
+    service.give_up("/sleep?ms=20000").await;
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_abandoned_request_ends_at_its_timeout_and_with_its_program() {
     let service = Service::new("keeper", ReuseMode::Serial, 1);
     let context = RequestContext { timeout: Some(Duration::from_secs(1)), ..request_context("request-1") };
