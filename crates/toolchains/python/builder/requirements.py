@@ -1,6 +1,8 @@
 """Finds out which packages a project asks for, and in which versions."""
 
+import glob
 import json
+import os
 import re
 import sys
 from collections import Counter
@@ -51,8 +53,11 @@ class Requirements:
 
 
 def of(project: Path, entry_directory: Path) -> Requirements:
-    for directory in (project, project / entry_directory):
-        lock = next((directory / name for name in LOCK_FILES if (directory / name).is_file()), None)
+    below = [project / path for path in (entry_directory, *entry_directory.parents) if path.parts]
+    # The root of a workspace does not list the dependencies of its members.
+    members = [directory for directory in below if workspace_of(directory) == project.resolve()]
+    for directory in (*members, project, *below):
+        lock = lock_of(directory)
         description = directory / "pyproject.toml"
         has_dependencies = description.is_file() and re.search("dependencies", text_of(description))
         if (directory / "requirements.txt").is_file() and not (lock and has_dependencies):
@@ -67,6 +72,28 @@ def of(project: Path, entry_directory: Path) -> Requirements:
         if file.suffix == ".txt" or "install_requires" in text_of(file):
             return of_list(file)
     return Requirements()
+
+
+def lock_of(directory: Path) -> Path | None:
+    """uv ignores a lock file in a member of a workspace."""
+    workspace = workspace_of(directory)
+    candidates = [*([workspace / "uv.lock"] if workspace else []), *(directory / name for name in LOCK_FILES)]
+    return next(filter(Path.is_file, candidates), None)
+
+
+def workspace_of(directory: Path) -> Path | None:
+    """The root of the uv workspace that has `directory` as a member. Like uv, this reads only the nearest pyproject.toml above it."""
+    member = directory.resolve()
+    root = next((parent for parent in member.parents if (parent / "pyproject.toml").is_file()), None)
+    if not root or not (member / "pyproject.toml").is_file():
+        return None
+    workspace = read_toml(root / "pyproject.toml").get("tool", {}).get("uv", {}).get("workspace", {})
+
+    def is_in(key: str) -> bool:
+        patterns = (os.path.join(glob.escape(str(root)), pattern) for pattern in workspace.get(key, []))
+        return any(Path(path).resolve() == member for pattern in patterns for path in glob.glob(pattern, recursive=True))
+
+    return root if is_in("members") and not is_in("exclude") else None
 
 
 def release_of(name: str, version: str) -> str:
@@ -116,7 +143,7 @@ def read_toml(file: Path) -> dict[str, Any]:
     try:
         content: dict[str, Any] = tomllib.loads(text_of(file))
     except tomllib.TOMLDecodeError as error:
-        raise BuildError(f"{file.name} cannot be read: {error}") from None
+        raise BuildError(f"{os.path.relpath(file)} cannot be read: {error}") from None
     return content
 
 

@@ -61,6 +61,24 @@ class Lists(unittest.TestCase):
             self.assertIn(b"Version: 1.2", requirements.own_metadata(top)["my_shop-1.2.dist-info/METADATA"])
 
 
+class Workspaces(unittest.TestCase):
+    def test_a_member_gets_the_lock_file_of_its_workspace(self) -> None:
+        root = '[project]\ndependencies = []\n[tool.uv.workspace]\nmembers = ["apps/*"]\nexclude = ["apps/old"]'
+        files = {f"{name}/pyproject.toml": DESCRIPTION for name in ("apps/api", "apps/old", "tools")}
+        files |= {"pyproject.toml": root, "uv.lock": LOCKED + 'sdist = {hash = "sha256:a"}', "apps/api/requirements.txt": "six"}
+        files |= {f"apps/{name}/uv.lock": LOCKED.replace("1.16", "1.10") for name in ("api", "old")}
+        for project, entry_directory, described_in, pins in [
+            ("apps/api", ".", "apps/api", ["six==1.16.0"]),
+            (".", "apps/api/src/shop", "apps/api", ["six==1.16.0"]),
+            ("apps/old", ".", "apps/old", ["six==1.10.0"]),
+            ("tools", ".", "tools", []),
+        ]:
+            with self.subTest(project), project_with(files) as top:
+                wanted = requirements.of(top / project, Path(entry_directory))
+                self.assertEqual((wanted.file, wanted.pins), (top / described_in / "pyproject.toml", pins))
+                self.assertEqual(wanted.hashes.get("six==1.16.0"), ["sha256:a"] if "api" in described_in else None)
+
+
 class Poetry(unittest.TestCase):
     def test_dependencies_become_lines(self) -> None:
         cases: list[tuple[object, list[str]]] = [
