@@ -12,8 +12,10 @@ import engine
 import imports
 import native
 import project
+import python_version
 import requirements
 import unsupported
+import usage
 from errors import BuildError
 
 # Above this a build names the largest files, since each sandbox counts them as memory.
@@ -26,10 +28,14 @@ def componentize(entry_text: str, target: Path, preloads: bool) -> None:
     files, left_out = project.files_of(Path.cwd(), target)
     for line in project.summary(left_out):
         print(line, file=sys.stderr)
-    packages = dependencies.installed(Path.cwd(), Path(entry["file"].removeprefix("/app/")).parent)
-    for line in unsupported.warnings(packages.modules):
+    entry_directory = Path(entry["file"].removeprefix("/app/")).parent
+    # Before the installation, whose failure this may explain.
+    for line in python_version.project_warnings(Path.cwd(), entry_directory):
         print(line, file=sys.stderr)
-    versions, reasons = dependencies.native_support(packages)
+    packages = dependencies.installed(Path.cwd(), entry_directory)
+    for line in [*python_version.package_warnings(packages.notes["installed"]), *unsupported.warnings(packages.modules)]:
+        print(line, file=sys.stderr)
+    versions, reasons = dependencies.native_support(packages, usage.unused(packages.notes["installed"], files))
     own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out, "native": reasons})
     standard = archive.Layer.load(engine.STANDARD_LIBRARY)
     imports.Program(entry["path"], [own, standard, packages], reasons, left_out).check(entry["module"])

@@ -15,6 +15,7 @@ import archive
 import engine
 import native
 import requirements
+import usage
 from errors import BuildError
 
 TARGET = ["--python-version", "3.14", "--python-platform", "x86_64-manylinux_2_34"]
@@ -68,19 +69,21 @@ def installed(project: Path, entry_directory: Path) -> archive.Layer:
         names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
         files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
         compiled = {WITHOUT_WHEELS[name]: (name, "") for name in excluded} | compiled_modules(directory)
-        layer = archive.pack("packages", files, {"compiled": compiled})
+        layer = archive.pack("packages", files, {"compiled": compiled, "installed": usage.describe(directory)})
     if fingerprint is not None:
         layer.save(kept)
     return layer
 
 
-def native_support(packages: archive.Layer) -> tuple[native.Versions, dict[str, str | None]]:
+def native_support(packages: archive.Layer, unused: set[str]) -> tuple[native.Versions, dict[str, str | None]]:
     """The native packages to link, and for each compiled module the reason why a sandbox cannot load it, or None."""
     versions: native.Versions = {}
     reasons: dict[str, str | None] = {}
     for module, (name, version) in packages.notes["compiled"].items():
         if not native.is_supported(name, module):
             reasons[module] = why_native(name)
+        elif name in unused:
+            reasons[module] = f"{name} was not compiled, because no source file names it; import it anywhere in the project"
         elif reason := native.why_unavailable(name, version):
             print(f"warning: importing {name} will fail: {reason}", file=sys.stderr)
             reasons[module] = reason
