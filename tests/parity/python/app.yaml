@@ -9,7 +9,7 @@ spec:
       reuse: {mode: serial, sandboxes: 2, maxRequests: 0}
       scale: {replicas: 1}
       resources: {memory: 256Mi, instanceMemory: 512Mi, cpuTime: 2m, timeout: 3m, queue: {wait: 3m}}
-      files: [{from: ./private.env, to: /app/private.env}]
+      files: [{from: ./private.env, to: /app/private.env}, {from: ./words.db, to: /app/words.db}]
       env:
         INTERFACE: "${var.interface}"
         SECRET: from the manifest

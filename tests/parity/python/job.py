@@ -4,7 +4,10 @@ import atexit
 import contextlib
 import gc
 import hashlib
+import importlib
+import platform
 import random
+import socket
 import ssl
 import subprocess
 import sys
@@ -29,6 +32,21 @@ def refusals() -> None:
             attempt()
         except (OSError, RuntimeError, ImportError) as error:
             print(error)
+
+
+def caught() -> None:
+    """Each kind of refusal is logged once. The standard library's own attempts are not."""
+    platform.processor()
+    for _ in range(2):
+        importlib.import_module("stubs").check()
+        with contextlib.suppress(RuntimeError):
+            threading.Timer(0, print).start()
+        with contextlib.suppress(OSError):
+            subprocess.run("true", check=True)
+        with contextlib.suppress(OSError):
+            open("result.txt", "w")
+        with contextlib.suppress(OSError):
+            socket.socket(type=socket.SOCK_DGRAM)
 
 
 def tls() -> None:
@@ -61,6 +79,7 @@ TASKS: dict[str, Callable[[], object]] = {
     "exit": leave,
     "raise": lambda: {}[0],
     "refusals": refusals,
+    "caught": caught,
     "tls": tls,
     "hash": lambda: hashlib.pbkdf2_hmac("sha256", b"", b"", 2_000_000_000),
     "draw": lambda: print("drawn", random.random(), ssl.RAND_bytes(8).hex()),

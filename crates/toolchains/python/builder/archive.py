@@ -1,7 +1,7 @@
 """The files of a component. They are in layers, each of which is a directory at the top of the sandbox's file system.
 
 A layer has the length of its index in four bytes, the index as JSON, and the blobs. A file in the index is its length, and three offsets
-that bound its content and its bytecode. Both are compressed with zlib.
+that bound its content and its bytecode. Both are compressed with zlib. A source that is omitted has no blob.
 """
 
 import contextlib
@@ -56,10 +56,11 @@ def pack(directory: str, files: dict[str, bytes], notes: dict[str, Any], keeps_s
         if not last:
             continue
         code = compiled.get(f"/{directory}/{name}", ({}, b""))[1]
-        content = files[name] if keeps_sources or not code else b""
-        start = len(blobs)
-        blobs += zlib.compress(content)
-        branch[last] = [len(content), start, len(blobs), len(blobs) + len(code)]
+        start, length = len(blobs), 0
+        if keeps_sources or not code:
+            blobs += zlib.compress(files[name])
+            length = len(files[name])
+        branch[last] = [length, start, len(blobs), len(blobs) + len(code)]
         blobs += code
     index = json.dumps({"directory": directory, "length": len(blobs), "notes": notes, "files": tree}, separators=(",", ":")).encode()
     modules = {path: found for path, (found, _) in compiled.items()}

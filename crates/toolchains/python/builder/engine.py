@@ -27,7 +27,7 @@ MACHINE_CODE = TOOLS / "engine.cwasm"
 STANDARD_LIBRARY = TOOLS / "python.layer"
 
 # Parts of the standard library for terminals, windows and installers.
-UNUSED = ("config-3", "curses/", "ensurepip/", "idlelib/", "pydoc_data/", "site-packages/", "tkinter/", "turtle", "venv/")
+UNUSED = ("config-3", "ensurepip/", "idlelib/", "pydoc_data/", "site-packages/", "tkinter/", "turtle", "venv/")
 
 
 @functools.cache
@@ -105,8 +105,9 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
 
 def standard_library() -> dict[str, bytes]:
     """With the time zones and the authorities, which CPython takes from the operating system."""
+    stubs = [name.replace(".", "/") + end for name in facts()["stubs"] for end in (".py", "/")]
     with zipfile.ZipFile(base() / "report/python.zip") as sources:
-        files = {name: sources.read(name) for name in sources.namelist() if not name.startswith(UNUSED)}
+        files = {name: sources.read(name) for name in sources.namelist() if not name.startswith((*UNUSED, *stubs))}
     installed = Path(sysconfig.get_path("purelib"))
     zones = installed / "tzdata/zoneinfo"
     files |= {

@@ -77,8 +77,12 @@ class Program:
             return None
         if (reason := self.why_left_out(name, may_be_directory=True)) or "." in name:
             return reason
+        # The standard library itself gets no stubs.
+        if name in engine.facts()["stubs"] and chain and not chain[-1].startswith("/python/"):
+            return None
         if name in engine.facts()["standard"]:
-            return f"`{name}` of the standard library needs an operating system, which a sandbox is not; import it in `try`"
+            remedy = "import it in `try`, or run the program behind an `upstream`"
+            return f"`{name}` of the standard library needs an operating system, which a sandbox is not; {remedy}"
         own = (path for path in [*self.modules, *self.directories] if path.startswith("/app/"))
         is_elsewhere = any(path.endswith((f"/{name}.py", f"/{name}")) for path in own)
         if is_elsewhere or (chain and chain[-1].startswith("/")):

@@ -10,7 +10,11 @@ from archive import Layer
 from encoding import as_utf8
 from errors import BuildError
 
-FACTS = {"builtIn": ["sys", "math"], "standard": ["sys", "math", "os", "_ctypes"]}
+FACTS = {
+    "builtIn": ["sys", "math"],
+    "standard": ["sys", "math", "os", "_ctypes", "ctypes", "mmap"],
+    "stubs": ["ctypes", "ctypes.util", "mmap"],
+}
 NATIVE = {"fast._core": "fast has native code", "carried": None}
 LEFT_OUT = {"/app/shop/local.py": "which .gitignore names", "/app/build": "which .gitignore names", "/app/google": "which is hidden"}
 MODULES = {
@@ -23,6 +27,7 @@ MODULES = {
     "/packages/google/api.py": "",
     "/packages/pydantic/__init__.py": "",
     "/packages/six.py": "",
+    "/python/heap.py": "import mmap",
 }
 
 
@@ -45,7 +50,7 @@ def check(source: str) -> None:
 
 class Imports(unittest.TestCase):
     def test_these_may_work(self) -> None:
-        for name in ["math", "os", "carried", "shop.db", "six.moves", "google.api", "space.part", "pydantic"]:
+        for name in ["math", "os", "ctypes.util", "carried", "shop.db", "six.moves", "google.api", "space.part", "pydantic"]:
             with self.subTest(name):
                 check(f"import {name}\nfrom {name} import attribute")
 
@@ -54,6 +59,7 @@ class Imports(unittest.TestCase):
             ("\nimport gone", "app.py:2: `gone` is not installed"),
             ("import fast", r"app.py:1: fast has native code \(imported by /packages/fast/__init__.py:1\)"),
             ("import _ctypes", "needs an operating system"),
+            ("import heap", "`mmap` of the standard library needs an operating system"),
             ("import build", "leaves out build,"),
             ("import shop.local", "leaves out shop/local.py"),
             ("from shop import local", "leaves out shop/local.py"),

@@ -154,3 +154,26 @@ def numeric_hosts() -> Any:
         return socket.getaddrinfo("localhost", 1, flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
         return socket.getaddrinfo("127.0.0.1", 1, flags=socket.AI_NUMERICHOST)[0][4]
+
+
+def sqlite_file() -> Any:
+    import contextlib
+    import sqlite3
+
+    def read(name: str, **options: Any) -> Any:
+        with contextlib.closing(sqlite3.connect(name, **options)) as connection:
+            return connection.execute("select word from words").fetchall()
+
+    return read("words.db"), read("file:words.db?mode=ro", uri=True)
+
+
+def error_page() -> Any:
+    import json
+    import sys
+
+    from django.views.debug import ExceptionReporter
+
+    try:
+        return json.loads("{")
+    except ValueError:
+        return "JSONDecodeError" in ExceptionReporter(None, *sys.exc_info()).get_traceback_html()

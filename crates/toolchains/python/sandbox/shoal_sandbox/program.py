@@ -149,17 +149,3 @@ def end(cause: BaseException) -> NoReturn:
 @after_import("zoneinfo")
 def add_time_zones(zoneinfo: Any) -> None:
     zoneinfo.reset_tzpath(["/python/zones"])
-
-
-@after_import("sqlite3.dbapi2")
-def explain_sqlite(api: Any) -> None:
-    connect = api.connect
-
-    @functools.wraps(connect)
-    def connect_or_explain(*arguments: Any, **options: Any) -> Any:
-        try:
-            return connect(*arguments, **options)
-        except api.OperationalError as failure:
-            raise api.OperationalError(f"{failure}: in a sandbox SQLite has `:memory:`, and reads `files` of the manifest") from None
-
-    api.connect = connect_or_explain

@@ -46,11 +46,12 @@ def prepare() -> None:
         part.install()
     for name in ("net.tls", "threads"):
         importlib.import_module(f"{__package__}.{name}").install()
-    for name in (f"{__package__}.http.clients", f"{__package__}.program", f"{__package__}.compiler", *PRELOADED):
+    for name in (*(f"{__package__}.{part}" for part in ("http.clients", "sqlite", "program", "compiler")), *PRELOADED):
         importlib.import_module(name)
     fork = importlib.import_module(f"{__package__}.fork")
     fork.install()
     sys.meta_path.append(modules.NativeFinder)
+    importlib.import_module(f"{__package__}.missing.importing").install()
     report(standard_library, pid_address=fork.pid.buffer_info()[0])
     gc.collect()
     # The collector then leaves these pages alone, and all sandboxes share them.
@@ -75,6 +76,7 @@ def report(standard_library: list[str], pid_address: int) -> None:
         "returnArea": RETURN_AREA.buffer_info()[0],
         "builtIn": sorted({*sys.builtin_module_names, *(name for name in sys.modules if "." not in name)}),
         "standard": sorted(sys.stdlib_module_names),
+        "stubs": sorted(importlib.import_module(f"{__package__}.missing.stubs").REASONS),
     }
     with host_open(f"{REPORT}/engine.json", "w") as text:
         json.dump(facts, text)

@@ -1,10 +1,14 @@
 """A sandbox has one thread. Work that is handed to a pool of threads runs in it, and a thread of the program is refused."""
 
+import _thread
 import asyncio
 import contextlib
 import contextvars
+import errno
 import functools
+import os
 import queue
+import subprocess
 import sys
 import threading
 import time
@@ -16,17 +20,18 @@ from typing import Any, NoReturn
 
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
+from .refusals import UPSTREAM, refused
 
 # The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
 left_loops: list[Any] = []
 
 
-def refuse_thread(*_: object) -> NoReturn:
-    raise RuntimeError("can't start new thread: a sandbox has only one; use asyncio, a Queue or a Job")
+def refuse_thread(*_: object, **__: object) -> NoReturn:
+    raise refused(RuntimeError(f"can't start new thread: a sandbox has only one; use asyncio, a Queue or a Job, or {UPSTREAM}"))
 
 
 def refuse_process(*_: object, **__: object) -> NoReturn:
-    raise OSError("can't start new process: a sandbox has only one; use a Queue or a Job")
+    raise refused(OSError(errno.ENOTSUP, f"can't start new process: a sandbox has only one; use a Queue or a Job, or {UPSTREAM}"))
 
 
 @contextlib.contextmanager
@@ -179,6 +184,18 @@ def adapt_multiprocessing(process: Any) -> None:
     replace(process.BaseProcess, start=refuse_process)
 
 
+@after_import("concurrent.futures.process")
+def adapt_process_pool(process: Any) -> None:
+    replace(process.ProcessPoolExecutor, __init__=refuse_process)
+
+
+@after_import("sqlalchemy.util.concurrency")
+def explain_greenlet(concurrency: Any) -> None:
+    """SQLAlchemy's own message advises installing greenlet."""
+    cause = "SQLAlchemy's asyncio extension needs greenlet, and a sandbox cannot switch stacks"
+    replace(concurrency, _ERROR_MESSAGE=f"{cause}; use `create_engine` and `Session`, or {UPSTREAM}")
+
+
 def install() -> None:
     initialize = ThreadPoolExecutor.__init__
 
@@ -187,6 +204,10 @@ def install() -> None:
         pool._prepare = initializer and (lambda: initializer(*initargs))
 
     replace(threading.Thread, start=refuse_thread)
+    replace(_thread, start_new_thread=refuse_thread, start_new=refuse_thread)
+    replace(subprocess.Popen, __init__=refuse_process)
+    replace(os, system=refuse_process)
+    replace(asyncio.SelectorEventLoop, _make_subprocess_transport=refuse_process)
     replace(threading, Lock=Lock, _allocate_lock=Lock)
     replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"])
     replace(ThreadPoolExecutor, __init__=create, submit=submit)

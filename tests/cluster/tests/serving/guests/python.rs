@@ -66,6 +66,8 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
     let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
     let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
     run(Command::new("sh").args(["-c", install]).current_dir(project)).expect(0);
+    let words = "import sqlite3; sqlite3.connect('words.db').executescript(\"CREATE TABLE IF NOT EXISTS words AS SELECT 'hi' AS word\")";
+    run(tool(project, "python").args(["-c", words])).expect(0);
     shoal(project, "componentize server:app --preload").expect(0);
 
     for &interface in interfaces {
@@ -94,7 +96,7 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
         assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
         assert!(node.run("logs parity --tail 5000").out.contains("are in UTC, and not in Europe/Berlin"));
         let log = node.until_says("logs parity --tail 5000", "preloaded: the top level ran").await.out;
-        assert!(!log.contains("could not be initialized"), "{log}");
+        assert!(!log.contains("could not be initialized") && !log.contains("refused a call"), "{log}");
         let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
         assert!(connections.parse::<u32>().unwrap() <= 3, "{connections} connections for three pools of one");
         node.run("delete app parity --yes").expect(0);
@@ -104,6 +106,7 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
 fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     let project = parity::directory_with(&[
         ("job.py", include_str!("../../../../parity/python/job.py")),
+        ("stubs.py", include_str!("../../../../parity/python/stubs.py")),
         ("requirements.txt", "greenlet"),
         ("private.env", BUILD_SECRET),
     ]);
@@ -125,6 +128,10 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         let ran = node.run(&format!("job run tasks -- {task}"));
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| format!("{}{}", ran.out, ran.err).contains(text)), "{ran:?}");
     }
+    let log = node.run("job run tasks -- caught").expect(0).out;
+    let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "file locks", "users", "compression"];
+    assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
+    assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len(), "{log}");
     let [one, other] = [(); 2].map(|()| node.run("job run tasks -- draw").expect(0).out.split_once("drawn ").expect("a draw").1.to_owned());
     assert!(one.split_whitespace().zip(other.split_whitespace()).take(2).all(|(first, second)| first != second), "{one} {other}");
 }
@@ -168,7 +175,8 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
         ("import os\nfrom gone import it", 1, "app.py:2: `gone` is not installed"),
         ("import bcrypt", 1, "app.py:1: bcrypt 4.0.1 is too old for CPython 3.14 on WebAssembly; the nearest version"),
         ("def later(): import bcrypt", 0, "warning: importing bcrypt will fail"),
-        ("import ctypes", 1, "app.py:1: `_ctypes` of the standard library needs an operating system"),
+        ("import ctypes.util, mmap", 0, ""),
+        ("import _ctypes", 1, "app.py:1: `_ctypes` of the standard library needs an operating system"),
         ("import local", 1, "the build leaves out local.py, which .gitignore names"),
         ("\nprint(", 1, "app.py:2: '(' was never closed"),
         ("try: import helper, gone\nexcept ImportError: pass\nimport os.path, ssl, multiprocessing.connection", 0, ""),

@@ -12,7 +12,7 @@ from collections.abc import Buffer, Callable
 from typing import Any
 
 from ..patching import replace
-from .tree import READ_ONLY, Directory, File, TemporaryFile, disk, failure, host_open
+from .tree import Directory, File, TemporaryFile, disk, failure, host_open, read_only
 
 # Lower ones belong to the C library, and sockets have the odd ones.
 FIRST_DESCRIPTOR = 1000
@@ -106,7 +106,7 @@ def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: None = 
     if isinstance(node, Directory) or not isinstance(node, File):
         raise failure(errno.EISDIR, os.fspath(path))
     if flags & os.O_WRONLY and not node.is_temporary:
-        raise failure(errno.EROFS, os.fspath(path), READ_ONLY)
+        raise read_only(path)
     file = OpenFile(node, flags)
     if flags & os.O_TRUNC and flags & os.O_WRONLY:
         file.ftruncate(0)

@@ -17,6 +17,8 @@ linked: dict[str, str] = {}
 # The compiled modules of the program's packages, with the reason why one cannot be loaded. None if the engine has it.
 native: dict[str, str | None] = {}
 
+standard_get_source = SourceFileLoader.get_source
+
 
 def get_data(_: SourceFileLoader, path: str) -> bytes:
     with open(path, "rb") as file:
@@ -30,6 +32,11 @@ def get_code(loader: SourceFileLoader, name: str) -> Any:
         code: CodeType = marshal.loads(zlib.decompress(file.code))
         return code
     return loader.source_to_code(get_data(loader, path), path)
+
+
+def get_source(loader: SourceFileLoader, name: str) -> str | None:
+    """None for the standard library, of which a component has only the bytecode."""
+    return None if loader.path.startswith("/python/") else standard_get_source(loader, name)
 
 
 class Unavailable(ExtensionFileLoader):
@@ -52,7 +59,7 @@ class NativeFinder:
 
 
 def install() -> None:
-    replace(SourceFileLoader, get_data=get_data, get_code=get_code)
+    replace(SourceFileLoader, get_data=get_data, get_code=get_code, get_source=get_source)
     # Its files would be read by the C library.
     sys.path_hooks[:] = [hook for hook in sys.path_hooks if hook.__name__ != "zipimporter"]
     sys.dont_write_bytecode = True

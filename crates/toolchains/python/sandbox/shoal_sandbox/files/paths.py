@@ -11,7 +11,7 @@ from types import GenericAlias
 from typing import Any, NoReturn, Self
 
 from ..patching import replace
-from .tree import READ_ONLY, Directory, Node, disk, failure
+from .tree import Directory, Node, disk, failure, read_only
 
 
 class DirEntry:
@@ -125,7 +125,7 @@ def rename(src: Any, dst: Any, *, src_dir_fd: None = None, dst_dir_fd: None = No
 def changeable(path: Any) -> Node:
     node = disk.find(path)
     if not node.is_temporary:
-        raise failure(errno.EROFS, os.fspath(path), READ_ONLY)
+        raise read_only(path)
     return node
 
 

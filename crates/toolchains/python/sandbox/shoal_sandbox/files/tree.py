@@ -11,11 +11,13 @@ import time
 import zlib
 from typing import Any
 
+from ..refusals import UPSTREAM, refused
+
 # Taken before they are replaced.
 host_open, host_listdir, host_stat = io.open, os.listdir, os.stat
 
 PROJECT = "/app"
-READ_ONLY = "Read-only file system: a sandbox writes only below /tmp; keep data in a Store or a database"
+READ_ONLY = f"Read-only file system: a sandbox writes only below /tmp; keep data in a Store or a database, or {UPSTREAM}"
 LENGTH_BYTES = 4
 
 inodes = itertools.count(1)
@@ -23,6 +25,10 @@ inodes = itertools.count(1)
 
 def failure(number: int, path: object, message: str | None = None) -> OSError:
     return OSError(number, message or os.strerror(number), path)
+
+
+def read_only(path: Any) -> OSError:
+    return refused(failure(errno.EROFS, os.fspath(path), READ_ONLY))
 
 
 class Node:
@@ -63,6 +69,8 @@ class PackedFile(File):
         return self.length
 
     def content(self) -> bytes:
+        if not self.data:
+            raise failure(errno.ENOENT, None, "No such file or directory: a component has only the bytecode of the standard library")
         return zlib.decompress(self.data)
 
 
@@ -195,7 +203,7 @@ class Disk:
         except OSError as error:
             raise failure(error.errno or errno.ENOENT, os.fspath(path)) from None
         if not parent.is_temporary:
-            raise failure(errno.EROFS, os.fspath(path), READ_ONLY)
+            raise read_only(path)
         parent.modified = time.time()
         return parent.entries, name
 

@@ -7,11 +7,13 @@ from collections.abc import Buffer
 from typing import Any, NoReturn
 
 from ..patching import replace
+from ..refusals import UPSTREAM, refused
 from .channels import Connection, channels, deadline_after, error, register, release
 from .tcp import Tcp, resolve
 
 HOST_NAME = "localhost"
 SERVICES = {"http": 80, "https": 443, "smtp": 25, "submission": 587, "imaps": 993, "postgresql": 5432}
+CANNOT_LISTEN = f"Permission denied: a sandbox cannot bind or listen; serve from the WSGI or ASGI application, or {UPSTREAM}"
 
 # The values of Linux. The C library lacks the names, and programs use them.
 CONSTANTS = {"SO_LINGER": 13, "SO_REUSEPORT": 15, "SO_BROADCAST": 0x106}
@@ -35,7 +37,7 @@ class Socket:
         self._timeout = 0.0 if type > 0 and type & _socket.SOCK_NONBLOCK else _socket.getdefaulttimeout()
         self._options: dict[tuple[int, int], Any] = {}
         if self._type != _socket.SOCK_STREAM or self._family not in (_socket.AF_INET, _socket.AF_INET6):
-            raise error(errno.EPROTONOSUPPORT, "Protocol not supported: a sandbox has only TCP")
+            raise refused(error(errno.EPROTONOSUPPORT, f"Protocol not supported: a sandbox has only TCP; use TCP or HTTP, or {UPSTREAM}"))
         self._descriptor: int = register(Tcp()) if fileno is None else fileno
 
     family = property(lambda self: self._family)
@@ -116,10 +118,15 @@ class Socket:
             sent = self._wait(True, deadline, flags).send(data)
         return sent
 
-    def bind(self, *_: object) -> NoReturn:
-        raise error(errno.EACCES, "Permission denied: a sandbox cannot bind or listen; the node calls the WSGI or ASGI application")
+    def bind(self, address: tuple[Any, ...]) -> NoReturn:
+        failure = error(errno.EACCES, CANNOT_LISTEN)
+        # Libraries such as urllib3 bind port 0 to detect IPv6.
+        raise refused(failure) if address[1] else failure
 
-    listen = _accept = bind
+    def listen(self, *_: object) -> NoReturn:
+        raise refused(error(errno.EACCES, CANNOT_LISTEN))
+
+    _accept = listen
 
     def setsockopt(self, level: int, option: int, value: Any, length: int = 0) -> None:
         """The node sets TCP_NODELAY itself, and chooses the sizes of buffers and the times of probes."""
