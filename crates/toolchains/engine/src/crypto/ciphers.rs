@@ -1,15 +1,9 @@
-//! AES in the modes GCM, CBC and CTR.
+//! AES in the modes GCM, CBC, CTR and ECB.
 
 use std::cell::RefCell;
 
-use aes::cipher::{
-    Array, BlockModeDecrypt, BlockModeEncrypt, KeyInit, KeyIvInit, StreamCipher,
-    consts::{U12, U16},
-};
-use aes_gcm::{
-    AesGcm,
-    aead::{Aead, Payload},
-};
+use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt, BlockModeEncrypt, KeyInit, KeyIvInit, StreamCipher};
+use ghash::{GHash, universal_hash::UniversalHash};
 
 use crate::binding::{Bytes, Fallible, Handle, Input, Object, export};
 
@@ -28,18 +22,30 @@ macro_rules! with_aes {
     }};
 }
 
-/// Changes the next bytes in place; for CBC they are whole blocks.
+const BLOCK: usize = 16;
+const INVALID_VECTOR: &str = "ERR_CRYPTO_INVALID_IV: Invalid initialization vector";
+
+/// Changes the next bytes in place; for CBC and ECB they are whole blocks.
 type Mode = Box<dyn FnMut(&mut [u8])>;
 
+/// GCM (NIST SP 800-38D) in constant memory. The crate `aes-gcm` needs the whole message at once.
+struct Gcm {
+    encrypts: bool,
+    key_stream: Mode,
+    /// The first block of the key stream.
+    mask: [u8; BLOCK],
+    hash: GHash,
+    /// What the hash has not seen yet: less than a block.
+    partial: Vec<u8>,
+    associated_bytes: u64,
+    text_bytes: u64,
+}
+
 pub fn install(host: &Object) {
-    export!(host, gcm(encrypts: bool, key: Input, nonce: Input, associated: Input, bytes: Input) {
-        let payload = Payload { msg: &bytes, aad: &associated };
-        Bytes(with_aes!(key, A => match nonce.len() {
-            12 => authenticated::<AesGcm<A, U12>>(encrypts, &key, &nonce, payload)?,
-            16 => authenticated::<AesGcm<A, U16>>(encrypts, &key, &nonce, payload)?,
-            _ => return Err("ERR_CRYPTO_INVALID_IV: in Shoal the initialization vector of GCM has 12 or 16 bytes".into()),
-        }))
-    });
+    export!(host, gcm(encrypts: bool, key: Input, nonce: Input) { Handle::new(RefCell::new(Gcm::new(encrypts, &key, &nonce)?)) });
+    export!(host, gcmAssociate(gcm: Handle<RefCell<Gcm>>, bytes: Input) { gcm.borrow_mut().associate(&bytes)? });
+    export!(host, gcmUpdate(gcm: Handle<RefCell<Gcm>>, bytes: Input) { Bytes(gcm.borrow_mut().update(&bytes)) });
+    export!(host, gcmTag(gcm: Handle<RefCell<Gcm>>) { Bytes(gcm.borrow().tag()) });
     export!(host, cipher(name: String, encrypts: bool, key: Input, vector: Input) {
         Handle::new(RefCell::new(mode(&name, encrypts, &key, &vector)?))
     });
@@ -50,15 +56,68 @@ pub fn install(host: &Object) {
     });
 }
 
-fn authenticated<C: Aead + KeyInit>(encrypts: bool, key: &[u8], nonce: &[u8], payload: Payload) -> Fallible<Vec<u8>> {
-    let (cipher, nonce) = (C::new_from_slice(key)?, nonce.try_into()?);
-    let result = if encrypts { cipher.encrypt(nonce, payload) } else { cipher.decrypt(nonce, payload) };
-    Ok(result.map_err(|_| "Unsupported state or unable to authenticate data")?)
+impl Gcm {
+    fn new(encrypts: bool, key: &[u8], nonce: &[u8]) -> Fallible<Self> {
+        let mut hash_key = [0; BLOCK];
+        mode("ecb", true, key, &[])?(&mut hash_key);
+        let hash = GHash::new(&hash_key.into());
+        let counter = match nonce.len() {
+            0 => return Err(INVALID_VECTOR.into()),
+            12 => [nonce, &[0, 0, 0, 1]].concat(),
+            length => finish(hash.clone(), nonce, [0, length as u64]),
+        };
+        let (mut key_stream, mut mask) = (mode("ctr32", true, key, &counter)?, [0; BLOCK]);
+        key_stream(&mut mask);
+        Ok(Self { encrypts, key_stream, mask, hash, partial: Vec::new(), associated_bytes: 0, text_bytes: 0 })
+    }
+
+    fn associate(&mut self, bytes: &[u8]) -> Fallible<()> {
+        if self.text_bytes > 0 {
+            return Err("ERR_CRYPTO_INVALID_STATE: Invalid state for operation setAAD".into());
+        }
+        self.associated_bytes += bytes.len() as u64;
+        self.absorb(bytes);
+        Ok(())
+    }
+
+    fn update(&mut self, input: &[u8]) -> Vec<u8> {
+        if self.text_bytes == 0 && !input.is_empty() {
+            self.hash.update_padded(&std::mem::take(&mut self.partial));
+        }
+        self.text_bytes += input.len() as u64;
+        let mut output = input.to_vec();
+        (self.key_stream)(&mut output);
+        self.absorb(if self.encrypts { &output } else { input });
+        output
+    }
+
+    fn tag(&self) -> Vec<u8> {
+        let sum = finish(self.hash.clone(), &self.partial, [self.associated_bytes, self.text_bytes]);
+        sum.iter().zip(self.mask).map(|(byte, mask)| byte ^ mask).collect()
+    }
+
+    fn absorb(&mut self, bytes: &[u8]) {
+        let (head, rest) = bytes.split_at(bytes.len().min(BLOCK - self.partial.len()));
+        self.partial.extend(head);
+        if self.partial.len() == BLOCK {
+            let (blocks, tail) = rest.split_at(rest.len() - rest.len() % BLOCK);
+            self.hash.update_padded(&self.partial);
+            self.hash.update_padded(blocks);
+            self.partial = tail.to_vec();
+        }
+    }
+}
+
+/// The hash after `last` and the block with the two lengths.
+fn finish(mut hash: GHash, last: &[u8], lengths_bytes: [u64; 2]) -> Vec<u8> {
+    hash.update_padded(last);
+    hash.update_padded(lengths_bytes.map(|length| (length * 8).to_be_bytes()).as_flattened());
+    hash.finalize().to_vec()
 }
 
 fn mode(name: &str, encrypts: bool, key: &[u8], vector: &[u8]) -> Fallible<Mode> {
-    if vector.len() != 16 {
-        return Err("ERR_CRYPTO_INVALID_IV: Invalid initialization vector".into());
+    if vector.len() != if name == "ecb" { 0 } else { BLOCK } {
+        return Err(INVALID_VECTOR.into());
     }
     with_aes!(key, A => Ok(match (name, encrypts) {
         ("ctr", _) => {
@@ -68,6 +127,14 @@ fn mode(name: &str, encrypts: bool, key: &[u8], vector: &[u8]) -> Fallible<Mode>
         ("ctr32", _) => {
             let mut cipher = ctr::Ctr32BE::<A>::new_from_slices(key, vector)?;
             Box::new(move |bytes| cipher.apply_keystream(bytes))
+        }
+        ("ecb", true) => {
+            let cipher = A::new_from_slice(key)?;
+            Box::new(move |bytes| BlockCipherEncrypt::encrypt_blocks(&cipher, Array::slice_as_chunks_mut(bytes).0))
+        }
+        ("ecb", false) => {
+            let cipher = A::new_from_slice(key)?;
+            Box::new(move |bytes| BlockCipherDecrypt::decrypt_blocks(&cipher, Array::slice_as_chunks_mut(bytes).0))
         }
         (_, true) => {
             let mut cipher = cbc::Encryptor::<A>::new_from_slices(key, vector)?;

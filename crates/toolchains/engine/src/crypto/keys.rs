@@ -30,10 +30,8 @@ pub fn install(host: &Object) {
     export!(host, readKey(der: Input) { Handle::new(Key::read_private(&der).or_else(|| Key::read_public(&der)).ok_or(UNSUPPORTED)?) });
     export!(host, writeKey(key: Handle<Key>, format: String) { Bytes(key.write(&format)?) });
     export!(host, joinKey(kind: String, parts: Vec<Input>) { Handle::new(Key::join(&kind, &parts)?) });
-    export!(host, splitKey(key: Handle<Key>) {
-        let (kind, parts) = key.split();
-        List((kind, parts.into_iter().map(Bytes).collect::<Vec<_>>()))
-    });
+    export!(host, keyKind(key: Handle<Key>) { List(key.kind()) });
+    export!(host, splitKey(key: Handle<Key>) { key.split().into_iter().map(Bytes).collect::<Vec<_>>() });
 }
 
 pub fn random() -> UnwrapErr<SysRng> {
@@ -65,6 +63,16 @@ impl Key {
             "Ed25519" => Self::ed25519(SigningKey::from_bytes(&Generate::generate_from_rng(&mut random()))),
             _ => return Err(UNSUPPORTED.into()),
         })
+    }
+
+    /// The name, the size in bits, and whether the private key is known.
+    fn kind(&self) -> (&'static str, u32, bool) {
+        match self {
+            Self::Rsa(public, private) => ("RSA", public.n().bit_width(), private.is_some()),
+            Self::P256(_, private) => ("P-256", 256, private.is_some()),
+            Self::P384(_, private) => ("P-384", 384, private.is_some()),
+            Self::Ed25519(_, private) => ("Ed25519", 256, private.is_some()),
+        }
     }
 
     fn read_private(der: &[u8]) -> Option<Self> {
@@ -123,7 +131,7 @@ impl Key {
     }
 
     /// The reverse of [`Self::join`].
-    fn split(&self) -> (&'static str, Vec<Vec<u8>>) {
+    fn split(&self) -> Vec<Vec<u8>> {
         let curve =
             |point: &[u8], private: Option<Vec<u8>>| point[1..].chunks(point.len() / 2).map(<[u8]>::to_vec).chain(private).collect();
         match self {
@@ -140,12 +148,12 @@ impl Key {
                     );
                     numbers.extend(key.crt_coefficient());
                 }
-                ("RSA", numbers.iter().map(|number| number.to_be_bytes_trimmed_vartime().into()).collect())
+                numbers.iter().map(|number| number.to_be_bytes_trimmed_vartime().into()).collect()
             }
-            Self::P256(public, private) => ("P-256", curve(&public.to_sec1_bytes(), private.as_ref().map(|key| key.to_bytes().to_vec()))),
-            Self::P384(public, private) => ("P-384", curve(&public.to_sec1_bytes(), private.as_ref().map(|key| key.to_bytes().to_vec()))),
+            Self::P256(public, private) => curve(&public.to_sec1_bytes(), private.as_ref().map(|key| key.to_bytes().to_vec())),
+            Self::P384(public, private) => curve(&public.to_sec1_bytes(), private.as_ref().map(|key| key.to_bytes().to_vec())),
             Self::Ed25519(public, private) => {
-                ("Ed25519", [public.to_bytes()].into_iter().chain(private.as_ref().map(SigningKey::to_bytes)).map(Vec::from).collect())
+                [public.to_bytes()].into_iter().chain(private.as_ref().map(SigningKey::to_bytes)).map(Vec::from).collect()
             }
         }
     }

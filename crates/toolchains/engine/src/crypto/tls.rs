@@ -12,11 +12,10 @@ use rustls::{
     client::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+        verify_server_cert_signed_by_trust_anchor,
     },
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::ParsedCertificate,
 };
 
 use crate::binding::{Bytes, Fallible, Handle, Input, Object, export};
@@ -28,36 +27,49 @@ type Session = Handle<RefCell<ClientConnection>>;
 struct KeyHolder;
 
 pub fn install(host: &Object) {
-    export!(host, tls(name: String, identity: Option<Input>, protocols: Vec<String>) {
-        Handle::new(RefCell::new(connect(name, identity.as_deref(), protocols)?))
+    export!(host, tls(name: String, identity: Option<Input>, protocols: Vec<Input>, suites: Vec<u16>, groups: Vec<u16>) {
+        Handle::new(RefCell::new(connect(name, identity.as_deref(), protocols, restricted(&suites, &groups))?))
     });
     export!(host, tlsReceive(session: Session, records: Input) { List(receive(&mut session.borrow_mut(), &records)?) });
     export!(host, tlsSend(session: Session, plain: Option<Input>) { Bytes(send(&mut session.borrow_mut(), plain.as_deref())?) });
     export!(host, tlsPeer(session: Session) {
         let session = session.borrow();
-        session.peer_certificates().and_then(<[_]>::first).filter(|_| !session.is_handshaking()).map(|own| {
-            let version = session.protocol_version().and_then(|version| version.as_str());
-            List((Bytes(own.to_vec()), version, session.alpn_protocol().map(crate::text::from_latin1)))
+        session.peer_certificates().filter(|_| !session.is_handshaking()).map(|chain| {
+            let suite = session.negotiated_cipher_suite().map(|suite| u16::from(suite.suite()));
+            let group = session.negotiated_key_exchange_group().map(|group| u16::from(group.name()));
+            List((copies(chain), suite, group, session.alpn_protocol().map(crate::text::from_latin1)))
         })
     });
+    export!(host, tlsExport(session: Session, length: usize, label: Input, context: Option<Input>) {
+        Bytes(session.borrow().export_keying_material(vec![0; length], &label, context.as_deref())?)
+    });
+    export!(host, rootCertificates() { copies(webpki_root_certs::TLS_SERVER_ROOT_CERTS) });
     export!(host, checkChain(session: Session, authorities: Input, trusts_public: bool) {
         check_chain(session.borrow().peer_certificates().unwrap_or_default(), &authorities, trusts_public)?
     });
-    export!(host, checkName(certificate: Input, name: String) {
-        verify_server_name(&ParsedCertificate::try_from(&CertificateDer::from(&*certificate))?, &name.try_into()?)
-            .map_err(|error| format!("ERR_TLS_CERT_ALTNAME_INVALID: {error}"))?
-    });
 }
 
-fn connect(name: String, identity: Option<&[u8]>, protocols: Vec<String>) -> Fallible<ClientConnection> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider())).with_safe_default_protocol_versions()?;
+fn copies(certificates: &[CertificateDer]) -> Vec<Bytes> {
+    certificates.iter().map(|certificate| Bytes(certificate.to_vec())).collect()
+}
+
+/// Offers the cipher suites and groups with these IANA numbers, in this order. The suites determine the protocol versions.
+fn restricted(suites: &[u16], groups: &[u16]) -> CryptoProvider {
+    let all = provider();
+    let cipher_suites = suites.iter().filter_map(|id| all.cipher_suites.iter().find(|suite| u16::from(suite.suite()) == *id));
+    let kx_groups = groups.iter().filter_map(|id| all.kx_groups.iter().find(|group| u16::from(group.name()) == *id));
+    CryptoProvider { cipher_suites: cipher_suites.copied().collect(), kx_groups: kx_groups.copied().collect(), ..provider() }
+}
+
+fn connect(name: String, identity: Option<&[u8]>, protocols: Vec<Input>, provider: CryptoProvider) -> Fallible<ClientConnection> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions()?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(KeyHolder));
     let mut config = match identity {
         Some(pem) => builder.with_client_auth_cert(certificates(pem)?, PrivateKeyDer::from_pem_slice(pem)?)?,
         None => builder.with_no_client_auth(),
     };
     config.resumption = Resumption::disabled();
-    config.alpn_protocols = protocols.into_iter().map(String::into_bytes).collect();
+    config.alpn_protocols = protocols.into_iter().map(Input::into_vec).collect();
     let mut session = ClientConnection::new(Arc::new(config), name.try_into()?)?;
     session.set_buffer_limit(None);
     Ok(session)
@@ -96,8 +108,18 @@ fn check_chain(chain: &[CertificateDer], authorities: &[u8], trusts_public: bool
         Ok(()) => Ok(()),
         // `openssl req -x509` marks a self-signed certificate as an authority. Its dates were checked before that.
         Err(Error::InvalidCertificate(CertificateError::Other(_))) if trusted.contains(own) => Ok(()),
-        Err(error @ Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => Err(format!("CERT_HAS_EXPIRED: {error}").into()),
-        Err(error) => Err(format!("UNABLE_TO_VERIFY_LEAF_SIGNATURE: {error}").into()),
+        Err(error) => Err(format!("{}: {error}", code_of(&error)).into()),
+    }
+}
+
+/// The code of OpenSSL. The runtime refines the last one.
+fn code_of(error: &Error) -> &'static str {
+    match error {
+        Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => "CERT_HAS_EXPIRED",
+        Error::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => "CERT_NOT_YET_VALID",
+        Error::InvalidCertificate(CertificateError::BadSignature) => "CERT_SIGNATURE_FAILURE",
+        Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => "INVALID_PURPOSE",
+        _ => "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
     }
 }
 

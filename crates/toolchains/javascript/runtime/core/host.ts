@@ -130,27 +130,35 @@ interface Cryptography {
   hashDigest(state: Handle<"hash">): Bytes;
   pbkdf2(hash: string, password: Input, salt: Input, rounds: number, length: number): Bytes;
   scrypt(password: Input, salt: Input, logCost: number, blockSize: number, lanes: number, length: number): Bytes;
-  /** The tag follows the cipher text. */
-  gcm(encrypts: boolean, key: Input, nonce: Input, associated: Input, bytes: Input): Bytes;
+  gcm(encrypts: boolean, key: Input, nonce: Input): Handle<"gcm">;
+  /** Only before the first text. */
+  gcmAssociate(gcm: Handle<"gcm">, bytes: Input): void;
+  gcmUpdate(gcm: Handle<"gcm">, bytes: Input): Bytes;
+  gcmTag(gcm: Handle<"gcm">): Bytes;
   cipher(mode: string, encrypts: boolean, key: Input, vector: Input): Handle<"cipher">;
   cipherUpdate(cipher: Handle<"cipher">, bytes: Input): Bytes;
   generateKey(kind: string, bits: number): Handle<"key">;
   readKey(der: Input): Handle<"key">;
   writeKey(key: Handle<"key">, format: string): Bytes;
   joinKey(kind: string, parts: Uint8Array[]): Handle<"key">;
-  splitKey(key: Handle<"key">): [kind: string, parts: Bytes[]];
-  sign(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, message: Input): Bytes;
-  verify(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, message: Input, signature: Input): boolean;
-  oaep(encrypts: boolean, key: Handle<"key">, hash: string, bytes: Input): Bytes;
+  keyKind(key: Handle<"key">): [kind: string, bits: number, isPrivate: boolean];
+  splitKey(key: Handle<"key">): Bytes[];
+  /** `input` is the digest, or for Ed25519 the message. */
+  sign(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, input: Input): Bytes;
+  verify(key: Handle<"key">, hash: string, saltBytes: number | undefined, isDer: boolean, input: Input, signature: Input): boolean;
+  oaep(encrypts: boolean, key: Handle<"key">, hash: string, label: Input, bytes: Input): Bytes;
+  encryptPkcs1(key: Handle<"key">, bytes: Input): Bytes;
   agree(own: Handle<"key">, other: Handle<"key">): Bytes;
-  tls(name: string, identityPem: string | undefined, protocols: string[]): Handle<"tls">;
+  /** Cipher suites and groups have their IANA numbers. */
+  tls(name: string, identityPem: string | undefined, protocols: Input[], suites: number[], groups: number[]): Handle<"tls">;
   tlsReceive(session: Handle<"tls">, records: Input): [plain: Bytes, hasClosed: boolean];
   /** Without text it closes. */
   tlsSend(session: Handle<"tls">, plain: Input | undefined): Bytes;
   /** Undefined during the handshake. */
-  tlsPeer(session: Handle<"tls">): [certificate: Bytes, version: string, protocol: string | undefined] | undefined;
+  tlsPeer(session: Handle<"tls">): [chain: Bytes[], suite: number, group: number, protocol: string | undefined] | undefined;
+  tlsExport(session: Handle<"tls">, length: number, label: Input, context: Input | undefined): Bytes;
+  rootCertificates(): Bytes[];
   checkChain(session: Handle<"tls">, authoritiesPem: string, trustsPublic: boolean): void;
-  checkName(certificate: Input, name: string): void;
 }
 
 declare const __host: Hooks & Interpreter & System & Text & Io & Cryptography;

@@ -108,6 +108,7 @@ export const buffer = {
   atob,
   btoa,
   kMaxLength: 2 ** 31 - 1,
+  kStringMaxLength: 2 ** 30 - 1,
   constants: { MAX_LENGTH: 2 ** 31 - 1, MAX_STRING_LENGTH: 2 ** 30 - 1 },
   isAscii: (bytes: unknown) => view(bytes).every((byte) => byte < 0x80),
   isUtf8: (bytes: unknown) => host.compare(host.encode(host.decode(view(bytes), "utf8"), "utf8"), view(bytes)) === 0,

@@ -5,7 +5,6 @@ import path from "node:path";
 import querystring from "node:querystring";
 import { finished, pipeline } from "node:stream/promises";
 import { StringDecoder } from "node:string_decoder";
-import url from "node:url";
 import constants from "unenv/node/constants";
 import channels from "unenv/node/diagnostics_channel";
 import * as http2Constants from "unenv/node/internal/http2/constants";
@@ -23,7 +22,8 @@ import { http, https } from "./http/index.ts";
 import { net } from "./net.ts";
 import { consumers, events, stream } from "./stream.ts";
 import { timerPromises, timers } from "./timers.ts";
-import { tls } from "./tls.ts";
+import { tls } from "./tls/index.ts";
+import { url } from "./url.ts";
 import { util } from "./util.ts";
 import { zlib } from "./zlib.ts";
 

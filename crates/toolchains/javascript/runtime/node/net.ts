@@ -5,15 +5,28 @@ import { type Bytes, type Handle, host, type Scope } from "../core/host.ts";
 import { loop, operate, type Watcher, within } from "../core/loop.ts";
 import { Writer } from "../core/pipes.ts";
 import { preparation } from "../core/preload.ts";
-import { type Callback, coded, concat, type Failure, refuseOptions, refusing, takeCallback, unsupported } from "../core/support.ts";
+import {
+  type Callback,
+  coded,
+  concat,
+  type Failure,
+  refuseOptions,
+  refusing,
+  takeCallback,
+  unsupported,
+  warnOnce,
+} from "../core/support.ts";
 import { asBuffer } from "./buffer.ts";
 import { addressesOf } from "./dns.ts";
 
-export type Address = { host?: string; port?: number | string; family?: number; timeout?: number };
+export type Address = { host?: string; port?: number | string; family?: number | string; timeout?: number };
+export type SocketOptions = { allowHalfOpen?: boolean; signal?: AbortSignal; highWaterMark?: number };
 type Ends = [Handle<"reader">, Handle<"writer">];
 
 /** Connect timeout for each address of a name but the last. Allows for one lost SYN, which is repeated after a second. */
 const ADDRESS_TIMEOUT_MS = 1500;
+
+const EVERY_ADDRESS = `the settings of autoSelectFamily have no effect in Shoal: each address is tried for ${ADDRESS_TIMEOUT_MS} ms`;
 
 /** From `port, host, options` or `options`. */
 export function addressOf<Options extends Address>(values: unknown[]): Options {
@@ -94,6 +107,7 @@ export class Socket extends Duplex {
   timeout: number | undefined;
   remoteAddress: string | undefined;
   remotePort: number | undefined;
+  remoteFamily: string | undefined;
   _host: string | undefined;
   #receiver: Receiver | undefined;
   #writer: Writer | undefined;
@@ -101,8 +115,9 @@ export class Socket extends Duplex {
   #idle: NodeJS.Timeout | undefined;
   #hasRef = true;
 
-  constructor(options?: { allowHalfOpen?: boolean; signal?: AbortSignal }) {
-    super({ allowHalfOpen: !!options?.allowHalfOpen, signal: options?.signal, emitClose: false });
+  constructor(options?: SocketOptions) {
+    super({ allowHalfOpen: !!options?.allowHalfOpen, signal: options?.signal, highWaterMark: options?.highWaterMark, emitClose: false });
+    refuseOptions("a socket", options, ["fd", "onread"], "connect to a host and a port, and listen for `data`");
   }
 
   get pending(): boolean {
@@ -115,7 +130,12 @@ export class Socket extends Duplex {
   connect(...values: unknown[]): this {
     const listener = takeCallback(values);
     const options = addressOf(values);
-    refuseOptions("a socket", options, ["path", "localAddress", "lookup", "onread"], "connect to a host and a port");
+    refuseOptions(
+      "a socket",
+      options,
+      ["path", "localAddress", "localPort", "lookup", "onread", "blockList"],
+      "connect to a host and a port",
+    );
     if (!(Number(options.port) > 0 && Number(options.port) < 65536))
       throw coded("ERR_SOCKET_BAD_PORT", `Port should be > 0 and < 65536. Received ${options.port}`, RangeError);
     if (listener) this.once("connect", listener);
@@ -124,10 +144,13 @@ export class Socket extends Duplex {
     this.connecting = true;
     this._host = options.host || "localhost";
     preparation?.track(`keeps a connection to ${this._host}:${options.port}`, "connect on first use", () => !this.destroyed);
-    addressesOf(this._host, options.family).then(
-      (all) => this.#dial(all, Number(options.port)),
-      (error) => this.destroy(error),
-    );
+    const name = this._host;
+    const resolved = (all: string[]): void => {
+      // A listener may refuse an address by destroying the socket.
+      if (!host.addressFamily(name)) for (const address of all) this.emit("lookup", null, address, host.addressFamily(address), name);
+      this.#dial(all, Number(options.port));
+    };
+    addressesOf(name, Number(`${options.family}`.replace("IPv", "")) || 0).then(resolved, (error) => this.destroy(error));
     return this;
   }
 
@@ -246,11 +269,16 @@ const connect = (...values: unknown[]): Socket => new Socket(Object(values[0])).
 const isIP = (text: unknown): number => host.addressFamily(`${text}`.toWellFormed().replace(/(?<=:.*)%[\w.:-]+$/, ""));
 
 export const net = {
-  ...refusing("net", "createServer Server BlockList", "a component serves HTTP only"),
+  ...refusing("net", "createServer Server", "a component serves HTTP only"),
+  ...refusing("net", "BlockList SocketAddress", "restrict connections with `egress`"),
   Socket,
   Stream: Socket,
   connect,
   createConnection: connect,
+  getDefaultAutoSelectFamily: () => true,
+  getDefaultAutoSelectFamilyAttemptTimeout: () => ADDRESS_TIMEOUT_MS,
+  setDefaultAutoSelectFamily: (isOn: boolean) => void (isOn || warnOnce(EVERY_ADDRESS)),
+  setDefaultAutoSelectFamilyAttemptTimeout: () => warnOnce(EVERY_ADDRESS),
   isIP,
   isIPv4: (text: unknown) => isIP(text) === 4,
   isIPv6: (text: unknown) => isIP(text) === 6,

@@ -1,7 +1,7 @@
 /** `URL` and `URLSearchParams`, on the parser of the engine. */
 import { host } from "../core/host.ts";
-import { coded } from "../core/support.ts";
-import { byName, CHANGED, CONVERT, EntryList, LIST, toPairs } from "./entries.ts";
+import { coded, refusing } from "../core/support.ts";
+import { byName, CHANGED, CONVERT, EntryList, LIST, toPairs, wellFormed } from "./entries.ts";
 
 /** In the order of the engine. */
 const PARTS = ["href", "protocol", "username", "password", "host", "hostname", "port", "pathname", "search", "hash", "origin"];
@@ -9,17 +9,20 @@ const PARTS = ["href", "protocol", "username", "password", "host", "hostname", "
 /** No private field, or a deep comparison would take all URLs for equal. */
 const VALUES = Symbol("values");
 
+const INSPECT = Symbol.for("nodejs.util.inspect.custom");
+
 export class URLSearchParams extends EntryList<string> {
   constructor(source: unknown = "") {
     super();
-    this[LIST] = typeof source === "object" ? toPairs(source ?? []) : host.parseQuery(`${source}`.replace(/^\?/, ""));
+    if (Object(source) !== source && source !== null) this[LIST] = host.parseQuery(`${source}`.replace(/^\?/, ""));
+    else this[LIST] = toPairs(source ?? []).map(([name, value]) => [wellFormed(name), wellFormed(value)]);
   }
 
   get size(): number {
     return this[LIST].length;
   }
   [CONVERT](value: unknown): string {
-    return `${value}`;
+    return wellFormed(value);
   }
 
   sort(): void {
@@ -29,6 +32,11 @@ export class URLSearchParams extends EntryList<string> {
 
   override toString(): string {
     return this[LIST].map(([name, value]) => `${host.escapeQuery(name)}=${host.escapeQuery(value)}`).join("&");
+  }
+
+  [INSPECT](_depth?: number, options?: object, inspect: (value: unknown, options?: object) => string = String): string {
+    const entries = this[LIST].map((entry) => entry.map((text) => inspect(text, options)).join(" => "));
+    return `URLSearchParams {${entries.length > 0 ? ` ${entries.join(", ")} ` : ""}}`;
   }
 }
 
@@ -44,7 +52,12 @@ function parse(text: unknown, base?: unknown): string[] {
 
 export class URL {
   declare href: string;
+  declare origin: string;
+  declare username: string;
+  declare password: string;
+  declare hostname: string;
   declare search: string;
+  declare hash: string;
   [VALUES]: string[];
   #query: URLSearchParams | undefined;
 
@@ -75,11 +88,12 @@ export class URL {
   toJSON(): string {
     return this[VALUES][0];
   }
-  [Symbol.for("nodejs.util.inspect.custom")](): string {
+  [INSPECT](): string {
     return `URL { ${this.href} }`;
   }
 
   static {
+    Object.assign(URL, refusing("URL", "createObjectURL revokeObjectURL", "pass the Blob itself"));
     for (const [index, part] of PARTS.entries()) {
       function get(this: URL): string {
         return this[VALUES][index];

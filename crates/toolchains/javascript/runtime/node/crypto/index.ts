@@ -1,95 +1,113 @@
-/** `node:crypto` and the global `crypto`. Random bytes come from the host at each call. */
+/** `node:crypto` and the global `crypto`. */
 
 import { host } from "../../core/host.ts";
-import { withCallback } from "../../core/loop.ts";
-import { secureBytes } from "../../core/preload.ts";
-import { type AnyFunction, coded, refusing, takeCallback, view } from "../../core/support.ts";
-import { asBuffer, encoded, toBytes } from "../buffer.ts";
+import { nextTick, requireFunction } from "../../core/loop.ts";
+import { type AnyFunction, refusing, takeCallback } from "../../core/support.ts";
+import { callable, invalidValue } from "../arguments.ts";
+import { asBuffer } from "../buffer.ts";
 import { PROMISIFIED } from "../timers.ts";
-import { CIPHERS, Cipher } from "./ciphers.ts";
-import { count, digest, Hash, hashName, hkdfSync, pbkdf2Sync, scryptSync, timingSafeEqual } from "./hashes.ts";
-import { createPrivateKey, createPublicKey, createSecretKey, generateKeyPairSync, handleOf, KeyObject, secretOf } from "./keys.ts";
-import { constants, oaep, Signature, sign, verify } from "./signatures.ts";
+import { X509Certificate } from "./certificates.ts";
+import { CIPHERS, Cipheriv, Decipheriv } from "./ciphers.ts";
+import { dataOf, digest, encodedResult, HASHES, Hash, Hmac, hkdfSync, pbkdf2Sync, scryptSync, timingSafeEqual } from "./hashes.ts";
+import * as keys from "./keys.ts";
+import { getRandomValues, randomBytes, randomFillSync, randomInt, randomUUID } from "./random.ts";
+import { constants, crypt, Sign, sign, Verify, verify } from "./signatures.ts";
 import { subtle } from "./subtle.ts";
 import { CryptoKey } from "./web-keys.ts";
 
-const RANGE_MAX = 2 ** 48;
-
-function randomFillSync<Target>(target: Target, offset = 0, size?: number): Target {
-  const [bytes, unit] = [view(target), Object(target).BYTES_PER_ELEMENT ?? 1];
-  bytes.set(secureBytes(count("size", size === undefined ? bytes.length - offset * unit : size * unit)), offset * unit);
-  return target;
-}
-
-function randomUUID(): string {
-  const bytes = secureBytes(16);
-  bytes[6] = (bytes[6] & 0x0f) | 0x40;
-  bytes[8] = (bytes[8] & 0x3f) | 0x80;
-  return host.decode(bytes, "hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-}
-
-function randomInt(first: number, second?: number): number {
-  const [least, range] = second === undefined ? [0, first] : [first, second - first];
-  if (!Number.isSafeInteger(least) || !Number.isInteger(range) || range < 1 || range >= RANGE_MAX)
-    throw coded("ERR_OUT_OF_RANGE", 'The value of "max" is out of range', RangeError);
-  for (;;) {
-    const drawn = asBuffer(secureBytes(6)).readUIntBE(0, 6);
-    if (drawn < RANGE_MAX - (RANGE_MAX % range)) return least + (drawn % range);
-  }
+/** The variant of a function that takes a callback. As in Node.js, it throws for a wrong argument, and passes on other errors. */
+function withCallback(work: (...values: never[]) => unknown): AnyFunction {
+  return (...values) => {
+    const done = takeCallback<AnyFunction>(values) as AnyFunction;
+    requireFunction(done);
+    try {
+      nextTick(done, null, work(...(values as never[])));
+    } catch (error) {
+      if (error instanceof TypeError || error instanceof RangeError) throw error;
+      nextTick(done, error);
+    }
+  };
 }
 
 function eitherWay(work: (...values: never[]) => unknown): AnyFunction {
   return (...values) => (typeof values.at(-1) === "function" ? withCallback(work) : (work as AnyFunction))(...values);
 }
 
-const promisedPair = async (type: string, options?: object) => generateKeyPairSync(type, options);
-
-function generateKeyPair(type: string, ...rest: object[]): void {
-  const done = takeCallback<AnyFunction>(rest);
-  promisedPair(type, rest[0]).then((pair) => done?.(null, pair.publicKey, pair.privateKey), done);
+function generateKeyPair(...values: unknown[]): void {
+  const done = takeCallback<AnyFunction>(values) as AnyFunction;
+  requireFunction(done);
+  const spread = (error: unknown, pair?: { publicKey: unknown; privateKey: unknown }): unknown =>
+    pair ? done(null, pair.publicKey, pair.privateKey) : done(error);
+  withCallback(keys.generateKeyPairSync)(...values, spread);
 }
 
-export const webcrypto = { subtle, CryptoKey, randomUUID, getRandomValues: <Target>(target: Target) => randomFillSync(target) };
+function hash(name: string, data: unknown, encoding = "hex"): Buffer | string {
+  const bytes = digest(name, dataOf(data));
+  if (encoding !== "buffer" && !Buffer.isEncoding(encoding)) throw invalidValue("outputEncoding", encoding);
+  return encodedResult(bytes, encoding);
+}
+
+export const webcrypto = { subtle, CryptoKey, randomUUID, getRandomValues };
 
 export const crypto = {
-  ...refusing("crypto", "createCipher createDecipher createDiffieHellman createECDH privateEncrypt publicDecrypt X509Certificate"),
-  ...refusing("crypto", "generateKey generateKeySync", "give `randomBytes` to `createSecretKey`"),
+  ...refusing("crypto", "createCipher createDecipher Cipher Decipher", "use `createCipheriv` and `createDecipheriv`"),
+  ...refusing(
+    "crypto",
+    "createDiffieHellman createDiffieHellmanGroup createECDH getDiffieHellman DiffieHellman DiffieHellmanGroup ECDH",
+    "use `generateKeyPair` and `diffieHellman` with P-256 or P-384",
+  ),
+  ...refusing("crypto", "privateEncrypt publicDecrypt", "use `sign` and `verify`"),
+  ...refusing(
+    "crypto",
+    "Certificate checkPrime checkPrimeSync generatePrime generatePrimeSync getCipherInfo secureHeapUsed setEngine setFips",
+  ),
   ...webcrypto,
   webcrypto,
   constants,
-  Hash,
-  KeyObject,
-  createPrivateKey,
-  createPublicKey,
-  createSecretKey,
-  generateKeyPairSync,
+  Cipheriv: callable(Cipheriv),
+  Decipheriv: callable(Decipheriv),
+  Hash: callable(Hash),
+  Hmac: callable(Hmac),
+  Sign: callable(Sign),
+  Verify: callable(Verify),
+  KeyObject: keys.KeyObject,
+  X509Certificate,
+  createPrivateKey: keys.createPrivateKey,
+  createPublicKey: keys.createPublicKey,
+  createSecretKey: keys.createSecretKey,
+  generateKeyPairSync: keys.generateKeyPairSync,
+  generateKeySync: keys.generateKeySync,
+  hash,
   hkdfSync,
   pbkdf2Sync,
   randomFillSync,
   scryptSync,
   timingSafeEqual,
-  createHash: (name: string) => new Hash(host.hash(hashName(name))),
-  createHmac: (name: string, key: unknown, options?: { encoding?: string }) =>
-    new Hash(host.hmac(hashName(name), secretOf(key, options?.encoding))),
-  hash: (name: string, data: unknown, encoding = "hex") => encoded(digest(name, toBytes(data)), encoding),
-  createCipheriv: (name: string, key: unknown, vector: unknown, options?: object) => new Cipher(true, name, key, vector, options),
-  createDecipheriv: (name: string, key: unknown, vector: unknown, options?: object) => new Cipher(false, name, key, vector, options),
-  createSign: (name: string) => new Signature(name),
-  createVerify: (name: string) => new Signature(name),
+  createHash: (name: string, options?: object) => new Hash(name, options),
+  createHmac: (name: string, key: unknown, options?: object) => new Hmac(name, key, options),
+  createCipheriv: (name: string, key: unknown, vector: unknown, options?: object) => new Cipheriv(name, key, vector, options),
+  createDecipheriv: (name: string, key: unknown, vector: unknown, options?: object) => new Decipheriv(name, key, vector, options),
+  createSign: (name: string, options?: object) => new Sign(name, options),
+  createVerify: (name: string, options?: object) => new Verify(name, options),
   sign: eitherWay(sign),
   verify: eitherWay(verify),
-  publicEncrypt: oaep.bind(null, true),
-  privateDecrypt: oaep.bind(null, false),
-  diffieHellman: (pair: { privateKey: KeyObject; publicKey: KeyObject }) =>
-    asBuffer(host.agree(handleOf(pair.privateKey), handleOf(pair.publicKey))),
-  generateKeyPair: Object.assign(generateKeyPair, { [PROMISIFIED]: promisedPair }),
+  publicEncrypt: crypt.bind(null, true),
+  privateDecrypt: crypt.bind(null, false),
+  diffieHellman: (pair: { privateKey: keys.KeyObject; publicKey: keys.KeyObject }) =>
+    asBuffer(host.agree(keys.handleOf(pair.privateKey), keys.handleOf(pair.publicKey))),
+  generateKey: withCallback(keys.generateKeySync),
+  generateKeyPair: Object.assign(generateKeyPair, {
+    [PROMISIFIED]: async (type: string, options?: object) => keys.generateKeyPairSync(type, options),
+  }),
   hkdf: withCallback(hkdfSync),
   pbkdf2: withCallback(pbkdf2Sync),
   scrypt: withCallback(scryptSync),
-  randomBytes: eitherWay((size: number) => asBuffer(secureBytes(count("size", Math.floor(size))))),
+  randomBytes: eitherWay(randomBytes),
+  pseudoRandomBytes: eitherWay(randomBytes),
   randomFill: withCallback(randomFillSync),
   randomInt: eitherWay(randomInt),
-  getHashes: () => ["md5", "sha1", "sha224", "sha256", "sha384", "sha512"],
+  getHashes: () => [...HASHES],
   getCiphers: () => [...CIPHERS],
+  getCurves: () => Object.values(keys.CURVES),
   getFips: () => 0,
 };

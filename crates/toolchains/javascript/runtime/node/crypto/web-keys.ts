@@ -57,6 +57,8 @@ export class CryptoKey {
     this.algorithm = { name: algorithm.name, ...detailsOf(key, algorithm) } as Algorithm;
     this.extractable = !!extractable;
     this.usages = [...new Set(usages)];
+    if (extractable && /^(PBKDF2|HKDF)$/.test(algorithm.name))
+      throw new DOMException(`${algorithm.name} keys are not extractable`, "SyntaxError");
     const isAllowed = (usage: string): boolean => ALGORITHMS[algorithm.name][1].includes(usage) && fits(key, usage);
     if (!usages.every(isAllowed) || (usages.length === 0 && key.type !== "public"))
       throw new DOMException(`Unsupported key usage for ${algorithm.name}`, "SyntaxError");
@@ -69,14 +71,14 @@ function invalid(what: string): never {
   throw new DOMException(`Invalid ${what}`, "DataError");
 }
 
-function detailsOf(key: KeyObject, { name, hash, namedCurve }: Algorithm): object {
+function detailsOf(key: KeyObject, { name, hash, namedCurve, length: wanted }: Algorithm): object {
   const { kty, crv, e } = key.export({ format: "jwk" }) as Jwk;
   const length = Number(key.symmetricKeySize) * 8;
   if (kty !== ALGORITHMS[name][0]) invalid("key type");
   if ((kty === "RSA" || name === "HMAC") && !hash) throw new TypeError(`${name} needs a hash`);
-  if (kty === "RSA") return { modulusLength: key.asymmetricKeyDetails.modulusLength, publicExponent: host.encode(e, "base64"), hash };
+  if (kty === "RSA") return { modulusLength: key.asymmetricKeyDetails?.modulusLength, publicExponent: host.encode(e, "base64"), hash };
   if (kty === "EC") return crv === namedCurve ? { namedCurve } : invalid("named curve");
-  if (name === "HMAC") return length > 0 ? { hash, length } : invalid("key length");
+  if (name === "HMAC") return length > 0 && (wanted ?? length) === length ? { hash, length } : invalid("key length");
   return !name.startsWith("AES") ? {} : [128, 192, 256].includes(length) ? { length } : invalid("key length");
 }
 
@@ -91,8 +93,9 @@ export function secretBits({ name, hash, length }: Algorithm): number | undefine
 function read(format: string, data: unknown, { name, namedCurve }: Algorithm): KeyObject {
   if (format === "jwk") return fromJwk(data as Jwk);
   const bytes = view(data);
-  if (format !== "raw") return new KeyObject(host.readKey(bytes));
+  if (format !== "raw") return new KeyObject(handleOf({ key: bytes, format: "der" }));
   if (ALGORITHMS[name][0] === "oct") return createSecretKey(bytes);
+  if (name !== "Ed25519" && bytes[0] !== 4) throw unsupported("a compressed point", "import the key as `spki` or `jwk`");
   const middle = (bytes.length + 1) / 2;
   return new KeyObject(
     name === "Ed25519" ? host.joinKey(name, [bytes]) : host.joinKey(`${namedCurve}`, [bytes.subarray(1, middle), bytes.subarray(middle)]),
@@ -117,15 +120,17 @@ export function exportKey(format: string, key: CryptoKey): ArrayBuffer | object 
   if (format !== "jwk" && format !== "raw") return host.writeKey(handleOf(key), format).buffer;
   const [jwk, alg] = [KeyObject.from(key).export({ format: "jwk" }) as Jwk, jwkAlgorithm(key.algorithm)];
   if (format === "jwk") return { key_ops: [...key.usages], ext: true, ...jwk, ...(alg && { alg }) };
-  return concat(jwk.x ? [jwk.y ? "\x04" : "", ...host.splitKey(handleOf(key))[1]] : [secretOf(key)]).buffer;
+  return concat(jwk.x ? [jwk.y ? "\x04" : "", ...host.splitKey(handleOf(key))] : [secretOf(key)]).buffer;
 }
 
 export function generateKey(given: unknown, extractable: boolean, usages: string[]): object {
   const algorithm = normalized(given);
-  const [kty] = ALGORITHMS[algorithm.name];
+  const [kty] = ALGORITHMS[algorithm.name] ?? [];
+  if (!kty || /^(PBKDF2|HKDF)$/.test(algorithm.name)) throw new DOMException("Unrecognized algorithm name", "NotSupportedError");
+  if (kty === "oct" && (secretBits(algorithm) ?? 0) % 8) throw unsupported("a key length that is not a multiple of 8", "round it up");
   if (kty === "oct") return importKey("raw", secureBytes((secretBits(algorithm) ?? 0) / 8), algorithm, extractable, usages);
   if (kty === "RSA" && !/^0*10001$/.test(host.decode(view(algorithm.publicExponent), "hex")))
-    throw unsupported("a public exponent other than 65537");
+    throw unsupported("a public exponent other than 65537", "use 65537");
   preparation?.noteRandomness();
   const key = new KeyObject(host.generateKey(kty === "RSA" ? kty : (algorithm.namedCurve ?? algorithm.name), algorithm.modulusLength ?? 0));
   const half = (own: KeyObject): CryptoKey =>
