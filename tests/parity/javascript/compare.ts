@@ -1,5 +1,8 @@
 // Usage: compare.ts URL-OF-NODE URL-OF-SHOAL. Fails if any answer differs.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import { text } from "node:stream/consumers";
 import test from "node:test";
 
 const [native, shoal] = process.argv.slice(2);
@@ -42,6 +45,7 @@ const CASES: Parameters<typeof same>[] = [
   ["/echo", 200, () => ({ method: "POST", headers: json, body: new Blob(['{"a":"😀"}']).stream(), duplex: "half" })],
   ["/echo", 400, () => ({ method: "POST", headers: json, body: "{" })],
   ["/echo", 413, () => ({ method: "POST", headers: json, body: noise(200_000) })],
+  ["/limit", 413, () => ({ method: "POST", body: noise(1000) })],
   ["/form", 200, form],
   ["/hono/form", 200, form],
   ["/sum", 200, () => ({ method: "POST", body: Buffer.alloc(20 << 20, "seven b") })],
@@ -53,6 +57,19 @@ for (const one of CASES) test(`${one[0]} ${one[1]}`, () => same(...one));
 
 test("a broken response does not look complete", async () => {
   for (const server of [native, shoal]) assert.notEqual((await ask(`${server}/broken`, {}).catch(() => undefined))?.status, 200);
+});
+
+test("a program that closes a socket ends only that request", async () => {
+  const calls = ["/bye", "/hang-up", "/who"].map((path) => ask(shoal + path, {}).catch(() => undefined));
+  const [bye, hungUp, other] = await Promise.all(calls);
+  assert.deepEqual([bye?.body, hungUp?.status === 200, other?.status], ["bye", false, 200]);
+});
+
+test("a GET can have a chunked body", async () => {
+  for (const server of [native, shoal]) {
+    const request = http.request(`${server}/body`, { headers: { "transfer-encoding": "chunked" } }).end("abc");
+    assert.equal(await text((await once(request, "response"))[0]), "abc");
+  }
 });
 
 test("requests at once keep their own headers and context", async () => {

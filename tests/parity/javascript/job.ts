@@ -1,6 +1,10 @@
 // Runs as a Job, with what it should do as its argument.
 import { createHash, pbkdf2Sync } from "node:crypto";
+import { once } from "node:events";
+import https from "node:https";
+import { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import tls from "node:tls";
 import { Worker } from "node:worker_threads";
 import { failure } from "./probes/failure.ts";
 
@@ -31,6 +35,22 @@ const TASKS: Record<string, () => unknown> = {
     const names = numbers.map((number) => number.toString(36));
     const object = Object.fromEntries(names.map((name) => [name, true]));
     for (const table of [new Map(numbers.entries()), new Set(names), object, null]) console.log(`layout:${layout(table, numbers.length)}`);
+  },
+  /** Each of these would connect with less protection than it asks for. */
+  async options() {
+    const url = "https://localhost/";
+    const opening = Object.assign(new https.Agent(), { createConnection: () => new Socket() });
+    const pinning = () => https.get(url).on("socket", (socket) => socket.on("secureConnect", () => Object(socket).getPeerCertificate()));
+    const attempts = [
+      () => https.get(url, { minVersion: "TLSv1.3" }),
+      () => https.get(url, { ciphers: "ECDHE+AES256" }),
+      () => https.get(url, { agent: new https.Agent({ servername: "other.example" }) }),
+      () => once(https.get(url, { agent: opening }), "response"),
+      () => once(pinning(), "response"),
+      () => tls.createSecureContext({ maxVersion: "TLSv1.1" }),
+      () => tls.createSecureContext({ sigalgs: "ECDSA+SHA384" }),
+    ];
+    console.log(`codes: ${[...new Set(await Promise.all(attempts.map(failure)))]}.`);
   },
   async refusals() {
     const swedish = ["sv", "SE"].join("-").toUpperCase();

@@ -73,3 +73,47 @@ export function encodedSecrets() {
   Reflect.apply(cipher.setAAD, cipher, ["abcd", { encoding: "hex" }]).final();
   return [cipher.getAuthTag(), crypto.createHmac("sha256", "abcd", { encoding: "hex" }).digest("hex")];
 }
+
+/** More than a sandbox could keep twice. */
+export function streamedInput() {
+  const piece = Buffer.alloc((1 << 16) + 1, "piece");
+  const { publicKey, privateKey } = crypto.generateKeyPairSync("ec", { namedCurve: "P-256" });
+  const cipher = crypto.createCipheriv("aes-256-gcm", secret, Buffer.alloc(12));
+  const [signer, verifier] = [crypto.createSign("sha256"), crypto.createVerify("sha256")];
+  for (let count = 0; count < 320; count++) for (const stream of [cipher, signer, verifier]) stream.update(piece);
+  return [cipher.final(), cipher.getAuthTag(), verifier.verify(publicKey, signer.sign(privateKey))];
+}
+
+export async function cipherOptions() {
+  const tags = [1, 12, 33].map((length) => {
+    const cipher = crypto.createCipheriv("aes-256-gcm", secret, Buffer.alloc(length, 1), { authTagLength: 12 });
+    cipher.setAAD(Buffer.alloc(7, 2)).setAAD(Buffer.alloc(length, 3));
+    return [
+      [0, 5, 11, 40].map((size) => cipher.update(Buffer.alloc(size), undefined, "base64url")),
+      cipher.final("base64url"),
+      cipher.getAuthTag(),
+    ];
+  });
+  const block = crypto.createCipheriv("aes-256-ecb", secret, null);
+  return [
+    tags,
+    Buffer.concat([block.update("seventeen letters"), block.final()]),
+    await failure(() => Object(crypto.createCipheriv("aes-256-cbc", secret, Buffer.alloc(16))).setAAD(secret)),
+    await failure(() => crypto.createHash("sha256", { outputLength: 16 })),
+    await failure(() => crypto.createHash("sha256").update("abc", "hex")),
+    await failure(() => crypto.pbkdf2("a", "b", 0, 8, "sha1", () => {})),
+    await failure(() => crypto.getRandomValues(Object(new Float64Array(1)))),
+  ];
+}
+
+export async function keyOptions() {
+  const { publicKey, privateKey } = crypto.generateKeyPairSync("ec", { namedCurve: "P-384" });
+  const x25519 = `-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VuAyEA${"A".repeat(42)}k=\n-----END PUBLIC KEY-----`;
+  return [
+    crypto.verify("sha1", secret, publicKey, crypto.sign("sha1", secret, privateKey)),
+    // Refusing to read it would make `jsonwebtoken` use the text as an HMAC secret.
+    crypto.createPublicKey(x25519).asymmetricKeyType,
+    await failure(() => crypto.sign("sha256", secret, Object({ key: privateKey, dsaEncoding: "raw" }))),
+    await failure(() => privateKey.export({ type: "spki", format: "pem" })),
+  ];
+}

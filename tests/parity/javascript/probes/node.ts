@@ -5,8 +5,9 @@ import { readdir, readFile } from "node:fs/promises";
 import http from "node:http";
 import { createRequire } from "node:module";
 import net from "node:net";
-import { Readable } from "node:stream";
+import stream, { Duplex, Readable } from "node:stream";
 import { json, text } from "node:stream/consumers";
+import url from "node:url";
 import { format, isDeepStrictEqual, promisify } from "node:util";
 import zlib from "node:zlib";
 import { failure } from "./failure.ts";
@@ -96,3 +97,27 @@ export async function rawTarget() {
   const [response] = await once(http.get(`${process.env.PEER}`, { path: "/a/../%2e%2e/b?c='d'" }), "response");
   return text(response);
 }
+
+export async function duplexStreams() {
+  const [near, far] = Object(stream).duplexPair() as Duplex[];
+  const converted = Duplex.fromWeb(Duplex.toWeb(near));
+  converted.end(new Uint16Array([0x6261]));
+  far.end("back");
+  const corked = new Duplex({ read() {} });
+  corked.cork();
+  const lost = new Promise((resolve) => corked.write("x", (error) => resolve(Object(error).code)));
+  corked.destroy();
+  const broken = new Readable({ read() {} });
+  const reader = Readable.toWeb(broken).getReader();
+  broken.destroy(new RangeError());
+  return [await Promise.all([text(far), text(converted)]), await lost, await failure(() => reader.read())];
+}
+
+export const legacyUrls = async () => [
+  ["Bücher.example", "a b", "xn--bcher-kva.example"].map((name) => [url.domainToASCII(name), url.domainToUnicode(name)]),
+  url.format(new URL("https://user:secret@xn--bcher-kva.example/a?b#c"), { unicode: true, fragment: false }),
+  url.pathToFileURL("/a b/%?#/").href,
+  [url.resolve("/a/b", "../c?d"), url.parse("//x/y?z=1", true).query],
+  new URLSearchParams({ a: "\ud83d" }).get("a"),
+  await failure(() => Object(new URLSearchParams()).append("a")),
+];

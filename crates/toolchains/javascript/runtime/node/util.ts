@@ -37,6 +37,8 @@ export const util = {
   types: {
     ...base.types,
     isUint8Array: (value: unknown) => value instanceof Uint8Array,
+    // JavaScript cannot tell, and `got` asks about every socket.
+    isProxy: () => false,
     isKeyObject: (value: unknown) => value instanceof KeyObject,
     isCryptoKey: (value: unknown) => value instanceof CryptoKey,
   },

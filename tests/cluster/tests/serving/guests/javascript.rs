@@ -110,6 +110,7 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("exit", false, "{ last: true }"),
         ("reject", false, "at reject (job.ts:"),
         ("refusals", true, "ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
+        ("options", true, "codes: ERR_NOT_SUPPORTED."),
         ("hash", false, "CPU time"),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));

@@ -1,10 +1,10 @@
 /** A request as a server gets it, or a response as a client does. */
-import { EventEmitter } from "node:events";
 import { Readable } from "node:stream";
 import type { Pairs } from "../../core/host.ts";
 import type { Source } from "../../core/pipes.ts";
 import { type Callback, coded, define } from "../../core/support.ts";
 import { asBuffer } from "../buffer.ts";
+import type { Connection } from "./connection.ts";
 
 /** Of these only the first counts. */
 const SINGLE = new Set(
@@ -13,56 +13,13 @@ const SINGLE = new Set(
   ),
 );
 
-/** Stands for the socket of one exchange. The real connection is the host's. */
-export class Connection extends EventEmitter {
-  destroyed = false;
-  remoteAddress: string | undefined;
-  encrypted: true | undefined;
-  #abort: (error?: Error) => void;
-  #idle: NodeJS.Timeout | undefined;
+/** Gives a message its headers and its body. The constructor cannot, because that of a subclass passes on only the socket. */
+export const RECEIVE = Symbol("receive");
 
-  constructor(abort: (error?: Error) => void) {
-    super();
-    this.#abort = abort;
-  }
-
-  get readable(): boolean {
-    return !this.destroyed;
-  }
-  get writable(): boolean {
-    return !this.destroyed;
-  }
-
-  address(): object {
-    return {};
-  }
-
-  destroy(error?: Error): this {
-    if (this.destroyed) return this;
-    this.destroyed = true;
-    this.setTimeout(0);
-    this.#abort(error);
-    process.nextTick(() => this.emit("close", !!error));
-    return this;
-  }
-
-  setTimeout(millis: number, listener?: () => void): this {
-    this.#idle?.close();
-    this.#idle = millis > 0 ? setTimeout(() => this.emit("timeout"), millis).unref() : undefined;
-    return listener ? this.once("timeout", listener) : this;
-  }
-
-  _unrefTimer(): void {
-    this.#idle?.refresh();
-  }
+/** The size that `maxHeaderSize` limits. */
+export function headerBytes(pairs: Pairs): number {
+  return pairs.reduce((sum, [name, value]) => sum + name.length + value.length, 0);
 }
-
-for (const name of ["setNoDelay", "setKeepAlive", "ref", "unref", "cork", "uncork"])
-  define(Connection.prototype, {
-    [name]() {
-      return this;
-    },
-  });
 
 export class IncomingMessage extends Readable {
   httpVersion = "1.1";
@@ -75,12 +32,16 @@ export class IncomingMessage extends Readable {
   headers: Record<string, string | string[]> = {};
   rawHeaders: string[] = [];
   trailers = {};
-  socket: Connection;
+  /** Null once a stream function has destroyed a request: its response can still be sent. */
+  socket: Connection | null;
   #body: Source | undefined;
 
-  constructor(socket: Connection, pairs: Pairs = [], body?: Source) {
-    super();
+  constructor(socket: Connection, options?: { highWaterMark?: number }) {
+    super(options);
     this.socket = socket;
+  }
+
+  [RECEIVE](pairs: Pairs, body: Source | undefined, joinsDuplicates?: boolean): void {
     this.#body = body;
     this.complete = !body;
     const { headers } = this;
@@ -91,7 +52,7 @@ export class IncomingMessage extends Readable {
       this.rawHeaders.push(name, value);
       if (name === "set-cookie") headers[name] = [...(headers[name] ?? []), value];
       else if (typeof headers[name] !== "string") headers[name] = value;
-      else if (!SINGLE.has(name)) headers[name] += (name === "cookie" ? "; " : ", ") + value;
+      else if (joinsDuplicates || !SINGLE.has(name)) headers[name] += (name === "cookie" ? "; " : ", ") + value;
     }
   }
 
@@ -101,19 +62,22 @@ export class IncomingMessage extends Readable {
     return all;
   }
 
-  get connection(): Connection {
+  get connection(): Connection | null {
     return this.socket;
+  }
+  set connection(socket: Connection | null) {
+    this.socket = socket;
   }
 
   setTimeout(millis: number, listener?: () => void): this {
-    this.socket.setTimeout(millis);
+    this.socket?.setTimeout(millis);
     return listener ? this.on("timeout", listener) : this;
   }
 
   override _read(): void {
     const received = (bytes?: Uint8Array): void => {
       this.complete = !bytes;
-      this.socket._unrefTimer();
+      this.socket?._unrefTimer();
       this.push(bytes ? asBuffer(bytes) : null);
     };
     if (this.#body) this.#body.next().then(received, (cause) => this.destroy(Object.assign(coded("ECONNRESET", "aborted"), { cause })));
@@ -127,6 +91,17 @@ export class IncomingMessage extends Readable {
       this.#body?.close();
       this.socket?.destroy();
     }
-    done(this.listenerCount("error") > 0 ? error : null);
+    // A listener may be added right after `destroy`.
+    error ? process.nextTick(() => done(this.listenerCount("error") > 0 ? error : null)) : done(null);
   }
 }
+
+// By these, streams recognize the request of a server, and detach its socket before they destroy it.
+define(IncomingMessage.prototype, {
+  _consuming: false,
+  _dumped: false,
+  statusCode: null,
+  statusMessage: null,
+  rawTrailers: Object.freeze([]),
+  trailersDistinct: Object.freeze({}),
+});

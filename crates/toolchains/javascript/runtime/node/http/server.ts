@@ -2,13 +2,37 @@
 import { EventEmitter } from "node:events";
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { type Exchange, hasNoBody } from "../../core/exchange.ts";
-import type { Input, Pairs } from "../../core/host.ts";
-import type { Source, Writer } from "../../core/pipes.ts";
-import { type Callback, coded, takeCallback, unsupported } from "../../core/support.ts";
+import { host, type Input, type Pairs } from "../../core/host.ts";
+import type { Source } from "../../core/pipes.ts";
+import { type Callback, coded, define, takeCallback, unsupported, warnOnce } from "../../core/support.ts";
+import { ignoreOptions, integer, requireOptionTypes, requireType } from "../arguments.ts";
 import { asBuffer } from "../buffer.ts";
-import { addressOf } from "../net.ts";
-import { Connection, IncomingMessage } from "./incoming.ts";
-import { OutgoingMessage, requireUnsent, setAll, TRANSMIT } from "./outgoing.ts";
+import { type Address, addressOf } from "../net.ts";
+import { Connection } from "./connection.ts";
+import { headerBytes, IncomingMessage, RECEIVE } from "./incoming.ts";
+import { OutgoingMessage, requireUnsent, type Sink, setAll, setUnique, TRANSMIT } from "./outgoing.ts";
+
+/** The limit of the gateway. */
+export const HEADER_BYTES_MAX = 64 << 10;
+
+const OF_THE_GATEWAY = "the gateway holds the connections; set limits on the route and in `resources`";
+const CONNECTION_OPTIONS = ["connectionsCheckingInterval", "headersTimeout", "keepAliveInitialDelay", "keepAliveTimeout", "requestTimeout"];
+const LIMITS = ["maxConnections", "maxHeadersCount", "maxRequestsPerSocket"];
+
+const EXCHANGE = Symbol("exchange");
+const OPTIONS = Symbol("options");
+const PORT = Symbol("port");
+const TRACKS_CONNECTIONS = Symbol("tracks connections");
+
+interface Options {
+  IncomingMessage?: typeof IncomingMessage;
+  ServerResponse?: typeof ServerResponse;
+  highWaterMark?: number;
+  joinDuplicateHeaders?: boolean;
+  maxHeaderSize?: number;
+  rejectNonStandardBodyWrites?: boolean;
+  uniqueHeaders?: string[];
+}
 
 export const listening: { server?: Server; onChange?(server: Server): void } = {};
 
@@ -17,87 +41,134 @@ export class ServerResponse extends OutgoingMessage {
   statusMessage: string | undefined;
   closed = false;
   req: IncomingMessage;
-  #exchange: Exchange;
+  [EXCHANGE]: Exchange | undefined;
   #sentStatus = 200;
 
-  constructor(request: IncomingMessage, exchange: Exchange) {
+  constructor(request: IncomingMessage) {
     super();
     this.req = request;
-    this.socket = request.socket;
-    this.#exchange = exchange;
+    this.socket = request.socket as Connection;
   }
 
   writeHead(status: number, reason?: string | object, headers?: object): this {
     requireUnsent(this, "write");
     if (!(status >= 200 && status <= 999)) throw coded("ERR_HTTP_INVALID_STATUS_CODE", `Invalid status code: ${status}`, RangeError);
+    const custom = typeof reason === "string" ? reason : this.statusMessage || undefined;
+    if (custom && !host.isHeaderValue(`${custom}`)) throw coded("ERR_INVALID_CHAR", "Invalid character in statusMessage", TypeError);
     this.statusCode = this.#sentStatus = status | 0;
-    this.statusMessage = typeof reason === "string" ? reason : (this.statusMessage ?? Reflect.get(STATUS_CODES, status));
+    this.statusMessage = custom ?? Reflect.get(STATUS_CODES, status) ?? "unknown";
     setAll(this, typeof reason === "string" ? headers : (headers ?? reason));
     this._header = `HTTP/1.1 ${status}`;
     return this;
   }
 
   /** The gateway does it. */
-  writeContinue(): void {}
+  writeContinue(done?: Callback): void {
+    if (done) process.nextTick(done);
+  }
 
   /** The host sends no interim response, and no client may depend on hints. */
   writeEarlyHints(_hints: object, done?: Callback): void {
     if (done) process.nextTick(done);
   }
 
-  _implicitHeader(): void {
+  writeProcessing(done?: Callback): void {
+    if (done) process.nextTick(done);
+  }
+
+  assignSocket(): never {
+    throw unsupported("`assignSocket` of a response", "use the response that the server passes");
+  }
+
+  override _implicitHeader(): void {
     this.writeHead(this.statusCode);
   }
 
-  [TRANSMIT](headers: Pairs, whole: Input | undefined): Writer | undefined {
+  override [TRANSMIT](headers: Pairs, whole: Input | undefined): Sink | undefined {
     const status = this.#sentStatus;
-    if (hasNoBody(status))
-      return this.#exchange.respond(
-        status,
-        headers.filter(([name]) => name !== "content-length"),
-        "",
-      );
-    return this.#exchange.respond(status, headers, this.#exchange.head.method === "HEAD" ? "" : whole);
+    const exchange = this[EXCHANGE];
+    if (!exchange) return super[TRANSMIT](headers, whole);
+    if (!hasNoBody(status)) return exchange.respond(status, headers, exchange.head.method === "HEAD" ? "" : whole);
+    const withoutLength = headers.filter(([name]) => name !== "content-length");
+    return exchange.respond(status, withoutLength, "");
   }
 }
 
+// By this, streams recognize a response.
+define(ServerResponse.prototype, { _sent100: false });
+
+/** For `rejectNonStandardBodyWrites`. */
+function rejectBody(response: ServerResponse): void {
+  for (const name of ["write", "end"] as const) {
+    const method = (...values: unknown[]): unknown => {
+      const hasChunk = name === "write" || (values[0] && typeof values[0] !== "function");
+      if (hasChunk && (response.req.method === "HEAD" || response.statusCode === 204 || response.statusCode === 304))
+        throw coded("ERR_HTTP_BODY_NOT_ALLOWED", "Adding content for this request method or response status is not allowed.");
+      return Object.getPrototypeOf(response)[name].apply(response, values);
+    };
+    define(response, { [name]: method });
+  }
+}
+
+function checkedOptions(options: Options): Options {
+  requireType("options", options, "object");
+  requireOptionTypes(
+    options,
+    ["insecureHTTPParser", "joinDuplicateHeaders", "rejectNonStandardBodyWrites", "requireHostHeader"],
+    "boolean",
+  );
+  requireOptionTypes(options, CONNECTION_OPTIONS, "number");
+  ignoreOptions("an HTTP server", options, [...CONNECTION_OPTIONS, "insecureHTTPParser"], OF_THE_GATEWAY);
+  if (integer("maxHeaderSize", options.maxHeaderSize ?? 0) > HEADER_BYTES_MAX)
+    ignoreOptions("an HTTP server", options, ["maxHeaderSize"], "the gateway accepts at most 64 KiB");
+  return { ...options };
+}
+
+/** It has no private fields, so that a constructor function can inherit from it. */
 export class Server extends EventEmitter {
   listening = false;
   timeout = 0;
-  #port = 0;
+  [OPTIONS]: Options | undefined;
+  [PORT] = 0;
+  [TRACKS_CONNECTIONS] = false;
 
   constructor(...values: unknown[]) {
     super();
     const listener = takeCallback(values);
+    if ((values[0] ?? undefined) !== undefined) this[OPTIONS] = checkedOptions(values[0] as Options);
     if (listener) this.on("request", listener);
-    this.on(
-      "newListener",
-      (name) => name === "upgrade" && process.emitWarning(unsupported("the event `upgrade`", "set `websocket: true` on the route").message),
-    );
+    this.on("newListener", noteListener);
   }
 
   listen(...values: unknown[]): this {
     const listener = takeCallback(values);
-    const { PORT } = process.env;
-    this.#port = Number(addressOf(values).port ?? 0);
-    if (PORT && this.#port && this.#port !== Number(PORT)) {
-      process.emitWarning(`the server on port ${this.#port} gets no requests, because PORT is ${PORT}`);
-    } else if (listening.server?.listening && listening.server.#port !== this.#port) {
+    const { port: given, signal } = addressOf<Address & { signal?: AbortSignal }>(values);
+    const [port, wanted] = [Number(given ?? 0), process.env.PORT];
+    if (this.listening) throw coded("ERR_SERVER_ALREADY_LISTEN", "Listen method has been called more than once without closing.");
+    if (wanted && port && port !== Number(wanted)) {
+      process.emitWarning(`the server on port ${port} gets no requests, because PORT is ${wanted}`);
+    } else if (listening.server?.listening && listening.server[PORT] !== port) {
       throw unsupported("a second server", "set PORT in `env` to the port of the one that gets the requests");
     } else if (!listening.server?.listening) {
       listening.server = this;
-      // Not before the program has had its turn to add listeners.
-      setImmediate(() => listening.onChange?.(this));
+      // Not before the program has had its turn to add listeners and to set limits.
+      setImmediate(() => {
+        ignoreOptions("an HTTP server", this, LIMITS, OF_THE_GATEWAY);
+        listening.onChange?.(this);
+      });
     }
+    this[PORT] = port;
     this.listening = true;
+    signal?.addEventListener("abort", () => this.close());
     process.nextTick(() => this.emit("listening"));
     return listener ? this.once("listening", listener) : this;
   }
 
   close(done?: Callback): this {
+    const error = this.listening ? [] : [coded("ERR_SERVER_NOT_RUNNING", "Server is not running.")];
     this.listening = false;
     process.nextTick(() => this.emit("close"));
-    return done ? this.once("close", done) : this;
+    return typeof done === "function" ? this.once("close", () => done(...error)) : this;
   }
 
   setTimeout(millis: number, listener?: () => void): this {
@@ -105,8 +176,13 @@ export class Server extends EventEmitter {
     return listener ? this.on("timeout", listener) : this;
   }
 
+  getConnections(done: Callback): this {
+    process.nextTick(done, unsupported("counting the connections of a server", "the gateway holds them, and has metrics for them"));
+    return this;
+  }
+
   address(): object | null {
-    return this.listening ? { address: "::", family: "IPv6", port: this.#port } : null;
+    return this.listening ? { address: "::", family: "IPv6", port: this[PORT] } : null;
   }
   ref(): this {
     return this;
@@ -118,11 +194,36 @@ export class Server extends EventEmitter {
   closeIdleConnections(): void {}
 }
 
+function noteListener(this: Server, name: string): void {
+  if (name === "connection") this[TRACKS_CONNECTIONS] = true;
+  if (name === "upgrade") warnOnce("the event `upgrade` is not available in Shoal: set `websocket: true` on the route");
+  if (name === "connect") warnOnce("the event `connect` is not available in Shoal: the gateway refuses CONNECT requests");
+}
+
+/** The body of a GET without a length. It is nearly always empty, and only a read can tell, so it is opened when the program reads. */
+class UnannouncedBody implements Source {
+  #exchange: Exchange;
+  #source: Source | undefined;
+
+  constructor(exchange: Exchange) {
+    this.#exchange = exchange;
+  }
+
+  async next(): ReturnType<Source["next"]> {
+    if (this.#exchange.cause.exchange) this.#source ??= this.#exchange.body();
+    return this.#source?.next();
+  }
+
+  close(reason?: unknown): void {
+    this.#source?.close(reason);
+  }
+}
+
 export function serveNode(server: Server, exchange: Exchange): void {
   const { method, headers } = exchange.head;
   const length = headers.find((pair) => pair[0] === "content-length")?.[1];
   if (length !== undefined || method === "GET" || method === "HEAD") {
-    emitRequest(server, exchange, Number(length) > 0 ? exchange.body() : undefined);
+    emitRequest(server, exchange, length === undefined ? new UnannouncedBody(exchange) : Number(length) > 0 ? exchange.body() : undefined);
     return;
   }
   // Parsers skip a body that no header announces, and the host does not pass that one on.
@@ -135,20 +236,26 @@ export function serveNode(server: Server, exchange: Exchange): void {
 }
 
 function emitRequest(server: Server, exchange: Exchange, body: Source | undefined, first?: Uint8Array): void {
-  const socket = new Connection(() => exchange.abort());
-  const request = new IncomingMessage(socket, exchange.head.headers, body);
-  const response = new ServerResponse(request, exchange);
-  request.method = exchange.head.method;
-  request.url = exchange.head.target;
+  const { head } = exchange;
+  const options = server[OPTIONS];
+  const socket = new Connection(exchange);
+  const request = options ? customRequest(options, socket) : new IncomingMessage(socket);
+  request[RECEIVE](head.headers, body, options?.joinDuplicateHeaders);
+  request.method = head.method;
+  request.url = head.target;
+  const response = options ? customResponse(options, request) : new ServerResponse(request);
+  response[EXCHANGE] = exchange;
   if (first) request.push(asBuffer(first));
+  else if (body instanceof UnannouncedBody) request.complete = true;
   // The gateway has appended its peer. Loopback in its place would pass checks for local callers.
   const forwarded = `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`;
   socket.remoteAddress = forwarded.slice(forwarded.lastIndexOf(",") + 1).trim();
-  socket.encrypted = exchange.head.isSecure || undefined;
-  socket.on("timeout", () => [request, response, server].map((one) => one.emit("timeout", socket)).includes(true) || socket.destroy());
+  socket.encrypted = head.isSecure || undefined;
+  socket.server = server;
+  socket._httpMessage = response;
   if (server.timeout) socket.setTimeout(server.timeout);
   const close = (): void => {
-    response.destroyed = response.closed = true;
+    response.destroyed = response.closed = response._closed = true;
     socket.setTimeout(0);
     process.nextTick(() => response.emit("close"));
   };
@@ -161,5 +268,27 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
     }
     error || response.writableFinished ? close() : response.once("finish", close);
   };
-  server.emit("request", request, response);
+  if (options || server[TRACKS_CONNECTIONS] || request.headers.expect) dispatch(server, request, response, head.headers);
+  else server.emit("request", request, response);
+}
+
+function customRequest({ IncomingMessage: Kind = IncomingMessage, highWaterMark }: Options, socket: Connection): IncomingMessage {
+  return new Kind(socket, { highWaterMark });
+}
+
+function customResponse(options: Options, request: IncomingMessage): ServerResponse {
+  const response = new (options.ServerResponse ?? ServerResponse)(request);
+  setUnique(response, options.uniqueHeaders);
+  if (options.highWaterMark) response.writableHighWaterMark = options.highWaterMark;
+  if (options.rejectNonStandardBodyWrites) rejectBody(response);
+  return response;
+}
+
+/** The uncommon steps before `request`. A program that tracks or refuses connections sees one for each request. */
+function dispatch(server: Server, request: IncomingMessage, response: ServerResponse, headers: Pairs): void {
+  const { socket } = response;
+  if (server.emit("connection", socket)) response.once("close", () => socket.destroy());
+  if (socket.destroyed) return;
+  if (headerBytes(headers) > (server[OPTIONS]?.maxHeaderSize || Infinity)) response.writeHead(431).end();
+  else if (!request.headers.expect || !server.emit("checkContinue", request, response)) server.emit("request", request, response);
 }
