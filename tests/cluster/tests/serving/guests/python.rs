@@ -128,7 +128,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         let ran = node.run(&format!("job run tasks -- {task}"));
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| format!("{}{}", ran.out, ran.err).contains(text)), "{ran:?}");
     }
-    let log = node.run("job run tasks -- caught").expect(0).out;
+    let log = node.run("job run tasks -- caught").expect(0).err;
     let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "file locks", "users", "compression"];
     assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
     assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len(), "{log}");
