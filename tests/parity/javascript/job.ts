@@ -1,11 +1,14 @@
 // Runs as a Job, with what it should do as its argument.
+import assert from "node:assert";
 import { createHash, pbkdf2Sync } from "node:crypto";
 import { once } from "node:events";
+import fs from "node:fs";
 import https from "node:https";
 import { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
 import { Worker } from "node:worker_threads";
+import bcrypt from "bcrypt";
 import { failure } from "./probes/failure.ts";
 
 declare const __host: { chainLength(table: object | null, bucket: number): number };
@@ -20,6 +23,18 @@ function layout(table: object | null, entries: number): string {
   return createHash("sha1").update(Uint8Array.from(lengths)).digest("hex");
 }
 
+/** Too long for the engine to keep its text. Its inner names collide with those of this file, so the bundler renames them. */
+function forBrowser(word: string): string[] {
+  function layout(text: string): string {
+    return text + text;
+  }
+  const same = (text: string): string => text;
+  const failure = (): string => "ä".repeat(2);
+  class Worker {}
+  class Plain {}
+  return [layout(word), failure(), ...[layout, same, failure, Worker, Plain].map(({ name }) => name)];
+}
+
 const TASKS: Record<string, () => unknown> = {
   async exit() {
     setInterval(() => {}, 1000).unref();
@@ -29,6 +44,21 @@ const TASKS: Record<string, () => unknown> = {
   },
   reject: () => void Promise.reject(new Error("nobody catches this")),
   hash: () => pbkdf2Sync("password", "salt", 2 ** 31 - 1, 32, "sha256"),
+  bcrypt: () => bcrypt.hash("password", 30),
+  language() {
+    const expected = ["aa", "ää", "layout", "same", "failure", "Worker", "Plain"];
+    assert.deepStrictEqual([forBrowser("a"), new Function(`return (${forBrowser})("a")`)()], [expected, expected]);
+    assert.ok(/^a-b::c$/v.test("a-b::c") && fs.statSync(process.cwd()).isDirectory());
+    console.log("as in Node.js");
+  },
+  async fill() {
+    const append = (): void => fs.appendFileSync("/tmp/full", Buffer.alloc(256 << 10));
+    const code = await failure(() => Array.from({ length: 1024 }, append));
+    const wasLarge = fs.statSync("/tmp/full").size > 32 << 20;
+    fs.unlinkSync("/tmp/full");
+    append();
+    console.log(code, wasLarge, await failure(() => fs.writeFileSync("log", "")));
+  },
   draw: () => console.log(Math.random()),
   tables() {
     const numbers = Array.from({ length: 8000 }, (_, index) => index);

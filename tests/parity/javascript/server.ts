@@ -14,13 +14,18 @@ import * as jose from "jose";
 import multer from "multer";
 import * as crypto from "./probes/crypto.ts";
 import * as databases from "./probes/databases.ts";
+import * as files from "./probes/files.ts";
 import * as http from "./probes/http.ts";
+import * as modules from "./probes/modules.ts";
+import * as monitoring from "./probes/monitoring.ts";
 import * as node from "./probes/node.ts";
+import * as passwords from "./probes/passwords.ts";
 import { deepComponents, nestedComponents } from "./probes/react.ts";
 import * as tls from "./probes/tls.ts";
 import * as web from "./probes/web.ts";
 
 const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...http, ...node, ...tls, ...web, nestedComponents };
+Object.assign(probes, files, modules, monitoring, passwords);
 const atTopLevel = { stage: process.env.NODE_ENV, secret: process.env.SECRET ?? "dev" };
 const users = new AsyncLocalStorage<unknown>();
 const sum = (bytes: Uint8Array): string => createHash("md5").update(bytes).digest("hex");

@@ -12,6 +12,15 @@ unsafe extern "C" {
 
 pub struct Aborting;
 
+/// Whether a block of this size could be allocated now.
+pub fn has_room(bytes: usize) -> bool {
+    // The compiler would otherwise remove the unused allocation, and assume that it succeeds.
+    let block = std::hint::black_box(malloc(bytes));
+    // SAFETY: the block is null or comes from `malloc`.
+    unsafe { free(block) };
+    !block.is_null()
+}
+
 fn granted(block: *mut u8) -> *mut u8 {
     if block.is_null() { std::process::abort() } else { block }
 }

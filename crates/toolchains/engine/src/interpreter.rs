@@ -13,6 +13,9 @@ unsafe extern "C" {
     /// Added by recipes/javascript/quickjs.py: each job runs with the value that this had when the job was requested.
     static mut js_async_context: qjs::JSValue;
 
+    /// Added by recipes/javascript/quickjs.py. `JS_ComputeMemoryUsage` would visit every object.
+    fn shoal_heap_bytes(context: *mut qjs::JSContext) -> usize;
+
     // From recipes/javascript/hashing.c.
     fn shoal_draw_hash_keys(context: *mut qjs::JSContext);
     fn shoal_chain_length(context: *mut qjs::JSContext, table: qjs::JSValue, bucket: u32) -> i32;
@@ -122,6 +125,8 @@ pub fn install(host: &Object) {
         // SAFETY: the context and the value are alive.
         unsafe { shoal_chain_length(context().as_raw().as_ptr(), table.as_raw(), bucket) }
     });
+    // SAFETY: the context is alive.
+    export!(host, heapBytes() { unsafe { shoal_heap_bytes(context().as_raw().as_ptr()) as f64 } });
     export!(host, collectGarbage() { collect_garbage() });
     export!(host, runJobs() { run_jobs()? });
     // SAFETY: there is one thread, and the variable owns one reference.

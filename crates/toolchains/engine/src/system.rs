@@ -14,7 +14,10 @@ use wasip2::{
 };
 use wasip3::{cli, clocks::monotonic_clock, random::random};
 
-use crate::binding::{Bytes, Fallible, Input, Object, export};
+use crate::{
+    allocator,
+    binding::{Bytes, Fallible, Input, Object, export},
+};
 
 /// The limit of `blocking-write-and-flush`.
 const PRINT_BYTES_MAX: usize = 4096;
@@ -36,6 +39,7 @@ pub fn install(host: &Object) {
     export!(host, now() { monotonic_clock::now() as f64 / 1e6 });
     export!(host, random() { (random::get_random_u64() >> 11) as f64 / (1_u64 << 53) as f64 });
     export!(host, memoryBytes() { memory_bytes() as f64 });
+    export!(host, hasRoom(bytes: usize) { allocator::has_room(bytes) });
     export!(host, print(descriptor: u8, bytes: Input) { print(descriptor, &bytes)? });
     export!(host, readFile(path: String, start: f64, length: f64) { Bytes(read(&path, start as u64, length as u64).map_err(coded)?) });
     export!(host, stat(path: String) {

@@ -1,9 +1,23 @@
 /** Joins the files of a program into the body of one function, with modules resolved as in Node.js. */
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { builtinModules, SourceMap } from "node:module";
-import { dirname, extname, join, relative, resolve } from "node:path";
+import { dirname, extname, relative, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
-import { type BuildFailure, type BuildOptions, build, type Loader, type OnLoadResult, type Plugin, transform } from "esbuild";
+import {
+  type BuildFailure,
+  type BuildOptions,
+  build,
+  type Loader,
+  type Metafile,
+  type OnLoadResult,
+  type Plugin,
+  transform,
+} from "esbuild";
+import { Discovery } from "./discovery.ts";
+import { withCompiledHashing } from "./passwords.ts";
+import { inSandbox, packageOf } from "./paths.ts";
+import { Script } from "./syntax.ts";
+import { TABLE, Table } from "./table.ts";
 import { requireAvailable, unavailableModules } from "./unavailable.ts";
 
 export interface Bundle {
@@ -16,12 +30,18 @@ export interface Bundle {
   lines: Uint32Array;
   /** The texts of the files outside of node_modules. */
   ownSources: string[];
+  /** The files that the program can read without `files` in its manifest. */
+  data: string[];
+  /** The directories, files and packages that are included only because a computed name may refer to them. */
+  additions: string[];
 }
+
+type Output = { script: Script; map: string; metafile: Metafile };
 
 const ROOT = "<stdin>";
 
-/** Where the running program finds `file`. */
-export const inSandbox = (file: string): string => join("/app", relative(".", file));
+/** Modules that are loaded by a computed name can load others that way. */
+const DISCOVERY_ROUNDS_MAX = 4;
 
 const builtins: Plugin = {
   name: "builtins",
@@ -36,15 +56,9 @@ const builtins: Plugin = {
   },
 };
 
-const VIEW_ENGINES = ["ejs", "hbs", "jade", "pug", "twig"];
-
-/** Rewrites two usual ways to load a module, which esbuild does not follow. */
-function withPlainRequires(path: string, source: string): string {
-  if (!path.endsWith("/express/lib/view.js"))
-    return source.replace(/^(const|let|var) require = (\w+\.)?createRequire\(import\.meta\.url\);?$/m, ";");
-  const listed = existsSync("package.json") ? readFileSync("package.json", "utf8") : "";
-  const choices = VIEW_ENGINES.filter((name) => listed.includes(`"${name}":`)).map((name) => `mod === "${name}" ? require("${name}") : `);
-  return source.replace("require(mod)", `(${choices.join("")}$&)`);
+/** esbuild does not follow a `require` that the file declares. */
+function withPlainRequire(_path: string, source: string): string {
+  return source.replace(/^(const|let|var) require = (\w+\.)?createRequire\(import\.meta\.url\);?$/m, ";");
 }
 
 const OVERFLOW_CHECK = /"Maximum call stack size exceeded" ===\s+[\w$]+\.message/g;
@@ -62,11 +76,13 @@ function withoutSourceMap(path: string, source: string): string {
   return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
 }
 
+const CHANGES = [withPlainRequire, withCompiledHashing, withoutOverflowRecovery, withoutSourceMap];
+
 /** Gives each file its own `__dirname`, `import.meta` and `require.main`. */
 function locations(entry: string): Plugin {
   const locate = async (path: string): Promise<OnLoadResult | undefined> => {
     const original = readFileSync(path, "utf8");
-    const source = [withPlainRequires, withoutOverflowRecovery, withoutSourceMap].reduce((text, change) => change(path, text), original);
+    const source = CHANGES.reduce((text, change) => change(path, text), original);
     const loader = (/\.[cm]?([jt]sx?)$/.exec(path)?.[1] ?? "js") as Loader;
     if (!/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source))
       return source === original ? undefined : { contents: source, loader };
@@ -99,53 +115,106 @@ function locations(entry: string): Plugin {
   };
   return {
     name: "locations",
-    setup: (bundler) =>
+    setup(bundler) {
+      // `require(__dirname + "/name")` becomes a literal path of the sandbox. A file that the project lacks may come from `files`.
+      bundler.onResolve({ filter: /^\/app\// }, async ({ path, kind, namespace }) => {
+        if (namespace !== "file" || kind === "import-statement") return undefined;
+        const found = await bundler.resolve(`./${relative("/app", path)}`, { kind, resolveDir: resolve(".") });
+        return found.errors.length > 0 ? { path, external: true } : found;
+      });
       bundler.onLoad({ filter: /(\.[cm]?[jt]sx?|\/[^./]+)$/, namespace: "file" }, ({ path }) =>
         locate(path).catch((error) => (error.errors ? { errors: error.errors } : Promise.reject(error))),
-      ),
+      );
+    },
   };
 }
 
-export async function bundle(entry: string): Promise<Bundle> {
-  const found = [entry, `${entry}.js`, `${entry}.ts`].find(existsSync);
-  if (!found) throw new Error(`${entry} does not exist; name the file that Node.js would run`);
-  if (!/^(\.[cm]?[jt]sx?)?$/.test(extname(found))) throw new Error(`${entry} is neither JavaScript nor TypeScript`);
+async function link(entry: string, table?: Table): Promise<Output> {
+  const contents = `${table ? `import "${TABLE}";` : ""} import * as entry from ${JSON.stringify(resolve(entry))}; __exported(entry);`;
   const options = {
-    stdin: { contents: `import * as entry from ${JSON.stringify(resolve(found))}; __exported(entry);`, resolveDir: "." },
+    stdin: { contents, resolveDir: "." },
     bundle: true,
     platform: "node",
     // Without this, packages get the variant for bundlers.
     conditions: [],
     target: "es2024",
-    supported: { "dynamic-import": false },
     keepNames: true,
     sourcemap: "external",
     sourcesContent: false,
     outfile: "program.js",
     write: false,
     metafile: true,
-    plugins: [builtins, unavailableModules, locations(realpathSync(found))],
+    logLevel: "silent",
+    plugins: [builtins, ...(table ? [table.plugin()] : []), unavailableModules, locations(resolve(entry))],
   } satisfies BuildOptions;
-  // Only the one format has `await` at the top level, and only the other the syntax of sloppy mode.
-  const { outputFiles, metafile } = await build({ ...options, format: "esm", logLevel: "silent" }).catch(({ message }: BuildFailure) =>
-    build({ ...options, format: message.includes("due to strict mode") ? "cjs" : "esm", logLevel: "error" }),
-  );
-  requireAvailable(metafile, ROOT);
-  const [map, code] = outputFiles.map((file) => file.text);
-  const own = Object.keys(metafile.inputs).filter((path) => !path.includes("node_modules/") && existsSync(path));
-  if (
-    /^\s*"emitDecoratorMetadata": *true/m.test(
-      existsSync("tsconfig.json") && found.endsWith("ts") ? readFileSync("tsconfig.json", "utf8") : "",
-    )
-  ) {
+  try {
+    // Only the one format has `await` at the top level, and only the other the syntax of sloppy mode.
+    const { outputFiles, metafile } = await build({ ...options, format: "esm" }).catch((strict: BuildFailure) =>
+      strict.errors?.some(({ text }) => text.includes("due to strict mode"))
+        ? build({ ...options, format: "cjs" }).catch((sloppy) => Promise.reject(table ? strict : sloppy))
+        : Promise.reject(strict),
+    );
+    const [map, code] = outputFiles.map((file) => file.text);
+    if (table?.requiresAsynchronous(code)) return link(entry, table);
+    return { script: parsed(withExtensions(code), map, metafile), map, metafile };
+  } catch (error) {
+    if (!table?.tolerate((error as BuildFailure).errors ?? [])) throw error;
+    return link(entry, table);
+  }
+}
+
+/** esbuild does not check regular expressions, so its output can have a syntax error. */
+function parsed(code: string, map: string, { inputs }: Metafile): Script {
+  try {
+    return new Script(code, new Set(Object.keys(inputs)), inSandbox);
+  } catch (error) {
+    const { loc, message } = Object(error);
+    if (!loc) throw error;
+    const { originalSource: file, originalLine } = Object(new SourceMap(JSON.parse(map)).findEntry(loc.line - 1, loc.column));
+    const lineText = existsSync(file) ? readFileSync(file, "utf8").split("\n")[originalLine] : "";
+    const [text, location] = [message.replace(/ \(\d+:\d+\)$/, ""), { file, line: originalLine + 1, lineText }];
+    throw Object.assign(new Error(text), { errors: [{ text, location }] });
+  }
+}
+
+export async function bundle(given: string): Promise<Bundle> {
+  const found = [given, `${given}.js`, `${given}.ts`].find(existsSync);
+  if (!found) throw new Error(`${given} does not exist; name the file that Node.js would run`);
+  if (!/^(\.[cm]?[jt]sx?)?$/.test(extname(found))) throw new Error(`${given} is neither JavaScript nor TypeScript`);
+  const settings = existsSync("tsconfig.json") && found.endsWith("ts") ? readFileSync("tsconfig.json", "utf8") : "";
+  if (/^\s*"emitDecoratorMetadata": *true/m.test(settings)) {
     throw new Error("`emitDecoratorMetadata` needs tsc: name its output, as in `shoal componentize dist/main.js --run build`");
   }
+  const entry = relative(".", realpathSync(found));
+  const discovery = new Discovery(entry);
+  let output = await link(entry);
+  requireAvailable(output.metafile, ROOT);
+  const { inputs } = output.metafile;
+  const table = new Table(discovery, new Set(Object.keys(inputs)));
+  for (let round = 0; round < DISCOVERY_ROUNDS_MAX && discovery.extend(output.script.facts); round++) output = await link(entry, table);
+
+  const files = Object.keys(output.metafile.inputs).filter(existsSync);
+  const own = files.filter((path) => !packageOf(path));
+  const code = output.script.edited();
   return {
-    code: withExtensions(code),
-    isStrict: own.some((path) => metafile.inputs[path].format === "esm"),
+    code,
+    isStrict: own.some((path) => inputs[path]?.format === "esm"),
     ownSources: own.map((path) => readFileSync(path, "utf8")),
-    ...origins(code, new SourceMap(JSON.parse(map))),
+    data: [...discovery.data].sort(),
+    additions: additions(
+      own,
+      [...discovery.named.values()].map(({ specifier }) => specifier),
+      Object.keys(inputs),
+    ),
+    ...origins(code, new SourceMap(JSON.parse(output.map))),
   };
+}
+
+function additions(own: string[], packages: string[], imported: string[]): string[] {
+  const paths = own.filter((path) => !imported.includes(path)).map((path) => (path.includes("/") ? `${dirname(path)}/` : path));
+  const names = packages.filter((name) => !imported.some((path) => path.includes(`node_modules/${name}/`)));
+  const outermost = paths.filter((path) => !paths.some((other) => other !== path && other.endsWith("/") && path.startsWith(other)));
+  return [...new Set([...outermost.sort(), ...names.sort()])];
 }
 
 /** For `require("./routes/" + name)` esbuild makes a table, and looks only for the exact name of a file. */

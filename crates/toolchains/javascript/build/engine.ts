@@ -23,6 +23,9 @@ interface Exports {
 const component = gunzipSync(readFileSync(join(TOOLS, "engine.wasm.gz")));
 const module = new WebAssembly.Module(new Uint8Array(mainModule(component)));
 
+/** The script that `Engine.run` compiles. */
+export const scriptOf = (body: string): string => `(__host, __data) => {${body}\n}`;
+
 /** An engine of its own, since compiling takes several times the memory of the result. */
 let compiler: Engine | undefined;
 
@@ -56,7 +59,7 @@ export class Engine {
 
   /** Runs `body` with the variables `__host` and `__data`. It keeps the numbers of its lines. */
   run(file: string, body: string, data: Uint8Array | string = ""): void {
-    this.#call(this.#exports.shoal_evaluate, Engine.compile(`(__host, __data) => {${body}\n}`, file), data);
+    this.#call(this.#exports.shoal_evaluate, Engine.compile(scriptOf(body), file), data);
   }
 
   addAsset(name: string, data: Uint8Array): void {

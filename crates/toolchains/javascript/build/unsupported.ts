@@ -10,7 +10,6 @@ const PROBLEMS: Record<string, string> = {
   next: `has a server that needs node:vm, which a sandbox does not have; deploy its static export as a site, or ${UPSTREAM}`,
   "@prisma/client": `needs WebAssembly or a native engine, which a sandbox cannot load; use \`pg\` or Drizzle, or ${UPSTREAM}`,
   "@grpc/grpc-js": `needs node:http2, which a sandbox does not have; ${UPSTREAM}`,
-  bcryptjs: "takes seconds of CPU time for each password; use `scrypt` of node:crypto",
   ws: WEBSOCKETS,
   "socket.io": WEBSOCKETS,
   puppeteer: PROCESSES,

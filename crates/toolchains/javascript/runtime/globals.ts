@@ -1,8 +1,9 @@
 /** The globals that libraries look for while they load. Imported before anything else. */
 import "./core/stacks.ts";
+import "./core/sources.ts";
 import * as streams from "web-streams-polyfill";
 import { host } from "./core/host.ts";
-import { define, refusing, tag } from "./core/support.ts";
+import { define, refusing, tag, UPSTREAM } from "./core/support.ts";
 import { buffer } from "./node/buffer.ts";
 import { performance, process } from "./node/process.ts";
 import { timers } from "./node/timers.ts";
@@ -41,7 +42,7 @@ define(globalThis, {
   Date: CheckedDate,
   global: globalThis,
   console: {},
-  Atomics: refusing("Atomics", "add compareExchange load notify store wait", "a sandbox has one thread"),
+  Atomics: refusing("Atomics", "add compareExchange load notify store wait", `a sandbox has one thread; ${UPSTREAM}`),
   fetch,
   performance,
   process,

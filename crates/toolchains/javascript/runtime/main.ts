@@ -5,12 +5,13 @@ import { host } from "./core/host.ts";
 import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { printForRequest } from "./core/output.ts";
 import { beginPreparation } from "./core/preload.ts";
-import { define, tag } from "./core/support.ts";
+import { define, tag, warnOnce } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
 import { KeyObject } from "./node/crypto/keys.ts";
 import { CryptoKey } from "./node/crypto/web-keys.ts";
 import { listening, Server, serveNode } from "./node/http/server.ts";
-import { builtinModule, requireBuiltin } from "./node/modules.ts";
+import { builtinModule, loader } from "./node/modules.ts";
+import { addons } from "./node/passwords/index.ts";
 import { beginProcess, process } from "./node/process.ts";
 import { Console, standardStreams, util } from "./node/util.ts";
 import { serveFetch } from "./web/serve.ts";
@@ -41,6 +42,7 @@ tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule });
+Object.assign(host, { addons, warn: warnOnce, addModules: loader.add.bind(loader), loader: loader.of.bind(loader) });
 
 function crash(error: unknown): never {
   host.print(2, `${util.format(error)}\n`);
@@ -61,7 +63,7 @@ async function runProgram(): Promise<void> {
   host.limitStack(STACK_BYTES_MAX);
   beginProcess();
   loop.keepsRunning = !!process.env.SHOAL_KEEP_RUNNING;
-  await host.program(requireBuiltin, (exports) => {
+  await host.program(loader.of(host.entry).require, (exports) => {
     entry = exports;
   });
 }

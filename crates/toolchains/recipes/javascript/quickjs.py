@@ -36,9 +36,14 @@ STACK_PADDING = {
     ),
 }
 
-# Bytecode keeps only the start of a long function's text. Each function has a copy of the text of its inner functions,
-# and these copies would be most of a program's memory.
 SHORT_SOURCES = {
+    "static __exception int js_parse_class(": inserted("sources.c"),
+    "js_strndup(ctx, (const char *)class_start_ptr, ": "shoal_function_source(s, class_start_ptr, &",
+    "s->last_ptr - ptr;\n            fd->source = js_strndup(ctx, (const char *)ptr, fd->source_len)": (
+        "s->last_ptr - ptr; fd->source = shoal_function_source(s, ptr, &fd->source_len)"
+    ),
+    "js_strndup(ctx, (const char *)ptr, fd->source_len)": "shoal_function_source(s, ptr, &fd->source_len)",
+    # The bytecode of the runtime keeps only the start of a long function's text.
     "bc_put_leb128(s, b->source_len);": "int kept = b->source_len > 1024 ? 256 : b->source_len; bc_put_leb128(s, kept);",
     "&s->dbuf, b->source, b->source_len": "&s->dbuf, b->source, kept",
 }
@@ -75,7 +80,20 @@ PLAIN_DATA = {
     ),
 }
 
-EDITS = {"quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA}
+HEAP_SIZE = {
+    "void JS_ComputeMemoryUsage(": "size_t shoal_heap_bytes(JSContext *ctx) { return ctx->rt->malloc_state.malloc_size; } {anchor}",
+}
+
+# With the flag v, characters such as `-` and `::` are reserved only inside a class.
+UNICODE_SETS = {
+    "if (s->unicode_sets && p[1] == c) {": "if (inclass && s->unicode_sets && p[1] == c) {",
+    "if (s->unicode_sets) {\n            /* invalid characters": "if (inclass && s->unicode_sets) { /* invalid characters",
+}
+
+EDITS = {
+    "quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA | HEAP_SIZE,
+    "quickjs/libregexp.c": UNICODE_SETS,
+}
 
 
 def prepare(rust: Rust, directory: Path) -> None:

@@ -3,6 +3,7 @@
 mod ciphers;
 mod hashes;
 mod keys;
+mod passwords;
 mod signatures;
 mod tls;
 
@@ -15,5 +16,7 @@ pub fn install(host: &Object) {
         bytes.chunks_mut(64 << 10).try_for_each(getrandom::fill)?;
         Bytes(bytes)
     });
-    [hashes::install, ciphers::install, keys::install, signatures::install, tls::install].iter().for_each(|install| install(host));
+    for install in [hashes::install, passwords::install, ciphers::install, keys::install, signatures::install, tls::install] {
+        install(host);
+    }
 }

@@ -22,6 +22,9 @@ export interface Scope {
   readonly stores?: ReadonlyMap<object, unknown>;
 }
 
+/** A module with a top-level `await` has only `import`. */
+export type BundledModule = { require?(): unknown; import?(): Promise<unknown> };
+
 /** What the runtime sets, and the engine or the build calls. */
 interface Hooks {
   serve(exchange: Handle<"exchange">, method: string, isSecure: boolean, authority: string, target: string, headers: Pairs): void;
@@ -36,12 +39,21 @@ interface Hooks {
   program(require: (name: string) => unknown, exported: (entry: Record<string, unknown>) => void): Promise<void>;
   /** The path of its first file. */
   entry: string;
+  /** The `require` and `import` of the file at `path`, for names that the build has not resolved. */
+  loader(path: string): object;
+  /** By path: how to load a module of the bundle. By the path that a package name would have: its module for each kind of load. */
+  addModules(files: Record<string, BundledModule>, names: Record<string, { require?: string; import?: string }>): void;
+  /** What the build puts in place of the native code of packages. */
+  addons: Record<string, object>;
+  warn(message: string): void;
 }
 
 interface Interpreter {
   evaluate(bytecode: Uint8Array): unknown;
   runJobs(): void;
   collectGarbage(): void;
+  /** What QuickJS has allocated. */
+  heapBytes(): number;
   /** Without an obstacle, the node copies the memory. */
   prepared(obstacle: string | undefined): void;
   limitStack(bytes: number): void;
@@ -60,6 +72,8 @@ interface System {
   now(): number;
   random(): number;
   memoryBytes(): number;
+  /** Whether the memory limit allows an allocation of this size. */
+  hasRoom(bytes: number): boolean;
   print(descriptor: number, bytes: Input): void;
   readFile(path: string, start: number, length: number): Bytes;
   stat(path: string): [isDirectory: boolean, size: number, modifiedMs: number];
@@ -120,6 +134,8 @@ interface Io {
   connect(id: number, address: string, port: number): void;
 }
 
+export type Argon2Settings = [variant: string, version: number, memoryKib: number, passes: number, lanes: number];
+
 interface Cryptography {
   /** Bytes that the program can keep must come from `secureBytes` in preload.ts. */
   randomBytes(length: number): Bytes;
@@ -135,6 +151,9 @@ interface Cryptography {
   gcmAssociate(gcm: Handle<"gcm">, bytes: Input): void;
   gcmUpdate(gcm: Handle<"gcm">, bytes: Input): Bytes;
   gcmTag(gcm: Handle<"gcm">): Bytes;
+  /** The key includes its terminating zero. */
+  bcrypt(key: Input, salt: Input, cost: number): Bytes;
+  argon2(password: Input, salt: Input, secret: Input, associated: Input, settings: Argon2Settings, length: number): Bytes;
   cipher(mode: string, encrypts: boolean, key: Input, vector: Input): Handle<"cipher">;
   cipherUpdate(cipher: Handle<"cipher">, bytes: Input): Bytes;
   generateKey(kind: string, bits: number): Handle<"key">;

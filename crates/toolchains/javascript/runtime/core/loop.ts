@@ -32,6 +32,8 @@ export const loop = {
   isJob: false,
   isResting: false,
   turns: 0,
+  /** When the last rest began. */
+  restedAt: 0,
   /** `reuse.keepRunning`: the node sends wake requests, and the loop does not rest between them. */
   keepsRunning: false,
   /** Set when a socket has read or is closing. */
@@ -118,6 +120,7 @@ export function release(): void {
 /** Rests until the next `hold`, even if timers are due soon. No operation may be running. */
 export function suspend(): void {
   isSuspended = loop.isResting = true;
+  loop.restedAt = host.now();
 }
 
 /** Whether an operation other than the alarm is running. */
@@ -245,6 +248,7 @@ function plan(): void {
 
 function rest(): void {
   loop.isResting = true;
+  loop.restedAt = host.now();
   for (const watcher of loop.watchers) watcher.rest();
   if (hasWarnedOfTimer || !timers.some((timer) => timer.hasRef())) return;
   hasWarnedOfTimer = true;

@@ -11,14 +11,16 @@ import * as http2Constants from "unenv/node/internal/http2/constants";
 import os from "unenv/node/os";
 import punycode from "unenv/node/punycode";
 import * as webStreams from "web-streams-polyfill";
-import { type AnyFunction, coded, define, refusing } from "../core/support.ts";
+import { type AnyFunction, define, refusing, UPSTREAM } from "../core/support.ts";
 import * as transforms from "../web/transforms.ts";
 import { asyncHooks } from "./async-hooks.ts";
 import { buffer } from "./buffer.ts";
 import { crypto } from "./crypto/index.ts";
 import { dns, dnsPromises } from "./dns.ts";
-import { fs, fsPromises } from "./fs.ts";
+import { fs, fsPromises } from "./fs/index.ts";
 import { http, https } from "./http/index.ts";
+import { Loader } from "./loader.ts";
+import { heapStatistics, perfHooks } from "./monitoring.ts";
 import { net } from "./net.ts";
 import { consumers, events, stream } from "./stream.ts";
 import { timerPromises, timers } from "./timers.ts";
@@ -27,7 +29,7 @@ import { url } from "./url.ts";
 import { util } from "./util.ts";
 import { zlib } from "./zlib.ts";
 
-const ALONE = "a sandbox has one thread and no processes; use a Job or a Queue";
+const ALONE = `a sandbox has one thread and no processes; use a Job or a Queue, or ${UPSTREAM}`;
 
 const ABSENT: Record<string, object> = {
   child_process: refusing("child_process", "ChildProcess exec execFile execFileSync execSync fork spawn spawnSync", ALONE),
@@ -49,7 +51,7 @@ const ABSENT: Record<string, object> = {
   inspector: refusing("inspector", "Session open"),
   readline: refusing("readline", "createInterface"),
   repl: refusing("repl", "start"),
-  v8: refusing("v8", "serialize deserialize getHeapStatistics getHeapSpaceStatistics"),
+  v8: { ...refusing("v8", "serialize deserialize getHeapSnapshot writeHeapSnapshot"), ...heapStatistics },
   vm: refusing("vm", "Script compileFunction createContext runInContext runInNewContext runInThisContext"),
 };
 
@@ -88,7 +90,8 @@ const MODULES: Record<string, object> = {
   "dns/promises": dnsPromises,
   "fs/promises": fsPromises,
   module: {
-    createRequire: () => requireBuiltin,
+    createRequire: (file: string | URL) => loader.of(`${file}`.startsWith("file:") ? url.fileURLToPath(file) : `${file}`).require,
+    isBuiltin: (name: string) => !!builtinModule(name),
     get builtinModules() {
       return Object.keys(MODULES);
     },
@@ -102,7 +105,7 @@ const MODULES: Record<string, object> = {
     arch: () => process.arch,
   },
   "path/posix": path,
-  perf_hooks: { ...refusing("perf_hooks", "PerformanceObserver createHistogram monitorEventLoopDelay"), performance, constants: {} },
+  perf_hooks: perfHooks,
   "stream/consumers": consumers,
   "stream/promises": { finished, pipeline },
   "stream/web": { ...webStreams, ...transforms },
@@ -118,16 +121,4 @@ export function builtinModule(given: string): object | undefined {
   return Object.hasOwn(MODULES, name) ? MODULES[name] : undefined;
 }
 
-/** Gets every name that the build has not resolved. */
-export function requireBuiltin(name: string): object {
-  return builtinModule(name) ?? notFound(name);
-}
-
-function notFound(name: string): never {
-  throw coded(
-    "MODULE_NOT_FOUND",
-    `Cannot find module '${name}': a component has the installed modules that are imported by a literal name`,
-  );
-}
-
-requireBuiltin.resolve = (name: string): string => (builtinModule(name) ? name : notFound(name));
+export const loader: Loader = new Loader(builtinModule);

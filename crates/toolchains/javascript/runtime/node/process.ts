@@ -2,7 +2,7 @@
 import { EventEmitter } from "node:events";
 import { host } from "../core/host.ts";
 import { nextTick } from "../core/loop.ts";
-import { PROJECT, refusing, unsupported } from "../core/support.ts";
+import { PROJECT, refusing, unsupported, warnOnce } from "../core/support.ts";
 
 const VERSION = "20.20.0";
 const variables: Record<string, string> = {};
@@ -18,10 +18,16 @@ function hrtime([seconds, nanos] = [0, 0]): [number, number] {
 
 function memoryUsage(): NodeJS.MemoryUsage {
   const bytes = host.memoryBytes();
-  return { rss: bytes, heapTotal: bytes, heapUsed: bytes, external: 0, arrayBuffers: 0 };
+  return { rss: bytes, heapTotal: bytes, heapUsed: host.heapBytes(), external: 0, arrayBuffers: 0 };
 }
 
-export const process = Object.assign(new EventEmitter(), refusing("process", "binding chdir dlopen kill cpuUsage loadEnvFile"), {
+/** A sandbox has no clock for CPU time. */
+function cpuUsage(): NodeJS.CpuUsage {
+  warnOnce("process.cpuUsage returns NaN, because only the node measures CPU time; use its metrics or `shoal top`");
+  return { user: Number.NaN, system: Number.NaN };
+}
+
+export const process = Object.assign(new EventEmitter(), refusing("process", "binding chdir dlopen kill loadEnvFile"), {
   [Symbol.toStringTag]: "process",
   env: new Proxy(variables, { set: (all, name, value) => Reflect.set(all, name, `${value}`) }),
   argv: ["node"],
@@ -40,6 +46,7 @@ export const process = Object.assign(new EventEmitter(), refusing("process", "bi
   nextTick,
   hrtime: Object.assign(hrtime, { bigint: () => BigInt(Math.round(performance.now() * 1e6)) }),
   memoryUsage: Object.assign(memoryUsage, { rss: host.memoryBytes }),
+  cpuUsage,
   cwd: () => PROJECT,
   umask: () => 0o22,
   uptime: (): number => performance.now() / 1000,

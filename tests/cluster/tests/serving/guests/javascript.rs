@@ -111,7 +111,11 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("reject", false, "at reject (job.ts:"),
         ("refusals", true, "ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
         ("options", true, "codes: ERR_NOT_SUPPORTED."),
+        ("refusals", true, "warning: worker_threads.Worker is not available in Shoal: a sandbox has one thread"),
         ("hash", false, "CPU time"),
+        ("bcrypt", false, "CPU time"),
+        ("language", true, "as in Node.js"),
+        ("fill", true, "ENOSPC true EROFS"),
     ] {
         let ran = node.run(&format!("job run tasks -- {task}"));
         assert!((ran.code == 0) == succeeds && format!("{}{}", ran.out, ran.err).contains(said), "{ran:?}");
@@ -239,12 +243,13 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
 
 #[test]
 fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
-    let addon = [("node_modules/bcrypt/package.json", "{}"), ("node_modules/bcrypt/index.js", ""), ("node_modules/bcrypt/binding.gyp", "")];
-    let Some(project) = project_with(&addon) else { return };
+    let addon = ["node_modules/sqlite3/package.json", "node_modules/sqlite3/index.js", "node_modules/sqlite3/binding.gyp"];
+    let Some(project) = project_with(&addon.map(|file| (file, "{}"))) else { return };
     for (source, code, said) in [
-        ("import bcrypt from 'bcrypt'", 1, "'bcrypt' is a native addon, which no sandbox can load: hash passwords with `scrypt`"),
+        ("import sqlite from 'sqlite3'", 1, "'sqlite3' is a native addon, which no sandbox can load: keep data in PostgreSQL"),
         ("const gone = require('gone')", 1, "app.js: 'gone' is not installed"),
-        ("try { require('bcrypt') } catch {}; import('gone').catch(() => {})", 0, ""),
+        ("try { require('sqlite3') } catch {}; import('gone').catch(() => {})", 0, ""),
+        ("\n/(/.test('')", 1, "app.js:2"),
     ] {
         fs::write(project.path().join("app.js"), source).unwrap();
         let built = shoal(project.path(), "componentize app.js").expect(code);

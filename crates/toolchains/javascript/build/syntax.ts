@@ -1,0 +1,166 @@
+/** Reads and edits the output of esbuild. Edits keep the number of lines, so the source map stays valid. */
+import { type AnyNode, type CallExpression, parse } from "acorn";
+
+/** How a program loads a module. It selects among the `exports` of a package. */
+export type LoadKind = "require" | "import";
+
+/** What the bundled code of one file contains. */
+export interface Facts {
+  /** Without the names of modules that esbuild has resolved. */
+  strings: Set<string>;
+  /** The ways in which the file loads modules that esbuild could not resolve. */
+  loads: Set<LoadKind>;
+}
+
+type Place = { node: AnyNode; parent?: Place };
+type Edit = [start: number, end: number, text: string];
+
+const STRING_LENGTH_MAX = 200;
+const PURE = "/* @__PURE__ */ ";
+
+export class Script {
+  readonly facts = new Map<string, Facts>();
+  #code: string;
+  #edits: Edit[] = [];
+  /** Where the code of each file starts. */
+  #sections: { start: number; file: string }[] = [];
+  #locate: (file: string) => string;
+  /** The helpers of esbuild, which renames them to avoid the names of the program. */
+  #helpers: { name: string | undefined; require: string };
+
+  /** `locate` gives the path of an input at run time. */
+  constructor(code: string, inputs: ReadonlySet<string>, locate: (file: string) => string) {
+    this.#code = code;
+    this.#locate = locate;
+    this.#helpers = {
+      name: /^var (__name\d*) = \(target, value\) =>/m.exec(code)?.[1],
+      require: /^var (__require\d*) = \/\* @__PURE__ \*\/ \(\(x\) => typeof require/m.exec(code)?.[1] ?? "require",
+    };
+    const onComment = (_isBlock: boolean, text: string, start: number): void => {
+      if (code[start - 1] === "\n" && inputs.has(text.slice(1))) this.#sections.push({ start, file: text.slice(1) });
+    };
+    this.#sections.push(...[...inputs].filter((file) => code.startsWith(`// ${file}\n`)).map((file) => ({ start: 0, file })));
+    const open: Place[] = [{ node: parse(code, { ecmaVersion: "latest", allowAwaitOutsideFunction: true, onComment }) }];
+    for (let parent = open.pop(); parent; parent = open.pop()) {
+      this.#visit(parent);
+      for (const key in parent.node) {
+        const value = Reflect.get(parent.node, key);
+        if (Array.isArray(value)) for (const node of value) node && open.push({ node, parent });
+        else if (value?.type && ((key !== "key" && key !== "property") || Object(parent.node).computed)) open.push({ node: value, parent });
+      }
+    }
+  }
+
+  /** The code, in which functions do not depend on a helper for their names, and each file has its own `require`. */
+  edited(): string {
+    let at = 0;
+    const parts = this.#edits
+      .sort((left, right) => left[0] - right[0])
+      .map(([start, end, text]) => {
+        const before = this.#code.slice(at, start);
+        at = end;
+        return before + text + this.#code.slice(start, end).replace(/[^\n]+/g, "");
+      });
+    return parts.join("") + this.#code.slice(at);
+  }
+
+  #visit(place: Place): void {
+    const { node } = place;
+    if (node.type === "Literal") this.#noteString(node, node.value);
+    else if (node.type === "TemplateElement") this.#noteString(node, node.value.cooked);
+    else if (node.type === "ImportExpression") this.#relocate(node, "import", "import".length, true);
+    else if (node.type === "Identifier" && node.name === this.#helpers.require) this.#visitRequire(place);
+    else if (node.type === "CallExpression") {
+      const callee = node.callee.type === "Identifier" ? node.callee.name : "";
+      const member = node.callee.type === "MemberExpression" && Object(node.callee.property).name;
+      if (callee === this.#helpers.name) this.#visitNaming(node, place);
+      else if (member === "createRequire" || /^(createRequire|globRequire|globImport)/.test(callee) || this.#isImportedCreateRequire(node))
+        this.#factsAt(node)?.loads.add(callee.startsWith("globImport") ? "import" : "require");
+    }
+  }
+
+  /** esbuild writes the call of an imported function as `(0, module.name)(…)`. */
+  #isImportedCreateRequire({ callee }: CallExpression): boolean {
+    return callee.type === "SequenceExpression" && this.#code.endsWith(".createRequire", callee.end);
+  }
+
+  #visitRequire({ node, parent }: Place): void {
+    const user = parent?.node;
+    if (user?.type === "UnaryExpression") return;
+    const isLiteral = user?.type === "CallExpression" && user.callee === node && user.arguments[0]?.type === "Literal";
+    const isOtherMember = user?.type === "MemberExpression" && Object(user.property).name !== "resolve";
+    const key = user?.type === "Property" && user.shorthand ? "require: " : "";
+    this.#relocate(node, "require", node.end - node.start, !isLiteral && !isOtherMember, key);
+  }
+
+  #relocate(node: AnyNode, kind: LoadKind, length: number, isComputed: boolean, prefix = ""): void {
+    const file = this.#fileAt(node);
+    if (file === undefined) return;
+    if (isComputed) this.#factsAt(node)?.loads.add(kind);
+    this.#edits.push([node.start, node.start + length, `${prefix}__host.loader(${JSON.stringify(this.#locate(file))}).${kind}`]);
+  }
+
+  /**
+   * esbuild renames functions and classes, and restores their names with a helper. Programs send the text of a function to a browser,
+   * which lacks that helper. So a call is removed if the name is right without it, and is otherwise written out.
+   */
+  #visitNaming(call: CallExpression, { parent }: Place): void {
+    const [target, literal] = call.arguments;
+    if (call.arguments.length !== 2 || literal.type !== "Literal" || !parent) return;
+    const [name, block] = [literal.value, parent.parent];
+    const start = this.#code.endsWith(PURE, call.start) ? call.start - PURE.length : call.start;
+    const body = Object(block?.node).body;
+    const statements: AnyNode[] = Array.isArray(body) ? body : [];
+    const isDeclared = (node: AnyNode): boolean => node.type === "FunctionDeclaration" && node.id?.name === name;
+    const owner = target.type === "ThisExpression" && block?.node.type === "StaticBlock" ? block.parent?.parent : undefined;
+    if (owner && block && statements.length === 1 && naturalName(owner.node, owner.parent?.node) === name) {
+      this.#edits.push([block.node.start, block.node.end, ""]);
+    } else if (
+      target.type === "Identifier" &&
+      target.name === name &&
+      parent.node.type === "ExpressionStatement" &&
+      statements.some(isDeclared)
+    ) {
+      this.#edits.push([parent.node.start, parent.node.end, ""]);
+    } else if (target.type.endsWith("FunctionExpression") && naturalName(target, parent.node) === name && isOperand(call, parent.node)) {
+      this.#edits.push([start, target.start, ""], [target.end, call.end, ""]);
+    } else {
+      const descriptor = `, "name", { value: ${JSON.stringify(name)}, configurable: true })`;
+      this.#edits.push([start, target.start, "Object.defineProperty("], [target.end, call.end, descriptor]);
+    }
+  }
+
+  #noteString(node: AnyNode, value: unknown): void {
+    if (typeof value === "string" && value && value.length <= STRING_LENGTH_MAX) this.#factsAt(node)?.strings.add(value);
+  }
+
+  #factsAt(node: AnyNode): Facts | undefined {
+    const file = this.#fileAt(node);
+    if (file !== undefined && !this.facts.has(file)) this.facts.set(file, { strings: new Set(), loads: new Set() });
+    return file === undefined ? undefined : this.facts.get(file);
+  }
+
+  /** Undefined in the helpers of esbuild. */
+  #fileAt({ start }: AnyNode): string | undefined {
+    let [low, high] = [0, this.#sections.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (this.#sections[middle].start <= start) low = middle + 1;
+      else high = middle;
+    }
+    return this.#sections[low - 1]?.file;
+  }
+}
+
+/** Whether a function can take the place of `call` without parentheses. */
+function isOperand(call: CallExpression, parent: AnyNode): boolean {
+  return parent.start < call.start && parent.type !== "ExpressionStatement";
+}
+
+/** The name that JavaScript gives to a function or class which is a child of `parent`. */
+function naturalName(value: AnyNode, parent: AnyNode | undefined): unknown {
+  const isProperty = (parent?.type === "Property" || parent?.type === "PropertyDefinition") && !parent.computed;
+  const isAssignment = parent?.type === "AssignmentPattern" || (parent?.type === "AssignmentExpression" && parent.operator === "=");
+  const holder = isProperty ? parent.key : isAssignment ? parent.left : parent?.type === "VariableDeclarator" ? parent.id : undefined;
+  return Object(value).id?.name ?? (holder?.type === "Identifier" ? holder.name : holder?.type === "Literal" ? holder.value : undefined);
+}

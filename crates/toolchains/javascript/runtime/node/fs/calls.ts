@@ -1,0 +1,95 @@
+/** Arguments, errors and results that the functions of `node:fs` share. */
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { coded, define, type Failure } from "../../core/support.ts";
+import { ERRORS, type Inode, S_IFDIR, S_IFREG } from "./inodes.ts";
+import { isTemporary, READ_ONLY } from "./tree.ts";
+
+export type Options = {
+  encoding?: BufferEncoding;
+  flag?: string | number;
+  mode?: number | string;
+  bigint?: boolean;
+  force?: boolean;
+  withFileTypes?: boolean;
+  recursive?: boolean;
+  throwIfNoEntry?: boolean;
+};
+
+export const constants = {
+  ...{ F_OK: 0, X_OK: 1, W_OK: 2, R_OK: 4, COPYFILE_EXCL: 1, S_IFMT: 0o170000, S_IFREG, S_IFDIR },
+  ...{ O_RDONLY: 0, O_WRONLY: 1, O_RDWR: 2, O_CREAT: 0o100, O_EXCL: 0o200, O_TRUNC: 0o1000, O_APPEND: 0o2000 },
+};
+
+export function optionsOf<Kind extends Options>(given?: Kind | BufferEncoding | null): Kind {
+  return (typeof given === "string" ? { encoding: given } : (given ?? {})) as Kind;
+}
+
+export const modeOf = (mode: number | string): number => (typeof mode === "string" ? Number.parseInt(mode, 8) : mode) & 0o7777;
+
+export function locate(name: unknown): string {
+  if (typeof name !== "string" && !(name instanceof URL) && !(name instanceof Uint8Array))
+    throw coded("ERR_INVALID_ARG_TYPE", 'The "path" argument must be of type string or an instance of Buffer or URL', TypeError);
+  const text = name instanceof URL ? fileURLToPath(name) : `${typeof name === "string" ? name : Buffer.from(name)}`;
+  if (text.includes("\0")) throw coded("ERR_INVALID_ARG_VALUE", "The argument 'path' must not contain null bytes", TypeError);
+  return path.resolve(text);
+}
+
+function hint(code: string, file: string | undefined): string {
+  if (code === "ENOENT" && file && !isTemporary(file)) return " (a component has only the `files` of its manifest)";
+  return code === "EROFS" ? ` (${READ_ONLY})` : code === "ENOSPC" ? " (/tmp counts toward `resources.memory`)" : "";
+}
+
+/** Gives a failure of `work` the form that it has in Node.js. */
+export function described<Result>(syscall: string, file: string | undefined, work: () => Result): Result {
+  try {
+    return work();
+  } catch (error) {
+    const { code = "", message } = error as Failure;
+    if (!Object.hasOwn(ERRORS, code) || Object(error).syscall) throw error;
+    const details = { errno: -ERRORS[code as keyof typeof ERRORS][0], syscall, ...(file && { path: file }) };
+    throw Object.assign(coded(code, `${message}, ${syscall}${file ? ` '${file}'` : ""}${hint(code, file)}`), details);
+  }
+}
+
+export function attempt<Result>(syscall: string, name: unknown, work: (file: string) => Result): Result {
+  const file = locate(name);
+  return described(syscall, file, () => work(file));
+}
+
+export class Stats {
+  readonly dev = 0;
+  readonly ino: number;
+  readonly nlink: number;
+  readonly size: number;
+  readonly mode: number;
+  declare readonly mtimeMs: number;
+
+  constructor({ isDirectory, ino, nlink, size, mode, modifiedMs, accessedMs = modifiedMs }: Inode) {
+    this.ino = ino;
+    this.nlink = nlink;
+    this.size = size;
+    this.mode = (isDirectory ? S_IFDIR : S_IFREG) | mode;
+    for (const [time, millis] of Object.entries({ atime: accessedMs, mtime: modifiedMs, ctime: modifiedMs, birthtime: modifiedMs }))
+      Object.assign(this, { [time]: new Date(millis), [`${time}Ms`]: millis });
+  }
+
+  isDirectory(): boolean {
+    return (Number(this.mode) & S_IFDIR) !== 0;
+  }
+  isFile(): boolean {
+    return (Number(this.mode) & S_IFREG) !== 0;
+  }
+}
+
+for (const kind of ["SymbolicLink", "BlockDevice", "CharacterDevice", "FIFO", "Socket"])
+  define(Stats.prototype, { [`is${kind}`]: () => false });
+
+export function statsOf(inode: Inode, options?: Options): Stats {
+  const stats = new Stats(inode);
+  for (const [name, value] of options?.bigint ? Object.entries(stats) : []) {
+    if (typeof value === "number") Reflect.set(stats, name, BigInt(Math.trunc(value)));
+    if (name.endsWith("Ms")) Reflect.set(stats, name.replace("Ms", "Ns"), BigInt(Math.trunc(value)) * 1_000_000n);
+  }
+  return stats;
+}

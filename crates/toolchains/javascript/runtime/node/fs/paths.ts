@@ -1,0 +1,169 @@
+/** The synchronous functions of `node:fs` that take a path. */
+import path from "node:path";
+import { host } from "../../core/host.ts";
+import { coded, refuseOptions, unsupported } from "../../core/support.ts";
+import { encoded, toBytes } from "../buffer.ts";
+import { attempt, constants, locate, modeOf, type Options, optionsOf, Stats, statsOf } from "./calls.ts";
+import { ATTRIBUTES, BY_DESCRIPTOR, readBytes, UMASK, withDescriptor, writeBytes } from "./descriptors.ts";
+import { failure, MemoryDirectory, MemoryInode } from "./inodes.ts";
+import { exists, find, list, parentOf, writable } from "./tree.ts";
+import { notify } from "./watchers.ts";
+
+type CopyOptions = Options & { errorOnExist?: boolean; filter?(source: string, target: string): unknown };
+
+const COPY_BYTES = 64 << 10;
+
+function stat(name: unknown, options?: Options): Stats | undefined {
+  if (options?.throwIfNoEntry === false && !exists(locate(name))) return undefined;
+  return statsOf(attempt("stat", name, find), options);
+}
+
+function readdir(name: unknown, options?: Options): unknown[] {
+  const root = locate(name);
+  const found = attempt("scandir", root, list);
+  for (const entry of options?.recursive ? found : []) {
+    if (find(path.join(root, entry)).isDirectory) found.push(...list(path.join(root, entry)).map((inner) => `${entry}/${inner}`));
+  }
+  const typed = (entry: string): object => {
+    const parentPath = path.join(typeof name === "string" ? name : root, path.dirname(entry));
+    return Object.assign(new Stats(find(path.join(root, entry))), { name: path.basename(entry), parentPath, path: parentPath });
+  };
+  return options?.withFileTypes ? found.map(typed) : found;
+}
+
+/** Returns the first directory that it creates. */
+function makeDirectory(file: string, mode: number, isRecursive = false): string | undefined {
+  if (isRecursive && exists(file) && find(file).isDirectory) return undefined;
+  if (exists(file)) throw failure("EEXIST");
+  const first = isRecursive && !exists(path.dirname(file)) ? makeDirectory(path.dirname(file), mode, true) : file;
+  parentOf(file).add(path.basename(file), new MemoryDirectory(mode & ~UMASK));
+  notify("rename", file);
+  return isRecursive ? first : undefined;
+}
+
+function remove(file: string): void {
+  const inode = writable(file);
+  const parent = parentOf(file);
+  for (const name of inode.isDirectory ? [...inode.entries.keys()] : []) remove(path.join(file, name));
+  parent.remove(path.basename(file));
+  notify("rename", file);
+}
+
+function rename(source: string, target: string): void {
+  const [inode, from, to] = [writable(source), parentOf(source), parentOf(target)];
+  const replaced = to.entries.get(path.basename(target));
+  if (replaced === inode) return;
+  if (target.startsWith(`${source}/`)) throw failure("EINVAL");
+  if (replaced && replaced.isDirectory !== inode.isDirectory) throw failure(replaced.isDirectory ? "EISDIR" : "ENOTDIR");
+  if (replaced?.isDirectory && replaced.entries.size > 0) throw failure("ENOTEMPTY");
+  to.add(path.basename(target), inode);
+  from.remove(path.basename(source));
+  for (const file of [source, target]) notify("rename", file);
+}
+
+function copyFile(source: unknown, target: unknown, flags = 0): void {
+  const inode = attempt("copyfile", source, find);
+  const isExclusive = flags & constants.COPYFILE_EXCL;
+  if (inode.isDirectory) attempt("copyfile", source, () => inode.read(0, 0));
+  if (!isExclusive && exists(locate(target)) && find(locate(target)) === inode) return;
+  withDescriptor(target, { flag: isExclusive ? "wx" : "w", mode: inode instanceof MemoryInode ? inode.mode : 0o644 }, (descriptor) => {
+    for (let at = 0; at < inode.size; at += COPY_BYTES) writeBytes(descriptor, inode.read(at, COPY_BYTES));
+  });
+}
+
+function copy(source: string, target: string, options: CopyOptions): void {
+  const isWanted = options.filter?.(source, target) ?? !options.filter;
+  if (isWanted instanceof Promise) throw unsupported("an asynchronous `filter` of fs.cp", "return a boolean");
+  if (!isWanted) return;
+  if (`${target}/`.startsWith(`${source}/`)) throw coded("ERR_FS_CP_EINVAL", `Cannot copy ${source} into itself`);
+  const { isDirectory } = find(source);
+  if (isDirectory && !options.recursive) throw coded("ERR_FS_EISDIR", `Recursive option is required to copy ${source}`);
+  makeDirectory(isDirectory ? target : path.dirname(target), 0o777, true);
+  if (isDirectory) for (const name of list(source)) copy(path.join(source, name), path.join(target, name), options);
+  else if (options.force !== false || !exists(target)) copyFile(source, target);
+  else if (options.errorOnExist) throw coded("ERR_FS_CP_EEXIST", `${target} already exists`);
+}
+
+const writing = (flag: string) => (name: unknown, data: unknown, given?: Options) => {
+  const options = optionsOf(given);
+  const bytes = toBytes(data, options.encoding);
+  withDescriptor(name, { ...options, flag: options.flag ?? flag }, (descriptor) => writeBytes(descriptor, bytes));
+};
+
+const attributes = Object.entries(ATTRIBUTES).flatMap(([syscall, change]) => {
+  const work = (name: unknown, ...values: unknown[]): void =>
+    attempt(syscall, name, (file) => {
+      change(writable(file), ...values);
+      notify("change", file);
+    });
+  return (syscall === "chmod" ? [syscall] : [syscall, `l${syscall}`]).map((name) => [name, work] as const);
+});
+
+export const BY_PATH = {
+  ...Object.fromEntries(attributes),
+  stat,
+  lstat: stat,
+  readdir,
+  copyFile,
+  writeFile: writing("w"),
+  appendFile: writing("a"),
+  readFile(name: unknown, given?: Options): Buffer | string {
+    const options = optionsOf(given);
+    return encoded(
+      withDescriptor(name, options, (descriptor) => readBytes(descriptor, Infinity)),
+      options.encoding,
+    );
+  },
+  realpath: (name: unknown) => stat(name) && locate(name),
+  access: (name: unknown, mode = 0): void =>
+    attempt("access", name, (file) => {
+      if (!(find(file) instanceof MemoryInode) && mode & constants.W_OK) throw failure("EROFS");
+    }),
+  mkdir(name: unknown, given?: Options | number | string): string | undefined {
+    const options = typeof given === "object" ? given : { mode: given };
+    return attempt("mkdir", name, (file) => makeDirectory(file, modeOf(options?.mode ?? 0o777), options?.recursive));
+  },
+  /** The name needs no secure randomness, since no other process shares the directory. */
+  mkdtemp(prefix: unknown): string {
+    const name = `${prefix}${(host.random() + 1).toString(36).slice(2, 8)}`;
+    attempt("mkdtemp", name, (file) => makeDirectory(file, 0o700));
+    return name;
+  },
+  unlink: (name: unknown): void =>
+    attempt("unlink", name, (file) => {
+      if (find(file).isDirectory) throw failure("EISDIR");
+      remove(file);
+    }),
+  rmdir: (name: unknown, options?: Options): void =>
+    attempt("rmdir", name, (file) => {
+      if (list(file).length > 0 && !options?.recursive) throw failure("ENOTEMPTY");
+      remove(file);
+    }),
+  rm: (name: unknown, options?: Options): void =>
+    attempt("rm", name, (file) => {
+      if (options?.force && !exists(file)) return;
+      if (find(file).isDirectory && !options?.recursive) throw coded("ERR_FS_EISDIR", `Path is a directory: rm returned EISDIR ${file}`);
+      remove(file);
+    }),
+  rename: (source: unknown, target: unknown) => attempt("rename", source, (file) => rename(file, locate(target))),
+  cp(source: unknown, target: unknown, options: CopyOptions = {}): void {
+    refuseOptions("fs.cp", options, ["preserveTimestamps"], "set the times with fs.utimes");
+    attempt("cp", source, (file) => copy(file, locate(target), options));
+  },
+  truncate: (name: unknown, size?: number) =>
+    withDescriptor(name, { flag: "r+" }, (descriptor) => BY_DESCRIPTOR.ftruncate(descriptor, size)),
+  link: (source: unknown, target: unknown): void =>
+    attempt("link", source, (file) => {
+      const [inode, name] = [writable(file), locate(target)];
+      if (inode.isDirectory || exists(name)) throw failure(inode.isDirectory ? "EPERM" : "EEXIST");
+      parentOf(name).add(path.basename(name), inode);
+      notify("rename", name);
+    }),
+  symlink(): never {
+    throw unsupported("fs.symlink", "copy the file, or use fs.link");
+  },
+  readlink: (name: unknown): never =>
+    attempt("readlink", name, (file) => {
+      throw find(file) && failure("EINVAL");
+    }),
+};

@@ -1,0 +1,116 @@
+/** The file system has three layers: `/tmp` in memory, the `files` of the manifest, and the files that the build has packed. */
+import path from "node:path";
+import { unpackedAsset } from "../../core/codec.ts";
+import { type Bytes, host } from "../../core/host.ts";
+import { type Failure, PROJECT, warnOnce } from "../../core/support.ts";
+import { performance } from "../process.ts";
+import { failure, type Inode, MemoryDirectory, type MemoryFile } from "./inodes.ts";
+
+const TEMPORARY = "/tmp";
+const NAME_LENGTH_MAX = 255;
+export const READ_ONLY = "a sandbox writes only below /tmp; keep data in a Store or a database, or run the program behind an `upstream`";
+
+type Packed = { sizes: Map<string, number>; directories: Map<string, Set<string>> };
+
+/** Files that describe the process, by their path. */
+export const generated = new Map<string, () => string | string[]>();
+
+let temporary: MemoryDirectory | undefined;
+let packed: Packed | undefined;
+let hasRefusedWrite = false;
+
+export const isTemporary = (file: string): boolean => file === TEMPORARY || file.startsWith(`${TEMPORARY}/`);
+
+function packedFiles(): Packed {
+  if (packed) return packed;
+  const sizes = new Map<string, number>(JSON.parse(host.decode(unpackedAsset("packed files") as Bytes, "utf8")));
+  const directories = new Map([[PROJECT, new Set<string>()]]);
+  for (let file of [PROJECT, TEMPORARY, ...sizes.keys()]) {
+    for (; file !== "/"; file = path.dirname(file))
+      directories.set(path.dirname(file), (directories.get(path.dirname(file)) ?? new Set<string>()).add(path.basename(file)));
+  }
+  packed = { sizes, directories };
+  return packed;
+}
+
+function inMemory(file: string): MemoryFile | MemoryDirectory | undefined {
+  if (!isTemporary(file)) return undefined;
+  temporary ??= Object.assign(new MemoryDirectory(0o1777), { nlink: 1 });
+  let inode: MemoryFile | MemoryDirectory | undefined = temporary;
+  for (const name of file.split("/").slice(2)) {
+    if (inode && !inode.isDirectory) throw failure("ENOTDIR");
+    inode = inode?.entries.get(name);
+  }
+  return inode;
+}
+
+function readOnly(isDirectory: boolean, size: number, modifiedMs: number, read: Inode["read"]): Inode {
+  return { isDirectory, size, modifiedMs, read, ino: 0, nlink: 1, mode: isDirectory ? 0o555 : 0o444 };
+}
+
+/** Packed files exist from the start of the process, so an ETag of their size and time never outlives a revision. */
+function inComponent(file: string): Inode | undefined {
+  const { sizes, directories } = packedFiles();
+  const made = generated.get(file)?.();
+  if (directories.has(file) || Array.isArray(made)) return readOnly(true, 0, performance.timeOrigin, MemoryDirectory.prototype.read);
+  let content = made === undefined ? undefined : host.encode(made, "utf8");
+  const size = content?.length ?? sizes.get(file);
+  const read = (start: number, length: number): Bytes => {
+    content ??= unpackedAsset(`file${file}`) as Bytes;
+    return content.slice(start, start + length);
+  };
+  return size === undefined ? undefined : readOnly(false, size, performance.timeOrigin, read);
+}
+
+/** `file` is absolute and normalized, here and below. */
+export function find(file: string): Inode {
+  const written = inMemory(file);
+  if (written) return written;
+  try {
+    return readOnly(...host.stat(file), (start, length) => host.readFile(file, start, length));
+  } catch (error) {
+    const found = inComponent(file);
+    if (!found) throw error;
+    return found;
+  }
+}
+
+export function exists(file: string): boolean {
+  try {
+    return !!find(file);
+  } catch {
+    return false;
+  }
+}
+
+export function list(directory: string): string[] {
+  if (!find(directory).isDirectory) throw failure("ENOTDIR");
+  const written = inMemory(directory) as MemoryDirectory | undefined;
+  const names = [...(written?.entries.keys() ?? []), ...(packedFiles().directories.get(directory) ?? generated.get(directory)?.() ?? [])];
+  try {
+    names.push(...host.readDirectory(directory));
+  } catch (error) {
+    if ((error as Failure).code !== "ENOENT") throw error;
+  }
+  return [...new Set(names)].sort();
+}
+
+function refuseWrite(file: string): never {
+  if (!hasRefusedWrite) warnOnce(`the program cannot write ${file}: ${READ_ONLY}`);
+  hasRefusedWrite = true;
+  throw failure("EROFS");
+}
+
+/** An existing file or directory that the program may change. */
+export function writable(file: string): MemoryFile | MemoryDirectory {
+  return inMemory(file) ?? (find(file) && refuseWrite(file));
+}
+
+/** The directory in which the program may create or remove `file`. */
+export function parentOf(file: string): MemoryDirectory {
+  if (!isTemporary(path.dirname(file))) refuseWrite(file);
+  if (path.basename(file).length > NAME_LENGTH_MAX) throw failure("ENAMETOOLONG");
+  const parent = writable(path.dirname(file));
+  if (!parent.isDirectory) throw failure("ENOTDIR");
+  return parent;
+}

@@ -1,0 +1,4 @@
+import counter from "../counter.cjs";
+
+counter.loads++;
+export default "first";

@@ -1,0 +1,51 @@
+// Modules that are loaded by computed names, and the data files of packages.
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import connectPgSimple from "connect-pg-simple";
+import express from "express";
+import pg from "pg";
+// @ts-expect-error It has no types.
+import counter from "../plugins/counter.cjs";
+import { failure } from "./failure.ts";
+
+const load = createRequire(import.meta.url);
+const plugins = join(import.meta.dirname, "../plugins");
+
+export async function modulesOfDirectory() {
+  const names = readdirSync(join(plugins, "nested"));
+  const each = () => Promise.all(names.map((name) => import(join(plugins, "nested", name)).catch(() => undefined)));
+  const [first, second] = [await each(), await each()];
+  return [names, first.map((module) => module?.default), first.every((module, at) => module === second[at]), counter];
+}
+
+export async function computedNames() {
+  const driver = ["p", "g"].join("");
+  return [
+    [load(join(plugins, "counter.cjs")) === counter, load(driver).Pool === pg.Pool, (await import(driver)).Pool === pg.Pool],
+    load.resolve(driver).replace(/.*node_modules/, ""),
+    [await failure(() => load(`${driver}-gone`)), await failure(() => import(`${driver}-gone`))],
+  ];
+}
+
+export function writtenModule() {
+  const directory = mkdtempSync(join(tmpdir(), "module-"));
+  writeFileSync(join(directory, "data.json"), "[1]");
+  writeFileSync(join(directory, "index.js"), "exports.data = require('./data');");
+  writeFileSync(join(directory, "page.ejs"), "<%= 6 * 7 %>");
+  return new Promise((resolve) =>
+    express().render(join(directory, "page.ejs"), (error: Error | null, page: string) =>
+      resolve([load(directory), error?.message ?? page]),
+    ),
+  ).finally(() => rmSync(directory, { recursive: true }));
+}
+
+/** The package reads its table.sql. */
+export async function dataOfPackage() {
+  const queries: string[] = [];
+  const pool = Object({ query: async (text: string) => queries.push(text) && { rows: [{ to_regclass: null }] } });
+  const Store = connectPgSimple(Object({ Store: class {} }));
+  await new Promise((resolve) => new Store({ pool, createTableIfMissing: true, pruneSessionInterval: false }).destroy("id", resolve));
+  return queries;
+}
