@@ -52,7 +52,8 @@ async fn a_program_that_crashes_is_restarted_with_backoff() {
     assert_eq!(metrics.read().instantiations, 7, "after 0, 2, 6, 14, 30, 60 and 90 s");
 }
 
-/// Code that waits for `seconds` in the request whose response has `status`; the first request of a sandbox has 210.
+/// Code that waits for `seconds` in the request whose response has `status`.
+/// The first request of a sandbox has 211, as the node sets a variable to `1`.
 fn wait_in(status: u16, seconds: u64) -> String {
     let wait = format!("(call $block (call $timer (i64.const {seconds}000000000)))");
     format!("(if (i32.eq (i32.load (global.get $next-status)) (i32.const {status})) (then {wait}))")
@@ -67,7 +68,7 @@ fn serial() -> ProgramConfig {
 #[tokio::test(start_paused = true)]
 async fn the_timeout_of_a_health_check_does_not_apply_to_a_start() {
     let bench = TestRuntime::new();
-    let program = bench.program_from_wat_with(&guest(&(wait_in(210, 3) + &wait_in(220, 3))), serial());
+    let program = bench.program_from_wat_with(&guest(&(wait_in(211, 3) + &wait_in(221, 3))), serial());
     for is_start in [true, false] {
         let check = RequestContext { timeout: Some(Duration::from_secs(1)), is_check: true, ..request_context("health") };
         assert_eq!(program.handle(get("/"), check).await.is_ok(), is_start);
@@ -78,7 +79,7 @@ async fn the_timeout_of_a_health_check_does_not_apply_to_a_start() {
 async fn a_start_that_waits_outlasts_impatient_clients() {
     let (bench, config) = (TestRuntime::new(), serial());
     let metrics = Arc::clone(&config.metrics);
-    let program = bench.program_from_wat_with(&guest(&wait_in(210, 8)), config);
+    let program = bench.program_from_wat_with(&guest(&wait_in(211, 8)), config);
     let mut answers = 0;
     for _ in 0..10 {
         answers += u32::from(timeout(Duration::from_millis(1_500), fetch(&program, "/")).await.is_ok());
@@ -88,10 +89,10 @@ async fn a_start_that_waits_outlasts_impatient_clients() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disconnect_ends_a_slow_request_unless_the_program_keeps_running() {
-    for (config, expected) in [(serial(), 210), (keep_running(), 230)] {
+    for (config, expected) in [(serial(), 211), (keep_running(), 231)] {
         let bench = TestRuntime::new();
-        let program = bench.program_from_wat_with(&guest(&wait_in(220, 5)), config);
-        assert_eq!(fetch(&program, "/").await.unwrap().0, 210);
+        let program = bench.program_from_wat_with(&guest(&wait_in(221, 5)), config);
+        assert_eq!(fetch(&program, "/").await.unwrap().0, 211);
         assert!(timeout(Duration::from_secs(1), fetch(&program, "/")).await.is_err());
         assert_eq!(fetch(&program, "/").await.unwrap().0, expected);
     }
