@@ -11,6 +11,7 @@ import dependencies
 import engine
 import imports
 import native
+import needs
 import project
 import python_version
 import requirements
@@ -35,7 +36,9 @@ def componentize(entry_text: str, target: Path, preloads: bool) -> None:
     packages = dependencies.installed(Path.cwd(), entry_directory)
     for line in [*python_version.package_warnings(packages.notes["installed"]), *unsupported.warnings(packages.modules)]:
         print(line, file=sys.stderr)
-    versions, reasons = dependencies.native_support(packages, usage.unused(packages.notes["installed"], files))
+    compiled, unused = packages.notes["compiled"], usage.unused(packages.notes["installed"], files)
+    required = needs.required_modules(files, packages.modules, compiled)
+    versions, reasons = native.support(compiled, required, unused, packages.notes["hashes"])
     own = archive.pack("app", requirements.own_metadata(Path.cwd()) | files, {"entry": entry, "leftOut": left_out, "native": reasons})
     standard = archive.Layer.load(engine.STANDARD_LIBRARY)
     imports.Program(entry["path"], [own, standard, packages], reasons, left_out).check(entry["module"])

@@ -15,6 +15,7 @@ import archive
 import engine
 import native
 import requirements
+import substitutes
 import usage
 from errors import BuildError
 
@@ -23,25 +24,8 @@ TARGET = ["--python-version", "3.14", "--python-platform", "x86_64-manylinux_2_3
 # For compilers, translators and editors.
 UNUSED = re.compile(r"^bin/|__pycache__/|\.(so|so\.[\d.]+|dylib|pyd|a|c|h|cpp|pyx|pxd|pyi|po)$|\.dist-info/(direct_url.json|RECORD|sboms/)")
 
-ALTERNATIVES = {
-    "psycopg2": "use pg8000",
-    "psycopg2-binary": "use pg8000",
-    "psycopg-binary": "use pg8000",
-    "asyncpg": "use pg8000",
-    "mysqlclient": "use PyMySQL",
-    "argon2-cffi-bindings": "hash passwords with `hashlib.scrypt`",
-    "orjson": "use `json`",
-    "ujson": "use `json`",
-    "lxml": "use `xml.etree`",
-    "uvloop": "asyncio needs none here",
-    "greenlet": "use the interface without `async`",
-    "gevent": "use asyncio",
-    "uwsgi": "Shoal is the server",
-}
-
 # Lists often name them, though they have no wheel for Linux and nothing that a sandbox could run. With the module of each.
 WITHOUT_WHEELS = {
-    "psycopg2": "psycopg2",
     "mysqlclient": "MySQLdb",
     "uwsgi": "uwsgi",
     "pywin32": "win32api",
@@ -56,7 +40,7 @@ def installed(project: Path, entry_directory: Path) -> archive.Layer:
     text = wanted.text().lower().replace("_", "-")
     excluded = [name for name in WITHOUT_WHEELS if re.search(rf"^[^#\n]*?(?<![\w-]){name}(?![\w-])", text, re.MULTILINE)]
     for name in excluded:
-        print(f"not installed: {why_native(name)}", file=sys.stderr)
+        print(f"not installed: {native.why_unsupported(name)}", file=sys.stderr)
     kept = engine.TOOLS / "packages" / hashlib.sha256(repr(fingerprint).encode()).hexdigest()
     if fingerprint is not None and kept.exists():
         return archive.Layer.load(kept)
@@ -69,32 +53,11 @@ def installed(project: Path, entry_directory: Path) -> archive.Layer:
         names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
         files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
         compiled = {WITHOUT_WHEELS[name]: (name, "") for name in excluded} | compiled_modules(directory)
-        layer = archive.pack("packages", files, {"compiled": compiled, "installed": usage.describe(directory)})
+        notes = {"compiled": substitutes.renamed(compiled), "installed": usage.describe(directory), "hashes": wanted.hashes}
+        layer = archive.pack("packages", substitutes.renamed(files), notes)
     if fingerprint is not None:
         layer.save(kept)
     return layer
-
-
-def native_support(packages: archive.Layer, unused: set[str]) -> tuple[native.Versions, dict[str, str | None]]:
-    """The native packages to link, and for each compiled module the reason why a sandbox cannot load it, or None."""
-    versions: native.Versions = {}
-    reasons: dict[str, str | None] = {}
-    for module, (name, version) in packages.notes["compiled"].items():
-        if not native.is_supported(name, module):
-            reasons[module] = why_native(name)
-        elif name in unused:
-            reasons[module] = f"{name} was not compiled, because no source file names it; import it anywhere in the project"
-        elif reason := native.why_unavailable(name, version):
-            print(f"warning: importing {name} will fail: {reason}", file=sys.stderr)
-            reasons[module] = reason
-        else:
-            versions[name] = version
-            reasons[module] = None
-    return versions, reasons
-
-
-def why_native(package: str) -> str:
-    return f"{package} has native code, which no sandbox can load: {ALTERNATIVES.get(package, 'choose a package of pure Python')}"
 
 
 @functools.cache
@@ -117,7 +80,7 @@ def resolutions(wanted: requirements.Requirements, excluded: list[str], scratch:
     assert wanted.file
     source = wanted.file if wanted.lines is None else scratch / "requirements.txt"
     (scratch / "requirements.txt").write_text("\n".join(wanted.lines or []), "utf-8")
-    (scratch / "excluded.txt").write_text("\n".join(excluded))
+    (scratch / "excluded.txt").write_text("\n".join([*excluded, *substitutes.NOT_RESOLVED]))
 
     def attempt(pins: list[str]) -> subprocess.CompletedProcess[str]:
         (scratch / "constraints.txt").write_text("\n".join([*wanted.pins, *pins]))
@@ -146,7 +109,7 @@ def install_first(choices: list[list[str]], wanted: requirements.Requirements, d
     """Installs the first resolution that can be installed."""
     for lines in choices:
         try:
-            return install([wanted.with_hashes(line) for line in lines], directory)
+            return install([wanted.with_hashes(line) for line in substitutes.installable(lines)], directory)
         except BuildError:
             if lines is choices[-1]:
                 raise
@@ -173,7 +136,7 @@ def install(lines: list[str], directory: Path) -> None:
     for package in packages:
         older = [["--python-version", f"3.{minor}", *TARGET[2:], "--only-binary=:all:"] for minor in range(14, 7, -1)]
         if all(attempt([package], *target).returncode for target in older) and (built := attempt([package])).returncode:
-            advice = ALTERNATIVES.get(package.partition("==")[0], "remove it, or choose a package of pure Python")
+            advice = native.advice(package.partition("==")[0])
             advice = "its files are not those that the project has locked" if "Hash mismatch" in built.stderr else advice
             raise BuildError(f"{built.stderr.rstrip()}\n{package.partition(' --hash')[0]} cannot be installed: {advice}")
 

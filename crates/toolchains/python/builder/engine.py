@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import exceptions
 import preloading
 from component import without_code
 from errors import BuildError
@@ -89,7 +90,7 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
     (inputs / "packages").mkdir()
     for name, content in modules.items():
         (inputs / name).parent.mkdir(parents=True, exist_ok=True)
-        (inputs / name).write_bytes(content)
+        (inputs / name).write_bytes(exceptions.hidden(content))
     # componentize-py would add the packages of whichever environment is active.
     (inputs / "empty/lib/python3.14/site-packages").mkdir(parents=True)
     environment = os.environ | {"VIRTUAL_ENV": str(inputs / "empty")}
@@ -100,7 +101,8 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
         raise BuildError("the engine for Python cannot be linked")
     shutil.rmtree(inputs)
     output, reported = engine / "engine.wasm", facts(engine)
-    output.write_bytes(preloading.rewrite(output.read_bytes(), reported["pidAddress"], reported["returnArea"]))
+    complete = exceptions.restored(output.read_bytes(), modules.values())
+    output.write_bytes(preloading.rewrite(complete, reported["pidAddress"], reported["returnArea"]))
 
 
 def standard_library() -> dict[str, bytes]:

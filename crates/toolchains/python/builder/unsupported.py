@@ -3,13 +3,11 @@
 from collections.abc import Container
 
 UPSTREAM = "run the program behind an `upstream`"
-LIBPQ = f"needs libpq, which a sandbox does not have; use pg8000, or {UPSTREAM}"
 GREENLETS = f"needs greenlets, which a sandbox does not have; use asyncio, or {UPSTREAM}"
 PROCESSES = f"needs child processes, which a sandbox does not have; {UPSTREAM}"
 
 PROBLEMS = {
-    "psycopg": LIBPQ,
-    "psycopg2": LIBPQ,
+    "psycopg_pool": "starts threads in `ConnectionPool`, which a sandbox does not have; use `AsyncConnectionPool`, or no pool",
     "gevent": GREENLETS,
     "eventlet": GREENLETS,
     "playwright": PROCESSES,

@@ -10,9 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest import mock
 
+import component
 import dependencies
 import engine
+import exceptions
 import native
+import needs
+import substitutes
 from errors import BuildError
 from requirements import Requirements
 from support import project_with
@@ -86,7 +90,71 @@ class Versions(unittest.TestCase):
                 native.build({"bcrypt": "6.0", "jiter": "9.0"})
 
 
+class Support(unittest.TestCase):
+    def test_a_package_is_compiled_only_if_the_project_needs_it(self) -> None:
+        compiled = {
+            "a": ("a", "1"),
+            "a.missing": ("a", "1"),
+            "fast._speedups": ("fast", "1"),
+            "greenlet._greenlet": ("greenlet", "3"),
+            "psycopg2": ("psycopg2-binary", "2.9.13"),
+            "PIL._imaging": ("pillow", "13.0.0"),
+        }
+        with cache_with("a-1", "psycopg2-2.9.13"), mock.patch("native.run_recipe") as recipe:
+            versions, reasons = native.support(compiled, {"a", "greenlet._greenlet"}, {"pillow"}, {})
+        recipe.assert_not_called()
+        self.assertEqual(versions, {"a": "1", "psycopg2": "2.9.13"})
+        expected = ["^$", "no such module", "not compiled.*import `fast._speedups`", "without `async`", "^$", "not compiled"]
+        for module, reason in zip(compiled, expected, strict=True):
+            self.assertRegex(reasons[module] or "", reason)
+
+    def test_a_faulty_package_is_attempted_once_and_another_failure_is_an_error(self) -> None:
+        with cache_with() as top, mock.patch("native.run_recipe", return_value=False) as recipe:
+            self.assertRaises(BuildError, native.why_not_compiled, "a", "1", ["sha256:ff"])
+            (top / ".a-1.failed").write_text("a.c:1:1: error: no fork")
+            self.assertRegex(native.why_not_compiled("a", "1", []) or "", "^a 1 cannot be compiled.*a.c:1:1: error: no fork")
+        recipe.assert_called_once_with(["--locked=ff", "a==1"])
+
+    def test_a_module_is_required_if_it_has_no_fallback_and_an_import_of_the_project_leads_to_it(self) -> None:
+        imports = {
+            "a/__init__": [["core", 1, ["name"], 1]],
+            "a/core": [["", 1, ["_core", "both"], 1]],
+            "a/both": [],
+            "optional/__init__": [],
+            "unused/__init__": [["unused._core", 0, [], 1]],
+        }
+        modules = {f"/packages/{name}.py": {"imports": found} for name, found in imports.items()}
+        compiled = ["a._core", "a.both", "optional._core", "unused._core", "xml2.tree", "top"]
+        files = {
+            "app.py": b"import optional, a as b\ndef f():\n    from xml2 import (\n  tree,\n)\n    import top",
+            "a.md": b"import unused",
+        }
+        self.assertEqual(needs.required_modules(files, modules, compiled), {"a._core", "xml2.tree", "top"})
+
+    def test_every_variant_of_the_postgresql_drivers_installs_without_a_compiler(self) -> None:
+        for lines, expected in [
+            ("psycopg==3.3 psycopg-pool==3.1", "psycopg==3.3 psycopg-pool==3.1 psycopg-binary==3.3"),
+            ("psycopg==3.3 psycopg-binary==3.3", "psycopg==3.3 psycopg-binary==3.3"),
+            ("psycopg2==2.9", "psycopg2-binary==2.9"),
+            ("psycopg2==2.8 psycopg2-binary==2.9", "psycopg2-binary==2.9"),
+        ]:
+            self.assertEqual(substitutes.installable(lines.split()), expected.split())
+        names = dict.fromkeys(["psycopg_binary/version.py", "psycopg_binary.pq", "psycopg_binary-3.dist-info/METADATA"])
+        self.assertEqual(list(substitutes.renamed(names)), ["psycopg_c/version.py", "psycopg_c.pq", "psycopg_binary-3.dist-info/METADATA"])
+
+
 class Engines(unittest.TestCase):
+    def test_exception_handling_is_hidden_from_the_linker_and_then_restored(self) -> None:
+        imports = [component.name("env") + component.name("a") + item for item in [b"\2\0\1", b"\1\x70\1\0\5", b"\3\x7f\1", b"\0\0"]]
+        exports = [component.name("__wasm_call_ctors") + b"\0\1", component.name("PyInit_a") + b"\0\2"]
+        sections = [(2, imports), (13, [b"\0\0"]), (7, exports), (10, [b"\4init", b"\5throw"])]
+        library = component.write_sections(bytes(8), [(kind, component.vector(items)) for kind, items in sections])
+        hidden = exceptions.hidden(library)
+        self.assertEqual(component.read_sections(hidden)[1:], [(7, component.vector(exports)), (10, b"\2\4init" + component.TRAP)])
+        self.assertEqual(exceptions.hidden(hidden), hidden)
+        linked, expected = (component.write_sections(bytes(8), [(1, module), (1, bytes(8))]) for module in (hidden, library))
+        self.assertEqual(exceptions.restored(linked, [library]), expected)
+
     def test_each_set_of_packages_is_linked_once(self) -> None:
         with cache_with("a-1", "a-2", "b-1") as top, mock.patch("engine.link") as link:
             for names in ["", "a-1", "a-2", "a-1 b-1", "b-1 a-1", "a-1"]:

@@ -1,20 +1,23 @@
 """Builds the extension modules of each NAME==VERSION into the directory NAME-VERSION, as `modules/` and `licenses/`."""
 
 import shutil
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from ..python_base import openssl
-from ..workshop import TARGET, BuildError, Rust, Workshop, Zig, announce, arguments, main, require, say
-from . import backend, catalog, cryptography, distributions, pyo3
+from ..python_base import cpython, openssl
+from ..workshop import TARGET, BuildError, Rust, Workshop, Zig, announce, arguments, main, require, say, write_if_changed
+from . import argon2, backend, catalog, cryptography, distributions, extensions, pyo3
 from .backend import Backends, Libraries
+from .c_libraries import Toolchain
 
 LOCK = "python-packages"
+WITH_OPENSSL = (cryptography.NAME, "psycopg-c", "psycopg2")
 
 
-def build_all(work: Path, parent: Path, requirements: Sequence[str]) -> None:
+def build_all(work: Path, parent: Path, requirements: Sequence[str], locked: Sequence[str]) -> None:
     results = {(name, version): parent / f"{name}-{version}" for name, version in map(accepted, requirements)}
     if all(result.is_dir() for result in results.values()):
         return
@@ -23,14 +26,21 @@ def build_all(work: Path, parent: Path, requirements: Sequence[str]) -> None:
         if missing := [package for package, result in results.items() if not result.is_dir()]:
             backends = prepare(shop, missing)
             for name, version in missing:
-                shop.publish(LOCK, results[name, version], partial(build, backends, name, version))
+                if name in catalog.shipped():
+                    shop.publish(LOCK, results[name, version], partial(build_shipped, backends, name, version))
+                else:
+                    with reporting_failure(parent, name, version):
+                        shop.publish(LOCK, results[name, version], partial(build_other, backends, name, version, locked))
 
 
 def accepted(requirement: str) -> tuple[str, str]:
     package = catalog.parse(requirement)
     if package is None:
         raise BuildError(f"{requirement!r} is not of the form NAME==VERSION", "Specify an exact version.")
-    if refusal := catalog.refusal(*package):
+    name, version = catalog.SOURCES.get(package[0], package[0]), package[1]
+    if name != package[0]:
+        raise BuildError(f"{package[0]} is compiled from the source of {name}", f"Build {name}=={version}.")
+    if refusal := catalog.refusal(name, version):
         archived = ", ".join(f"{name} {version}" for name, version in catalog.shipped().items())
         raise BuildError(refusal, f"Change the requirement. The engine archive has only {archived}.")
     return package
@@ -38,30 +48,42 @@ def accepted(requirement: str) -> tuple[str, str]:
 
 def prepare(shop: Workshop, packages: Sequence[tuple[str, str]]) -> Backends:
     """Checks the tools, announces the build, and installs what every package needs."""
-    names = [name for name, _ in packages]
-    builds_openssl = cryptography.NAME in names and not openssl.is_built(shop)
+    names, shipped = [name for name, _ in packages], catalog.shipped()
+    builds_openssl = any(name in WITH_OPENSSL for name in names) and not openssl.is_built(shop)
+    has_others = any(name not in shipped for name in names)
     # rustc links build scripts and macros with `cc`.
     require("cargo", "rustc", "cc", *(openssl.TOOLS if builds_openssl else ()))
     rust = Rust(shop)
-    megabytes = rust.megabytes() + backend.MEGABYTES + sum(catalog.PACKAGES[name].megabytes for name in names)
-    minutes = sum(catalog.PACKAGES[name].minutes for name in names)
+    estimates = [catalog.PACKAGES.get(name, catalog.OTHER) for name in names]
+    megabytes = rust.megabytes() + backend.MEGABYTES + sum(package.megabytes for package in estimates)
+    minutes = sum(package.minutes for package in estimates)
     if builds_openssl:
-        megabytes += Zig.megabytes(shop) + openssl.MEGABYTES
+        megabytes += openssl.MEGABYTES
         minutes += openssl.MINUTES
-    announce(", ".join(f"{name} {version}" for name, version in packages), megabytes=megabytes, minutes=minutes)
-    shipped = catalog.shipped()
-    for name in sorted({name for name, version in packages if version != shipped[name]}):
+    if builds_openssl or has_others:
+        megabytes += Zig.megabytes(shop) + (cpython.MEGABYTES if has_others else 0)
+    what = ", ".join(f"{name} {version}" for name, version in packages)
+    if has_others:
+        say(f"Compiling {what} for WebAssembly. This happens once, downloads up to {megabytes} MB, and takes about {minutes} min.")
+    else:
+        announce(what, megabytes=megabytes, minutes=minutes)
+    for name in sorted({name for name, version in packages if version != shipped.get(name, version)}):
         say(f"The archive helps only with {catalog.describe(name, shipped[name])}.")
     rust.install_target()
     return Backends(shop, rust)
 
 
-def build(backends: Backends, name: str, version: str, result: Path) -> None:
+def build_shipped(backends: Backends, name: str, version: str, result: Path) -> None:
+    """The packages of the engine archive are built with pinned backends."""
     source = backends.directory / f"{name}-{version}"
-    manifest = prepare_source(backends, name, version, source)
+    archive = distributions.download(backends, name, version)
+    with suggesting_another_version(name, version):
+        distributions.unpack(archive, source)
+        if name == cryptography.NAME:
+            cryptography.remove_cffi(source, version)
     libraries = cryptography.libraries(backends.shop) if name == cryptography.NAME else Libraries()
     licenses = result / "licenses"
-    backends.rust.write_licenses(manifest, licenses)
+    backends.rust.write_licenses(prepare_crates(backends, name, version, source), licenses)
     for file, path in libraries.licenses.items():
         shutil.copyfile(path, licenses / file)
     with suggesting_another_version(name, version):
@@ -70,14 +92,36 @@ def build(backends: Backends, name: str, version: str, result: Path) -> None:
     shutil.rmtree(source)
 
 
-def prepare_source(backends: Backends, name: str, version: str, source: Path) -> Path:
-    """Unpacks and edits the package, downloads its crates, and returns its Cargo.toml."""
-    archive = distributions.download(backends, name, version)
+def build_other(backends: Backends, name: str, version: str, locked: Sequence[str], result: Path) -> None:
+    source = backends.directory / f"{name}-{version}"
+    archive = distributions.download(backends, name, version, locked)
     with suggesting_another_version(name, version):
         distributions.unpack(archive, source)
+        if any(source.rglob("Cargo.toml")):
+            raise BuildError(f"of the packages in Rust, only these are supported: {', '.join(catalog.shipped())}")
+        write_if_changed(result / f"licenses/{name}.txt", distributions.license_text(source))
+    tools = Toolchain(backends.shop, backends.rust)
+    backends.rust.write_library_license(result / "licenses")
+    if name == argon2.NAME:
+        with suggesting_another_version(name, version):
+            argon2.build(tools, source, result / "modules")
+    else:
+        build = extensions.Build(backends, tools, name)
+        say(f"  {name}-{version}-wheel")
+        for question in ("declared", "additional"):
+            with suggesting_another_version(name, version):
+                requirements = build.requirements(source, question)
+            build.install(requirements)
+        with suggesting_another_version(name, version):
+            distributions.extract_modules(build.wheel(source), (), result / "modules")
+        build.copy_libraries(result)
+    shutil.rmtree(source)
+
+
+def prepare_crates(backends: Backends, name: str, version: str, source: Path) -> Path:
+    """Edits a package in Rust, downloads its crates, and returns its Cargo.toml."""
+    with suggesting_another_version(name, version):
         manifest = distributions.isolate_workspace(source)
-        if name == cryptography.NAME:
-            cryptography.remove_cffi(source, version)
     for crate in pyo3.locate(backends.rust, manifest):
         with suggesting_another_version(name, version):
             pyo3.patch(crate, manifest)
@@ -95,8 +139,23 @@ def suggesting_another_version(name: str, version: str) -> Iterator[None]:
         raise distributions.unbuildable(str(error), name, version) from None
 
 
+@contextmanager
+def reporting_failure(results: Path, name: str, version: str) -> Iterator[None]:
+    """The usual report would point to the engine archive, which does not have the package."""
+    note = catalog.failure_note(results, name, version)
+    note.unlink(missing_ok=True)
+    try:
+        yield
+    except BuildError as error:
+        if isinstance(error, distributions.Unbuildable):
+            write_if_changed(note, str(error))
+        say(f"error: cannot compile {name} {version} for WebAssembly: {error}\n  {error.fix}")
+        sys.exit(1)
+
+
 if __name__ == "__main__":
     parser = arguments(__doc__)
+    parser.add_argument("--locked", action="append", default=[], metavar="SHA256", help="a checksum that the source may have")
     parser.add_argument("requirements", nargs="+", metavar="NAME==VERSION")
     options = parser.parse_args()
-    main(", ".join(options.requirements), lambda: build_all(options.work, options.to, options.requirements))
+    main(", ".join(options.requirements), lambda: build_all(options.work, options.to, options.requirements, options.locked))

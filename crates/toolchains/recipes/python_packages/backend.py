@@ -66,17 +66,17 @@ class Backends:
         self._programs = site_packages(home) / "bin"
         # Cargo compiles everything again if one of these paths changes.
         self._pyo3 = self.directory / "pyo3.txt"
-        self._linker = self.directory / "linker"
+        self.linker = self.directory / "linker"
         write_if_changed(self._pyo3, PYO3_CONFIGURATION)
-        write_if_changed(self._linker, f'#!/bin/sh\nexec {shlex.join([str(self.python), "-I", str(LINKER)])} "$@"\n')
-        self._linker.chmod(0o755)
+        write_if_changed(self.linker, f'#!/bin/sh\nexec {shlex.join([str(self.python), "-I", str(LINKER)])} "$@"\n')
+        self.linker.chmod(0o755)
 
     def variables(self, libraries: Libraries) -> dict[str, str]:
         return {
             **self.rust.variables(libraries.compiler, self.directory / "target", RUST_FLAGS, C_FLAGS),
             **SETTINGS,
             **libraries.variables,
-            "CARGO_TARGET_WASM32_WASIP2_LINKER": str(self._linker),
+            "CARGO_TARGET_WASM32_WASIP2_LINKER": str(self.linker),
             "PATH": os.pathsep.join([str(self._programs), *os.get_exec_path()]),
             "PYO3_CONFIG_FILE": str(self._pyo3),
         }
@@ -85,7 +85,7 @@ class Backends:
         """Builds the wheel of a freshly unpacked source tree, unless the same tree has been built with the same tools and settings."""
 
         def build(directory: Path) -> None:
-            self.shop.run(self.python, "-I", HERE / "hook.py", directory, directory=source, variables=self.variables(libraries))
+            self.shop.run(self.python, "-I", HERE / "hook.py", "wheel", directory, directory=source, variables=self.variables(libraries))
 
         settings = [f"{name}={value}" for name, value in sorted({**SETTINGS, **libraries.variables}.items())]
         c_compiler = [libraries.compiler.identity, *C_FLAGS] if libraries.compiler else []

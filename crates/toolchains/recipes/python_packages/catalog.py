@@ -1,4 +1,4 @@
-"""The packages and versions that can be built. The builder of Python components reads this module too."""
+"""What is known about packages and their versions. The builder of Python components reads this module too."""
 
 import re
 from dataclasses import dataclass
@@ -10,6 +10,7 @@ REQUIREMENT = re.compile(r"([a-z0-9][\w.-]*)==(\d[a-z0-9.+]*)", re.ASCII | re.IG
 
 @dataclass(frozen=True)
 class Package:
+    # Known for the packages of the engine archive. Other packages have the modules that their build yields.
     modules: tuple[str, ...]
     # This release and all later releases are attempted. CPython 3.14 on a 32-bit target needs PyO3 0.25.1, and pydantic 2.12.
     oldest: str
@@ -20,12 +21,37 @@ class Package:
     tested: tuple[str, ...] = ()
 
 
+# A project that installs one of these packages gets its native code, because frameworks import them by name or inside `try`.
 PACKAGES = {
+    "argon2-cffi-bindings": Package((), oldest="21.2.0", megabytes=2, minutes=1, tested=("26.2.0",)),
+    "asyncpg": Package((), oldest="0.30.0", megabytes=6, minutes=2, tested=("0.32.0",)),
     "bcrypt": Package(("bcrypt._bcrypt",), oldest="5.0.0", megabytes=5, minutes=1),
     "cryptography": Package(("cryptography.hazmat.bindings._rust",), oldest="46.0.0", megabytes=7, minutes=3, tested=("46.0.7", "50.0.2")),
     "jiter": Package(("jiter.jiter",), oldest="0.11.0", megabytes=15, minutes=2),
+    "pillow": Package((), oldest="11.0.0", megabytes=60, minutes=3, tested=("13.0.0",)),
+    "psycopg-c": Package((), oldest="3.2.3", megabytes=4, minutes=3, tested=("3.3.11",)),
+    "psycopg2": Package((), oldest="2.9.5", megabytes=4, minutes=1, tested=("2.9.13",)),
     "pydantic-core": Package(("pydantic_core._pydantic_core",), oldest="2.41.1", megabytes=12, minutes=4, tested=("2.41.5", "2.46.5")),
     "rpds-py": Package(("rpds.rpds",), oldest="0.26.0", megabytes=4, minutes=1),
+}
+
+# Distributions that repackage another one, which has the source.
+SOURCES = {"psycopg-binary": "psycopg-c", "psycopg2-binary": "psycopg2"}
+
+# The estimate for any other package.
+OTHER = Package((), oldest="0", megabytes=20, minutes=2)
+
+# Packages that are not attempted, and what to use instead.
+UNSUPPORTED = {
+    "cffi": "choose a package that does not call C through cffi",
+    "gevent": "use asyncio",
+    "greenlet": "use the interface without `async`",
+    "lxml": "use `xml.etree`",
+    "mysqlclient": "use PyMySQL",
+    "orjson": "use `json`",
+    "uvloop": "asyncio needs none here",
+    "uwsgi": "Shoal is the server",
+    **dict.fromkeys(["grpcio", "numpy", "pandas", "psutil", "scipy", "watchfiles"], "run the program behind an `upstream`"),
 }
 
 # Users choose a version of pydantic, which requires exactly one version of pydantic-core.
@@ -57,7 +83,7 @@ def release(version: str) -> tuple[int, ...]:
 
 def nearest(name: str, version: str) -> str:
     """The smallest upgrade to a version that is known to work, or else the newest such version."""
-    working = sorted([*PACKAGES[name].tested, shipped()[name]], key=release)
+    working = sorted(filter(None, [*PACKAGES[name].tested, shipped().get(name)]), key=release)
     return next((candidate for candidate in working if release(candidate) >= release(version)), working[-1])
 
 
@@ -73,8 +99,13 @@ def alternative(name: str, version: str) -> str:
 
 def refusal(name: str, version: str) -> str | None:
     """Why a build is not attempted, and what to use instead."""
-    if name not in PACKAGES:
-        return f"{name} is not among the native packages that Shoal can build: {', '.join(PACKAGES)}"
-    if release(version) < release(PACKAGES[name].oldest):
+    if name in UNSUPPORTED:
+        return f"{name} has native code, which no sandbox can load: {UNSUPPORTED[name]}"
+    if name in PACKAGES and release(version) < release(PACKAGES[name].oldest):
         return f"{name} {version} is too old for CPython 3.14 on WebAssembly; {alternative(name, version)}"
     return None
+
+
+def failure_note(results: Path, name: str, version: str) -> Path:
+    """The file in which a failed build leaves its cause, so that later builds of a project do not repeat it."""
+    return results / f".{name}-{version}.failed"

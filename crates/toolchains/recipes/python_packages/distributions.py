@@ -1,5 +1,6 @@
 """Downloads and unpacks source distributions, and takes the modules out of wheels."""
 
+import hashlib
 import re
 import tarfile
 import zipfile
@@ -10,49 +11,59 @@ from ..python_base.libraries import SUFFIX
 from ..workshop import BuildError, emptied, write_if_changed
 from ..workshop.steps import wrong_checksum
 from . import catalog
-from .backend import Backends, Libraries
+from .backend import HERE, Backends
 
 # The header of a core module, whose first section is the custom section for dynamic linking.
 SHARED_LIBRARY = re.compile(rb"\x00asm\x01\x00\x00\x00\x00.{1,5}\x08dylink\.0", re.DOTALL)
 
 
-def download(backends: Backends, name: str, version: str) -> Path:
-    """pip verifies the checksum, and then asks the backend for the metadata, so it runs in the environment of the build."""
-    requirement = catalog.requirement(name, version)
+class Unbuildable(BuildError):
+    """The cause is the source of the package, so another attempt would fail too."""
+
+
+def download(backends: Backends, name: str, version: str, locked: Sequence[str] = ()) -> Path:
+    """`locked` has the SHA-256 of the files that the project allows for this release. No code of the package runs."""
 
     def fill(directory: Path) -> None:
-        (directory / "requirements.txt").write_text(requirement)
-        pip = ["-I", "-m", "pip", "--disable-pip-version-check", "--no-input", "--quiet", "download", "--requirement=requirements.txt"]
-        options = ["--no-deps", f"--no-binary={name}", "--no-build-isolation", "--ignore-requires-python", "--dest=."]
-        variables = backends.variables(Libraries())
         try:
-            backends.shop.run(backends.python, *pip, *options, directory=directory, variables=variables, downloads=True)
+            backends.shop.run(backends.python, "-I", HERE / "fetch.py", f"{name}=={version}", directory=directory, downloads=True)
         except BuildError as error:
             raise explain_download(error, name, version) from None
         if not any(directory.glob("*.tar.gz")):
             raise unbuildable("the source distribution is not a .tar.gz file", name, version)
+        verify(directory)
 
-    return next(backends.shop.directory(f"{name}-{version}-source", [requirement], fill).glob("*.tar.gz"))
+    def verify(directory: Path) -> Path:
+        archive = next(directory.glob("*.tar.gz"))
+        checksum = hashlib.sha256(archive.read_bytes()).hexdigest()
+        if "--hash" in requirement and not requirement.endswith(checksum):
+            raise wrong_checksum(f"{name} {version}")
+        if locked and checksum not in locked:
+            raise BuildError(f"the project does not lock {archive.name}", f"If you trust the file, add its hash sha256:{checksum}.")
+        return archive
+
+    requirement = catalog.requirement(name, version)
+    return verify(backends.shop.directory(f"{name}-{version}-source", [requirement], fill))
 
 
 def explain_download(error: BuildError, name: str, version: str) -> BuildError:
     """Tells a failure of the network from the other reasons why pip fails."""
     output = str(error)
-    if "DO NOT MATCH THE HASHES" in output:
+    if "Expected sha256" in output or "DO NOT MATCH THE HASHES" in output:
         return wrong_checksum(f"{name} {version}")
-    if re.search(r"\(from versions: \d", output):
+    # An index with only wheels also lists no versions, but then no connection has failed.
+    if "(from versions: " in output and not re.search("Retrying|Could not fetch URL", output):
         return unbuildable(f"the package index has no source distribution of {name} {version}", name, version)
-    # maturin downloads crates while it prepares the metadata.
-    if re.search("metadata-generation-failed|BackendUnavailable", output) and not re.search("failed to (download|get)|offline", output):
-        return unbuildable(output.removeprefix("a download failed: "), name, version)
     return error
 
 
 def unbuildable(cause: str, name: str, version: str) -> BuildError:
     """If the version is known to work, the cause is on this machine, and another version would not help."""
+    if name not in catalog.PACKAGES:
+        return Unbuildable(cause, "Use a package of pure Python, or run the program behind an `upstream`.")
     if catalog.nearest(name, version) == version:
         return BuildError(cause)
-    return BuildError(cause, f"Use another version: {catalog.alternative(name, version)}.")
+    return Unbuildable(cause, f"Use another version: {catalog.alternative(name, version)}.")
 
 
 def unpack(archive: Path, directory: Path) -> None:
@@ -88,7 +99,9 @@ def extract_modules(wheel: Path, expected: Sequence[str], directory: Path) -> No
     """Writes the extension modules with the suffix of the engine. Backends choose other suffixes, such as `.abi3.so`."""
     with zipfile.ZipFile(wheel) as files:
         modules = {name.partition(".")[0].replace("/", "."): files.read(name) for name in files.namelist() if name.endswith(".so")}
-    if set(modules) != set(expected):
+    if not modules:
+        raise BuildError(f"{wheel.name} has no extension module")
+    if expected and set(modules) != set(expected):
         raise BuildError(f"{wheel.name} has the extension modules {sorted(modules)}, and the recipe expects {sorted(expected)}")
     for module, code in modules.items():
         if not SHARED_LIBRARY.match(code):

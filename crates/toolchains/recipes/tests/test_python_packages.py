@@ -1,5 +1,6 @@
 """The decisions of the recipe for native Python packages. Nothing here downloads or compiles."""
 
+import contextlib
 import io
 import subprocess
 import sys
@@ -9,8 +10,8 @@ import unittest
 import zipfile
 from pathlib import Path
 
-from recipes.python_packages import catalog, cffi_stand_in, cryptography, distributions, linker, pyo3
-from recipes.python_packages.__main__ import suggesting_another_version
+from recipes.python_packages import catalog, cffi_stand_in, compiler, cryptography, distributions, extensions, linker, pyo3
+from recipes.python_packages.__main__ import reporting_failure, suggesting_another_version
 from recipes.workshop import BuildError, write_if_changed
 from recipes.workshop.files import files_in
 from recipes.workshop.report import GO_ONLINE
@@ -25,8 +26,8 @@ class Versions(unittest.TestCase):
         for text in ["jiter", "jiter>=1", "jiter==1.*", "jiter==", "jiter==1/../x", "jiter==1 --pre", "jiter==1\n"]:
             self.assertIsNone(catalog.parse(text), text)
 
-    def test_every_package_ships_a_version_with_a_checksum(self) -> None:
-        self.assertEqual(set(catalog.shipped()), set(catalog.PACKAGES))
+    def test_every_package_with_known_modules_ships_a_version_with_a_checksum(self) -> None:
+        self.assertEqual(set(catalog.shipped()), {name for name, package in catalog.PACKAGES.items() if package.modules})
         for name, version in catalog.shipped().items():
             self.assertRegex(catalog.requirement(name, version), r" --hash=sha256:[0-9a-f]{64}$")
             self.assertEqual(catalog.requirement(name, f"{version}1"), f"{name}=={version}1")
@@ -36,7 +37,7 @@ class Versions(unittest.TestCase):
 
     def test_the_oldest_version_and_all_later_versions_are_attempted(self) -> None:
         for name, package in catalog.PACKAGES.items():
-            for version in [package.oldest, package.oldest.removesuffix(".0"), *package.tested, catalog.shipped()[name], "9999.0b1"]:
+            for version in [package.oldest, package.oldest.removesuffix(".0"), *package.tested, catalog.nearest(name, "9999"), "9999.0b1"]:
                 self.assertIsNone(catalog.refusal(name, version), f"{name} {version}")
 
     def test_the_nearest_version_is_the_smallest_upgrade_or_else_the_newest(self) -> None:
@@ -50,10 +51,9 @@ class Versions(unittest.TestCase):
 
     def test_only_a_failure_of_the_network_suggests_going_online(self) -> None:
         for output, fix in [
-            ("Could not find a version (from versions: none)", GO_ONLINE),
-            ("failed to get `pyo3` as a dependency\nmetadata-generation-failed", GO_ONLINE),
+            ("Retrying after connection broken\nCould not find a version (from versions: none)", GO_ONLINE),
+            ("Could not find a version (from versions: none)", "Use another version"),
             ("Could not find a version (from versions: 0.1.0, 0.4.0)", "Use another version"),
-            ("failed to parse manifest\nmetadata-generation-failed", "Use another version"),
             ("THESE PACKAGES DO NOT MATCH THE HASHES", "Check the mirror"),
         ]:
             self.assertIn(fix, distributions.explain_download(BuildError(output, GO_ONLINE), "jiter", "99.0").fix)
@@ -64,6 +64,37 @@ class Linking(unittest.TestCase):
         given = "-flavor wasm --export PyInit_a --stack-first --allow-undefined a.o -l c -lwasi-emulated-mman -l ssl -L c -o a.wasm"
         kept = "--export PyInit_a a.o -lssl -L c -o a.wasm --shared".split()
         self.assertEqual(linker.translate(given.split())[: len(kept)], kept)
+
+
+class Compiling(unittest.TestCase):
+    def test_options_and_directories_of_this_machine_are_dropped(self) -> None:
+        given = "-O2 -g -march=native -arch arm64 -Werror -pthread -I/usr/include/python3 -I /work/a -Isrc -L/workshop -lrt -lpq -DA=1 a.c"
+        self.assertEqual(" ".join(compiler.for_webassembly(given.split(), "/work")), "-O2 -I/work/a -Isrc -lpq -DA=1 a.c")
+
+    def test_functions_in_tables_get_the_parameters_that_cpython_passes(self) -> None:
+        code = (
+            "@attributes = [%struct.PyGetSetDef { ptr @.str, ptr @one, ptr @set, ptr null, ptr null }]\n"
+            "@methods = [%struct.PyMethodDef { ptr @.a, ptr @one, i32 4, ptr null }, %struct.PyMethodDef { ptr @.b, ptr @three, i32 3, }"
+            ", %struct.PyMethodDef { ptr @.c, ptr @three, i32 1, ptr null }]\n"
+            "define internal range(i32 -1, 1) i32 @set(ptr captures(address, read_provenance) %0, ptr %1) #0 {\n"
+            "define internal ptr @one(ptr noundef %0) #0 {\n"
+            "declare hidden ptr @three(ptr, ptr, ptr) local_unnamed_addr #1\n"
+        )
+        adapted = compiler.with_exact_signatures(code)
+        for entry in ["ptr @one.with2, ptr @set.with3,", "@.a, ptr @one.with2,", "@.b, ptr @three,", "@.c, ptr @three.with2,"]:
+            self.assertIn(entry, adapted)
+        self.assertIn("i32 @set.with3(ptr %a0, ptr %a1, ptr %a2) {\n  %result = call i32 @set(ptr %a0, ptr %a1)", adapted)
+        self.assertIn("call ptr @three(ptr %a0, ptr %a1, ptr zeroinitializer)", adapted)
+        self.assertEqual(adapted.count("define internal ptr @one.with2"), 1)
+
+    def test_a_failure_is_reported_with_the_first_error_of_a_compiler(self) -> None:
+        for output, expected in [
+            ("a.c:1:2: warning: w\na.c:3:4: fatal error: first\na.c:5:6: error: second\nerror: failed", "a.c:3:4: fatal error: first"),
+            ("rust-lld: error: unable to find library -lxml2\nerror: failed", "rust-lld: error: unable to find library -lxml2"),
+            ("Traceback\nRuntimeError: no cmake\n", "RuntimeError: no cmake"),
+            ("Install libxml2 first.\n", "Install libxml2 first."),
+        ]:
+            self.assertEqual(extensions.first_error(output), expected)
 
 
 class WithDirectory(unittest.TestCase):
@@ -112,6 +143,15 @@ class Distributions(WithDirectory):
             self.extract({"a/_a.so": b"\x7fELF"})
         with self.assertRaisesRegex(BuildError, "the recipe expects"):
             self.extract({"a/_renamed.so": SHARED_LIBRARY})
+
+
+class Failures(WithDirectory):
+    def test_only_a_fault_of_the_source_is_remembered(self) -> None:
+        for error, is_kept in [(distributions.unbuildable("a.c:1:1: error", "a", "1"), True), (BuildError("offline", GO_ONLINE), False)]:
+            with contextlib.redirect_stderr(io.StringIO()) as said, self.assertRaises(SystemExit), reporting_failure(self.result, "a", "1"):
+                raise error
+            self.assertIn(f"cannot compile a 1 for WebAssembly: {error}", said.getvalue())
+            self.assertEqual(catalog.failure_note(self.result, "a", "1").exists(), is_kept)
 
 
 class Cryptography(WithDirectory):
@@ -163,5 +203,6 @@ class WithoutTools(WithDirectory):
 
     def test_all_requirements_are_checked_before_any_work(self) -> None:
         self.assertIn("pydantic-core 2.41.5 (pydantic 2.12.5)", self.check(["rpds-py==0.30.0", "pydantic-core==2.33.2"], 1))
-        self.assertIn("numpy is not among", self.check(["numpy==2.0.0"], 1))
+        self.assertIn("numpy has native code", self.check(["numpy==2.0.0"], 1))
+        self.assertIn("Build psycopg2==2.9.13", self.check(["psycopg2-binary==2.9.13"], 1))
         self.assertEqual(files_in(self.directory), [])

@@ -46,7 +46,7 @@ def prepare() -> None:
         part.install()
     for name in ("net.tls", "threads"):
         importlib.import_module(f"{__package__}.{name}").install()
-    for name in (*(f"{__package__}.{part}" for part in ("http.clients", "sqlite", "program", "compiler")), *PRELOADED):
+    for name in (*(f"{__package__}.{part}" for part in ("http.clients", "libc", "sqlite", "program", "compiler")), *PRELOADED):
         importlib.import_module(name)
     fork = importlib.import_module(f"{__package__}.fork")
     fork.install()

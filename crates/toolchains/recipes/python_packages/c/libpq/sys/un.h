@@ -1,0 +1,8 @@
+/* The address in WASI has no path. It is only needed to compile: `socket` refuses the family. */
+
+#include <sys/socket.h>
+
+struct sockaddr_un {
+    sa_family_t sun_family;
+    char sun_path[108];
+};
