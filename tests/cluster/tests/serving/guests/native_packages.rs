@@ -1,9 +1,18 @@
 //! Python packages with native code. These tests build missing packages, so only `cargo xtask test --native-packages` runs them.
 
-use std::fs;
+use std::{fs, future::ready, path::Path, process::Command};
+
+use cluster_tests::{
+    eventually,
+    node::{CommandOutput, Node},
+    postgres::{PASSWORD, Postgres},
+    raw,
+};
+use serde_json::{Value, json};
 
 use crate::guests::{
-    parity::{self, shoal},
+    databases::port,
+    parity::{self, run, shoal},
     python::{PARITY, has_tools, preloading, the_same_sources_answer_alike},
 };
 
@@ -40,4 +49,115 @@ async fn a_component_has_only_the_native_packages_of_its_project_in_the_pinned_v
         assert!(pins.split(' ').all(|pin| ran.out.contains(&format!("{pin} works"))), "{ran:?}");
         parity::keep_code(&node, "python");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds native packages"]
+async fn packages_compiled_from_source_answer_as_on_cpython() {
+    if !has_tools() {
+        return;
+    }
+    let Some(postgres) = Postgres::start().await else { return };
+    let (project, _turn) = parity::copy_of(PARITY);
+    fs::copy(project.join("native/compiled.txt"), project.join("requirements.txt")).unwrap();
+    let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
+    run(Command::new("sh").args(["-c", install]).current_dir(&project)).expect(0);
+    let built = shoal(&project, "componentize native/compiled.py --preload").expect(0);
+    assert!(["argon2-cffi-bindings", "psycopg", "psycopg2"].iter().all(|name| built.err.contains(&format!("{name} is substituted"))));
+
+    let node = parity::node_with_code("python").await;
+    let program = Compiled { node: &node, postgres: &postgres, project: &project };
+    program.answers_alike();
+    parity::keep_code(&node, "python");
+    program.a_query_ends_with_its_sandbox().await;
+    program.deploy("keeps", "yes");
+    node.until_says("logs keeps", "the top level keeps a connection to 127.0.0.1").await;
+}
+
+/// tests/parity/python/native/compiled.py.
+struct Compiled<'a> {
+    node: &'a Node,
+    postgres: &'a Postgres,
+    project: &'a Path,
+}
+
+impl Compiled<'_> {
+    fn answers_alike(&self) {
+        for database in ["native", "sandbox"] {
+            self.postgres.sql(&format!("CREATE DATABASE {database} OWNER shoal"));
+        }
+        let mut spec = self.spec("");
+        (spec["suspend"], spec["retries"]) = (json!(true), json!(0));
+        self.apply(&json!({"apiVersion": "shoal.dev/v1", "kind": "Job", "metadata": {"name": "probes"}, "spec": spec}));
+        assert_eq!(self.in_sandbox(&[]), self.natively(&[]));
+        assert_eq!(self.in_sandbox(&["verify", &self.natively(&["hash"])[0]]), ["verified True"]);
+        assert_eq!(self.natively(&["verify", &self.in_sandbox(&["hash"])[0]]), ["verified True"]);
+        assert_eq!(self.in_sandbox(&["denied"]).len(), 4);
+    }
+
+    async fn a_query_ends_with_its_sandbox(&self) {
+        self.deploy("slow", "");
+        eventually("an answer", || async { raw::get(&self.node.http, "slow.test", "/").await.ok().filter(|answer| answer.body == "done") })
+            .await;
+        let sleeping = || self.postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+        let address = self.node.http.clone();
+        let request = tokio::spawn(async move { raw::get(&address, "slow.test", "/?3600").await.unwrap().status });
+        eventually("the query to start", || ready((sleeping() == "1").then_some(()))).await;
+        assert_eq!(request.await.unwrap(), 504);
+        eventually("the server to end the query", || ready((sleeping() == "0").then_some(()))).await;
+    }
+
+    fn deploy(&self, name: &str, keeps_connection: &str) {
+        let mut web = self.spec(keeps_connection);
+        web["resources"]["timeout"] = json!("20s");
+        web["resources"]["instanceMemory"] = json!("1Gi");
+        web["routes"] = json!([{"host": format!("{name}.test")}]);
+        self.apply(&json!({"apiVersion": "shoal.dev/v1", "kind": "App", "metadata": {"name": name}, "spec": {"components": {"web": web}}}));
+    }
+
+    fn apply(&self, object: &Value) {
+        let manifest = self.project.join("compiled.yaml");
+        fs::write(&manifest, object.to_string()).unwrap();
+        run(self.node.command(&["apply", "--accept-permissions", "--no-gate", "--timeout=20m", "-f"]).arg(manifest)).expect(0);
+    }
+
+    fn spec(&self, keeps_connection: &str) -> Value {
+        let port = port(&self.postgres.address);
+        let mut spec = json!({
+            "source": "./app.wasm",
+            "resources": {"memory": "512Mi", "cpuTime": "2m"},
+            "env": {"KEEPS_CONNECTION": keeps_connection},
+            "egress": {"allow": [format!("tcp://localhost:{port}"), format!("tcp://127.0.0.1:{port}"), "tcp://127.0.0.1:1"]},
+        });
+        for (name, value) in self.settings("sandbox") {
+            spec["env"][name] = json!(value);
+        }
+        spec
+    }
+
+    fn settings<'a>(&'a self, database: &'a str) -> [(&'static str, &'a str); 6] {
+        [
+            ("PGHOST", "127.0.0.1"),
+            ("PGPORT", port(&self.postgres.address)),
+            ("PGUSER", "shoal"),
+            ("PGPASSWORD", PASSWORD),
+            ("PGDATABASE", database),
+            ("AUTHORITY", &self.postgres.certificate),
+        ]
+    }
+
+    fn natively(&self, arguments: &[&str]) -> Vec<String> {
+        let mut python = Command::new(self.project.join(".venv/bin/python"));
+        results(run(python.args(["-m", "native.compiled"]).args(arguments).envs(self.settings("native")).current_dir(self.project)))
+    }
+
+    fn in_sandbox(&self, arguments: &[&str]) -> Vec<String> {
+        results(run(self.node.command(&["job", "run", "probes", "--"]).args(arguments)))
+    }
+}
+
+fn results(output: CommandOutput) -> Vec<String> {
+    let found: Vec<String> = output.expect(0).out.lines().filter_map(|line| Some(line.split_once("=> ")?.1.to_owned())).collect();
+    assert!(!found.is_empty(), "the program has printed no result");
+    found
 }
