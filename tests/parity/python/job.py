@@ -5,6 +5,7 @@ import contextlib
 import gc
 import hashlib
 import importlib
+import multiprocessing
 import platform
 import random
 import socket
@@ -14,6 +15,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from typing import Any
 from urllib.request import urlopen
 
@@ -37,12 +39,17 @@ def refusals() -> None:
 def caught() -> None:
     """Each kind of refusal is logged once. The standard library's own attempts are not."""
     platform.processor()
+    with contextlib.suppress(OSError):
+        multiprocessing.RLock()
     for _ in range(2):
         importlib.import_module("stubs").check()
         with contextlib.suppress(RuntimeError):
             threading.Timer(0, print).start()
         with contextlib.suppress(OSError):
             subprocess.run("true", check=True)
+        for pool in (multiprocessing.Pool, ProcessPoolExecutor):
+            with contextlib.suppress(OSError):
+                pool(2)
         with contextlib.suppress(OSError):
             open("result.txt", "w")
         with contextlib.suppress(OSError):

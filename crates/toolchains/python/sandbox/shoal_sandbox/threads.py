@@ -34,6 +34,15 @@ def refuse_process(*_: object, **__: object) -> NoReturn:
     raise refused(OSError(errno.ENOTSUP, f"can't start new process: a sandbox has only one; use a Queue or a Job, or {UPSTREAM}"))
 
 
+class ProcessLock:
+    """Its refusal is not logged: a single process loses nothing without the lock, and tqdm always tries to create one."""
+
+    SEM_VALUE_MAX = (1 << 31) - 1
+
+    def __init__(self, *_: object) -> None:
+        raise OSError(errno.ENOTSUP, f"a sandbox has no locks between processes; use those of `threading`, or {UPSTREAM}")
+
+
 @contextlib.contextmanager
 def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
     """Work in here finds no running loop and no task, and may start its own."""
@@ -184,9 +193,10 @@ def adapt_multiprocessing(process: Any) -> None:
     replace(process.BaseProcess, start=refuse_process)
 
 
-@after_import("concurrent.futures.process")
-def adapt_process_pool(process: Any) -> None:
-    replace(process.ProcessPoolExecutor, __init__=refuse_process)
+@after_import("multiprocessing.connection")
+def adapt_pipes(connection: Any) -> None:
+    """Pools and queues create a pipe before any process."""
+    replace(connection, Pipe=refuse_process)
 
 
 @after_import("sqlalchemy.util.concurrency")
@@ -213,7 +223,7 @@ def install() -> None:
     replace(ThreadPoolExecutor, __init__=create, submit=submit)
     # Servers such as uvicorn import it, also where they do not run.
     processes = sys.modules["_multiprocessing"] = types.ModuleType("_multiprocessing")
-    replace(processes, SemLock=refuse_process, sem_unlink=refuse_process, flags={})
+    replace(processes, SemLock=ProcessLock, sem_unlink=refuse_process, flags={})
     # Nothing wakes a loop from outside: there is neither another thread nor a signal.
     replace(asyncio.SelectorEventLoop, _make_self_pipe=lambda _: None, _close_self_pipe=lambda _: None, _write_to_self=lambda _: None)
     replace(asyncio.SelectorEventLoop, add_signal_handler=lambda *_: None, run_in_executor=run_in_executor, _run_once=run_once)
