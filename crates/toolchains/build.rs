@@ -5,7 +5,7 @@ use std::{env, fs, io, path::Path};
 /// Not the whole directory: a developer has packages installed there.
 const JAVASCRIPT: [&str; 5] = ["package.json", "package-lock.json", "tsconfig.json", "build", "runtime"];
 const PYTHON: [&str; 4] = ["requirements.txt", "wit", "builder", "sandbox"];
-const GO: [&str; 1] = ["glue"];
+const GO: [&str; 2] = ["glue", "adapt"];
 const RECIPES: [&str; 6] =
     ["engine", "recipes/__init__.py", "recipes/workshop", "recipes/javascript", "recipes/python_base", "recipes/python_packages"];
 

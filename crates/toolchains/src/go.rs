@@ -1,20 +1,25 @@
 //! The toolchain for Go: the user's compiler, with Shoal's glue laid over its standard library.
 
+mod adapter;
 mod component;
 mod installation;
 mod overlay;
 mod packages;
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Command, Output, Stdio},
 };
 
 use anyhow::Context as _;
 
 pub use self::installation::ADVICE;
-use self::{installation::Installation, overlay::Overlay};
+use self::{
+    installation::{Installation, TESTED_ADVICE},
+    overlay::Overlay,
+};
 use crate::{error::Error, progress::Progress};
 
 /// Package os brings the exports of the component, so a program that does not use it gets this file.
@@ -30,28 +35,48 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
     // Go looks up the files of an overlay by the path that it sees.
     let directory = directory.canonicalize().with_context(|| format!("reading {}", entry.display()))?;
     let go = Installation::for_package(&directory)?;
+    if !go.is_tested() {
+        progress(&format!("warning: {} is newer than the versions that Shoal was tested with", go.version));
+    }
     let uses_os = packages::check(&go, &target, entry, progress)?;
     let mut overlay = Overlay::prepare(&go, progress)?;
 
     let scratch = tempfile::tempdir().context("making a temporary directory")?;
     let (list, module) = (scratch.path().join("overlay.json"), scratch.path().join("module.wasm"));
-    let mut build = go.command();
-    build.args(["build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay"]).arg(&list).arg("-o").arg(&module).arg(target);
+    let (name, text) = IMPORTS_OF_MAIN;
     if !uses_os {
-        let (name, text) = IMPORTS_OF_MAIN;
         fs::write(scratch.path().join(name), text).context("writing the overlay")?;
         overlay.replace(directory.join(name), scratch.path().join(name));
-        build.args(is_file.then_some(name));
     }
     fs::write(&list, overlay.to_json()).context("writing the overlay")?;
-    build.env("GOROOT", overlay.root()).stdin(Stdio::null()).stdout(io::stderr());
-    if !tokio::process::Command::from(build).kill_on_drop(true).status().await.context("starting Go")?.success() {
-        let remedy = "see its errors above; a package that needs Linux or Unix does not compile for GOOS=wasip1";
+    let build = || {
+        let mut build = go.command();
+        build.args(["build", "-buildmode=c-shared", "-trimpath", "-buildvcs=false", "-overlay"]).arg(&list).arg("-o").arg(&module);
+        build.arg(&target).args((is_file && !uses_os).then_some(name)).env("GOROOT", overlay.root());
+        output_of(build)
+    };
+    let mut built = build().await?;
+    if !built.status.success() {
+        match adapter::adapt(&go, &overlay, &list, &target, progress).await {
+            Ok(()) => built = build().await?,
+            Err(error) => progress(&format!("warning: packages cannot be adapted to WASI: {error:#}")),
+        }
+    }
+    io::stderr().write_all(&[built.stdout, built.stderr].concat()).context("showing the output of Go")?;
+    if !built.status.success() {
+        let remedy = match go.is_tested() {
+            true => "see its errors above; if the program builds for Linux, replace the failing package or use an `upstream`".to_owned(),
+            false => format!("see its errors above; if they are in the standard library, {TESTED_ADVICE}"),
+        };
         return Err(Error::new(format!("Go cannot build {}", entry.display()), remedy));
     }
     let component = component::encode(fs::read(&module).context("reading the output of Go")?)?;
     replace(to, &component).with_context(|| format!("writing {}", to.display()))?;
     Ok(())
+}
+
+async fn output_of(command: Command) -> anyhow::Result<Output> {
+    tokio::process::Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await.context("starting Go")
 }
 
 /// `shoal dev` must never read half a component.

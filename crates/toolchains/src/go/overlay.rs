@@ -12,7 +12,7 @@ use data_encoding::BASE64;
 use model::id::Digest;
 use serde::Deserialize;
 
-use super::installation::Installation;
+use super::installation::{Installation, TESTED_ADVICE};
 use crate::{
     cache::{Carried, cache_of, prepare},
     error::Error,
@@ -26,8 +26,12 @@ const AUTHORITIES_FILE: &str = "crypto/x509/shoal_authorities.go";
 
 /// Go takes a package for one of its own only if the directory exists.
 const OWN_PACKAGE: [&str; 3] = ["src", "internal", "shoal"];
+/// Likewise. The adapter supplies its content.
+const SHIM_PACKAGE: &str = "src/shoal/syscall";
 
 pub struct Overlay {
+    /// The unpacked sources of the toolchain.
+    directory: PathBuf,
     /// Links to the parts of GOROOT. Go refuses an overlay below GOMODCACHE, where it keeps the toolchains that it downloads.
     root: PathBuf,
     files: BTreeMap<PathBuf, PathBuf>,
@@ -39,6 +43,9 @@ pub struct Overlay {
 struct Patch {
     wrap: Vec<String>,
     replace: BTreeMap<String, String>,
+    /// By the minor version of Go. Keys of TOML are strings.
+    since: BTreeMap<String, Patch>,
+    before: BTreeMap<String, Patch>,
 }
 
 impl Overlay {
@@ -52,12 +59,19 @@ impl Overlay {
                 fs::create_dir_all(path.parent().unwrap_or(directory))?;
                 fs::write(path, text)?;
             }
+            let shim = directory.join("root").join(SHIM_PACKAGE);
+            fs::create_dir_all(&shim)?;
+            fs::write(shim.join("doc.go"), "package syscall\n")?;
             Ok(mirror(&go.root, &directory.join("root"), &OWN_PACKAGE)?)
         })?;
         let root = directory.join("root");
         let names = SOURCES.iter().filter_map(|(name, _)| name.strip_prefix("glue/src/")).chain(made.keys().map(String::as_str));
         let files = names.map(|name| (root.join("src").join(name), directory.join("glue/src").join(name))).collect();
-        Ok(Self { root, files })
+        Ok(Self { directory, root, files })
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The GOROOT to build with.
@@ -92,27 +106,38 @@ fn patched_files(go: &Installation) -> Result<BTreeMap<String, String>, Error> {
     let patches: BTreeMap<String, Patch> = toml::from_str(PATCHES).expect("the carried patches are valid");
     let patched = |(name, patch): (String, Patch)| {
         let original = fs::read_to_string(go.root.join("src").join(&name)).context("it cannot be read");
-        let text = original.and_then(|text| patch.apply(text)).map_err(|error| {
+        let text = original.and_then(|text| patch.apply(text, go.minor_version)).map_err(|error| {
             let message = format!("Shoal does not support the standard library of {}: {name}: {error}", go.version);
-            Error::new(message, "update Shoal, or build with Go 1.24 to 1.26: GOTOOLCHAIN=go1.26.3")
+            Error::new(message, TESTED_ADVICE)
         })?;
         Ok((name, text))
     };
-    patches.into_iter().map(patched).collect()
+    patches.into_iter().filter(|(_, patch)| patch.concerns(go.minor_version)).map(patched).collect()
 }
 
 impl Patch {
-    fn apply(self, mut text: String) -> anyhow::Result<String> {
+    fn parts_for(&self, minor_version: u32) -> impl Iterator<Item = &Self> {
+        let is_reached = move |bound: &str| minor_version >= bound.parse().expect("a bound is a minor version");
+        let since = self.since.iter().filter(move |(bound, _)| is_reached(bound));
+        since.chain(self.before.iter().filter(move |(bound, _)| !is_reached(bound))).map(|(_, part)| part)
+    }
+
+    /// A file that a version does not need changed may not exist in it.
+    fn concerns(&self, minor_version: u32) -> bool {
+        !self.wrap.is_empty() || !self.replace.is_empty() || self.parts_for(minor_version).next().is_some()
+    }
+
+    fn apply(&self, mut text: String, minor_version: u32) -> anyhow::Result<String> {
         let renamed = self.wrap.iter().map(|start| {
             let (keyword, name) = start.rsplit_once(' ').expect("a declaration starts with `func`");
             (format!("\n{start}"), format!("\n{keyword} native_{name}"))
         });
-        for (old, new) in renamed.chain(self.replace) {
+        for (old, new) in renamed.chain(self.replace.clone()) {
             let count = text.matches(&old).count();
             ensure!(count == 1, "it has `{}` {count} times", old.trim());
             text = text.replace(&old, &new);
         }
-        Ok(text)
+        self.parts_for(minor_version).try_fold(text, |text, part| part.apply(text, minor_version))
     }
 }
 
@@ -129,8 +154,14 @@ mod tests {
 
     #[test]
     fn a_patch_needs_its_text_exactly_once() {
-        let apply = |text: &str| Patch { wrap: vec!["func (a *A) Read(".to_owned()], ..Patch::default() }.apply(text.to_owned()).ok();
+        let apply = |text: &str| Patch { wrap: vec!["func (a *A) Read(".to_owned()], ..Patch::default() }.apply(text.to_owned(), 24).ok();
         assert_eq!(apply("\nfunc (a *A) Read() {}").as_deref(), Some("\nfunc (a *A) native_Read() {}"));
         assert_eq!([apply("\nfunc Read() {}"), apply(&"\nfunc (a *A) Read() {}".repeat(2))], [None, None]);
+    }
+
+    #[test]
+    fn a_later_version_gets_the_patches_of_the_newest_known_one() {
+        let patch: Patch = toml::from_str("before.27.replace.a = 'old'\nsince.27.replace.a = 'new'").unwrap();
+        assert_eq!([26, 27, 28].map(|minor| patch.apply("a".to_owned(), minor).unwrap()), ["old", "new", "new"]);
     }
 }

@@ -113,8 +113,32 @@ fn check_jobs(node: &Node, closed: &str) {
         let output = format!("{}{}", ran.out, ran.err);
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| output.contains(text)), "{ran:?}");
     }
+    check_refusals(node);
     let draw = || node.run("job run tasks -- draw").out.split_whitespace().find(|word| word.starts_with("drawn:")).map(str::to_owned);
     assert_ne!(draw(), draw());
+}
+
+/// The program discards these errors.
+fn check_refusals(node: &Node) {
+    let ran = node.run("job run tasks -- discard");
+    let output = format!("{}{}", ran.out, ran.err);
+    let refusals = [
+        "run git: a program that starts processes belongs behind an `upstream`",
+        "run /bin/true:",
+        "write to /app/server.log: write to /tmp",
+        "write to /data:",
+        "create links:",
+        "connect to udp 127.0.0.1:8125:",
+        "be reached on udp 127.0.0.1:5353:",
+        "accept connections on ",
+        "call syscall.Flock:",
+        "call unix.Mlock:",
+        "call main.detach:",
+    ];
+    for refusal in refusals {
+        assert_eq!(output.matches(&format!("warning: a sandbox cannot {refusal}")).count(), 1, "{refusal}: {ran:?}");
+    }
+    assert!(output.matches("warning: a sandbox").count() == refusals.len() && output.contains("unsupported: true true"), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,4 +161,66 @@ fn cgo_fails_the_build_unless_it_is_optional() {
     assert!(shoal(project.path(), "componentize ./fast").expect(64).err.contains("not a program"));
     fs::write(project.path().join("fast/pure.go"), "//go:build !cgo\n\npackage fast\n").unwrap();
     shoal(project.path(), "componentize main.go").expect(0);
+}
+
+/// A module without files for wasip1, and a program that uses it.
+const UNPORTED: [(&str, &str); 11] = [
+    ("old/go.mod", "module example.com/old\n\ngo 1.20\n"),
+    ("old/terminal/terminal.go", "package terminal\n\nfunc Is() bool { return is() }\n"),
+    ("old/terminal/is_js.go", "package terminal\n\nfunc is() bool { return false }\n"),
+    ("old/terminal/is_linux.go", "package terminal\n\nfunc is() bool { return true }\n"),
+    ("old/lock/doc.go", "package lock\n"),
+    ("old/lock/lock.go", "//go:build linux\n\npackage lock\n\nimport \"syscall\"\n\nvar Take = syscall.Flock\n"),
+    ("old/fast/sum_amd64.go", "package fast\n\n//go:noescape\nfunc Sum(bytes []byte) int\n"),
+    ("old/fast/sum_amd64.s", ""),
+    ("proxy/example.com/old/@v/v1.0.0.mod", "module example.com/old\n\ngo 1.20\n"),
+    ("proxy/example.com/old/@v/v1.0.0.info", "{\"Version\": \"v1.0.0\"}"),
+    (
+        "main.go",
+        r#"package main
+        import ("example.com/old/fast"; "example.com/old/lock"; "example.com/old/terminal")
+        func main() { println(terminal.Is(), lock.Take(0, 0), fast.Sum(nil)) }"#,
+    ),
+];
+
+const PUBLISH: &str = r#"
+import pathlib, zipfile
+with zipfile.ZipFile("proxy/example.com/old/@v/v1.0.0.zip", "w") as archive:
+    for path in pathlib.Path("old").rglob("*.*"):
+        archive.write(path, f"example.com/old@v1.0.0/{path.relative_to('old')}")
+"#;
+
+#[test]
+fn modules_without_files_for_wasi_are_adapted_and_mistakes_are_not() {
+    let Some(project) = project_with(&UNPORTED) else { return };
+    let root = project.path().canonicalize().unwrap();
+    run(Command::new("python3").args(["-c", PUBLISH]).current_dir(&root)).expect(0);
+    let call = |program: &Path, words: &str| {
+        let mut command = Command::new(program);
+        command.env("GOPROXY", format!("file://{}/proxy", root.display())).env("GOMODCACHE", root.join("modules"));
+        run(command.envs([("GOSUMDB", "off"), ("GOFLAGS", "-modcacherw")]).args(words.split(' ')).current_dir(&root))
+    };
+    call(Path::new("go"), "get example.com/old@v1.0.0").expect(0);
+    let manifest = fs::read(root.join("go.mod")).unwrap();
+    let check_build = || {
+        let said = call(&binary(), "componentize .").expect(0).err;
+        for change in [
+            "adapted example.com/old/terminal: uses its files for js\n",
+            "adapted example.com/old/lock: uses its files for Linux; these fail when called: syscall.Flock\n",
+            "adapted example.com/old/fast: uses its files for Linux on amd64; these fail when called: fast.Sum\n",
+        ] {
+            assert!(said.contains(change), "{said}");
+        }
+        assert!(fs::read(root.join("go.mod")).unwrap() == manifest && !root.join(".adapted").exists(), "the project has changed");
+    };
+    check_build();
+    call(Path::new("go"), "work init .").expect(0);
+    check_build();
+
+    for name in ["typo.go", "typo_wasip1.go"] {
+        fs::write(root.join(name), "package main\n\nfunc unused() { misspelled() }\n").unwrap();
+        let said = call(&binary(), "componentize .").expect(1).err;
+        assert!(said.contains(&format!("{name}:3:17: undefined: misspelled")), "{said}");
+        fs::remove_file(root.join(name)).unwrap();
+    }
 }

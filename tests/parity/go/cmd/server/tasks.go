@@ -30,6 +30,8 @@ func runTask(name string) {
 	case "roots":
 		roots, err := x509.SystemCertPool()
 		fmt.Println("has authorities:", err == nil && len(roots.Subjects()) > 100)
+	case "discard":
+		discardErrors()
 	case "refusals":
 		_, err := http.Get(os.Args[2])
 		fmt.Println(err)

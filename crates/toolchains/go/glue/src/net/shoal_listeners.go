@@ -26,12 +26,37 @@ var (
 	// Closed and replaced with each new listener.
 	shoalListened  = make(chan struct{})
 	shoalIsStarted bool
+	// Whether the log names all listeners that get no requests.
+	shoalAreExplained bool
 )
 
 func shoalAddListener(fd *netFD, wanted *TCPAddr) {
 	shoalListeners = append(shoalOpenListeners(), ShoalListener{fd, fd.laddr.(*TCPAddr).Port, wanted.IP.IsLoopback()})
 	close(shoalListened)
-	shoalListened = make(chan struct{})
+	shoalListened, shoalAreExplained = make(chan struct{}), false
+	if shoal.IsJob() && !wanted.IP.IsLoopback() {
+		syscall.ShoalRefuse("accept connections on "+fd.laddr.String(), "a Job gets no requests; run a server as a component of an App")
+	}
+}
+
+// shoalRefuseListener logs a listener for UDP or a Unix socket, which only the program itself can reach.
+func shoalRefuseListener(network string, address sockaddr) {
+	name := network
+	if address != nil {
+		name += " " + address.String()
+	}
+	syscall.ShoalRefuse("be reached on "+name, "listen for HTTP on a TCP port, or run the program behind an `upstream`")
+}
+
+// shoalExplainOthers logs the listeners that other machines could reach natively, such as one for gRPC or metrics.
+func shoalExplainOthers(chosen ShoalListener) {
+	shoalAreExplained = true
+	for _, other := range shoalOpenListeners() {
+		if other.port != chosen.port && !other.isLoopback {
+			const remedy = "only the port in PORT gets requests; serve everything there, or run the program behind an `upstream`"
+			syscall.ShoalRefuse("accept connections on "+other.fd.laddr.String(), remedy)
+		}
+	}
 }
 
 func shoalOpenListeners() []ShoalListener {
@@ -90,6 +115,9 @@ func ShoalAwaitListener() (ShoalListener, error) {
 		case 0:
 		case 1:
 			shoalIsStarted = true
+			if !shoalAreExplained {
+				shoalExplainOthers(candidates[0])
+			}
 			return candidates[0], nil
 		default:
 			first, second := candidates[0].fd.laddr.String(), candidates[1].fd.laddr.String()

@@ -32,6 +32,8 @@ func socket(ctx context.Context, network string, family, kind, protocol int, isI
 		fd, err := native_socket(ctx, network, family, kind, protocol, isIPv6Only, local, remote, control)
 		if _, isListener := local.(*TCPAddr); err == nil && remote == nil && isListener {
 			shoalAddListener(fd, local.(*TCPAddr))
+		} else if err == nil && remote == nil {
+			shoalRefuseListener(network, local)
 		}
 		return fd, err
 	}
@@ -41,6 +43,7 @@ func socket(ctx context.Context, network string, family, kind, protocol int, isI
 		} else if err == nil {
 			fd.Close()
 		}
+		syscall.ShoalRefuse("connect to "+network+" "+remote.String(), "use TCP, or run the program behind an `upstream`")
 		return nil, errShoalOnlyTCP
 	}
 	fd := &netFD{family: family, sotype: kind, net: network, isConnected: true}

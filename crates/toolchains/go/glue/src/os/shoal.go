@@ -1,11 +1,22 @@
 package os
 
-// Every component needs the exports, and only the standard library can import their package.
-import _ "internal/shoal"
+import (
+	// Every component needs the exports, and only the standard library can import their package.
+	_ "internal/shoal"
+	"syscall"
+)
 
 // Programs rely on their name, which a host need not pass. This runs after proc.go has set Args.
 func init() {
 	if len(Args) == 0 {
 		Args = []string{"app"}
 	}
+}
+
+// There is no such file, but programs look for their data in its directory.
+func executable() (string, error) { return "/app/app", nil }
+
+func Pipe() (r *File, w *File, err error) {
+	syscall.ShoalRefuse("call os.Pipe", "use io.Pipe; a program that starts processes belongs behind an `upstream`")
+	return native_Pipe()
 }

@@ -35,6 +35,20 @@ func preparePath(path string) (int32, *byte, size) {
 // shoalIsHosts says whether the host has the descriptor.
 func shoalIsHosts(fd int32) bool { return fd != shoalNowhere && fd < shoalTemporary }
 
+// shoalNameOf reverses preparePath. A path below an open directory stays relative.
+func shoalNameOf(fd int32, path *byte, length size) string {
+	name := unsafe.String(path, length)
+	for _, preopen := range preopens {
+		if preopen.fd == fd {
+			return joinPath(preopen.name, name)
+		}
+	}
+	if fd == shoalNowhere {
+		return "/" + name
+	}
+	return name
+}
+
 func shoalFind(fd int32, path *byte, length size) (parent *shoalNode, name string, node *shoalNode, errno Errno) {
 	directory := shoalFiles[fd]
 	if directory == nil {
@@ -45,12 +59,18 @@ func shoalFind(fd int32, path *byte, length size) (parent *shoalNode, name strin
 
 func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflags, allowed, inherited rights, flags fdflags, opened *int32) Errno {
 	if shoalIsHosts(fd) {
-		return native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
+		errno := native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
+		if open&OFLAG_CREATE != 0 || allowed&RIGHT_FD_WRITE != 0 {
+			return shoalRefuseWrite(fd, path, length, errno)
+		}
+		return errno
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
 	case fd == shoalNowhere && open&OFLAG_CREATE != 0:
-		return EROFS
+		return shoalRefuseWrite(fd, path, length, EROFS)
+	case fd == shoalNowhere && allowed&RIGHT_FD_WRITE != 0:
+		return shoalRefuseWrite(fd, path, length, errno)
 	case errno != 0:
 		return errno
 	case node == nil && open&OFLAG_CREATE == 0:
@@ -88,12 +108,12 @@ func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, st
 
 func path_create_directory(fd int32, path *byte, length size) Errno {
 	if shoalIsHosts(fd) {
-		return native_path_create_directory(fd, path, length)
+		return shoalRefuseWrite(fd, path, length, native_path_create_directory(fd, path, length))
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
 	case fd == shoalNowhere:
-		return EROFS
+		return shoalRefuseWrite(fd, path, length, EROFS)
 	case node != nil:
 		return EEXIST
 	case errno == 0:
@@ -104,7 +124,7 @@ func path_create_directory(fd int32, path *byte, length size) Errno {
 
 func path_remove_directory(fd int32, path *byte, length size) Errno {
 	if shoalIsHosts(fd) {
-		return native_path_remove_directory(fd, path, length)
+		return shoalRefuseWrite(fd, path, length, native_path_remove_directory(fd, path, length))
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
@@ -123,7 +143,7 @@ func path_remove_directory(fd int32, path *byte, length size) Errno {
 
 func path_unlink_file(fd int32, path *byte, length size) Errno {
 	if shoalIsHosts(fd) {
-		return native_path_unlink_file(fd, path, length)
+		return shoalRefuseWrite(fd, path, length, native_path_unlink_file(fd, path, length))
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
@@ -138,10 +158,13 @@ func path_unlink_file(fd int32, path *byte, length size) Errno {
 
 func path_rename(fd int32, path *byte, length size, newFd int32, newPath *byte, newLength size) Errno {
 	if shoalIsHosts(fd) && shoalIsHosts(newFd) {
-		return native_path_rename(fd, path, length, newFd, newPath, newLength)
+		return shoalRefuseWrite(newFd, newPath, newLength, native_path_rename(fd, path, length, newFd, newPath, newLength))
 	}
-	if fd < shoalTemporary || newFd < shoalTemporary {
-		return EXDEV
+	if newFd < shoalTemporary {
+		return shoalRefuseWrite(newFd, newPath, newLength, EXDEV)
+	}
+	if fd < shoalTemporary {
+		return shoalRefuseWrite(fd, path, length, EXDEV)
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	newParent, newName, replaced, newErrno := shoalFind(newFd, newPath, newLength)

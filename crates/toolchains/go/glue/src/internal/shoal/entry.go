@@ -14,6 +14,9 @@ var (
 	initialized chan struct{}
 )
 
+// IsJob reports whether the program runs as a Job.
+func IsJob() bool { return isJob }
+
 //go:wasmexport [async-lift]wasi:http/handler@0.3.0#handle
 func handle(request uint32) uint32 {
 	exchange := &Exchange{task: newTask(), request: request, users: 1}

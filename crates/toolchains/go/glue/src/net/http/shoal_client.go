@@ -229,7 +229,7 @@ func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) 
 		response.Body = NoBody
 		return response
 	}
-	response.Trailer, _ = fixTrailer(response.Header, true)
+	response.Trailer, _ = shoalAnnouncedTrailers(response.Header)
 	response.Body, body.trailer = body, response.Trailer
 	return response
 }

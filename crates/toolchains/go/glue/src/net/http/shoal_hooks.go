@@ -3,11 +3,13 @@ package http
 // The steps of Go's server that differ on a direct connection. patches.toml inserts the calls.
 
 import (
+	"bufio"
 	"context"
 	"internal/shoal"
 	"net"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -28,6 +30,12 @@ func (s *Server) shoalRegister(ctx context.Context, listener net.Listener) (unre
 	}
 	shoalAcceptors[listener.Addr()] = shoalAcceptor{s, ctx}
 	return func() { delete(shoalAcceptors, listener.Addr()) }
+}
+
+// ServeTLS works only for clients in the same sandbox.
+func (s *Server) ServeTLS(listener net.Listener, certFile, keyFile string) error {
+	syscall.ShoalRefuse("serve TLS on "+listener.Addr().String(), "the gateway terminates TLS, so call ListenAndServe")
+	return s.native_ServeTLS(listener, certFile, keyFile)
 }
 
 // serve does what Server.Serve does with a new connection, but in the calling goroutine.
@@ -53,17 +61,19 @@ func (c *conn) shoalStateTime() int64 {
 	return time.Now().Unix()
 }
 
-func (c *conn) shoalReadRequest() (*Request, error) {
-	if c.shoal == nil {
-		return readRequest(c.bufr)
-	}
+// shoalReadDirect takes readTransfer as an argument, because its parameters differ between versions of Go.
+func (c *conn) shoalReadDirect(addBody func(*Request, *bufio.Reader) error) (*Request, error) {
 	if c.shoal.isReadClosed {
 		return nil, &net.OpError{Op: "read", Err: net.ErrClosed}
 	}
 	if c.r.remain -= int64(c.shoal.request.headLength()); c.r.remain < 0 {
 		return nil, errTooLarge
 	}
-	return c.shoal.request.convert(c.bufr)
+	request, err := c.shoal.request.convert()
+	if err != nil || c.shoal.request.hasEnded {
+		return request, err
+	}
+	return request, addBody(request, c.bufr)
 }
 
 // The background read only waits for an error, so a direct connection postpones it until an error is possible.

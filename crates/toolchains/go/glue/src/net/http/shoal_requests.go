@@ -1,7 +1,6 @@
 package http
 
 import (
-	"bufio"
 	"cmp"
 	"internal/shoal"
 	"io"
@@ -95,7 +94,7 @@ func (r *shoalRequest) headLength() int {
 }
 
 // convert returns what readRequest would parse from r.head(), for a target that is a path.
-func (r *shoalRequest) convert(body *bufio.Reader) (*Request, error) {
+func (r *shoalRequest) convert() (*Request, error) {
 	address, err := url.ParseRequestURI(r.Target)
 	if err != nil {
 		return nil, err
@@ -111,14 +110,10 @@ func (r *shoalRequest) convert(body *bufio.Reader) (*Request, error) {
 		}
 	}
 	fixPragmaCacheControl(header)
-	request := &Request{
+	return &Request{
 		Method: r.Method, URL: address, RequestURI: r.Target, Host: r.Authority, Header: header,
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Close: true, Body: NoBody,
-	}
-	if r.hasEnded {
-		return request, nil
-	}
-	return request, readTransfer(request, body)
+	}, nil
 }
 
 func (r *shoalRequest) hasPath() bool { return strings.HasPrefix(r.Target, "/") }
