@@ -70,6 +70,7 @@ async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32
     let took = begin.elapsed();
     if let Some(outage) = outage(&log.start_record(), &prepared) {
         prepared.memory = Err(outage);
+        prepared.can_serve &= !program.has_image();
     }
     let _turn = if prepared.memory.is_ok() { Some(program.shared.images.build_turn.lock().await) } else { None };
     let (program, preload) = (Arc::clone(program), Arc::clone(preload));

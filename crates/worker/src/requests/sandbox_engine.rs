@@ -412,13 +412,16 @@ impl Engine for SandboxEngine {
             usage: None,
             is_check: true,
         };
+        let begin = tokio::time::Instant::now();
         let how = match program.handle(request, call).await {
             Ok(response) if response.status().is_success() => {
+                // A check that starts a sandbox may outlast its timeout. The next check then finds that sandbox, and decides.
+                let is_late = program.has_start_check() && begin.elapsed() > timeout;
                 let mut body = response.into_body();
                 // A sandbox is reused only when its response was read to the end.
                 let read = async { while let Some(Ok(_)) = body.frame().await {} };
                 let _ = tokio::time::timeout(timeout, read).await;
-                return CheckOutcome::Passed;
+                return if is_late { CheckOutcome::Skipped } else { CheckOutcome::Passed };
             }
             Ok(response) => format!("which answered {}", response.status().as_u16()),
             Err(error) if error.is_transient() => return CheckOutcome::Skipped,
