@@ -16,7 +16,8 @@ pub(crate) fn set_aside(parts: &mut Parts) {
     }
     let is_kept = |name: &str| {
         let hyphenated = name.replace('_', "-");
-        !is_controlled(&hyphenated) && !headers.contains_key(&hyphenated)
+        let is_plain = hyphenated.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        is_plain && hyphenated != "x-original-uri" && !is_controlled(&hyphenated) && !headers.contains_key(&hyphenated)
     };
     let kept = headers.iter().filter(|(name, _)| name.as_str().contains('_') && is_kept(name.as_str()));
     let metadata = Metadata(kept.map(|(name, value)| (name.clone(), value.clone())).collect());

@@ -17,7 +17,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
     budget::ConnectionPermit,
-    headers,
     limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, IDLE_TIMEOUT, SERVER_CLOSE_TIMEOUT, WINDOW_BYTES},
     socket::Socket,
     upload::Upload,
@@ -112,9 +111,6 @@ impl Connection {
     pub async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, SendError> {
         let (sent, received_bytes) = match &mut self.sender {
             Sender::Http1(sender) => {
-                if headers::asks_to_close(&request) {
-                    self.socket.set_single_use();
-                }
                 self.socket.start_counting();
                 (sender.try_send_request(request).await, self.socket.stop_counting())
             }

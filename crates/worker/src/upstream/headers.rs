@@ -60,13 +60,13 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
     }
 }
 
-/// Asks the server to close the connection after its response.
+/// Asks the server to close the connection after its response, unless a part of the body is still missing: a server that responds
+/// early would then not read that part.
 pub fn ask_to_close(request: &mut Request<Upload>) {
-    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-}
-
-pub fn asks_to_close(request: &Request<Upload>) -> bool {
-    request.headers().get(CONNECTION).is_some_and(|value| value == "close")
+    let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    if request.body().is_end_stream() || length == Some(request.body().peeked_bytes()) {
+        request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
 }
 
 /// Sets the host of `request` to `host`, or without one to the host of `target`.

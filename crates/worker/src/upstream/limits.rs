@@ -26,6 +26,9 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// For an HTTP/2 request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
 pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
 
+/// How long a request waits for the start of its body, which usually arrives together with the head.
+pub const FIRST_FRAME_WAIT: Duration = Duration::from_millis(10);
+
 /// How long a server gets to close a single-use connection first. The side that closes first blocks its port for a minute, which
 /// would limit a node to about 500 requests per second to one server.
 pub const SERVER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

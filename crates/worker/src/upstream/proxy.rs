@@ -10,7 +10,7 @@ use futures_util::future::select_all;
 use gateway::{CallError, CallErrorKind, LocalRequest, Retry, TIMEOUT_HEADER, TunnelRequest};
 use http::{
     HeaderValue, Method, Request, Response,
-    header::{CONTENT_LENGTH, HOST},
+    header::{CONTENT_LENGTH, EXPECT, HOST},
 };
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -27,7 +27,7 @@ use super::{
     connection::{Connection, Delivery, SendError},
     headers,
     health::ServerHealth,
-    limits::{PASSES_MAX, SENDS_MAX, TIMEOUT_LEAD},
+    limits::{FIRST_FRAME_WAIT, PASSES_MAX, SENDS_MAX, TIMEOUT_LEAD},
     monitor::Monitor,
     response::{UpstreamBody, broken_upload, call_error},
     servers::{Lease, Server, ServerSet, Target, UpstreamContext},
@@ -112,7 +112,11 @@ impl Proxy {
             if (is_read(request.method()) || request.method() == Method::DELETE) && !request.headers().contains_key(CONTENT_LENGTH) {
                 request.body_mut().peek().await;
             }
+            let has_body_now = request.headers().contains_key(CONTENT_LENGTH) && !request.headers().contains_key(EXPECT);
             headers::prepare(&mut request, call.protocol, is_tunnel);
+            if has_body_now && call.protocol == Protocol::Http1 {
+                let _ = tokio::time::timeout(FIRST_FRAME_WAIT, request.body_mut().peek()).await;
+            }
             self.send_with_retries(request, &call).await
         }
     }
@@ -134,12 +138,12 @@ impl Proxy {
             let may_reuse = last_error.is_none() && !call.is_tunnel && !is_single_use;
             let idle = if may_reuse { server.take_idle(is_repeatable) } else { None };
             let is_reused = idle.is_some();
-            let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.context.budget.try_acquire().map(ConnectionSlot::New));
+            let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.connection_permit().map(ConnectionSlot::New));
             let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(was_sent))) };
             let copy = is_repeatable.then(|| copy_head(&request));
             let sent = tokio::select! {
                 biased;
-                sent = call.attempt(server, slot, request) => sent,
+                sent = call.attempt(server, slot, request, is_single_use) => sent,
                 error = call.timed_out() => Err(SendError { error, delivery: Delivery::Received }),
             };
             let SendError { error, delivery } = match sent {
@@ -175,6 +179,16 @@ impl Proxy {
             error
         });
         Err(call_error(error, retry_elsewhere(was_sent)))
+    }
+
+    /// An idle connection gives up its permit for a request that needs a new connection.
+    fn connection_permit(&self) -> Option<ConnectionPermit> {
+        loop {
+            if let Some(permit) = self.context.budget.try_acquire() {
+                return Some(permit);
+            }
+            drop(self.servers.take_any_idle()?);
+        }
     }
 
     fn overloaded(&self, call: &Call, retry: Retry) -> CallError {
@@ -215,6 +229,7 @@ impl Call {
         server: &Server,
         slot: ConnectionSlot,
         mut request: Request<Upload>,
+        is_single_use: bool,
     ) -> Result<(Response<Incoming>, Connection), SendError> {
         let counters = &server.target.counters;
         counters.requests.fetch_add(1, Relaxed);
@@ -229,6 +244,9 @@ impl Call {
                 Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
         };
+        if is_single_use {
+            connection.socket.set_single_use();
+        }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request).await?;
         headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Received })?;

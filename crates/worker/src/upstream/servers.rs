@@ -134,6 +134,10 @@ impl ServerSet {
         Some(Lease(server.clone()))
     }
 
+    pub fn take_any_idle(&self) -> Option<Connection> {
+        self.servers.load().iter().find_map(|server| server.take_idle(true))
+    }
+
     pub fn of_target(&self, target: &Arc<Target>) -> Vec<Arc<Server>> {
         self.servers.load().iter().filter(|server| Arc::ptr_eq(&server.target, target)).cloned().collect()
     }

@@ -23,7 +23,7 @@ struct SocketState {
     /// Counts while an HTTP/1 request waits for its response.
     received_bytes: Option<usize>,
     is_http1: bool,
-    /// The server was asked to close the connection after its response.
+    /// It carries only one request, and the server should close it first.
     is_single_use: bool,
 }
 

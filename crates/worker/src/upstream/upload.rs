@@ -58,6 +58,11 @@ impl Upload {
         }
         self.0.take_if(|source| source.peeked.is_none());
     }
+
+    /// The bytes that [`Self::peek`] has read.
+    pub fn peeked_bytes(&self) -> usize {
+        self.0.as_ref().and_then(|source| source.peeked.as_ref()?.as_ref().ok()?.data_ref()).map_or(0, Bytes::len)
+    }
 }
 
 impl Progress {

@@ -136,7 +136,7 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
                 raw::send(&node.http, request.header("host", format!("{name}.localhost")).body("a".into()).unwrap()).await.unwrap();
             let forwarded = format!("x-forwarded-for: 127.0.0.1\nx-forwarded-host: {name}.localhost\nx-forwarded-proto: http");
             assert_eq!(answer.body, format!("POST /\ncontent-length: 1\nhost: {host}\n{forwarded}\nb\"a\""));
-            let metadata = ["user_id", "x_forwarded_for", "x_shoal_caller", "tenant_id", "tenant-id"];
+            let metadata = ["user_id", "x_forwarded_for", "x_shoal_caller", "x_shoal.caller", "x_original_uri", "tenant_id", "tenant-id"];
             let request = metadata.into_iter().fold(Request::post("/"), |request, name| request.header(name, "0"));
             let request = request.header("host", format!("{name}.localhost")).header("content-type", "application/grpc");
             let answer = raw::send(&node.http, request.body("a".into()).unwrap()).await.unwrap();
@@ -283,6 +283,17 @@ async fn the_timeout_does_not_count_while_the_client_uploads() {
     assert!(later.transcript().contains("E0524"), "{}", later.transcript());
     run(&mut client, &[Write(1), Finish, Head, ReadAll]).await;
     assert_eq!(client.transcript(), "200 length=1 2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_is_not_asked_to_close_while_a_part_of_the_upload_is_missing() {
+    let (target, node) = (Target::start(Kind::Http1).await, Node::start().await);
+    node.apply(&app(&[upstream("web", &[&target.address])])).expect(0);
+    until_served(&node, "web").await;
+    assert_eq!(send(&node, "web", "POST /connection").await.body, "close");
+    let mut client = start_exchange(&node, "web", Version::HTTP_11, "POST /connection", ("content-length", "2")).await;
+    run(&mut client, &[Write(1), Head, ReadAll]).await;
+    assert_eq!(client.transcript(), "200 length=4 none");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -124,6 +124,7 @@ async fn respond(request: Request<Incoming>, state: Arc<State>) -> Result<Respon
     let (response, text) = match head.uri.path() {
         "/echo" => return Ok(response.header("trailer", "x-sum").body(body.boxed()).unwrap()),
         "/count" => (response, body.collect().await.map_or(0, |body| body.to_bytes().len()).to_string()),
+        "/connection" => (response, head.headers.get("connection").map_or("none", |value| value.to_str().unwrap()).to_owned()),
         "/health" if state.is_sick.load(SeqCst) => (response.status(503), String::new()),
         "/health" => (response.status(if head.headers["host"] == "web.localhost" { 301 } else { 400 }), String::new()),
         "/forged" => (response.header("x-shoal-refused", "E0503").header("x-large", "x".repeat(50_000)), "ok".to_owned()),
