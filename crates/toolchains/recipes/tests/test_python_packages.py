@@ -68,8 +68,8 @@ class Linking(unittest.TestCase):
 
 class Compiling(unittest.TestCase):
     def test_options_and_directories_of_this_machine_are_dropped(self) -> None:
-        given = "-O2 -g -march=native -arch arm64 -Werror -pthread -I/usr/include/python3 -I /work/a -Isrc -L/workshop -lrt -lpq -DA=1 a.c"
-        self.assertEqual(" ".join(compiler.for_webassembly(given.split(), "/work")), "-O2 -I/work/a -Isrc -lpq -DA=1 a.c")
+        given = "-O2 -g -march=native -arch arm64 -Werror -pthread -I/usr/include/python3 -I /build/a -Isrc -L/builder -lrt -lpq -DA=1 a.c"
+        self.assertEqual(" ".join(compiler.for_webassembly(given.split(), "/build")), "-O2 -I/build/a -Isrc -lpq -DA=1 a.c")
 
     def test_functions_in_tables_get_the_parameters_that_cpython_passes(self) -> None:
         code = (
