@@ -1,5 +1,5 @@
 //! gRPC metadata whose names contain an underscore, such as `user_id`. Normalization removes such headers from every request, so
-//! those of a gRPC call wait in an extension until the request goes to an upstream.
+//! the metadata of a gRPC call waits in an extension until the request goes to an upstream.
 
 use http::{HeaderName, HeaderValue, Request, header::CONTENT_TYPE, request::Parts};
 

@@ -12,7 +12,7 @@ const (
 	// Package syscall with the names that it has on Linux. Adding them to the real package would recompile everything.
 	syscallShim = "shoal/syscall"
 	unixShim    = "golang.org/x/sys/unix"
-	// Added to the numbers of errors and signals that only Linux has, so that they differ from those of WASI.
+	// Added to the numbers of errors and signals that only Linux has, so that they differ from the numbers of WASI.
 	linuxNumbersOffset = 100
 )
 
@@ -183,7 +183,7 @@ func (w *shimWriter) spell(kind types.Type) string {
 	})
 }
 
-// shape describes a signature without the names of its parameters, so that those of two platforms can be compared.
+// shape describes a signature without the names of its parameters, so that the signatures of two platforms can be compared.
 func shape(kind types.Type) string {
 	signature, ok := kind.(*types.Signature)
 	if !ok {

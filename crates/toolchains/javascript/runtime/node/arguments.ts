@@ -32,7 +32,7 @@ export function requireType(name: string, value: unknown, type: "string" | "numb
   if (typeof value !== type || value === null || Array.isArray(value)) throw invalidType(name, `of type ${type}`, value);
 }
 
-/** Checks those of the options `names` that are set. */
+/** Checks each option in `names` that is set. */
 export function requireOptionTypes(options: object, names: string[], type: Parameters<typeof requireType>[2]): void {
   for (const name of names) if (Reflect.get(options, name) !== undefined) requireType(`options.${name}`, Reflect.get(options, name), type);
 }

@@ -120,7 +120,7 @@ export class Hmac extends Digest {
     this[STATE] = host.hmac(knownHash(name, "hmac"), secretOf(key, options?.encoding));
   }
 
-  /** Unlike that of a hash, it is empty the second time. */
+  /** Unlike the digest of a hash, it is empty the second time. */
   override digest(encoding?: string): Buffer | string {
     return this[STATE] ? super.digest(encoding) : encodedResult(new Uint8Array(), encoding);
   }

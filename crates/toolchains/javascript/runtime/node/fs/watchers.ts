@@ -10,7 +10,7 @@ type WatchOptions = { recursive?: boolean; signal?: AbortSignal };
 type Change = "rename" | "change";
 
 const watchers = new Set<Watcher>();
-/** Those of `watchFile`, by path. */
+/** The watchers of `watchFile`, by path. */
 const polled = new Map<string, Watcher>();
 
 class Watcher extends EventEmitter {
