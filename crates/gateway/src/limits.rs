@@ -316,3 +316,7 @@ pub const LEFTOVER_SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// How long after its last request an app without local instances is still in the load statistics: longer than any average of them.
 pub const LOAD_REPORTED_FOR: Duration = Duration::from_secs(15);
+
+/// How many of the last eight requests from a queue must have lost their client before it serves the newest request first. A few
+/// impatient clients must not change the order for the others.
+pub(crate) const QUEUE_ABANDONED_MIN: u32 = 6;

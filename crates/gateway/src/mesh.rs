@@ -320,7 +320,7 @@ async fn handle<S: BackendService>(
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
     let affinity = parse_header(request.headers(), AFFINITY_HEADER);
-    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
+    let mut permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
     let endpoint = permit.endpoint().clone();
     let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let answered = tokio::select! {
@@ -329,6 +329,7 @@ async fn handle<S: BackendService>(
         () = aborted(gateway, &endpoint) => Err(CallError::instance_stopped()),
         () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
     };
+    permit.record_result();
     let mut response = answered.map_err(|error| {
         let is_unread = error.retry == Retry::Unread && exchange.bytes_in.load(Ordering::Relaxed) == 0;
         if is_unread { MeshError::Refused(error.code) } else { MeshError::Failed(error) }

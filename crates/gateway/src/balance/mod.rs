@@ -354,10 +354,12 @@ where
                 Poll::Ready(Err(Refusal::Failed(CallError::instance_stopped())))
             }
             BalanceProjection::Local { call, permit, idle } => {
-                let mut response = ready!(call.poll(cx))?;
+                let result = ready!(call.poll(cx));
+                let mut permit = permit.take().expect("polled after completion");
+                permit.record_result();
+                let mut response = result?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);
-                let permit = permit.take().expect("polled after completion");
                 Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle))))
             }
             BalanceProjection::Boxed { call } => call.as_mut().poll(cx),

@@ -1,4 +1,4 @@
-//! The request queue of a component. Owns the order by the start of the wait and the transfer of a free slot to the longest
+//! The request queue of a component. Owns the order by the start of the wait and the transfer of a free slot to the next
 //! waiter; must never know timeouts or what a request is. Uses a `std` mutex that is never held across an await, and not
 //! locked while the queue is empty.
 
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use crate::{
     balance::endpoint::{EndpointSet, EndpointState},
     clock,
+    limits::QUEUE_ABANDONED_MIN,
     release::counts::Baseline,
     telemetry::component_metrics::ComponentMetrics,
 };
@@ -50,6 +51,10 @@ struct Queue {
     /// How many of them have [`EndpointScope::Any`].
     any_scope: usize,
     next_number: u64,
+    /// One bit for each of the last requests that got a slot from this queue: its client left before the response.
+    abandoned: u8,
+    /// The oldest requests have waited for as long as their clients do. Lasts until the queue is empty.
+    serves_newest: bool,
     /// Admits waiters when an instance has more room. Made for the first of them.
     waker: Option<Waker>,
 }
@@ -76,7 +81,7 @@ struct Waiter {
     turn: oneshot::Sender<Permit>,
 }
 
-/// A slot at an endpoint. Dropping it gives the slot to the longest waiter.
+/// A slot at an endpoint. Dropping it gives the slot to the next waiter.
 #[derive(Debug)]
 pub(crate) struct Permit {
     endpoint: Arc<EndpointState>,
@@ -84,6 +89,9 @@ pub(crate) struct Permit {
     skip_wake: bool,
     /// The request has entered at another gateway.
     is_forwarded: bool,
+    was_queued: bool,
+    /// The endpoint has responded or failed.
+    has_result: bool,
 }
 
 /// A position in the queue. Dropping it leaves the queue.
@@ -186,15 +194,16 @@ impl ComponentState {
         self.waiting() > 0 || self.metrics.open_requests() > 0
     }
 
-    /// Gives free slots to queued requests, longest waiter first.
+    /// Gives free slots to queued requests.
     fn admit_waiting_locked(self: &Arc<Self>, queue: &mut Queue) {
         if !queue.waiters.is_empty() {
             self.wake_on_room(queue);
         }
-        let mut at = 0;
+        let mut skipped = 0;
         // The revision and scope of the last waiter without room. Those behind it mostly have the same.
         let mut full = None;
-        while let Some(waiter) = queue.waiters.get(at) {
+        while let Some(at) = queue.next_after(skipped) {
+            let waiter = &queue.waiters[at];
             let wanted = (waiter.revision, waiter.scope);
             let room = if full == Some(wanted) { None } else { queue.pick(waiter.revision, waiter.scope) };
             let Some(endpoint) = room else {
@@ -202,12 +211,14 @@ impl ComponentState {
                     return;
                 }
                 full = Some(wanted);
-                at += 1;
+                skipped += 1;
                 continue;
             };
             let waiter = queue.remove(at);
             self.waiting.fetch_sub(1, Ordering::SeqCst);
-            if let Err(unwanted) = waiter.turn.send(Permit::new(endpoint, self)) {
+            let mut permit = Permit::new(endpoint, self);
+            permit.was_queued = true;
+            if let Err(unwanted) = waiter.turn.send(permit) {
                 unwanted.release_locked();
             }
         }
@@ -234,7 +245,22 @@ impl Queue {
     fn remove(&mut self, at: usize) -> Waiter {
         let waiter = self.waiters.remove(at).expect("the caller found it under this lock");
         self.any_scope -= usize::from(waiter.scope == EndpointScope::Any);
+        if self.waiters.is_empty() {
+            (self.abandoned, self.serves_newest) = (0, false);
+        }
         waiter
+    }
+
+    /// The index of the waiter whose turn it is after `skipped` others.
+    fn next_after(&self, skipped: usize) -> Option<usize> {
+        let newest = self.waiters.len().checked_sub(skipped + 1)?;
+        Some(if self.serves_newest { newest } else { skipped })
+    }
+
+    /// In arrival order, a long overload would give every slot to a client that is about to leave.
+    fn record_end(&mut self, is_abandoned: bool) {
+        self.abandoned = self.abandoned << 1 | u8::from(is_abandoned);
+        self.serves_newest |= self.abandoned.count_ones() >= QUEUE_ABANDONED_MIN;
     }
 
     /// The requests that wait for the endpoints of `revision`. A revision that hangs must not fill the queue of the other.
@@ -272,7 +298,7 @@ impl Queue {
 impl Permit {
     fn new(endpoint: Arc<EndpointState>, component: &Arc<ComponentState>) -> Self {
         component.metrics.in_flight_at(&endpoint).fetch_add(1, Ordering::Relaxed);
-        Self { endpoint, component: component.clone(), skip_wake: false, is_forwarded: false }
+        Self { endpoint, component: component.clone(), skip_wake: false, is_forwarded: false, was_queued: false, has_result: false }
     }
 
     /// For a request that has entered at another gateway.
@@ -284,6 +310,11 @@ impl Permit {
 
     pub(crate) fn endpoint(&self) -> &Arc<EndpointState> {
         &self.endpoint
+    }
+
+    /// The endpoint has responded or failed while the client still waited.
+    pub(crate) fn record_result(&mut self) {
+        self.has_result = true;
     }
 
     /// Releases the slot without admitting a waiter: the caller holds the lock and continues to admit.
@@ -301,6 +332,9 @@ impl Drop for Permit {
         self.endpoint.leave();
         if !self.skip_wake && self.component.waiting() > 0 {
             let mut queue = self.component.lock();
+            if self.was_queued && !queue.waiters.is_empty() {
+                queue.record_end(!self.has_result);
+            }
             self.component.admit_waiting_locked(&mut queue);
         }
     }

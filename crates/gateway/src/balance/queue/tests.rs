@@ -78,6 +78,36 @@ fn hands_a_free_slot_to_the_longest_waiter() {
 }
 
 #[test]
+fn serves_the_newest_request_while_the_clients_of_the_oldest_requests_leave() {
+    // Whether each client leaves before its response, and the order in which the requests get the only slot.
+    let in_order: Vec<usize> = (0..10).collect();
+    for (leaves, expected) in [
+        ("..........", &in_order[..]),
+        ("x.x.x.x.x.", &in_order),
+        ("xxxxx.....", &in_order),
+        ("xxxxxx....", &[0, 1, 2, 3, 4, 5, 9, 8, 7, 6]),
+    ] {
+        let bench = Bench::new(&[(R1, 1)]);
+        // An empty queue starts afresh.
+        for _ in 0..2 {
+            let first = bench.now(R1);
+            let mut tickets: Vec<_> = (0..10).map(|number| (number, bench.wait(R1))).collect();
+            drop(first);
+            let mut order = Vec::new();
+            while let Some((at, mut permit)) = tickets.iter_mut().enumerate().find_map(|(at, one)| Some((at, one.1.turn().now_or_never()?)))
+            {
+                let (number, _) = tickets.remove(at);
+                order.push(number);
+                if leaves.as_bytes()[number] == b'.' {
+                    permit.record_result();
+                }
+            }
+            assert_eq!(order, expected, "{leaves}");
+        }
+    }
+}
+
+#[test]
 fn new_requests_do_not_overtake_queued_ones() {
     let bench = Bench::new(&[(R1, 0)]);
     let _waiting = bench.wait(R1);
