@@ -211,6 +211,10 @@ impl ComponentMetrics {
         }
     }
 
+    pub(crate) fn raise_estimate(&self, bytes: u64) {
+        self.estimate_bytes.fetch_max(bytes, Relaxed);
+    }
+
     /// Expected memory of the next sandbox in bytes.
     pub(crate) fn estimate_bytes(&self) -> u64 {
         self.estimate_bytes.load(Relaxed)

@@ -320,7 +320,7 @@ impl ConcurrentCall {
     }
 
     /// Sends the response when it starts. The guest may continue, for the response body or after it. The returned
-    /// future resolves when the body was read or dropped, with false if there was no response or its body failed.
+    /// future resolves when the body was read or dropped, with false if there was no response or a body that is sent failed.
     ///
     /// # Errors
     /// The guest trapped.
@@ -333,11 +333,13 @@ impl ConcurrentCall {
         let (answered,) = service.wasi_http_handler().func_handle().finish_call_concurrent(accessor, call).await?;
         let (reading, read) = oneshot::channel::<()>();
         let (cut, sent) = oneshot::channel();
+        let mut is_bodiless = false;
         let answered = match answered {
             Ok(response) => {
                 let response = accessor.with(|mut store| {
                     release_unused_memory(store.get().memory.unused_reservation());
                     let response = store.get().http().table.delete(response)?;
+                    is_bodiless = store.get().response.is_bodiless || matches!(response.status.as_u16(), 204 | 304);
                     let sent = async { sent.await.map_or(Ok(()), Err) };
                     response.into_http_with_getter(&mut store, sent, HostState::http)
                 })?;
@@ -349,7 +351,7 @@ impl ConcurrentCall {
         let has_response = answered.is_ok();
         // The request may have been cancelled.
         let _ = answer.send(answered);
-        Ok(async move { read.await.is_err() && has_response })
+        Ok(async move { (read.await.is_err() || is_bodiless) && has_response })
     }
 }
 

@@ -109,6 +109,10 @@ impl InstanceMemory {
         self.starved.load(SeqCst) > 0
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiting.load(SeqCst) > 0
+    }
+
     pub(crate) fn reservations(&self) -> u64 {
         self.state.load(Relaxed) / RESERVATION
     }

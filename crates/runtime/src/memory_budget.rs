@@ -177,6 +177,11 @@ impl MemoryBudget {
         self.instances.by_ordinal.load().get(&ordinal).is_some_and(|instance| instance.is_starved())
     }
 
+    /// Whether a request waits for memory of the instance.
+    pub(crate) fn has_waiters(&self, ordinal: u32) -> bool {
+        self.instances.by_ordinal.load().get(&ordinal).is_some_and(|instance| instance.has_waiters())
+    }
+
     /// Reserved memory of an instance in bytes, including other programs of the revision.
     pub(crate) fn held_bytes(&self, ordinal: u32) -> u64 {
         self.instances.by_ordinal.load().get(&ordinal).map_or(0, |instance| instance.held_bytes())

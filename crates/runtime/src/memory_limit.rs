@@ -29,6 +29,8 @@ pub(crate) struct MemoryLimit {
     retained_bytes: usize,
     reserved: Reserved,
     denied: Option<MemoryDenial>,
+    /// Set in a reusable sandbox until its first request has ended.
+    is_starting: bool,
     log: SandboxLog,
     counters: Arc<Counters>,
     metrics: Arc<ComponentMetrics>,
@@ -81,7 +83,7 @@ impl MemoryLimit {
         counters: Arc<Counters>,
         metrics: Arc<ComponentMetrics>,
     ) -> Self {
-        Self { limit_bytes, held_bytes: 0, retained_bytes: 0, reserved, denied: None, log, counters, metrics }
+        Self { limit_bytes, held_bytes: 0, retained_bytes: 0, reserved, denied: None, is_starting: false, log, counters, metrics }
     }
 
     /// Charges the host's metadata of the sandbox.
@@ -134,6 +136,11 @@ impl MemoryLimit {
         self.denied = None;
     }
 
+    /// While a reusable sandbox starts, its growth raises the estimate for the next sandbox. Its end may be days away.
+    pub(crate) fn set_starting(&mut self, is_starting: bool) {
+        self.is_starting = is_starting;
+    }
+
     pub(crate) fn metrics(&self) -> &ComponentMetrics {
         &self.metrics
     }
@@ -170,6 +177,9 @@ impl MemoryLimit {
         self.metrics.add_held_memory(more_bytes as u64);
         // A reused sandbox may hold the memory for days before it ends.
         self.metrics.record_peak_memory(wanted_bytes as u64);
+        if self.is_starting {
+            self.metrics.raise_estimate(wanted_bytes as u64);
+        }
         self.held_bytes = wanted_bytes;
         true
     }

@@ -38,6 +38,11 @@ impl wasip3::exports::http::handler::Guest for Keeper {
                 monotonic_clock::wait_for(number * MILLISECOND).await;
                 Ok(text(format!("slept for {number} ms")))
             }
+            "/hold" => {
+                let memory = std::hint::black_box(vec![1_u8; (number as usize) << 20]);
+                monotonic_clock::wait_for(3_000 * MILLISECOND).await;
+                Ok(text(format!("held {} bytes", memory.len())))
+            }
             "/burn" => {
                 burn(number);
                 Ok(text(format!("computed for {number} ms")))
@@ -56,6 +61,7 @@ impl wasip3::exports::http::handler::Guest for Keeper {
             "/forward" => forward(request, query.trim_start_matches("to=")).await,
             "/drip" => Ok(stream(|body| drip(body, number))),
             "/late" => Ok(stream(late)),
+            "/length" => Ok(without_announced_body()),
             "/trap" => core::arch::wasm32::unreachable(),
             "/refuse" => Err(ErrorCode::ConfigurationError),
             "/exit" => {
@@ -174,6 +180,14 @@ async fn late(mut body: StreamWriter<u8>) {
     drop(body.write_all(b"half of it".to_vec()).await);
     monotonic_clock::wait_for(MILLISECOND).await;
     core::arch::wasm32::unreachable()
+}
+
+/// Answers as frameworks answer HEAD.
+fn without_announced_body() -> Response {
+    let headers = Fields::from_list(&[("content-length".to_owned(), b"5".to_vec())]).expect("a valid header");
+    let (_, contents) = wit_stream::new();
+    let (_, no_trailers) = wit_future::new(|| Ok(None));
+    Response::new(headers, Some(contents), no_trailers).0
 }
 
 fn text(text: String) -> Response {

@@ -106,7 +106,8 @@ impl Continuation {
             let computes = Duration::from_nanos(total - before) >= limits::ABANDONED_IDLE_CPU;
             let may_wait = |started: Instant| started.elapsed() / limits::START_TIME_VARIATION < start_time;
             let is_starting = self.started.is_some_and(|started| may_wait(started) || (computes && total < gate.start_nanos_max()));
-            let is_wanted = self.pool.permits.available_permits() == 0 && program.metrics.waiting() > 0;
+            let lacks_sandbox = self.pool.permits.available_permits() == 0 && program.metrics.waiting() > 0;
+            let is_wanted = lacks_sandbox || program.memory_budget.has_waiters(self.pool.ordinal);
             if is_wanted && !is_starting && !program.keeps_running() && Instant::now() >= yields_at {
                 return Some(IN_THE_WAY);
             }

@@ -23,6 +23,8 @@ pub(crate) struct ReusePolicy {
     pub(crate) mode: SandboxMode,
     /// Maximum number of sandboxes per instance.
     pub(crate) sandboxes_max: u32,
+    /// The sandboxes that fit into the memory of an instance if each reaches its limit.
+    pub(crate) sandboxes_fitting: usize,
     /// Maximum number of concurrent requests per sandbox.
     pub(crate) concurrent_max: u32,
     /// Requests until a sandbox is replaced; 0 means no limit.
@@ -51,6 +53,7 @@ impl ReusePolicy {
         Self {
             mode,
             sandboxes_max: sandboxes.unwrap_or(in_flight).clamp(1, in_flight),
+            sandboxes_fitting: (config.instance_memory_bytes / config.memory_bytes.max(1)) as usize,
             concurrent_max: max_concurrent.max(1),
             requests_max: max_requests,
             age_max: max_age.map(|age| age.duration()),

@@ -51,13 +51,8 @@ pub(crate) struct ReusePools {
 
 impl ReusePools {
     pub(crate) fn new(policy: ReusePolicy) -> Self {
-        Self {
-            policy,
-            pools: Mutex::default(),
-            is_expiry_running: AtomicBool::new(false),
-            keeps_one_warm: AtomicBool::new(false),
-            gate: StartGate::new(BackgroundPool::threads()),
-        }
+        let gate = StartGate::new(BackgroundPool::threads(), policy.sandboxes_fitting);
+        Self { policy, pools: Mutex::default(), is_expiry_running: AtomicBool::new(false), keeps_one_warm: AtomicBool::new(false), gate }
     }
 
     /// Sets whether one sandbox outlasts the idle timeout. It is still evicted when the node needs room.

@@ -272,6 +272,7 @@ impl ActiveSandbox {
     }
 
     async fn run(mut self, program: Arc<Program>, pool: Arc<SandboxPool>, incoming: IncomingRequest) -> GuestExit {
+        self.sandbox.store.data_mut().memory.set_starting(self.instance.is_none());
         if self.instance.is_none() {
             match self.sandbox.instantiate(&program.handler).await {
                 Ok(instance) => self.instance = Some(instance),

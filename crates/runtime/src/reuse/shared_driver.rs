@@ -98,7 +98,8 @@ impl SandboxPool {
         if is_behind && (!state.idle.is_empty() || may_grow()) {
             let (warm, expired) = state.pop_idle(&self.policy);
             let meter = warm.as_ref().map(|warm| Arc::clone(&warm.meter));
-            let sandbox = SharedSandbox::new(meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None))));
+            let meter = meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None)));
+            let sandbox = SharedSandbox::new(meter, &self.policy);
             state.sandboxes.push(Arc::clone(&sandbox));
             drop(state);
             // Releases their memory before the next sandbox needs it.
@@ -119,7 +120,7 @@ impl SandboxPool {
 
     /// Drives a sandbox that was started elsewhere until it is idle. Its tasks may be in the middle of a login, for example.
     pub(super) fn resume(self: &Arc<Self>, program: &Arc<Program>, warm: WarmSandbox) {
-        let sandbox = SharedSandbox::new(Arc::clone(&warm.meter));
+        let sandbox = SharedSandbox::new(Arc::clone(&warm.meter), &self.policy);
         self.state().sandboxes.push(Arc::clone(&sandbox));
         program.shared.tasks.spawn(start_driver(Arc::clone(program), Arc::clone(self), sandbox, Some(warm), None));
     }
@@ -299,6 +300,7 @@ impl DriverRun {
             program.reserve_memory(self.pool.ordinal, self.pool.policy.queue_timeout, std::time::Duration::ZERO, &log).await?;
         self.shared_sandbox.set_blocked(false);
         let mut sandbox = program.create_sandbox(reservation, log.clone())?;
+        sandbox.store.data_mut().memory.set_starting(true);
         let instance = sandbox.instantiate(&program.handler).await?;
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
         Ok(WarmSandbox {
@@ -398,7 +400,10 @@ impl DriverRun {
         self.received_request.store(true, Relaxed);
         Ok(Some(async move {
             let read = call.finish(service, accessor).await?;
-            self.shared_sandbox.set_starting(false);
+            if self.shared_sandbox.is_starting() {
+                self.shared_sandbox.set_starting(false);
+                accessor.with(|mut access| access.data_mut().memory.set_starting(false));
+            }
             if let Some(claim) = &self.claim {
                 claim.record_response(self.shared_sandbox.meter.total_nanos());
             }

@@ -30,6 +30,8 @@ pub(super) struct SharedSandbox {
     in_flight: AtomicU32,
     /// Requests whose client still waits for or reads the response.
     waiters: AtomicU32,
+    /// How many abandoned requests leave their place to another request. A sandbox with `reuse.keepRunning` cannot be replaced instead.
+    uncounted_max: u32,
     /// Takes no more requests.
     closed: AtomicBool,
     /// When it was first seen closed. Only for `reuse.keepRunning`.
@@ -72,13 +74,14 @@ impl SandboxFailure {
 }
 
 impl SharedSandbox {
-    pub(super) fn new(meter: Arc<CpuMeter>) -> Arc<Self> {
+    pub(super) fn new(meter: Arc<CpuMeter>, policy: &ReusePolicy) -> Arc<Self> {
         Arc::new(Self {
             meter,
             failure: SetOnce::new(),
             waker: AtomicWaker::new(),
             in_flight: AtomicU32::new(0),
             waiters: AtomicU32::new(0),
+            uncounted_max: if policy.keeps_running { policy.concurrent_max - 1 } else { 0 },
             closed: AtomicBool::new(false),
             closed_since: OnceLock::new(),
             draining: AtomicBool::new(false),
@@ -98,7 +101,7 @@ impl SharedSandbox {
     }
 
     pub(super) fn free_capacity(&self, policy: &ReusePolicy) -> usize {
-        policy.concurrent_max.saturating_sub(self.in_flight()) as usize
+        policy.concurrent_max.saturating_add(self.abandoned().min(self.uncounted_max)).saturating_sub(self.in_flight()) as usize
     }
 
     pub(super) fn in_flight(&self) -> u32 {
@@ -138,7 +141,7 @@ impl SharedSandbox {
     }
 
     pub(super) fn remove_waiter(&self) {
-        if self.waiters.fetch_sub(1, SeqCst) == 1 {
+        if self.waiters.fetch_sub(1, SeqCst) == 1 || self.uncounted_max > 0 {
             self.wake();
         }
     }
@@ -182,6 +185,10 @@ impl SharedSandbox {
 
     pub(super) fn set_starting(&self, is_starting: bool) {
         self.is_starting.store(is_starting, SeqCst);
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.is_starting.load(SeqCst)
     }
 
     pub(super) fn set_computing(&self, computing: bool) {
@@ -284,7 +291,7 @@ impl ResponseWaiter {
 
     /// Whether the request is in a sandbox that has not responded to any request yet.
     pub(super) fn is_in_starting_sandbox(&self) -> bool {
-        matches!(&*self.0.state(), RequestState::Assigned(sandbox) if sandbox.is_starting.load(SeqCst))
+        matches!(&*self.0.state(), RequestState::Assigned(sandbox) if sandbox.is_starting())
     }
 
     /// Counts the request as waiting for as long as it is queued.

@@ -25,6 +25,8 @@ use crate::limits;
 /// The computing guests of one program, and the queue of those who need a sandbox.
 pub(super) struct StartGate {
     cpus: usize,
+    /// Takes the place of `cpus` until a start has shown how much memory a sandbox needs.
+    first_starts: usize,
     guests: Mutex<Vec<Arc<Activity>>>,
     /// The least CPU time that a sandbox has needed until its first response, without an image and with an image.
     start_nanos: [AtomicU64; 2],
@@ -62,10 +64,12 @@ struct ActivityState {
 }
 
 impl StartGate {
-    pub(super) fn new(cpus: usize) -> Arc<Self> {
+    /// An instance has memory for `fitting` sandboxes at their limit.
+    pub(super) fn new(cpus: usize, fitting: usize) -> Arc<Self> {
         let start_nanos = [limits::START_CPU_NANOS_MAX; 2].map(AtomicU64::new);
         Arc::new(Self {
             cpus,
+            first_starts: fitting.min(cpus).max(1),
             guests: Mutex::default(),
             start_nanos,
             plain_start_millis: AtomicU64::new(u64::MAX),
@@ -122,7 +126,9 @@ impl StartGate {
 
     pub(super) fn is_open(&self) -> bool {
         let now = Instant::now();
-        self.starts_quickly() || self.guests().iter().filter(|guest| guest.state().counts(now)).count() < self.cpus
+        let is_known = self.has_image.load(Relaxed) || self.plain_start_millis.load(Relaxed) != u64::MAX;
+        let computing_max = if is_known { self.cpus } else { self.first_starts };
+        self.starts_quickly() || self.guests().iter().filter(|guest| guest.state().counts(now)).count() < computing_max
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -300,7 +306,7 @@ mod tests {
 
     /// A gate for one CPU and a program that starts in `start_ms`.
     fn gate(start_ms: u64) -> Arc<StartGate> {
-        let gate = StartGate::new(1);
+        let gate = StartGate::new(1, 1);
         gate.claim_for_start().unwrap().record_response(start_ms * MILLISECOND);
         gate
     }
@@ -362,12 +368,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_program_that_loses_its_image_is_limited_again() {
-        let gate = StartGate::new(1);
+        let gate = StartGate::new(1, 1);
         gate.set_has_image(true);
         gate.claim_for_start().unwrap().record_response(MILLISECOND);
         gate.set_has_image(false);
         let _running = gate.claim_for_start();
         assert!(!gate.is_open());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_starts_fit_into_the_instance_at_their_memory_limit() {
+        let gate = StartGate::new(4, 2);
+        let start_all = || std::iter::from_fn(|| gate.is_open().then(|| gate.claim_for_start())).flatten().collect::<Vec<_>>();
+        let first = start_all();
+        first[0].record_response(800 * MILLISECOND);
+        assert_eq!((first.len(), start_all().len()), (2, 2));
     }
 
     #[test]

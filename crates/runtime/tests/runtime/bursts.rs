@@ -24,9 +24,15 @@ struct Service {
 
 impl Service {
     fn new(sample: &str, mode: ReuseMode, sandboxes: u32) -> Self {
+        Self::with(sample, mode, sandboxes, |_| ())
+    }
+
+    fn with(sample: &str, mode: ReuseMode, sandboxes: u32, change: impl FnOnce(&mut ProgramConfig)) -> Self {
         let bench = TestRuntime::with_settings(Settings { slots: sandboxes + 32, ..settings() });
         let reuse = Reuse { sandboxes: Some(sandboxes), max_concurrent: 1, max_requests: 0, ..reuse_with_mode(mode) };
-        let config = ProgramConfig { max_in_flight: 1_000, instance_memory_bytes: 2 << 30, ..config_with_reuse(reuse) };
+        let instance_memory_bytes = u64::from(sandboxes + 32) * (64 << 20);
+        let mut config = ProgramConfig { max_in_flight: 1_000, instance_memory_bytes, ..config_with_reuse(reuse) };
+        change(&mut config);
         let metrics = Arc::clone(&config.metrics);
         let program = bench.sample_with(sample, config);
         Self { bench, program, metrics }
@@ -100,6 +106,17 @@ async fn requests_that_wait_get_all_their_sandboxes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_first_burst_waits_for_instance_memory_instead_of_failing() {
+    for (mode, instance_mib, sandboxes) in [(ReuseMode::Serial, 64, 1), (ReuseMode::Serial, 100, 2), (ReuseMode::Concurrent, 100, 2)] {
+        let service = Service::with("keeper", mode, 4, |config| {
+            (config.instance_memory_bytes, config.queue_wait) = (instance_mib << 20, Duration::from_secs(20));
+        });
+        join_all((0..4).map(|_| service.fetch_at(0, "/hold?mib=40"))).await;
+        assert_eq!(service.bench.runtime.metrics().instantiations, sandboxes, "{mode:?} {instance_mib}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_instance_that_has_lent_its_sandboxes_keeps_its_capacity() {
     let service = Service::new("keeper", ReuseMode::Serial, 2);
     for (ordinals, sandboxes) in [(&[0, 0][..], 2), (&[1, 1], 2), (&[1, 1, 0, 0], 4)] {
@@ -157,6 +174,28 @@ async fn abandoned_long_polls_make_way_for_a_waiting_request() {
     assert!(begin.elapsed() < Duration::from_secs(2), "before half of `queue.wait`");
     awaited.await;
     assert_eq!(service.outcome().await, (1, 1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_request_makes_way_for_a_request_that_waits_for_its_memory() {
+    let service = Service::with("keeper", ReuseMode::Serial, 4, |config| config.instance_memory_bytes = 64 << 20);
+    service.give_up("/hold?mib=40").await;
+    let begin = Instant::now();
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+    assert!(begin.elapsed() < Duration::from_secs(2), "before half of `queue.wait`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_requests_leave_their_places_in_a_sandbox_that_keeps_running() {
+    let service = Service::with("keeper", ReuseMode::Concurrent, 1, |config| {
+        config.reuse = config.reuse.take().map(|reuse| Reuse { max_concurrent: 4, keep_running: Some(true), ..reuse });
+    });
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+    let _stream = service.program.handle(get("/drip?ms=1000"), request_context("request-2")).await.unwrap();
+    for _ in 0..3 {
+        service.give_up("/sleep?ms=20000").await;
+    }
+    assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await, Ok(2));
 }
 
 #[tokio::test(start_paused = true)]

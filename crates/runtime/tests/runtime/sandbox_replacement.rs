@@ -192,6 +192,7 @@ async fn serial_sandbox_is_kept_only_after_a_finished_response() {
         ("hostile", "/trap-after-body", 0),
         ("keeper", "/count", 1),
         ("keeper", "/refuse", 0),
+        ("keeper", "/length", 0),
     ];
     for (sample, path, kept) in ends {
         let bench = TestRuntime::new();
@@ -206,16 +207,18 @@ async fn serial_sandbox_is_kept_only_after_a_finished_response() {
 
 #[tokio::test]
 async fn serial_sandbox_outlasts_the_missing_body_of_head() {
-    let bench = TestRuntime::new();
-    let program = bench.sample_with("hostile", config_with_reuse(Reuse { sandboxes: Some(1), ..reuse_with_mode(ReuseMode::Serial) }));
-    for _ in 0..2 {
-        let mut request = get("/length");
-        *request.method_mut() = http::Method::HEAD;
-        if let Ok(response) = program.handle(request, request_context("request-1")).await {
-            let _ = read(response).await;
+    for sample in ["hostile", "keeper"] {
+        let bench = TestRuntime::new();
+        let program = bench.sample_with(sample, config_with_reuse(Reuse { sandboxes: Some(1), ..reuse_with_mode(ReuseMode::Serial) }));
+        for _ in 0..2 {
+            let mut request = get("/length");
+            *request.method_mut() = http::Method::HEAD;
+            if let Ok(response) = program.handle(request, request_context("request-1")).await {
+                let _ = read(response).await;
+            }
         }
+        assert_eq!(bench.runtime.metrics().instantiations, 1, "{sample}");
     }
-    assert_eq!(bench.runtime.metrics().instantiations, 1);
 }
 
 #[tokio::test]
