@@ -18,6 +18,7 @@ from typing import Any
 
 unseeded, seeded = random.Random(), random.Random(7)
 events: list[str] = []
+pool = secrets.token_bytes(256) if os.environ["KEEP"] == "pool" else b""
 
 
 def client_hello() -> bytes:
@@ -33,6 +34,7 @@ def draw() -> dict[str, object]:
         "random": random.random(),
         "Random()": unseeded.random(),
         "secrets": secrets.token_hex(),
+        "pool": (pool or os.urandom(16)).hex(),
         "uuid": uuid.uuid4().hex,
         "tempfile": tempfile.mkdtemp(),
         "ssl": ssl.RAND_bytes(16).hex(),

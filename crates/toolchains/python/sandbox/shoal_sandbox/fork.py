@@ -10,6 +10,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from . import entropy
 from .patching import replace
 
 type Hook = Callable[[], object]
@@ -73,5 +74,6 @@ def setstate(generator: random.Random, state: tuple[Any, ...]) -> None:
 
 def install() -> None:
     """Call it after `logging` and `threading` are imported: their hooks need methods that the locks of this CPython lack."""
+    entropy.install()
     replace(os, register_at_fork=register_at_fork)
     replace(random.Random, seed=seed, setstate=setstate)

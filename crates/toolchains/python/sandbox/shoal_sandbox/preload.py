@@ -6,7 +6,7 @@ import os
 import stat
 import sys
 
-from . import fork
+from . import entropy, fork
 from .files.descriptors import FIRST_DESCRIPTOR, STANDARD_STREAMS
 from .net import tcp
 from .net.channels import channels
@@ -39,4 +39,4 @@ def obstacle() -> str | None:
         with contextlib.suppress(OSError):
             if stat.S_ISREG(os.fstat(descriptor).st_mode):
                 return "the top level keeps a SQLite file open; close the connection, or connect on first use"
-    return None
+    return entropy.obstacle()

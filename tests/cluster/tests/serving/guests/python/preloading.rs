@@ -31,7 +31,7 @@ pub async fn check(node: &Node, requirements: &str) {
     project.deploy("nothing");
     the_top_level_runs_once_for_each_value_of_a_secret(&project).await;
     no_secret_is_in_the_artifact_or_the_code_store(&project);
-    a_program_that_keeps_a_handle_starts_without_an_image(&project).await;
+    a_program_that_cannot_be_copied_starts_without_an_image(&project).await;
 }
 
 async fn the_top_level_runs_once_for_each_value_of_a_secret(project: &Project<'_>) {
@@ -62,12 +62,13 @@ fn no_secret_is_in_the_artifact_or_the_code_store(project: &Project<'_>) {
     }
 }
 
-async fn a_program_that_keeps_a_handle_starts_without_an_image(project: &Project<'_>) {
+async fn a_program_that_cannot_be_copied_starts_without_an_image(project: &Project<'_>) {
     let peer = format!("127.0.0.1:{}", project.peer_port);
     for (kept, reason, fix) in [
         ("socket", format!("a connection to {peer}"), "close it, or connect on first use"),
         ("response", format!("a response of http://{peer} open"), "read it to the end"),
         ("sqlite", "a SQLite file open".to_owned(), "close the connection"),
+        ("pool", "a pool of secure random bytes".to_owned(), "generate them on first use"),
     ] {
         project.deploy(kept);
         let reports = project.reports(kept).await;
