@@ -10,6 +10,7 @@ mod options;
 mod play;
 mod previous;
 mod prometheus;
+mod raft_group;
 mod regions;
 mod request;
 mod scenes;

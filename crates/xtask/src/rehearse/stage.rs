@@ -239,10 +239,23 @@ impl Stage {
             ensure!(now.1 > events, "the feed shows no order");
             Ok(())
         });
+        self.report_findings()?;
+        healthy.and(alive)
+    }
+
+    /// Audits all orders, and deletes them.
+    pub fn delete_orders(&mut self) -> Result<()> {
+        Arc::clone(&self.traffic).forget_orders(|| {
+            self.report_findings()?;
+            ["orders", "shipped"].iter().try_for_each(|bucket| self.laptop.run(&format!("store rm shop/{bucket} --all --yes")).map(drop))
+        })
+    }
+
+    fn report_findings(&mut self) -> Result<()> {
         let findings = self.audit()?;
         self.reported.extend(findings.iter().cloned());
-        self.traffic.seen().findings = findings;
-        healthy.and(alive)
+        self.traffic.seen().findings.extend(findings);
+        Ok(())
     }
 
     /// The findings that are new, over all orders of the week.

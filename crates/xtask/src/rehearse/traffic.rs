@@ -2,11 +2,13 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
+
+use anyhow::Result;
 
 use super::{
     balancer::Balancer,
@@ -25,6 +27,8 @@ pub struct Traffic {
     small_app_turn: AtomicUsize,
     is_stopping: AtomicBool,
     orders: Mutex<Orders>,
+    /// Held for reading during each request that places or reads an order.
+    ordering: RwLock<()>,
     seen: Mutex<Observations>,
     /// The latest request that failed, and its gateway.
     suspect: Mutex<Option<(Request, String)>>,
@@ -39,8 +43,8 @@ struct Orders {
 
 impl Traffic {
     pub fn new(balancer: Balancer, small_apps: usize) -> Arc<Self> {
-        let (small_app_turn, is_stopping, orders, seen, suspect) = Default::default();
-        Arc::new(Self { balancer, small_apps, small_app_turn, is_stopping, orders, seen, suspect })
+        let (small_app_turn, is_stopping, orders, ordering, seen, suspect) = Default::default();
+        Arc::new(Self { balancer, small_apps, small_app_turn, is_stopping, orders, ordering, seen, suspect })
     }
 
     /// Starts `users` of each kind, and an operator who asks `why` on `laptop` when a request fails.
@@ -75,6 +79,14 @@ impl Traffic {
         lock(&self.orders).acknowledged.clone()
     }
 
+    /// Runs `delete` while no user places or reads an order, and then forgets the acknowledged orders.
+    pub fn forget_orders(&self, delete: impl FnOnce() -> Result<()>) -> Result<()> {
+        let _paused = self.ordering.write();
+        delete()?;
+        lock(&self.orders).acknowledged.clear();
+        Ok(())
+    }
+
     /// The id and the request of an order that was never sent.
     fn next_order(&self) -> (String, Request) {
         let mut orders = lock(&self.orders);
@@ -85,6 +97,7 @@ impl Traffic {
     }
 
     fn place_order(&self) {
+        let _ordering = self.ordering.read();
         let (id, request) = self.next_order();
         let (gateway, result) = self.balancer.send(false, |gateway| request.send(gateway));
         self.seen().writes += 1;
@@ -107,6 +120,7 @@ impl Traffic {
 
     /// Every gateway must see the order that was acknowledged last.
     fn read_order(&self) {
+        let _ordering = self.ordering.read();
         let Some(id) = lock(&self.orders).acknowledged.last().cloned() else { return };
         self.get(&Request::api(&format!("/api/orders/{id}"), "1"), Request::send);
     }

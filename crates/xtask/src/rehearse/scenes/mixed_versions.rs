@@ -4,12 +4,7 @@
 //! In each round one server, the *minority*, has another version than the other two. So whoever sends it a snapshot, votes for it or follows it has
 //! the other version.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::Path,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -18,17 +13,15 @@ use crate::rehearse::{
     balancer::Service,
     ledger::{self, Finding},
     machine::Machine,
+    raft_group::{GROUPS, Group, LARGE_WRITES_MAX, configs},
     request::Request,
-    shell::{DATA_DIRECTORY, Shell},
+    shell::Shell,
     stage::{self, Stage},
     wait::{self, PATIENCE},
 };
 
 /// The scene writes 512 MiB.
 const FAST_MBIT: u32 = 1_000;
-
-/// Of about 1 MiB each. A server writes a snapshot every 64 MiB, and purges its log up to the one before.
-const LARGE_WRITES_MAX: usize = 200;
 
 /// Entries of the control plane between two comparisons of the state hashes.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
@@ -42,14 +35,6 @@ const ELECTION_ATTEMPTS: usize = 3;
 /// Only openraft logs that it has installed a snapshot.
 const INSTALLED_FILTER: &str = "openraft::core::sm::worker=info";
 const INSTALLED_LINE: &str = "Done install complete snapshot";
-
-const GROUPS: [Group; 2] = [Group::Control, Group::Storage];
-
-#[derive(Debug, Clone, Copy)]
-enum Group {
-    Control,
-    Storage,
-}
 
 pub fn play(stage: &mut Stage) -> Result<()> {
     stage.traffic.seen().may_interrupt = true;
@@ -124,10 +109,7 @@ fn fill_log(stage: &Stage, group: Group, absent: usize) -> Result<()> {
     let shell = &stage.servers[group.leader(stage)?].shell;
     let value = data::large_value(absent);
     for _ in 0..LARGE_WRITES_MAX {
-        wait::until(PATIENCE, || match group {
-            Group::Control => shell.apply(&configs(4, 60_000)),
-            Group::Storage => shell.pipe(&value, "store set shop/files filler").map(drop),
-        })?;
+        group.write_large(shell, &value)?;
         let now = [group.snapshots(others[0])?, group.snapshots(others[1])?];
         if now.iter().zip(&before).all(|(now, before)| now.difference(before).count() >= 2) {
             return until_purged(others, group, stage.servers[absent].name);
@@ -214,15 +196,6 @@ fn write_to_both_groups(shell: &Shell) -> Result<()> {
     shell.pipe("small", "store set shop/files filler").map(drop)
 }
 
-/// A manifest of `count` Configs with four values each. It differs at each call, because an unchanged Config is not written.
-fn configs(count: usize, value_bytes: usize) -> String {
-    static VERSION: AtomicUsize = AtomicUsize::new(0);
-    let value = format!("v{}{}", VERSION.fetch_add(1, Relaxed), "x".repeat(value_bytes));
-    let spec = format!("{{data: {{a: &value {value}, b: *value, c: *value, d: *value}}}}");
-    let config = |number| format!("apiVersion: shoal.dev/v1\nkind: Config\nmetadata: {{name: filler-{number}}}\nspec: {spec}\n");
-    (0..count).map(config).collect::<Vec<_>>().join("---\n")
-}
-
 /// The name and the running version: `a (0.2.0)`.
 fn describe(server: &Machine) -> Result<String> {
     let versions = server.shell.json("version")?;
@@ -233,31 +206,4 @@ fn describe(server: &Machine) -> Result<String> {
 fn installed_index(line: &str) -> Option<u64> {
     let (_, rest) = line.split_once(INSTALLED_LINE)?.1.split_once("last_log")?;
     rest.split(',').next()?.rsplit('.').next()?.parse().ok()
-}
-
-impl Group {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Control => "the control plane",
-            Self::Storage => "the Stores and Queues",
-        }
-    }
-
-    fn leader(self, stage: &Stage) -> Result<usize> {
-        wait::until(PATIENCE, || match self {
-            Self::Control => stage.leader(),
-            Self::Storage => stage.storage_leader(),
-        })
-    }
-
-    /// The last entry of each snapshot on the disk of `server`.
-    fn snapshots(self, server: &Machine) -> Result<BTreeSet<u64>> {
-        let control = server.shell.directory.join(DATA_DIRECTORY).join("control");
-        let log = match self {
-            Self::Control => control.join("log"),
-            Self::Storage => fs::read_dir(control.join("storage"))?.next().context("the Stores have no log")??.path(),
-        };
-        let files = fs::read_dir(log.join("snapshots")).with_context(|| format!("listing the snapshots in {}", log.display()))?;
-        Ok(files.flatten().filter_map(|file| file.file_name().to_str()?.split_once('-')?.0.parse().ok()).collect())
-    }
 }

@@ -2,7 +2,7 @@
 
 mod autoscale;
 mod cron;
-mod data;
+pub mod data;
 mod database;
 mod edge;
 pub mod helpdesk;

@@ -2,6 +2,7 @@
 
 mod footprint;
 mod pairs;
+mod plateau;
 
 use std::{
     thread,
@@ -19,6 +20,9 @@ use super::{
 use footprint::Footprint;
 use pairs::{Pairs, Repeatable};
 
+/// Acknowledged orders at which all orders are deleted, so that the data does not grow with the duration: four minutes of traffic.
+const ORDERS_MAX: usize = 5_000;
+
 /// Keeps the setup and the repeatable scenes.
 pub fn select(mut scenes: Vec<&'static Scene>, only: &[String]) -> Result<Vec<&'static Scene>> {
     scenes.retain(|scene| !matches!(scene.play, Play::Script(_)));
@@ -29,7 +33,7 @@ pub fn select(mut scenes: Vec<&'static Scene>, only: &[String]) -> Result<Vec<&'
     Ok(scenes)
 }
 
-/// The last row compares the footprint at the end with that after a quarter of `duration`.
+/// The last row compares the footprint at the end with the footprint after a quarter of `duration`. Measuring adds to the duration.
 pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row> {
     let setup: Vec<&Scene> = scenes.iter().copied().filter(|scene| matches!(scene.play, Play::Setup(_))).collect();
     let mut rows = play_all(stage, &setup);
@@ -37,7 +41,7 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
         return rows;
     }
     let mut pairs = Pairs::new(scenes.iter().filter_map(|scene| Repeatable::of(scene)).collect(), stage.options.seed.unwrap_or(1));
-    let begin = Instant::now();
+    let mut begin = Instant::now();
     let mut baseline = None;
     while let Some(pair) = pairs.draw().filter(|_| begin.elapsed() < duration) {
         let name = pair.iter().map(|scene| scene.name).collect::<Vec<_>>().join(" + ");
@@ -46,7 +50,8 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
         let played = play_together(stage, &pair);
         // A scene that has broken off has left its objects, and would fail again because of them.
         played.iter().filter(|(_, result)| result.is_err()).for_each(|(name, _)| pairs.retire(name));
-        let settled = stage.settle();
+        let settled =
+            stage.settle().and_then(|()| if stage.traffic.acknowledged().len() < ORDERS_MAX { Ok(()) } else { stage.delete_orders() });
         let can_go_on = settled.is_ok();
         rows.push(conclude(stage, &name, start, played.into_iter().map(|(_, result)| result).chain([settled])));
         if !can_go_on {
@@ -54,12 +59,14 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
             return rows;
         }
         if baseline.is_none() && begin.elapsed() >= duration / 4 {
-            baseline = Some(Footprint::at_rest(stage));
+            let measuring = Instant::now();
+            baseline = Some(Footprint::measure(stage));
+            begin += measuring.elapsed();
         }
     }
     let start = Instant::now();
     let compared = baseline.context("the soak has ended early").flatten().and_then(|baseline| {
-        for (is_within, line) in Footprint::at_rest(stage)?.compare(&baseline) {
+        for (is_within, line) in Footprint::measure(stage)?.compare(&baseline) {
             if is_within { stage.note(line) } else { stage.check(false, line) }
         }
         Ok(())
