@@ -116,6 +116,7 @@ main() {
     parse_arguments "$@"
     protocols=$(allowed_protocols)
     command -v curl > /dev/null || fail "curl is not installed" "install it, for example with \`sudo apt-get install curl\`"
+    [ -z "$service" ] || [ "$(uname -s)" = Linux ] || fail "a node runs only on Linux" "omit --service to install the client"
     [ -z "$service" ] || [ -n "${DESTDIR:-}" ] || [ "$(id -u)" -eq 0 ] || fail "only root may install a service" "run this command with sudo"
     work=$(mktemp -d)
     trap 'rm -rf "$work"' EXIT

@@ -1,18 +1,28 @@
 //! `cargo xtask`: the development tasks of this repository. It depends on no product crate, so it builds quickly, even when the
-//! product does not compile.
+//! product does not compile. The commands that start nodes exist only on Linux.
 
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
+#[cfg(target_os = "linux")]
 mod bench;
+#[cfg(target_os = "linux")]
 mod conformance;
+#[cfg(target_os = "linux")]
 mod demo;
 mod engines;
+#[cfg(target_os = "linux")]
 mod fleet;
 mod fuzz;
 mod guests;
+#[cfg(target_os = "linux")]
 mod overload;
 mod package;
+#[cfg(target_os = "linux")]
 mod pebble;
 mod process;
+#[cfg(target_os = "linux")]
 mod rehearse;
+#[cfg(target_os = "linux")]
 mod release;
 mod simulate;
 mod test;
@@ -32,7 +42,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                    `test --native-packages` builds and tests native Python packages, which takes long the first time
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` has details
-  release          build the release archives and record the stored formats; `release --help` has details
+  release          check, build, record and publish a release; `release --help` has details
   engines [NAME…]  build the engines of JavaScript and Python into your cache; `engines --help` has details
   tidy             check the rules of the repository: layers, sizes, documents
   simulate         simulate clusters with faults, in virtual time; `simulate --help` has details
@@ -61,18 +71,24 @@ fn main() -> ExitCode {
 
 fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
     match name {
+        #[cfg(target_os = "linux")]
         "demo" => demo::run(root, rest),
+        #[cfg(target_os = "linux")]
         "fleet" => fleet::run(root, rest),
         "test" => test::run(root, rest),
         "guests" => guests::command(root, rest),
         "package" => package::run(root, rest),
+        #[cfg(target_os = "linux")]
         "release" => release::run(root, rest),
         "engines" => engines::run(root, rest),
         "tidy" => tidy::run(root),
+        #[cfg(target_os = "linux")]
         "conformance" => conformance::run(root, rest),
         "simulate" => simulate::run(root, rest),
+        #[cfg(target_os = "linux")]
         "rehearse" => rehearse::run(root, rest),
         "fuzz" => fuzz::run(root, rest),
+        #[cfg(target_os = "linux")]
         "bench" => bench::run(root, rest),
         "help" | "-h" | "--help" => {
             println!("{HELP}");

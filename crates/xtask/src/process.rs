@@ -7,7 +7,15 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-pub use harness::command::{output, run};
+#[cfg(target_os = "linux")]
+use harness::command;
+
+pub use self::command::{output, run};
+
+// The other modules of the harness compile only for Linux.
+#[cfg(not(target_os = "linux"))]
+#[path = "../../../tests/harness/src/command.rs"]
+mod command;
 
 /// The root of the repository.
 pub fn root() -> PathBuf {
@@ -37,6 +45,11 @@ pub fn build_debug(root: &Path, name: &str) -> Result<PathBuf> {
 /// The rustc of [`cargo()`].
 pub fn rustc() -> OsString {
     std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into())
+}
+
+/// The target triple of this machine.
+pub fn host_target() -> Result<String> {
+    Ok(output(Command::new(rustc()).args(["--print", "host-tuple"]))?.trim_end().to_owned())
 }
 
 /// Directory of downloads: `$XDG_CACHE_HOME/shoal`, else `~/.cache/shoal`.

@@ -10,8 +10,8 @@ use std::{
     thread,
 };
 
-use super::{files::files_below, stage};
-use crate::process;
+use super::{Platform, files::files_below, image, platform, stage};
+use crate::{process, release::publish};
 
 struct Release {
     directory: tempfile::TempDir,
@@ -36,19 +36,28 @@ impl Release {
         Self { directory, url }
     }
 
-    /// Returns the archive. Its program prints its version, its arguments and its server.
-    fn publish(&self, version: &str, architecture: &str) -> PathBuf {
-        let (files, name) = (self.directory.path(), format!("shoal-{version}-{architecture}-linux"));
-        let binary = files.join("program");
-        fs::write(&binary, format!("#!/bin/sh\necho shoal {version} $* $SHOAL_SERVER\n")).unwrap();
-        fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
-        stage(&process::root(), &binary, &binary, &files.join(&name)).unwrap();
-        let archive = format!("{name}.tar.gz");
-        process::run(Command::new("tar").args(["czf", &archive, &name]).current_dir(files)).unwrap();
-        let checksums = process::output(Command::new("sha256sum").arg(&archive).current_dir(files)).unwrap();
-        fs::write(files.join("SHA256SUMS"), checksums).unwrap();
-        files.join(archive)
+    /// Makes the archive the only file of the release, and returns its path.
+    fn publish(&self, version: &str, platform: Platform) -> PathBuf {
+        let archive = self.pack(version, platform);
+        publish::add_installer_and_checksums(&process::root(), self.directory.path(), vec![platform.archive(version)]).unwrap();
+        archive
     }
+
+    /// The program of the archive prints its version, its platform, its arguments and its server.
+    fn pack(&self, version: &str, platform: Platform) -> PathBuf {
+        let (files, name) = (self.directory.path(), platform.directory(version));
+        let binary = write_program(files, "program", &format!("echo shoal {version} {platform} $* $SHOAL_SERVER"));
+        stage(&process::root(), &binary, &binary, platform, &files.join(&name)).unwrap();
+        process::run(Command::new("tar").args(["cf", &platform.archive(version), "-I", "gzip -1", &name]).current_dir(files)).unwrap();
+        files.join(platform.archive(version))
+    }
+}
+
+fn write_program(directory: &Path, name: &str, script: &str) -> PathBuf {
+    let path = directory.join(name);
+    fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    path
 }
 
 fn lacks_curl() -> bool {
@@ -82,14 +91,14 @@ fn only_a_verified_download_replaces_the_installed_version() {
     let (release, home) = (Release::serve(), tempfile::tempdir().unwrap());
     let prefix = home.path().join("my tools");
     let install = |url: &str, code, text| check(script("get-shoal.sh").args(["--from", url, "--prefix"]).arg(&prefix), code, text);
-    release.publish("1.0.0", std::env::consts::ARCH);
+    release.publish("1.0.0", Platform::HOST);
     install(&format!("{}/", release.url), 0, "installed shoal 1.0.0");
     let installed = contents(&prefix);
     assert_eq!(installed.len(), 2, "the program and its engines");
 
-    release.publish("1.1.0", "vax");
+    release.publish("1.1.0", Platform { architecture: "vax", ..Platform::HOST });
     install(&release.url, 1, "has no archive for");
-    let archive = release.publish("1.1.0", std::env::consts::ARCH);
+    let archive = release.publish("1.1.0", Platform::HOST);
     install(&format!("{}/cut", release.url), 1, "cannot download");
     install(&release.url.replace("//", "//localhost:1@"), 1, "not an HTTPS URL");
     let intact = fs::read(&archive).unwrap();
@@ -112,7 +121,7 @@ fn the_action_logs_in_and_passes_the_cluster_to_later_steps() {
         return;
     }
     let (release, runner) = (Release::serve(), tempfile::tempdir().unwrap());
-    release.publish("1.0.0", std::env::consts::ARCH);
+    release.publish("1.0.0", Platform::HOST);
     let [path, variables] = ["path", "variables"].map(|name| runner.path().join(name));
     let mut action = script("action.sh");
     action.env("GITHUB_ACTION_PATH", process::root().join("deploy/download")).env("RUNNER_TEMP", runner.path());
@@ -121,4 +130,43 @@ fn the_action_logs_in_and_passes_the_cluster_to_later_steps() {
     check(&mut action, 0, "whoami https://a:7070,https://b:7070");
     assert_eq!(fs::read_to_string(variables).unwrap(), "SHOAL_SERVER=https://a:7070,https://b:7070\nSHOAL_CA_DIGEST=abc\n");
     assert!(Path::new(fs::read_to_string(path).unwrap().trim_end()).join("shoal").is_file());
+}
+
+#[test]
+fn the_script_selects_the_archive_of_each_released_platform() {
+    if lacks_curl() {
+        return;
+    }
+    let (release, home) = (Release::serve(), tempfile::tempdir().unwrap());
+    for name in platform::released_files("1.0.0") {
+        fs::write(release.directory.path().join(name), "not an archive for the script").unwrap();
+    }
+    for platform in Platform::RELEASED {
+        release.pack("1.0.0", platform);
+    }
+    publish::collect(&process::root(), release.directory.path(), "1.0.0").unwrap();
+    let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap());
+    let machines: [_; Platform::RELEASED.len()] = [("x86_64", "Linux"), ("aarch64", "Linux"), ("x86_64", "Darwin"), ("arm64", "Darwin")];
+    for ((machine, kernel), platform) in machines.into_iter().zip(Platform::RELEASED) {
+        write_program(home.path(), "uname", &format!("if [ $1 = -m ]; then echo {machine}; else echo {kernel}; fi"));
+        let mut install = script("get-shoal.sh");
+        install.args(["--from", &release.url, "--prefix"]).arg(home.path()).env("PATH", &path);
+        check(&mut install, 0, &format!("installed shoal 1.0.0 {platform}"));
+    }
+    let mut service = script("get-shoal.sh");
+    service.args(["--from", &release.url, "--service"]).env("DESTDIR", home.path()).env("PATH", &path);
+    check(&mut service, 1, "a node runs only on Linux");
+}
+
+#[test]
+fn the_image_is_built_from_the_archive_and_must_report_its_version() {
+    let (release, tools) = (Release::serve(), tempfile::tempdir().unwrap());
+    let build = |reported: &str| {
+        let cases = format!("build) test -f $4/Dockerfile -a -x $4/entrypoint.sh;; run) echo shoal {reported};; save) echo $2 > $4;;");
+        image::build(&write_program(tools.path(), "docker", &format!("case $1 in {cases} esac")), release.directory.path(), "1.0.0")
+    };
+    assert!(build("1.0.0").unwrap_err().to_string().contains("run `cargo xtask package` first"));
+    release.pack("1.0.0", Platform::HOST);
+    assert!(build("0.9.0").unwrap_err().to_string().contains("reports `shoal 0.9.0`"));
+    assert_eq!(process::output(Command::new("zcat").arg(build("1.0.0").unwrap())).unwrap(), "shoal:1.0.0\n");
 }

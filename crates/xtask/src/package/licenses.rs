@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::files::files_below;
+use super::{Platform, files::files_below, tar};
 use crate::process;
 
 /// How the names of such files begin, in upper case.
@@ -20,20 +20,20 @@ const NOTICE_NAMES: [&str; 6] = ["LICENSE", "LICENCE", "UNLICENSE", "COPYING", "
 /// Fills the new `directory`. `engines` is the engine archive, which has the licenses of its contents.
 pub fn write(root: &Path, engines: &Path, directory: &Path) -> Result<()> {
     fs::create_dir_all(directory.join("engines"))?;
-    let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    fs::write(directory.join("shoal.txt"), notices(&linked_crates(root, "shoal", &host)?)?)?;
+    fs::write(directory.join("shoal.txt"), notices(&linked_crates(root, &process::host_target()?)?)?)?;
     let sysroot = process::output(Command::new(process::rustc()).args(["--print", "sysroot"]))?;
     let library = Path::new(sysroot.trim()).join("share/doc/rust/COPYRIGHT-library.html");
     fs::copy(&library, directory.join("rust-standard-library.html")).with_context(|| format!("copying {}", library.display()))?;
-    let mut tar = Command::new("tar");
+    let mut tar = tar();
     tar.args(["--extract", "--touch", "--file"]).arg(engines).arg("--directory").arg(directory.join("engines"));
     process::run(tar.args(["--wildcards", "*/licenses/*"]))
 }
 
-/// What `cargo metadata` says of the crates of others that `package` links.
-fn linked_crates(workspace: &Path, package: &str, target: &str) -> Result<Vec<Value>> {
+/// What `cargo metadata` says of the crates of others that the program links.
+fn linked_crates(workspace: &Path, target: &str) -> Result<Vec<Value>> {
     let cargo = |arguments: &[&str]| process::output(process::cargo().args(arguments).arg("--locked").current_dir(workspace));
-    let tree = cargo(&["tree", "--package", package, "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none"])?;
+    let tree = ["tree", "--target", target, "--edges", "normal,no-proc-macro", "--prefix", "none"];
+    let tree = cargo(&[&tree, Platform::HOST.cargo_selection()].concat())?;
     let linked: BTreeSet<(&str, &str)> =
         tree.lines().filter_map(|line| line.split_once(" v")).filter_map(|(name, rest)| Some((name, rest.split(' ').next()?))).collect();
     let metadata: Value = serde_json::from_str(&cargo(&["metadata", "--format-version", "1", "--filter-platform", target])?)?;

@@ -1,14 +1,11 @@
 //! The manual in an archive. Every link in it leads to a file of the archive.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 
 use super::files::files_below;
-use crate::{
-    process,
-    tidy::{links, offence::File},
-};
+use crate::tidy::{links, offence::File};
 
 /// At the same paths as in the repository.
 const PATHS: [&str; 9] = [
@@ -28,7 +25,13 @@ const README: &str = "deploy/package/README.md";
 
 /// Copies the manual into `directory`. A link to something that only the repository has becomes text with that path.
 pub fn copy(root: &Path, directory: &Path) -> Result<()> {
-    process::run(Command::new("cp").args(["--recursive", "--parents"]).args(PATHS).arg(directory).current_dir(root))?;
+    for path in PATHS.map(|path| root.join(path)) {
+        for file in if path.is_dir() { files_below(&path)? } else { vec![path] } {
+            let copy = directory.join(file.strip_prefix(root)?);
+            fs::create_dir_all(copy.parent().unwrap_or(directory))?;
+            fs::copy(&file, copy).with_context(|| format!("copying {}", file.display()))?;
+        }
+    }
     let mut pages = Vec::new();
     for file in files_below(directory)?.iter().filter(|file| file.extension().is_some_and(|extension| extension == "md")) {
         let path = file.strip_prefix(directory)?.to_string_lossy().into_owned();

@@ -2,6 +2,7 @@
 //! must never depend on the other contents of a package.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     process::Command,
     time::SystemTime,
@@ -9,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result};
 
-use super::training;
+use super::{profdata, training};
 use crate::process;
 
 /// The cargo profile of both builds.
@@ -21,24 +22,16 @@ const STRIP: &str = "-Cstrip=debuginfo";
 /// Builds the program and returns its path.
 ///
 /// # Errors
-/// A build fails.
+/// A build fails, or the profile cannot be recorded: a program without it would be slower than the manual says.
 pub fn build(root: &Path) -> Result<PathBuf> {
-    let Some(merge) = merge_tool()? else {
-        eprintln!(
-            "package: the program is built without a profile and will be slower: `rustup component add llvm-tools` brings what is missing"
-        );
-        return compile(root, &[]);
-    };
+    let merge = profdata::find()?;
     eprintln!("package: building twice, with a run under load between: 40 to 90 minutes on two cores");
     // The processes of a node start in its data directory, where a worker may write only to `worker/`.
     let trained = compile(root, &["-Cprofile-generate=worker"])?;
     let profile = trained.with_file_name("shoal.profdata");
     // A new profile would rebuild everything.
-    if modified(&profile) < modified(&trained)
-        && let Err(error) = train(root, &trained, &merge, &profile)
-    {
-        eprintln!("package: the program is built without a profile and will be slower: {error:#}");
-        return compile(root, &[]);
+    if modified(&profile) < modified(&trained) {
+        train(root, &trained, &merge, &profile).context("recording the profile")?;
     }
     compile(root, &[&format!("-Cprofile-use={}", profile.display())])
 }
@@ -47,14 +40,10 @@ pub fn build(root: &Path) -> Result<PathBuf> {
 fn train(root: &Path, trained: &Path, merge: &Path, profile: &Path) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let counts = training::run(root, trained, directory.path())?;
-    process::run(Command::new(merge).args(["merge", "--output"]).arg(profile).args(counts))
-}
-
-/// `llvm-profdata` of the current compiler: other versions cannot read its files.
-fn merge_tool() -> Result<Option<PathBuf>> {
-    let libraries = process::output(Command::new(process::rustc()).args(["--print", "target-libdir"]))?;
-    let tool = Path::new(libraries.trim()).with_file_name("bin/llvm-profdata");
-    Ok(tool.is_file().then_some(tool))
+    // rustc only warns about a profile that it cannot read, so an interrupted merge must leave none.
+    let partial = profile.with_extension("partial");
+    process::run(Command::new(merge).args(["merge", "--output"]).arg(&partial).args(counts))?;
+    Ok(fs::rename(partial, profile)?)
 }
 
 /// Modification time of the file; the epoch if it is missing.
@@ -64,11 +53,10 @@ fn modified(path: &Path) -> SystemTime {
 
 /// Builds the program with `flags` for the compiler, in addition to `RUSTFLAGS`.
 fn compile(root: &Path, flags: &[&str]) -> Result<PathBuf> {
-    let version = process::output(Command::new(process::rustc()).arg("-vV"))?;
-    let host = version.lines().find_map(|line| line.strip_prefix("host: ")).context("`rustc -vV` names no host")?;
+    let host = process::host_target()?;
     let mut cargo = process::cargo();
     // With an explicit target, the flags do not apply to build scripts and procedural macros.
-    cargo.args(["build", "--locked", "--package", "shoal", "--profile", DIST, "--target", host]);
+    cargo.args(["build", "--locked", "--package", "shoal", "--profile", DIST, "--target", &host]);
     let given = std::env::var("RUSTFLAGS").unwrap_or_default();
     let all: Vec<&str> = given.split_whitespace().chain([STRIP]).chain(flags.iter().copied()).collect();
     cargo.env("CARGO_ENCODED_RUSTFLAGS", all.join("\x1f"));

@@ -30,6 +30,16 @@ pub fn check_tools(root: &Path, version: &str) -> Result<()> {
     Ok(())
 }
 
+/// Fails unless the logs, the stored files and the messages of `version` are recorded.
+pub fn check_recorded(root: &Path, version: &str) -> Result<()> {
+    let log = format!("schema-{}.hex", schema(root)?);
+    let logs = LOG_DIRECTORIES.map(|directory| root.join(directory).join(&log));
+    for path in logs.into_iter().chain([stored(root, version), root.join("tests/wire").join(version)]) {
+        ensure!(path.exists(), "{} is missing: run `cargo xtask release record PROGRAM`, and commit the result", path.display());
+    }
+    Ok(())
+}
+
 pub fn record(root: &Path, version: &str, binary: &Path) -> Result<()> {
     let log = format!("schema-{}.hex", schema(root)?);
     if LOG_DIRECTORIES.iter().any(|directory| !root.join(directory).join(&log).exists()) {
@@ -73,5 +83,6 @@ mod tests {
         let root = process::root();
         assert!(schema(&root).unwrap() >= 16);
         assert!(LOG_DIRECTORIES.iter().all(|directory| root.join(directory).join("schema-15.hex").is_file()));
+        assert!(check_recorded(&root, "99.0.0").unwrap_err().to_string().contains("release record"));
     }
 }

@@ -1,6 +1,10 @@
-//! `cargo xtask release`: the files that users download, and the record of the formats that they will store. Never tags, commits or uploads.
+//! `cargo xtask release`: the files that users download, and the record of the formats that they will store. Never tags or commits.
 
 mod formats;
+mod patches;
+pub mod publish;
+#[cfg(test)]
+mod workflow_tests;
 
 use std::{
     fs,
@@ -8,72 +12,117 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::{
     engines,
-    package::{self, Program},
+    package::{
+        self, Program, VERSION,
+        platform::{self, Platform},
+    },
     process, test,
 };
 
 const USAGE: &str = "usage: cargo xtask release [--skip-advisories] [--no-profile | --binary FILE]
-  checks the commit, tests native Python packages, builds the archives with their checksums,
+  checks the commit, tests native Python packages, builds the archives of this machine with their checksums,
   and records the formats of this version unless they are recorded
   --skip-advisories   release without checking the dependencies for known vulnerabilities
   --no-profile        pack the release build in place of the profile-guided one
   --binary            pack this program, which must be built from the same sources
+single steps:
+  release audit         fail for an advisory, a forbidden license, or a newer patch of wasmtime or OpenSSL
+  release record FILE   record the formats with this program
+  release check TAG     check the tag, the changelog, the recorded formats and the dependencies
+  release collect       check that target/package has the files of all platforms, and add get-shoal.sh and SHA256SUMS
+  release draft         collect, and upload the files to a draft release on GitHub with `gh`
 needs cargo-deny; to record also root, strace and postgresql";
-
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The files that make the program, as git names them.
 const PROGRAM_SOURCES: [&str; 7] =
     ["Cargo.toml", "Cargo.lock", "crates", "wit", "docs/reference/errors", ":!crates/xtask", ":(glob,exclude)crates/*/tests/**"];
 
 #[derive(Debug, PartialEq, Eq)]
-struct Options {
-    skips_advisories: bool,
-    program: Program,
+enum Task {
+    All { skips_advisories: bool, program: Program },
+    Audit,
+    Record { binary: PathBuf },
+    Check { tag: String },
+    Collect,
+    Draft,
 }
 
-impl Options {
-    fn parse(arguments: &[String]) -> Result<Self> {
-        let (skips, rest): (Vec<_>, Vec<_>) = arguments.iter().map(String::as_str).partition(|word| *word == "--skip-advisories");
-        Ok(Self { skips_advisories: !skips.is_empty(), program: Program::parse(&rest).context(USAGE)? })
+impl Task {
+    fn parse(arguments: &[&str]) -> Option<Self> {
+        Some(match arguments {
+            ["audit"] => Self::Audit,
+            ["record", binary] => Self::Record { binary: binary.into() },
+            ["check", tag] => Self::Check { tag: (*tag).to_owned() },
+            ["collect"] => Self::Collect,
+            ["draft"] => Self::Draft,
+            _ => {
+                let (skips, rest): (Vec<&str>, Vec<&str>) = arguments.iter().partition(|word| **word == "--skip-advisories");
+                Self::All { skips_advisories: !skips.is_empty(), program: Program::parse(&rest)? }
+            }
+        })
     }
 }
 
-/// Prints the paths of the files to publish. What can be refused is refused before the build.
-///
 /// # Errors
 /// The commit is not fit for a release, or a step fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    let options = Options::parse(arguments)?;
-    check_commit(root, VERSION)?;
-    for manifest in [root.join("Cargo.toml"), engines::javascript_manifest(root)?] {
-        check_dependencies(root, &manifest, &cargo_deny()?, options.skips_advisories)?;
+    let collect = || publish::collect(root, &package::output_directory(root)?, VERSION);
+    match Task::parse(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).context(USAGE)? {
+        Task::All { skips_advisories, program } => release_here(root, &program, skips_advisories),
+        // Both checks run even if the first fails.
+        Task::Audit => match (patches::check(root), check_all_dependencies(root, false)) {
+            (Err(patches), Err(dependencies)) => bail!("{patches:#}\n{dependencies:#}"),
+            (patches, dependencies) => patches.and(dependencies),
+        },
+        Task::Record { binary } => {
+            formats::check_tools(root, VERSION)?;
+            formats::record(root, VERSION, &build_from_these_sources(root, &Program::Given(binary))?)
+        }
+        Task::Check { tag } => {
+            ensure!(tag == format!("v{VERSION}"), "the tag is {tag}, but Cargo.toml has the version {VERSION}");
+            check_commit(root, VERSION)?;
+            formats::check_recorded(root, VERSION)?;
+            check_all_dependencies(root, false)
+        }
+        Task::Collect => collect().map(|files| print_paths(&files)),
+        Task::Draft => publish::draft(root, VERSION, &collect()?),
     }
+}
+
+/// Prints the paths of the files for this machine. What can be refused is refused before the build.
+fn release_here(root: &Path, program: &Program, skips_advisories: bool) -> Result<()> {
+    check_commit(root, VERSION)?;
+    check_all_dependencies(root, skips_advisories)?;
     formats::check_tools(root, VERSION)?;
     test::native_packages(root)?;
-    let binary = options.program.build(root)?;
-    let version: Value = serde_json::from_str(&process::output(Command::new(&binary).args(["version", "--client", "-o", "json"]))?)?;
-    check_origin(root, version["client"]["commit"].as_str()).with_context(|| format!("{} is not of this commit", binary.display()))?;
-    let [archive, engine_archive] = package::pack(root, &binary)?;
-    let installer = archive.with_file_name("get-shoal.sh");
-    fs::copy(root.join("deploy/download/get-shoal.sh"), &installer).context("copying get-shoal.sh")?;
-    let files = [archive, engine_archive, installer];
-    let checksums = write_checksums(&files)?;
+    let binary = build_from_these_sources(root, program)?;
+    package::pack(root, &binary, &package::pack_engines(root, &binary)?)?;
+    let archives = vec![Platform::HOST.archive(VERSION), platform::engine_archive(VERSION)];
+    let files = publish::add_installer_and_checksums(root, &package::output_directory(root)?, archives)?;
     formats::record(root, VERSION, &binary)?;
-    for file in files.iter().chain([&checksums]) {
-        println!("{}", file.display());
-    }
+    print_paths(&files);
     let changed = git(root, &["status", "--short"])?;
     if !changed.is_empty() {
         eprintln!("release: test and commit the recorded formats:\n{changed}");
     }
-    eprintln!("next: git tag v{VERSION}, and publish these files");
+    eprintln!("next: git tag v{VERSION}, and push the tag");
     Ok(())
+}
+
+fn print_paths(files: &[PathBuf]) {
+    files.iter().for_each(|file| println!("{}", file.display()));
+}
+
+fn build_from_these_sources(root: &Path, program: &Program) -> Result<PathBuf> {
+    let binary = program.build(root)?;
+    let version: Value = serde_json::from_str(&process::output(Command::new(&binary).args(["version", "--client", "-o", "json"]))?)?;
+    check_origin(root, version["client"]["commit"].as_str()).with_context(|| format!("{} is not of this commit", binary.display()))?;
+    Ok(binary)
 }
 
 fn check_commit(root: &Path, version: &str) -> Result<()> {
@@ -90,6 +139,11 @@ fn cargo_deny() -> Result<PathBuf> {
     Ok(Some(process::cache_directory()?.join("tools/bin/cargo-deny")).filter(|path| path.is_file()).unwrap_or_else(|| "cargo-deny".into()))
 }
 
+fn check_all_dependencies(root: &Path, skips_advisories: bool) -> Result<()> {
+    let manifests = [root.join("Cargo.toml"), engines::javascript_manifest(root)?];
+    manifests.iter().try_for_each(|manifest| check_dependencies(root, manifest, &cargo_deny()?, skips_advisories))
+}
+
 fn check_dependencies(root: &Path, manifest: &Path, cargo_deny: &Path, skips_advisories: bool) -> Result<()> {
     let check = |what: &[&str]| {
         let mut command = Command::new(cargo_deny);
@@ -101,7 +155,8 @@ fn check_dependencies(root: &Path, manifest: &Path, cargo_deny: &Path, skips_adv
         eprintln!("release: the dependencies are NOT checked for known vulnerabilities");
         return Ok(());
     }
-    check(&["advisories"]).context("the advisories are not checked, or one applies; `--skip-advisories` releases all the same")
+    check(&["advisories"])
+        .context("an advisory applies, or the database is unreachable; `cargo xtask release --skip-advisories` omits this check")
 }
 
 /// The formats are committed after the program is built, so its commit may be an earlier one with the same sources.
@@ -110,15 +165,6 @@ fn check_origin(root: &Path, commit: Option<&str>) -> Result<()> {
     let changed = git(root, &[&["diff", "--name-only", commit, "HEAD", "--"], &PROGRAM_SOURCES[..]].concat())?;
     ensure!(changed.is_empty(), "these have changed since {commit}:\n{changed}");
     Ok(())
-}
-
-/// For `sha256sum --check`, beside the archives.
-fn write_checksums(archives: &[PathBuf]) -> Result<PathBuf> {
-    let directory = archives.first().and_then(|archive| archive.parent()).context("an archive is a file")?;
-    let names = archives.iter().filter_map(|archive| archive.file_name());
-    let checksums = directory.join("SHA256SUMS");
-    fs::write(&checksums, process::output(Command::new("sha256sum").args(names).current_dir(directory))?)?;
-    Ok(checksums)
 }
 
 fn git(root: &Path, arguments: &[&str]) -> Result<String> {
@@ -172,19 +218,10 @@ mod tests {
         fs::write(&offline, "#!/bin/sh\n[ \"$6\" != advisories ]\n").unwrap();
         fs::set_permissions(&offline, fs::Permissions::from_mode(0o755)).unwrap();
         let check = |line: &str| {
-            let options = Options::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())?;
-            check_dependencies(directory.path(), Path::new("Cargo.toml"), &offline, options.skips_advisories)
+            let Some(Task::All { skips_advisories, .. }) = Task::parse(&line.split(' ').collect::<Vec<_>>()) else { panic!("{line}") };
+            check_dependencies(directory.path(), Path::new("Cargo.toml"), &offline, skips_advisories)
         };
         assert!(check("--no-profile").unwrap_err().to_string().contains("--skip-advisories"));
         check("--binary shoal --skip-advisories").unwrap();
-    }
-
-    #[test]
-    fn checksum_names_the_archive_without_its_directory() {
-        let directory = tempfile::tempdir().unwrap();
-        let archive = directory.path().join("shoal.tar.gz");
-        fs::write(&archive, "").unwrap();
-        let text = fs::read_to_string(write_checksums(&[archive]).unwrap()).unwrap();
-        assert_eq!(text, "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  shoal.tar.gz\n");
     }
 }
