@@ -115,6 +115,7 @@ func ShoalAwaitListener() (ShoalListener, error) {
 		case 0:
 		case 1:
 			shoalIsStarted = true
+			syscall.ShoalEndStartup()
 			if !shoalAreExplained {
 				shoalExplainOthers(candidates[0])
 			}

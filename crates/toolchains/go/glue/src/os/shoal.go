@@ -16,6 +16,13 @@ func init() {
 // There is no such file, but programs look for their data in its directory.
 func executable() (string, error) { return "/app/app", nil }
 
+func Exit(code int) {
+	if code != 0 {
+		syscall.ShoalPrintHint()
+	}
+	native_Exit(code)
+}
+
 func Pipe() (r *File, w *File, err error) {
 	syscall.ShoalRefuse("call os.Pipe", "use io.Pipe; a program that starts processes belongs behind an `upstream`")
 	return native_Pipe()

@@ -6,6 +6,9 @@ var (
 	shoalDue    int64
 )
 
+// ShoalHint is a line that follows the message of a fatal panic.
+var ShoalHint string
+
 // ShoalAwaitIdle returns when no other goroutine can run, with the time of the next timer or 0.
 func ShoalAwaitIdle() int64 {
 	shoalCaller.set(getg())

@@ -57,8 +57,11 @@ func Read(fd int, buffer []byte) (int, error) {
 var ShoalWriteOutput func(write func(int, []byte) (int, error), fd int, bytes []byte) (int, error)
 
 func Write(fd int, bytes []byte) (int, error) {
-	if ShoalWriteOutput != nil && (fd == Stdout || fd == Stderr) {
-		return ShoalWriteOutput(native_Write, fd, bytes)
+	if fd == Stdout || fd == Stderr {
+		shoalLastOutput = fd
+		if ShoalWriteOutput != nil {
+			return ShoalWriteOutput(native_Write, fd, bytes)
+		}
 	}
 	file := shoalFiles[int32(fd)]
 	if file == nil {

@@ -63,7 +63,7 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 		if open&OFLAG_CREATE != 0 || allowed&RIGHT_FD_WRITE != 0 {
 			return shoalRefuseWrite(fd, path, length, errno)
 		}
-		return errno
+		return shoalNoteMissing(fd, path, length, errno)
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
@@ -71,6 +71,8 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 		return shoalRefuseWrite(fd, path, length, EROFS)
 	case fd == shoalNowhere && allowed&RIGHT_FD_WRITE != 0:
 		return shoalRefuseWrite(fd, path, length, errno)
+	case fd == shoalNowhere:
+		return shoalNoteMissing(fd, path, length, errno)
 	case errno != 0:
 		return errno
 	case node == nil && open&OFLAG_CREATE == 0:
@@ -96,7 +98,10 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 
 func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, stat unsafe.Pointer) Errno {
 	if shoalIsHosts(fd) {
-		return native_path_filestat_get(fd, lookup, path, length, stat)
+		return shoalNoteMissing(fd, path, length, native_path_filestat_get(fd, lookup, path, length, stat))
+	}
+	if fd == shoalNowhere {
+		return shoalNoteMissing(fd, path, length, ENOENT)
 	}
 	_, _, node, errno := shoalFind(fd, path, length)
 	if node == nil {

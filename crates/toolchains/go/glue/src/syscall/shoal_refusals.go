@@ -24,13 +24,7 @@ func (shoalRefusal) Unwrap() error { return ENOSYS }
 
 // ShoalRefuse logs, once per sandbox, that an action is not possible. It returns the same text as an error.
 func ShoalRefuse(action, remedy string) error {
-	text := []byte(action[:min(len(action), shoalActionBytesMax)])
-	for index, letter := range text {
-		if letter < ' ' {
-			text[index] = '?'
-		}
-	}
-	refusal := shoalRefusal{string(text), remedy}
+	refusal := shoalRefusal{shoalPrintable(action), remedy}
 	logged := shoalRefusals[remedy]
 	isNew := len(logged) < shoalRefusalsPerRemedyMax
 	for _, earlier := range logged {
@@ -46,6 +40,17 @@ func ShoalRefuse(action, remedy string) error {
 	return refusal
 }
 
+// shoalPrintable returns a copy that fits on one line of the log.
+func shoalPrintable(name string) string {
+	text := []byte(name[:min(len(name), shoalActionBytesMax)])
+	for index, letter := range text {
+		if letter < ' ' {
+			text[index] = '?'
+		}
+	}
+	return string(text)
+}
+
 // ShoalUnsupported refuses a function. The build calls it in place of code that does not compile for wasip1.
 func ShoalUnsupported(function string) error { return ShoalRefuse("call "+function, shoalSystemRemedy) }
 
@@ -57,6 +62,8 @@ func shoalRefuseWrite(fd int32, path *byte, length size, errno Errno) Errno {
 	if errno == 0 || errno == EEXIST {
 		return errno
 	}
+	// A program looks for a path before it creates the path, and `files` would not help.
+	shoalForgetMissing()
 	ShoalRefuse("write to "+shoalNameOf(fd, path, length), shoalDiskRemedy)
 	return errno
 }

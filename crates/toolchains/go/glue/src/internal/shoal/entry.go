@@ -82,6 +82,6 @@ func start(first *task) {
 
 // Fail ends the sandbox with a line in its log.
 func Fail(reason string) {
-	print(reason + "\n")
+	print(reason + "\n" + runtime.ShoalHint)
 	runtime.ShoalExit(1)
 }
