@@ -69,6 +69,7 @@ def before_the_snapshots() -> None:
         shoal(f"queue publish {name}/orders early")
     apply("cluster.yaml")
     apply("options.yaml")
+    apply("services.yaml")
     shoal("job run report", code=8)
     apply("settings.yaml", edition="first")
     shoal("trigger settings")
