@@ -38,7 +38,7 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
     if !go.is_tested() {
         progress(&format!("warning: {} is newer than the versions that Shoal was tested with", go.version));
     }
-    let uses_os = packages::check(&go, &target, entry, progress)?;
+    let packages::Imports { uses_os, needs_adapter } = packages::check(&go, &target, entry, progress)?;
     let mut overlay = Overlay::prepare(&go, progress)?;
 
     let scratch = tempfile::tempdir().context("making a temporary directory")?;
@@ -56,7 +56,7 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
         output_of(build)
     };
     let mut built = build().await?;
-    if !built.status.success() {
+    if needs_adapter || !built.status.success() {
         match adapter::adapt(&go, &overlay, &list, &target, progress).await {
             Ok(()) => built = build().await?,
             Err(error) => progress(&format!("warning: packages cannot be adapted to WASI: {error:#}")),

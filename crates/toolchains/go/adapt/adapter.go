@@ -82,7 +82,7 @@ func (a *adapter) load(path string) (*types.Package, error) {
 	if err != nil {
 		return nil, err
 	}
-	mayChange := func(path string) bool { return a.required[path] != nil }
+	mayChange := func(path string) bool { return a.required[path] != nil || path == mysqlDriver }
 	switch {
 	case isShim(path):
 		a.loaded[path], err = a.shim(listed)

@@ -24,6 +24,10 @@ type platform struct {
 // In the order of preference. Files for js expect no system calls, and amd64 has the word size and byte order of wasm.
 var platforms = []platform{{"js", "js", "wasm"}, {"Linux", "linux", "wasm"}, {"Linux on amd64", "linux", "amd64"}}
 
+// This package compiles for wasip1, but only its files for Linux notice that the server has closed an idle connection.
+// packages.rs runs the adapter for it.
+const mysqlDriver = "github.com/go-sql-driver/mysql"
+
 // A variant is a package with the files of one platform.
 type variant struct {
 	*checked
@@ -49,6 +53,9 @@ func (a *adapter) chooseVariant(listed *listing) (original *checked, best varian
 	if listed.isOwn() && hasOwnMistake(original, selections) {
 		return original, variant{checked: original, fatal: 1}, nil
 	}
+	if listed.ImportPath == mysqlDriver && best.fatal+best.problems == 0 {
+		return original, a.preferLinux(listed, best, selections), nil
+	}
 	for index, names := range slices.Concat([][]string{listed.GoFiles}, selections) {
 		if best.fatal+best.problems == 0 {
 			break
@@ -69,6 +76,16 @@ func (a *adapter) chooseVariant(listed *listing) (original *checked, best varian
 		return nil, best, fmt.Errorf("%s has no files for wasip1, js or Linux", listed.ImportPath)
 	}
 	return original, best, nil
+}
+
+// preferLinux replaces a variant that compiles, if the files for Linux compile too.
+func (a *adapter) preferLinux(listed *listing, working variant, selections [][]string) variant {
+	index := slices.IndexFunc(platforms, func(candidate platform) bool { return candidate.system == "linux" })
+	result, err := a.checkSelection(listed, selections[index])
+	if err != nil || len(result.errors) > 0 {
+		return working
+	}
+	return variant{checked: result, platform: platforms[index].name}
 }
 
 // selectFiles returns the names of the files for each of the platforms.

@@ -19,6 +19,15 @@ const UNSUPPORTED: [(&str, &str); 4] = [
     ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
 ];
 
+/// It compiles for WASI, but needs its files for Linux. go/adapt/variants.go gives the reason.
+const MYSQL_DRIVER: &str = "github.com/go-sql-driver/mysql";
+
+/// What the build must know about the packages of a program.
+pub struct Imports {
+    pub uses_os: bool,
+    pub needs_adapter: bool,
+}
+
 /// What `go list` says.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -30,8 +39,7 @@ struct Package {
     cgo_files: Vec<String>,
 }
 
-/// Returns whether the program uses package os.
-pub fn check(go: &Installation, target: &Path, entry: &Path, progress: Progress<'_>) -> Result<bool, Error> {
+pub fn check(go: &Installation, target: &Path, entry: &Path, progress: Progress<'_>) -> Result<Imports, Error> {
     let with_cgo = list(go, target, "1")?;
     if let Some(Package { name, .. }) = with_cgo.last().filter(|last| !["main", ""].contains(&last.name.as_str())) {
         let message = format!("{} is the package `{name}`, not a program", entry.display());
@@ -48,7 +56,8 @@ pub fn check(go: &Installation, target: &Path, entry: &Path, progress: Progress<
             return Err(Error::new(message, "replace it with a pure Go package"));
         }
     }
-    Ok(with_cgo.iter().any(|package| package.import_path == "os"))
+    let uses = |path: &str| with_cgo.iter().any(|package| package.import_path == path);
+    Ok(Imports { uses_os: uses("os"), needs_adapter: uses(MYSQL_DRIVER) })
 }
 
 /// The package comes after its dependencies. The build reports their errors.

@@ -149,9 +149,22 @@ func socket(context.Context) (any, error) {
 	_, late := connection.Read(make([]byte, 1))
 	connection.SetReadDeadline(time.Time{})
 	options := errors.Join(connection.(*net.TCPConn).SetKeepAlive(true), connection.(*net.TCPConn).SetNoDelay(true))
+	idle := checkIdle(connection)
 	io.WriteString(connection, "GET /large HTTP/1.0\r\n\r\n")
 	count, err := io.Copy(io.Discard, connection)
+	ended := checkIdle(connection)
 	connection.Close()
 	_, closed := connection.Read(make([]byte, 1))
-	return fmt.Sprint(errors.Is(late, os.ErrDeadlineExceeded), options, count, errors.Is(closed, net.ErrClosed), connection.RemoteAddr()), err
+	return fmt.Sprint(errors.Is(late, os.ErrDeadlineExceeded), options, idle, count, ended, errors.Is(closed, net.ErrClosed), connection.RemoteAddr()), err
+}
+
+// checkIdle reads without waiting, as a pool does before it reuses a connection.
+func checkIdle(connection net.Conn) (state string) {
+	raw, _ := connection.(syscall.Conn).SyscallConn()
+	raw.Read(func(fd uintptr) bool {
+		count, err := syscall.Read(int(fd), make([]byte, 1))
+		state = fmt.Sprintf("[%d %v]", count, err)
+		return true
+	})
+	return state
 }

@@ -18,6 +18,15 @@ func runTask(name string) {
 		time.Sleep(time.Millisecond)
 		fmt.Println("last words", os.Args[2:])
 		os.Exit(7)
+	case "unconfigured":
+		os.Stat("settings.json")
+		os.Open("/etc/settings.json")
+		_, err := os.ReadFile(".env")
+		if len(os.Args) > 2 {
+			panic(err)
+		}
+		fmt.Println("cannot load the settings")
+		os.Exit(1)
 	case "deadlock":
 		<-make(chan int)
 	case "panic":

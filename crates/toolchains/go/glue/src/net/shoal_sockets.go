@@ -92,6 +92,24 @@ func (ffd *fakeNetFD) Read(buffer []byte) (int, error) {
 	return ffd.shoalCopy("read", ffd.remote.Read, buffer, ffd.readDeadline.Load())
 }
 
+// Read lets the callback use syscall.Read. Connection pools check an idle connection that way, and discard it on any
+// error but EAGAIN.
+func (c *rawConn) Read(callback func(uintptr) bool) error {
+	if !c.ok() || c.fd.fakeNetFD == nil || c.fd.remote == nil {
+		return c.native_Read(callback)
+	}
+	return c.native_Read(func(uintptr) bool { return syscall.ShoalLendDescriptor(c.fd.shoalReadNow, callback) })
+}
+
+func (ffd *fakeNetFD) shoalReadNow(buffer []byte) (int, error) {
+	ffd.reading.Lock()
+	defer ffd.reading.Unlock()
+	if ffd.isClosed {
+		return -1, syscall.EBADF
+	}
+	return ffd.remote.ReadNow(buffer)
+}
+
 func (ffd *fakeNetFD) Write(bytes []byte) (int, error) {
 	if ffd.direct != nil {
 		return ffd.shoalExplain(ffd.direct.Write(bytes))

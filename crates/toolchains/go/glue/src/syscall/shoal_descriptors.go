@@ -43,7 +43,28 @@ func (f *shoalFile) writeAt(bytes []byte, offset int64) (int, error) {
 	return len(bytes), nil
 }
 
+// How to read from the descriptors that ShoalLendDescriptor has lent.
+var shoalLent map[int]func([]byte) (int, error)
+
+// ShoalLendDescriptor calls `use` with a descriptor that supports only Read.
+func ShoalLendDescriptor(read func([]byte) (int, error), use func(uintptr) bool) bool {
+	if shoalLent == nil {
+		shoalLent = map[int]func([]byte) (int, error){}
+	}
+	// Far above the descriptors of the host, and below the descriptors of /tmp.
+	fd := shoalTemporary - 1
+	for shoalLent[fd] != nil {
+		fd--
+	}
+	shoalLent[fd] = read
+	defer delete(shoalLent, fd)
+	return use(uintptr(fd))
+}
+
 func Read(fd int, buffer []byte) (int, error) {
+	if read := shoalLent[fd]; read != nil {
+		return read(buffer)
+	}
 	file := shoalFiles[int32(fd)]
 	if file == nil {
 		return native_Read(fd, buffer)

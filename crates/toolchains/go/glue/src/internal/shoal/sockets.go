@@ -120,6 +120,17 @@ func (s *Socket) Read(buffer []byte, stop <-chan struct{}) (int, error) {
 	return 0, s.ending
 }
 
+// ReadNow is like syscall.Read on a socket that does not block.
+func (s *Socket) ReadNow(buffer []byte) (int, error) {
+	stop := make(chan struct{})
+	close(stop)
+	count, err := s.reader.read(buffer, stop)
+	if err == ErrStopped && s.reader.handle != 0 {
+		return -1, syscall.EAGAIN
+	}
+	return count, nil
+}
+
 func (s *Socket) Write(bytes []byte, stop <-chan struct{}) (int, error) {
 	return s.writer.write(bytes, stop)
 }
