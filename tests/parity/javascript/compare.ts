@@ -40,6 +40,7 @@ const CASES: Parameters<typeof same>[] = [
   ["/files/missing", 404],
   ["/files/hello.txt", 200],
   ["/files/hello.txt", 206, () => ({ headers: { range: "bytes=2-5" } })],
+  ["/echo", 200, () => ({ headers: json })],
   ["/echo", 200, () => ({ method: "DELETE", headers: json })],
   ["/echo", 200, () => ({ method: "PUT", body: new URLSearchParams({ a: "ü +" }) })],
   ["/echo", 200, () => ({ method: "POST", headers: json, body: new Blob(['{"a":"😀"}']).stream(), duplex: "half" })],
@@ -69,6 +70,8 @@ test("a GET can have a chunked body", async () => {
   for (const server of [native, shoal]) {
     const request = http.request(`${server}/body`, { headers: { "transfer-encoding": "chunked" } }).end("abc");
     assert.equal(await text((await once(request, "response"))[0]), "abc");
+    const parsed = http.request(`${server}/echo`, { headers: { ...json, "transfer-encoding": "chunked" } }).end("[1]");
+    assert.equal(await text((await once(parsed, "response"))[0]), '["GET",[1]]');
   }
 });
 

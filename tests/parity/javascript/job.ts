@@ -5,6 +5,7 @@ import { once } from "node:events";
 import fs from "node:fs";
 import https from "node:https";
 import { Socket } from "node:net";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
 import { Worker } from "node:worker_threads";
@@ -82,6 +83,14 @@ const TASKS: Record<string, () => unknown> = {
     ];
     console.log(`codes: ${[...new Set(await Promise.all(attempts.map(failure)))]}.`);
   },
+  /** The package loads, and only its connections are refused. */
+  async undici() {
+    const { default: undici } = await import("undici");
+    const url = "http://localhost/";
+    const cause = await undici.fetch(url).catch((error) => error.cause.code);
+    console.log("undici:", await failure(() => undici.request(url)), cause);
+  },
+  omitted: () => fs.existsSync(join("public", "gone.txt")),
   async refusals() {
     const swedish = ["sv", "SE"].join("-").toUpperCase();
     console.log(await failure(() => new Worker("./other.js")), await failure(() => (1).toLocaleString(swedish)));

@@ -19,6 +19,7 @@ import { inSandbox, packageOf } from "./paths.ts";
 import { Script } from "./syntax.ts";
 import { TABLE, Table } from "./table.ts";
 import { requireAvailable, unavailableModules } from "./unavailable.ts";
+import { withoutUndiciParser } from "./undici.ts";
 
 export interface Bundle {
   /** It calls `require` and `__builtin` for built-in modules, and gives the exports of the entry to `__exported`. */
@@ -32,6 +33,8 @@ export interface Bundle {
   ownSources: string[];
   /** The files that the program can read without `files` in its manifest. */
   data: string[];
+  /** The files and directories of the project that its code names, and that are not among `data`. */
+  omitted: string[];
   /** The directories, files and packages that are included only because a computed name may refer to them. */
   additions: string[];
 }
@@ -76,7 +79,7 @@ function withoutSourceMap(path: string, source: string): string {
   return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
 }
 
-const CHANGES = [withPlainRequire, withCompiledHashing, withoutOverflowRecovery, withoutSourceMap];
+const CHANGES = [withPlainRequire, withCompiledHashing, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
 
 /** Gives each file its own `__dirname`, `import.meta` and `require.main`. */
 function locations(entry: string): Plugin {
@@ -201,6 +204,7 @@ export async function bundle(given: string): Promise<Bundle> {
     isStrict: own.some((path) => inputs[path]?.format === "esm"),
     ownSources: own.map((path) => readFileSync(path, "utf8")),
     data: [...discovery.data].sort(),
+    omitted: discovery.omitted(output.script.facts),
     additions: additions(
       own,
       [...discovery.named.values()].map(({ specifier }) => specifier),

@@ -22,6 +22,11 @@ const SUBSTITUTIONS: Record<string, Substitution> = {
     change: (source) =>
       source.replace("rounds = (1 << rounds) >>> 0;", "return __host.addons.bcryptjs(b, salt, rounds, callback, progressCallback);"),
   },
+  "bcrypt-nodejs": {
+    files: /^bCrypt\.js$/,
+    change: (source) =>
+      source.replace("rounds = 1 << log_rounds;", "return __host.addons.bcryptjs(password, salt, log_rounds, undefined, progress);"),
+  },
   argon2: {
     files: /^argon2\.c?js$/,
     change: withAddon("argon2"),

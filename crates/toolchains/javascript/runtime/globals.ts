@@ -17,6 +17,7 @@ import { Headers } from "./web/headers.ts";
 import { Request, Response } from "./web/messages.ts";
 import * as transforms from "./web/transforms.ts";
 import { URL, URLSearchParams } from "./web/url.ts";
+import { userTiming } from "./web/user-timing.ts";
 
 const classes = {
   ...events,
@@ -44,7 +45,7 @@ define(globalThis, {
   console: {},
   Atomics: refusing("Atomics", "add compareExchange load notify store wait", `a sandbox has one thread; ${UPSTREAM}`),
   fetch,
-  performance,
+  performance: define(performance, userTiming),
   process,
   structuredClone,
 });

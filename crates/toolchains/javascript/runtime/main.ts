@@ -5,10 +5,11 @@ import { host } from "./core/host.ts";
 import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { printForRequest } from "./core/output.ts";
 import { beginPreparation } from "./core/preload.ts";
-import { define, tag, warnOnce } from "./core/support.ts";
+import { define, tag, unsupported, warnOnce } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
 import { KeyObject } from "./node/crypto/keys.ts";
 import { CryptoKey } from "./node/crypto/web-keys.ts";
+import { loadEnvFile } from "./node/env-file.ts";
 import { listening, Server, serveNode } from "./node/http/server.ts";
 import { builtinModule, loader } from "./node/modules.ts";
 import { addons } from "./node/passwords/index.ts";
@@ -41,8 +42,8 @@ let entry: Record<string, unknown> | undefined;
 tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
-Object.assign(process, standardStreams, { getBuiltinModule: builtinModule });
-Object.assign(host, { addons, warn: warnOnce, addModules: loader.add.bind(loader), loader: loader.of.bind(loader) });
+Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
+Object.assign(host, { addons, warn: warnOnce, unsupported, addModules: loader.add.bind(loader), loader: loader.of.bind(loader) });
 
 function crash(error: unknown): never {
   host.print(2, `${util.format(error)}\n`);

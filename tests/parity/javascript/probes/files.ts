@@ -1,11 +1,14 @@
 // Files below /tmp, and watchers.
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import fs from "node:fs";
 import promises from "node:fs/promises";
 import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
+import { parseEnv } from "node:util";
 import { watch } from "chokidar";
 import { failure } from "./failure.ts";
 
@@ -84,3 +87,13 @@ export const watchers = inDirectory(async (at) => {
   await library.close();
   return [change, added.replace(at, ""), await failure(() => fs.watch("missing"))];
 });
+
+export async function environmentFile() {
+  const content = '# comment\nSECRET=other\nexport FROM_FILE=two words # comment\nLINES="a\\nb#"\nEMPTY=\nPAIR=a=b\r\n';
+  const file = join(tmpdir(), `${randomUUID()}.env`);
+  fs.writeFileSync(file, content);
+  process.loadEnvFile(file);
+  fs.unlinkSync(file);
+  const values = ["SECRET", "FROM_FILE", "LINES", "EMPTY", "PAIR"].map((name) => process.env[name]);
+  return [values, parseEnv("A='1'"), await failure(() => process.loadEnvFile(file)), Object(fs).W_OK];
+}

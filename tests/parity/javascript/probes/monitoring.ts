@@ -2,6 +2,7 @@
 import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { collectDefaultMetrics, Registry } from "prom-client";
+import { failure } from "./failure.ts";
 
 export async function defaultMetrics() {
   const register = new Registry();
@@ -20,4 +21,17 @@ export async function eventLoopDelay() {
   while (performance.now() < start + 30);
   while (histogram.count === count) await sleep(1);
   return [histogram.disable(), histogram.max > 29e6, histogram.min <= histogram.percentile(50)];
+}
+
+export async function marksAndMeasures() {
+  performance.mark("second", { startTime: 7, detail: [1] });
+  performance.mark("first", { startTime: 2 });
+  performance.measure("between", "first", "second");
+  performance.measure("before", { end: "second", duration: 1 });
+  const entries = [...performance.getEntriesByType("mark"), ...performance.getEntriesByType("measure")];
+  performance.clearMarks("first");
+  const unknown = await failure(() => performance.measure("late", "first"));
+  performance.clearMarks();
+  performance.clearMeasures();
+  return [entries, unknown, performance.getEntriesByName("between")];
 }

@@ -3,6 +3,8 @@ import * as rustArgon2 from "@node-rs/argon2";
 import * as rustBcrypt from "@node-rs/bcrypt";
 import * as argon2 from "argon2";
 import bcrypt from "bcrypt";
+// @ts-expect-error It has no types.
+import bcryptNodejs from "bcrypt-nodejs";
 import bcryptjs from "bcryptjs";
 import { failure } from "./failure.ts";
 
@@ -29,6 +31,10 @@ export async function bcryptHashes() {
     ]),
     [await failure(() => bcrypt.hash("a", "no salt")), await failure(() => rustBcrypt.hash("a", { salt: "no salt" }))],
   ];
+}
+
+export function bcryptNodejsHashes() {
+  return PASSWORDS.map((password) => bcryptNodejs.hashSync(password, `$2a${SALT}`));
 }
 
 export async function argon2Hashes() {

@@ -46,6 +46,7 @@ interface Hooks {
   /** What the build puts in place of the native code of packages. */
   addons: Record<string, object>;
   warn(message: string): void;
+  unsupported(what: string, remedy: string): Error;
 }
 
 interface Interpreter {

@@ -27,7 +27,7 @@ function cpuUsage(): NodeJS.CpuUsage {
   return { user: Number.NaN, system: Number.NaN };
 }
 
-export const process = Object.assign(new EventEmitter(), refusing("process", "binding chdir dlopen kill loadEnvFile"), {
+export const process = Object.assign(new EventEmitter(), refusing("process", "binding chdir dlopen kill"), {
   [Symbol.toStringTag]: "process",
   env: new Proxy(variables, { set: (all, name, value) => Reflect.set(all, name, `${value}`) }),
   argv: ["node"],

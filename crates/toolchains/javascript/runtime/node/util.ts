@@ -8,6 +8,7 @@ import { printBytes } from "../core/output.ts";
 import { type AnyFunction, refusing } from "../core/support.ts";
 import { KeyObject } from "./crypto/keys.ts";
 import { CryptoKey } from "./crypto/web-keys.ts";
+import { parseEnv } from "./env-file.ts";
 import { PROMISIFIED } from "./timers.ts";
 
 function isDeepStrictEqual(left: unknown, right: unknown): boolean {
@@ -21,12 +22,13 @@ function isDeepStrictEqual(left: unknown, right: unknown): boolean {
 
 export const util = {
   ...base,
-  ...refusing("util", "parseArgs parseEnv getSystemErrorName"),
+  ...refusing("util", "parseArgs getSystemErrorName"),
   format,
   formatWithOptions,
   inspect,
   stripVTControlCharacters,
   isDeepStrictEqual,
+  parseEnv,
   TextDecoder,
   TextEncoder,
   toUSVString: (text: unknown) => `${text}`.toWellFormed(),

@@ -112,6 +112,8 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("refusals", true, "ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
         ("options", true, "codes: ERR_NOT_SUPPORTED."),
         ("refusals", true, "warning: worker_threads.Worker is not available in Shoal: a sandbox has one thread"),
+        ("undici", true, "undici: ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
+        ("omitted", true, "add {from: ./public, to: /app/public} to `files`"),
         ("hash", false, "CPU time"),
         ("bcrypt", false, "CPU time"),
         ("language", true, "as in Node.js"),

@@ -26,7 +26,10 @@ function existsSync(name: unknown): boolean {
   }
 }
 
+const { F_OK, R_OK, W_OK, X_OK } = constants;
+
 export const fs: Record<string, unknown> = {
+  ...{ F_OK, R_OK, W_OK, X_OK },
   ...streams,
   ...watching,
   constants,

@@ -17,6 +17,7 @@ export const generated = new Map<string, () => string | string[]>();
 
 let temporary: MemoryDirectory | undefined;
 let packed: Packed | undefined;
+let omitted: Set<string> | undefined;
 let hasRefusedWrite = false;
 
 export const isTemporary = (file: string): boolean => file === TEMPORARY || file.startsWith(`${TEMPORARY}/`);
@@ -70,8 +71,19 @@ export function find(file: string): Inode {
     return readOnly(...host.stat(file), (start, length) => host.readFile(file, start, length));
   } catch (error) {
     const found = inComponent(file);
-    if (!found) throw error;
-    return found;
+    if (found) return found;
+    warnIfOmitted(file);
+    throw error;
+  }
+}
+
+/** Programs often take a missing file for normal, as `express.static` does, and would give other answers than in Node.js without a trace. */
+function warnIfOmitted(file: string): void {
+  omitted ??= new Set(JSON.parse(host.decode(host.assets.get("omitted paths") as Bytes, "utf8")));
+  for (let place = file; place.length > PROJECT.length; place = place.slice(0, place.lastIndexOf("/"))) {
+    if (!omitted.delete(place) || exists(place)) continue;
+    const entry = `{from: .${place.slice(PROJECT.length)}, to: ${place}}`;
+    warnOnce(`the program looks for ${place}, which the project has but the component does not: add ${entry} to \`files\``);
   }
 }
 

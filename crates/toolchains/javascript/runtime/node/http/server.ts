@@ -200,7 +200,7 @@ function noteListener(this: Server, name: string): void {
   if (name === "connect") warnOnce("the event `connect` is not available in Shoal: the gateway refuses CONNECT requests");
 }
 
-/** The body of a GET without a length. It is nearly always empty, and only a read can tell, so it is opened when the program reads. */
+/** The body of a GET without a length or a type. It is nearly always empty, and only a read can tell, so it is opened when the program reads. */
 class UnannouncedBody implements Source {
   #exchange: Exchange;
   #source: Source | undefined;
@@ -222,7 +222,8 @@ class UnannouncedBody implements Source {
 export function serveNode(server: Server, exchange: Exchange): void {
   const { method, headers } = exchange.head;
   const length = headers.find((pair) => pair[0] === "content-length")?.[1];
-  if (length !== undefined || method === "GET" || method === "HEAD") {
+  // Parsers read only a body that has a type, so other GET requests need not wait for a read.
+  if (length !== undefined || ((method === "GET" || method === "HEAD") && !headers.some((pair) => pair[0] === "content-type"))) {
     emitRequest(server, exchange, length === undefined ? new UnannouncedBody(exchange) : Number(length) > 0 ? exchange.body() : undefined);
     return;
   }

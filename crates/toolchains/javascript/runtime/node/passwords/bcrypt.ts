@@ -1,4 +1,4 @@
-/** The native parts of `bcrypt`, `bcryptjs` and `@node-rs/bcrypt`. */
+/** The native parts of `bcrypt`, `bcryptjs`, `bcrypt-nodejs` and `@node-rs/bcrypt`. */
 import { host } from "../../core/host.ts";
 import { secureBytes } from "../../core/preload.ts";
 import { type AnyFunction, concat } from "../../core/support.ts";
@@ -59,7 +59,7 @@ export const bcrypt: Record<string, unknown> = {
 };
 for (const [name, work] of Object.entries(OPEN_BSD)) Object.assign(bcrypt, { [name]: callingBack(work), [`${name}_sync`]: work });
 
-/** The inner function of the package, which has checked the arguments. */
+/** The inner function of `bcryptjs` and `bcrypt-nodejs`, which have checked the arguments. */
 export function bcryptjs(key: number[], salt: number[], cost: number, done?: AnyFunction, progress?: AnyFunction): number[] | undefined {
   const work = (): number[] => {
     progress?.(0);
