@@ -5,6 +5,7 @@ import contextlib
 import gc
 import hashlib
 import importlib
+import locale
 import multiprocessing
 import platform
 import random
@@ -43,6 +44,8 @@ def caught() -> None:
         multiprocessing.RLock()
     for _ in range(2):
         importlib.import_module("stubs").check()
+        for name in ("", "de_DE.UTF-8", "C"):
+            locale.setlocale(locale.LC_ALL, name)
         with contextlib.suppress(RuntimeError):
             threading.Timer(0, print).start()
         with contextlib.suppress(OSError):
@@ -54,6 +57,8 @@ def caught() -> None:
             open("result.txt", "w")
         with contextlib.suppress(OSError):
             socket.socket(type=socket.SOCK_DGRAM)
+        with contextlib.suppress(OSError):
+            socket.socket(socket.AF_UNIX)
 
 
 def tls() -> None:

@@ -6,10 +6,12 @@ import fcntl
 import importlib
 import importlib.util
 import mmap
+import os
 import pwd
 from collections.abc import Callable
 from contextlib import suppress
 from ctypes import POINTER, Structure, c_char, c_int, c_void_p
+from os import kill
 
 from compression import zstd
 
@@ -31,6 +33,7 @@ CALLS: list[Callable[[], object]] = [
     lambda: pwd.getpwuid(0),
     lambda: bz2.compress(b""),
     lambda: zstd.compress(b""),
+    lambda: kill(os.getpid(), 0),
 ]
 
 
@@ -79,8 +82,24 @@ def through_a_caller() -> object:
         return None
 
 
+def function() -> object:
+    try:
+        from os import fork
+    except ImportError:
+        return None
+    return fork
+
+
+def why_missing() -> str:
+    try:
+        return repr(os.fork)
+    except AttributeError as error:
+        return str(error)
+
+
 def check() -> None:
-    assert [fallback() for fallback in (named, bare, broad, suppressed, through_a_caller)] == [None] * 5
+    assert [fallback() for fallback in (named, bare, broad, suppressed, through_a_caller, function)] == [None] * 6
+    assert not hasattr(os, "kill") and "`upstream`" in why_missing()
     assert unguarded() is mmap and importlib.util.find_spec("grp") is None
     assert ctypes.util.find_library("c") is None and not hasattr(ctypes, "windll") and ctypes.sizeof(c_void_p) == 4
     for call in CALLS:

@@ -18,6 +18,7 @@ import requirements
 import substitutes
 import usage
 from errors import BuildError
+from recipes.python_packages import catalog
 
 TARGET = ["--python-version", "3.14", "--python-platform", "x86_64-manylinux_2_34"]
 
@@ -129,16 +130,31 @@ def install(lines: list[str], directory: Path) -> None:
     packages = [package for package in packages if package not in local]
     # The installer would take the wheel of an earlier build, since it notices only a change of pyproject.toml.
     if local and attempt(local, "--refresh", *TARGET).returncode and (built := attempt(local, "--refresh")).returncode:
-        raise BuildError(f"{built.stderr.rstrip()}\n{', '.join(local)} cannot be installed")
+        raise BuildError(f"{', '.join(local)} cannot be installed\n{built.stderr.rstrip()}")
     if not packages or not attempt(packages, *TARGET, "--only-binary=:all:").returncode:
         return
     # An older release has no wheel for Python 3.14. Any other has the same sources, and the last resort is to build one.
-    for package in packages:
+    # Those that are known to be too old come first, because building the others can take minutes.
+    for package in sorted(packages, key=lambda package: not why_too_old(package)):
         older = [["--python-version", f"3.{minor}", *TARGET[2:], "--only-binary=:all:"] for minor in range(14, 7, -1)]
         if all(attempt([package], *target).returncode for target in older) and (built := attempt([package])).returncode:
-            advice = native.advice(package.partition("==")[0])
-            advice = "its files are not those that the project has locked" if "Hash mismatch" in built.stderr else advice
-            raise BuildError(f"{built.stderr.rstrip()}\n{package.partition(' --hash')[0]} cannot be installed: {advice}")
+            raise BuildError(why_not_installed(package, built.stderr))
+
+
+def why_too_old(line: str) -> str | None:
+    if not (pinned := requirements.PINNED.match(line)):
+        return None
+    name = catalog.SOURCES.get(pinned[1], pinned[1])
+    return catalog.refusal(name, pinned[2]) if name in catalog.PACKAGES else None
+
+
+def why_not_installed(line: str, output: str) -> str:
+    """`output` is the error of the installer."""
+    if reason := why_too_old(line):
+        return reason
+    is_other_file = "Hash mismatch" in output
+    advice = "its files are not those that the project has locked" if is_other_file else native.advice(line.partition("==")[0])
+    return f"{line.partition(' --hash')[0]} cannot be installed: {advice}\n{output.rstrip()}"
 
 
 def compiled_modules(directory: Path) -> dict[str, tuple[str, str]]:

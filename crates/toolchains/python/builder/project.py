@@ -15,7 +15,7 @@ NAMED = re.compile(r"(?P<module>[\w.-]+):(?P<name>[\w.]+(\(\))?)")
 patterns = pathspec.GitIgnoreSpec.from_lines
 
 # Never read by a program, so a build does not mention them.
-OF_TOOLS = patterns(".git* .*_cache .DS_Store .idea .vscode .shoal .*.sw? __pycache__ *.pyc *.egg-info".split())
+OF_TOOLS = patterns(".git* .*_cache .DS_Store .idea .vscode .shoal .shoal-schema.json .*.sw? __pycache__ *.pyc *.egg-info".split())
 
 # Generated for the program, which would quietly answer otherwise without them. They go in although git ignores them.
 GENERATED = patterns("*.mo staticfiles *_pb2.py *_pb2_grpc.py _version.py".split())

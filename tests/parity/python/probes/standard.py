@@ -10,6 +10,13 @@ def dates() -> Any:
     return datetime.strptime("2026-03-31 23:30 +0000", "%Y-%m-%d %H:%M %z").astimezone(ZoneInfo("Europe/Berlin")).isoformat()
 
 
+def date_formats() -> Any:
+    from datetime import datetime
+
+    formats = ["%l:%M %P", "%k|%-l|%0e|%-d|%_m|%5j", "%^a %^B %#p %10b", "100%% on %d %N %", "%c"]
+    return [datetime(2026, 3, 5, hour, 7).strftime(text) for hour in (0, 15) for text in formats]
+
+
 def codecs() -> Any:
     return b"\xe4\x80".decode("cp1252"), b"\xef\xbb\xbfa".decode("utf-8-sig"), "日本".encode("shift_jis"), "bücher.example".encode("idna")
 
@@ -69,6 +76,30 @@ def file_errors() -> Any:
             kind(os.listdir, file.name),
             kind(os.mkdir, "/tmp"),
         ]
+
+
+def permissions() -> Any:
+    import os
+    import pathlib
+    import tempfile
+
+    previous = os.umask(0o027)
+    with tempfile.TemporaryDirectory() as name, open(f"{name}/file", "w+b") as file:
+        os.mkdir(f"{name}/directory")
+        modes = [os.umask(previous), os.stat(file.name).st_mode, os.stat(f"{name}/directory").st_mode]
+        os.fchmod(file.fileno(), 0o604)
+        os.chown(file.name, os.getuid(), -1)
+        os.utime(file.fileno(), (5, 5))
+        status = os.stat(file.name)
+    return modes, status.st_mode, status.st_mtime, status.st_uid == os.geteuid(), pathlib.Path.home().is_absolute()
+
+
+def file_offsets() -> Any:
+    import os
+    import tempfile
+
+    with tempfile.TemporaryFile() as file:
+        return os.pwrite(file.fileno(), b"abc", 2), os.pread(file.fileno(), 9, 1), file.tell()
 
 
 def manifest_files() -> Any:

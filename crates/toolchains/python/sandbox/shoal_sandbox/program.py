@@ -17,7 +17,7 @@ from wit_world.imports import exit as host
 
 from . import fork, preload
 from .files import modules
-from .files.tree import disk
+from .files.tree import PROJECT, disk
 from .patching import after_import, replace
 from .serve import asgi, wsgi
 from .serve.exchange import WAKE_METHOD, Exchange
@@ -50,6 +50,8 @@ def start(archive: memoryview) -> Entry:
         del sys.modules[name]
     replace(logging, _startTime=time.time_ns())
     sys.argv[:1] = [entry["file"]]
+    # Libraries call `Path.home()` when they are imported. Below /tmp, a program would lose its data without an error.
+    os.environ.setdefault("HOME", PROJECT)
     replace(time, tzset=check_time_zone)
     check_time_zone()
     return entry

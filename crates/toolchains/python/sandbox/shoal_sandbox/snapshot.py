@@ -7,7 +7,7 @@ import json
 import os
 import sys
 
-from . import patching
+from . import clock, locales, patching
 from .files import descriptors, modules, paths
 from .files.tree import Directory, add_host_files, disk, host_open
 from .net import channels, sockets
@@ -42,7 +42,7 @@ def prepare() -> None:
     for directory in NATIVE:
         for path in files_below(directory):
             modules.linked[path.removeprefix(f"{directory}/").removesuffix(NATIVE_SUFFIX).replace("/", ".")] = path
-    for part in (descriptors, paths, modules, channels, sockets, patching):
+    for part in (descriptors, paths, modules, channels, sockets, patching, clock, locales):
         part.install()
     for name in ("net.tls", "threads"):
         importlib.import_module(f"{__package__}.{name}").install()
@@ -51,7 +51,8 @@ def prepare() -> None:
     fork = importlib.import_module(f"{__package__}.fork")
     fork.install()
     sys.meta_path.append(modules.NativeFinder)
-    importlib.import_module(f"{__package__}.missing.importing").install()
+    for name in ("importing", "functions"):
+        importlib.import_module(f"{__package__}.missing.{name}").install()
     report(standard_library, pid_address=fork.pid.buffer_info()[0])
     gc.collect()
     # The collector then leaves these pages alone, and all sandboxes share them.

@@ -131,7 +131,9 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     let log = node.run("job run tasks -- caught").expect(0).err;
     let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "file locks", "users", "compression"];
     assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
-    assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len(), "{log}");
+    // `os.kill` is refused for another reason than a new process.
+    assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len() + 1, "{log}");
+    assert_eq!(["'os.kill'", "has no locale"].map(|text| log.matches(text).count()), [1; 2], "{log}");
     let [one, other] = [(); 2].map(|()| node.run("job run tasks -- draw").expect(0).out.split_once("drawn ").expect("a draw").1.to_owned());
     assert!(one.split_whitespace().zip(other.split_whitespace()).take(2).all(|(first, second)| first != second), "{one} {other}");
 }

@@ -1,6 +1,7 @@
 """Open files: the calls of `os` that take a descriptor, and `open` on top of them."""
 
 import builtins
+import contextlib
 import errno
 import io
 import itertools
@@ -8,7 +9,7 @@ import os
 import posix
 import time
 import tokenize
-from collections.abc import Buffer, Callable
+from collections.abc import Buffer, Callable, Iterator
 from typing import Any
 
 from ..patching import replace
@@ -43,6 +44,23 @@ class OpenFile:
         content[self.position : self.position + len(piece)] = piece
         self.position += len(piece)
         return len(piece)
+
+    def pread(self, length: int, offset: int) -> bytes:
+        with self.at(offset):
+            return self.read(length)
+
+    def pwrite(self, data: Buffer, offset: int) -> int:
+        with self.at(offset):
+            return self.write(data)
+
+    @contextlib.contextmanager
+    def at(self, offset: int) -> Iterator[None]:
+        position = self.position
+        self.lseek(offset, os.SEEK_SET)
+        try:
+            yield
+        finally:
+            self.position = position
 
     def lseek(self, offset: int, whence: int) -> int:
         position = offset + (0, self.position, len(self.data))[whence]
@@ -99,7 +117,7 @@ def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: None = 
         if not flags & os.O_CREAT:
             raise
         entries, name = disk.place(path)
-        node = entries[name] = TemporaryFile(mode & 0o755)
+        node = entries[name] = TemporaryFile(mode & 0o777 & ~disk.umask)
     else:
         if flags & os.O_CREAT and flags & os.O_EXCL:
             raise failure(errno.EEXIST, os.fspath(path))
@@ -223,7 +241,8 @@ def open_file(
 
 
 def install() -> None:
-    calls = {name: by_descriptor(name) for name in ("read", "write", "lseek", "ftruncate", "fstat", "fsync", "isatty", "dup")}
+    names = ("read", "write", "pread", "pwrite", "lseek", "ftruncate", "fstat", "fsync", "isatty", "dup")
+    calls = {name: by_descriptor(name) for name in names}
     for module in (os, posix):
         replace(module, open=open_descriptor, close=close, fdatasync=calls["fsync"], **calls)
     replace(builtins, open=open_file)

@@ -1,4 +1,4 @@
-"""The calls of `os` that take a path."""
+"""The calls of `os` that take a path, and those for the owner and the permissions of files."""
 
 import errno
 import os
@@ -11,7 +11,8 @@ from types import GenericAlias
 from typing import Any, NoReturn, Self
 
 from ..patching import replace
-from .tree import Directory, Node, disk, failure, read_only
+from .descriptors import opened
+from .tree import USER, Directory, Node, disk, failure, read_only
 
 
 class DirEntry:
@@ -91,7 +92,7 @@ def mkdir(path: Any, mode: int = 0o777, *, dir_fd: None = None) -> None:
     if access(path, os.F_OK):
         raise failure(errno.EEXIST, os.fspath(path))
     entries, name = disk.place(path)
-    entries[name] = Directory.temporary(mode & 0o755)
+    entries[name] = Directory.temporary(mode & 0o777 & ~disk.umask)
 
 
 def rmdir(path: Any, *, dir_fd: None = None) -> None:
@@ -123,15 +124,29 @@ def rename(src: Any, dst: Any, *, src_dir_fd: None = None, dst_dir_fd: None = No
 
 
 def changeable(path: Any) -> Node:
-    node = disk.find(path)
+    """`path` may be a descriptor."""
+    if isinstance(path, int) and path not in opened:
+        raise failure(errno.EBADF, None)
+    node = opened[path].file if isinstance(path, int) else disk.find(path)
     if not node.is_temporary:
-        raise read_only(path)
+        raise read_only(str(path) if isinstance(path, int) else path)
     return node
 
 
 def chmod(path: Any, mode: int, **_: object) -> None:
     node = changeable(path)
     node.mode = stat.S_IFMT(node.mode) | stat.S_IMODE(mode)
+
+
+def chown(path: Any, uid: int, gid: int, **_: object) -> None:
+    changeable(path)
+    if not {uid, gid} <= {-1, USER}:
+        raise failure(errno.EPERM, path, "Operation not permitted: a sandbox has only one user")
+
+
+def umask(mask: int, /) -> int:
+    previous, disk.umask = disk.umask, mask & 0o777
+    return previous
 
 
 def utime(path: Any, times: tuple[float, float] | None = None, *, ns: tuple[int, int] | None = None, **_: object) -> None:
@@ -158,5 +173,7 @@ def install() -> None:
         replace(module, chdir=chdir, getcwd=lambda: disk.current, getcwdb=lambda: os.fsencode(disk.current))
         replace(module, mkdir=mkdir, rmdir=rmdir, unlink=unlink, remove=unlink, rename=rename, replace=rename)
         replace(module, chmod=chmod, utime=utime, truncate=truncate, readlink=readlink, link=link, symlink=link)
+        replace(module, fchmod=chmod, chown=chown, fchown=chown, lchown=chown, umask=umask)
+        replace(module, **dict.fromkeys(("getuid", "geteuid", "getgid", "getegid"), lambda: USER))
     # Libraries look here before they pass a descriptor for a path.
     replace(os, supports_dir_fd=set(), supports_fd=set(), supports_follow_symlinks={os.stat, os.chmod, os.utime})

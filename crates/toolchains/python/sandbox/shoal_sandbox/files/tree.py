@@ -20,6 +20,9 @@ PROJECT = "/app"
 READ_ONLY = f"Read-only file system: a sandbox writes only below /tmp; keep data in a Store or a database, or {UPSTREAM}"
 LENGTH_BYTES = 4
 
+# The user and the group of a program are `nobody`. Root owns the files that the program cannot change.
+USER = 65534
+
 inodes = itertools.count(1)
 
 
@@ -44,7 +47,8 @@ class Node:
     def status(self) -> os.stat_result:
         seconds, nanos = int(self.modified), int(self.modified * 1e9)
         times = {f"st_{name}time": self.modified for name in "amc"} | {f"st_{name}time_ns": nanos for name in "amc"}
-        fields = (self.mode, self.inode, 1, 1, 0, 0, self.size(), seconds, seconds, seconds)
+        owner = USER if self.is_temporary else 0
+        fields = (self.mode, self.inode, 1, 1, owner, owner, self.size(), seconds, seconds, seconds)
         return os.stat_result(fields, times | {"st_blksize": 4096})
 
 
@@ -134,6 +138,7 @@ class Disk:
         # The time of all files of the component: the start of the sandbox. A constant would keep old files in the caches of browsers.
         self.modified = 0.0
         self.current = "/"
+        self.umask = 0o022
         self.top: dict[str, Node] = {}
         # Why a path of the project is not in the component.
         self.left_out: dict[str, str] = {}

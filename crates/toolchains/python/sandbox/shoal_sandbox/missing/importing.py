@@ -83,7 +83,9 @@ def has_fallback() -> bool:
 
 
 def is_import_machinery(frame: FrameType) -> bool:
-    return frame.f_globals.get("__name__") in (__name__, "importlib") or frame.f_code.co_filename.startswith("<frozen importlib")
+    names = frame.f_globals
+    is_known = names.get("__package__") == __package__ or names.get("__name__") == "importlib"
+    return is_known or frame.f_code.co_filename.startswith("<frozen importlib")
 
 
 def catches_import_error(frame: FrameType, is_importing: bool) -> bool:

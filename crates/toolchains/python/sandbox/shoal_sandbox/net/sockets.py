@@ -15,8 +15,8 @@ HOST_NAME = "localhost"
 SERVICES = {"http": 80, "https": 443, "smtp": 25, "submission": 587, "imaps": 993, "postgresql": 5432}
 CANNOT_LISTEN = f"Permission denied: a sandbox cannot bind or listen; serve from the WSGI or ASGI application, or {UPSTREAM}"
 
-# The values of Linux. The C library lacks the names, and programs use them.
-CONSTANTS = {"SO_LINGER": 13, "SO_REUSEPORT": 15, "SO_BROADCAST": 0x106}
+# The C library lacks these names, and programs use them. `AF_UNIX` has the value of WASI, and the options have the values of Linux.
+CONSTANTS = {"AF_UNIX": 3, "SO_LINGER": 13, "SO_REUSEPORT": 15, "SO_BROADCAST": 0x106}
 
 
 class Socket:
