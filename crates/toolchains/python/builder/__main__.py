@@ -46,7 +46,9 @@ def componentize(entry_text: str, target: Path, preloads: bool) -> None:
         largest = ", ".join(sorted(files, key=lambda name: len(files[name]), reverse=True)[:3])
         print(f"warning: the project adds {len(own.data) >> 20} MiB to each sandbox; most of all {largest}", file=sys.stderr)
     # After the checks, because a first build of a native package takes minutes.
-    linked = engine.linked(native.build(versions))
+    modules = native.build(versions)
+    preloads = preloads and native.can_preload(modules)
+    linked = engine.linked(modules)
     layers = standard.data + packages.data + own.data
     built = component.with_archive((linked / "engine.wasm").read_bytes(), engine.facts(linked)["archivePlace"], layers, preloads)
     # `shoal dev` must not see half of the file.

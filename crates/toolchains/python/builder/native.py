@@ -1,6 +1,7 @@
 """Native packages that Shoal compiles to WebAssembly: which versions to prefer, and how to get their modules."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,9 @@ from recipes.python_packages import catalog  # noqa: E402
 
 # Only the directory of the recipes must stay unchanged.
 sys.dont_write_bytecode = bool(sys.flags.dont_write_bytecode)
+
+# A message of the Rust crate `rand`, whose default generator is seeded once and does not notice a fork.
+SEEDED_ONCE = re.compile(rb"could not initialize (ThreadRng|thread_rng)")
 
 # The version of each package, by its normalized name.
 Versions = dict[str, str]
@@ -148,6 +152,14 @@ def build(versions: Versions) -> list[Path]:
     if missing and not run_recipe(missing):
         raise BuildError(f"the build of the project's native packages failed: {', '.join(missing)}")
     return [results() / f"{name}-{version}" for name, version in sorted(versions.items())]
+
+
+def can_preload(packages: Sequence[Path]) -> bool:
+    """Whether secure random numbers differ between the copies of a preloaded sandbox. Warns if they would not."""
+    names = [package.name for package in packages if any(SEEDED_ONCE.search(path.read_bytes()) for path in package.rglob("*.so"))]
+    if names:
+        print(f"warning: `--preload` is ignored, because all sandboxes would repeat the random numbers of {names[0]}", file=sys.stderr)
+    return not names
 
 
 def run_recipe(arguments: list[str]) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from ..python_base import cpython, openssl
-from ..workshop import TARGET, BuildError, Rust, Workshop, Zig, announce, arguments, main, require, say, write_if_changed
+from ..workshop import TARGET, BuildError, Rust, Workshop, Zig, announce, arguments, edit, main, require, say, write_if_changed
 from . import argon2, backend, catalog, cryptography, distributions, extensions, pyo3
 from .backend import Backends, Libraries
 from .c_libraries import Toolchain
@@ -97,8 +97,6 @@ def build_other(backends: Backends, name: str, version: str, locked: Sequence[st
     archive = distributions.download(backends, name, version, locked)
     with suggesting_another_version(name, version):
         distributions.unpack(archive, source)
-        if any(source.rglob("Cargo.toml")):
-            raise BuildError(f"of the packages in Rust, only these are supported: {', '.join(catalog.shipped())}")
         write_if_changed(result / f"licenses/{name}.txt", distributions.license_text(source))
     tools = Toolchain(backends.shop, backends.rust)
     backends.rust.write_library_license(result / "licenses")
@@ -106,16 +104,25 @@ def build_other(backends: Backends, name: str, version: str, locked: Sequence[st
         with suggesting_another_version(name, version):
             argon2.build(tools, source, result / "modules")
     else:
-        build = extensions.Build(backends, tools, name)
-        say(f"  {name}-{version}-wheel")
-        for question in ("declared", "additional"):
-            with suggesting_another_version(name, version):
-                requirements = build.requirements(source, question)
-            build.install(requirements)
-        with suggesting_another_version(name, version):
-            distributions.extract_modules(build.wheel(source), (), result / "modules")
-        build.copy_libraries(result)
+        run_backend(extensions.Build(backends, tools, name), name, version, source, result)
     shutil.rmtree(source)
+
+
+def run_backend(build: extensions.Build, name: str, version: str, source: Path, result: Path) -> None:
+    say(f"  {name}-{version}-wheel")
+    with suggesting_another_version(name, version):
+        edit(source, build.recipe.edits)
+        declared = build.requirements(source, "declared")
+    build.install(declared)
+    if extensions.uses_rust(declared):
+        build.backends.rust.write_licenses(prepare_crates(build.backends, name, version, source), result / "licenses")
+        build.enable_rust()
+    with suggesting_another_version(name, version):
+        additional = build.requirements(source, "additional")
+    build.install(additional)
+    with suggesting_another_version(name, version):
+        distributions.extract_modules(build.wheel(source), (), result / "modules")
+    build.copy_libraries(result)
 
 
 def prepare_crates(backends: Backends, name: str, version: str, source: Path) -> Path:

@@ -12,7 +12,8 @@ REQUIREMENT = re.compile(r"([a-z0-9][\w.-]*)==(\d[a-z0-9.+]*)", re.ASCII | re.IG
 class Package:
     # Known for the packages of the engine archive. Other packages have the modules that their build yields.
     modules: tuple[str, ...]
-    # This release and all later releases are attempted. CPython 3.14 on a 32-bit target needs PyO3 0.25.1, and pydantic 2.12.
+    # This release and all later releases are attempted, though not all are tested. Earlier releases predate CPython 3.14 or a C library
+    # of the recipe. On a 32-bit target, CPython 3.14 needs PyO3 0.25.1, and pydantic 2.12.
     oldest: str
     # The download of the source distribution and its crates, and the duration of the build.
     megabytes: int
@@ -28,6 +29,8 @@ PACKAGES = {
     "bcrypt": Package(("bcrypt._bcrypt",), oldest="5.0.0", megabytes=5, minutes=1),
     "cryptography": Package(("cryptography.hazmat.bindings._rust",), oldest="46.0.0", megabytes=7, minutes=3, tested=("46.0.7", "50.0.2")),
     "jiter": Package(("jiter.jiter",), oldest="0.11.0", megabytes=15, minutes=2),
+    "lxml": Package((), oldest="6.0.2", megabytes=15, minutes=3, tested=("6.2.1",)),
+    "orjson": Package((), oldest="3.11.0", megabytes=15, minutes=1, tested=("3.13.0",)),
     "pillow": Package((), oldest="11.0.0", megabytes=60, minutes=3, tested=("13.0.0",)),
     "psycopg-c": Package((), oldest="3.2.3", megabytes=4, minutes=3, tested=("3.3.11",)),
     "psycopg2": Package((), oldest="2.9.5", megabytes=4, minutes=1, tested=("2.9.13",)),
@@ -46,12 +49,13 @@ UNSUPPORTED = {
     "cffi": "choose a package that does not call C through cffi",
     "gevent": "use asyncio",
     "greenlet": "use the interface without `async`",
-    "lxml": "use `xml.etree`",
     "mysqlclient": "use PyMySQL",
-    "orjson": "use `json`",
     "uvloop": "asyncio needs none here",
     "uwsgi": "Shoal is the server",
-    **dict.fromkeys(["grpcio", "numpy", "pandas", "psutil", "scipy", "watchfiles"], "run the program behind an `upstream`"),
+    **dict.fromkeys(
+        ["grpcio", "numpy", "pandas", "polars", "polars-runtime-32", "psutil", "scipy", "watchfiles"],
+        "run the program behind an `upstream`",
+    ),
 }
 
 # Users choose a version of pydantic, which requires exactly one version of pydantic-core.

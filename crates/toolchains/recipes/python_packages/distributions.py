@@ -84,11 +84,11 @@ def unpack(archive: Path, directory: Path) -> None:
 
 
 def isolate_workspace(source: Path) -> Path:
-    """Returns the manifest beside the lock file, and keeps cargo from looking for a workspace above it."""
-    locks = sorted(source.rglob("Cargo.lock"), key=lambda path: (len(path.parts), path))
-    if not locks:
-        raise BuildError("the source distribution has no Cargo.lock")
-    manifest = locks[0].with_name("Cargo.toml")
+    """Returns the topmost manifest, preferably beside a lock file, and keeps cargo from looking for a workspace above it."""
+    files = list(source.rglob("Cargo.lock")) or list(source.rglob("Cargo.toml"))
+    if not files:
+        raise BuildError("the source distribution has no Cargo.toml")
+    manifest = min(files, key=lambda path: (len(path.parts), path)).with_name("Cargo.toml")
     text = manifest.read_text("utf-8")
     if not re.search(r"^\[workspace[].]", text, re.MULTILINE):
         manifest.write_text(f"{text}\n[workspace]\n", "utf-8")

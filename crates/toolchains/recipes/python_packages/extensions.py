@@ -1,4 +1,4 @@
-"""Builds a package in C with the build backend and the build requirements that it names, and a C compiler for WebAssembly."""
+"""Builds a package with the build backend and the build requirements that it names, and compilers of C and Rust for WebAssembly."""
 
 import json
 import os
@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..python_base.libraries import C_FLAGS
-from ..workshop import Argument, BuildError, emptied, write_if_changed
-from . import imaging, libpq
-from .backend import HERE, Backends
+from ..workshop import Argument, BuildError, Edits, emptied, write_if_changed
+from . import imaging, libpq, libxml
+from .backend import HERE, Backends, Libraries
 from .c_libraries import Toolchain
 
 # What CPython's own build passes to extensions. Nodes compile the module again, which takes time in proportion to its size.
@@ -27,7 +27,12 @@ COMPILER_ERROR = re.compile(
     r"^\S+:\d+:\d+: (?:fatal )?error: .*|\b(?:rust-lld|wasm-ld): error: .*|^\S+\.pyx:\d+:\d+: .*",
     re.MULTILINE,
 )
+# The first line of a diagnostic of rustc, and the location on its second line.
+RUST_ERROR = re.compile(r"^(error(?:\[E\d+\])?: .*)\n *--> (\S+)", re.MULTILINE)
 OTHER_ERROR = re.compile(r"^\W*(?:error|\w+Error)\b.*", re.MULTILINE | re.IGNORECASE)
+
+# The build requirements that run cargo. Packages in C can also have a Cargo.toml, for their bindings to Rust.
+RUST_BACKEND = re.compile(r"(maturin|setuptools[-_.]rust)(?![\w.-])", re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -38,14 +43,21 @@ class Recipe:
     flags: Sequence[str] = ()
     # The `config_settings` of its backend.
     settings: Mapping[str, str] = field(default_factory=dict)
+    edits: Edits = field(default_factory=dict)
 
 
 RECIPES = {
+    "lxml": Recipe([libxml.build]),
     "pillow": Recipe([imaging.build], ["-O2", *imaging.LONGJMP_FLAGS], {"platform-guessing": "disable"}),
     # It finds the byte order only on the systems that it knows.
     "psycopg-c": Recipe([libpq.build], ["-D__linux__"]),
-    # Releases before 2.9.10 use a name that CPython 3.13 has removed.
-    "psycopg2": Recipe([libpq.build], ["-D_PyInterpreterState_Get=PyInterpreterState_Get"]),
+    "psycopg2": Recipe(
+        [libpq.build],
+        # Releases before 2.9.10 use a name that CPython 3.13 has removed.
+        ["-D_PyInterpreterState_Get=PyInterpreterState_Get"],
+        # It asks the Python of this machine, and would then truncate the offsets in large objects to 32 bits.
+        edits={"setup.py": {"def is_py_64():": "{anchor}\n    return False"}},
+    ),
 }
 
 
@@ -91,6 +103,11 @@ class Build:
             "TMPDIR": str(emptied(self.directory / "temporary")),
         }
 
+    def enable_rust(self) -> None:
+        """Call it after the crates are downloaded. Build scripts and macros run on this machine, so `CC` is not their compiler."""
+        host = {"HOST_CC": "cc", "HOST_CXX": "c++", "HOST_AR": "ar", "HOST_RANLIB": "ranlib", "CARGO_TERM_COLOR": "never"}
+        self.variables = {**self.backends.variables(Libraries(self.tools.zig)), **self.variables, **host}
+
     def install(self, requirements: Sequence[str]) -> None:
         """As in pip, the package decides on the versions. They run on this machine, so they are not cross-compiled."""
         if requirements:
@@ -123,9 +140,15 @@ class Build:
                 shutil.copytree(directory, result / directory.name, dirs_exist_ok=True)
 
 
+def uses_rust(requirements: Sequence[str]) -> bool:
+    return any(RUST_BACKEND.match(requirement.strip()) for requirement in requirements)
+
+
 def first_error(output: str) -> str:
     """The first error of a compiler. Without such an error, the last words of the backend."""
     if found := COMPILER_ERROR.search(output):
         return " ".join(found[0].split())
+    if found := RUST_ERROR.search(output):
+        return f"{found[2]}: {found[1]}"
     lines: list[str] = OTHER_ERROR.findall(output) or output.strip().splitlines() or ["the build backend failed without a message"]
     return lines[-1].strip()

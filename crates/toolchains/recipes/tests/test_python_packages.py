@@ -10,9 +10,9 @@ import unittest
 import zipfile
 from pathlib import Path
 
-from recipes.python_packages import catalog, cffi_stand_in, compiler, cryptography, distributions, extensions, linker, pyo3
+from recipes.python_packages import catalog, cffi_stand_in, compiler, cryptography, distributions, extensions, linker, pyo3, tarballs
 from recipes.python_packages.__main__ import reporting_failure, suggesting_another_version
-from recipes.workshop import BuildError, write_if_changed
+from recipes.workshop import BuildError, digest, write_if_changed
 from recipes.workshop.files import files_in
 from recipes.workshop.report import GO_ONLINE
 
@@ -91,10 +91,15 @@ class Compiling(unittest.TestCase):
         for output, expected in [
             ("a.c:1:2: warning: w\na.c:3:4: fatal error: first\na.c:5:6: error: second\nerror: failed", "a.c:3:4: fatal error: first"),
             ("rust-lld: error: unable to find library -lxml2\nerror: failed", "rust-lld: error: unable to find library -lxml2"),
+            ("warning: w\n --> a.rs:1:1\nerror[E0433]: no unix\n  --> b.rs:2:3\nError: failed", "b.rs:2:3: error[E0433]: no unix"),
             ("Traceback\nRuntimeError: no cmake\n", "RuntimeError: no cmake"),
             ("Install libxml2 first.\n", "Install libxml2 first."),
         ]:
             self.assertEqual(extensions.first_error(output), expected)
+
+    def test_the_build_requirements_tell_whether_a_package_is_in_rust(self) -> None:
+        for requirement, expected in [("maturin>=1,<2", True), ("Setuptools_Rust", True), ("setuptools", False), ("maturin-hook", False)]:
+            self.assertEqual(extensions.uses_rust(["wheel", requirement]), expected, requirement)
 
 
 class WithDirectory(unittest.TestCase):
@@ -133,6 +138,19 @@ class Distributions(WithDirectory):
         for _ in range(2):
             self.assertEqual(distributions.isolate_workspace(self.result), self.result / "rust/Cargo.toml")
         self.assertEqual((self.result / "rust/Cargo.toml").read_text().count("[workspace]"), 1)
+
+    def test_a_package_without_a_lock_file_uses_its_topmost_manifest(self) -> None:
+        self.unpack("a-1/a/b/Cargo.toml", "a-1/rust/Cargo.toml")
+        self.assertEqual(distributions.isolate_workspace(self.result), self.result / "rust/Cargo.toml")
+
+    def test_the_checksum_of_a_library_covers_exactly_the_unpacked_files(self) -> None:
+        self.unpack("a-1/a.c")
+        library = tarballs.Tarball("a", "1", upstream="", debian="", files=r"\w+\.c", digest=digest([self.result]))
+        self.unpack("a-1/a.c", "a-1/test/b.c")
+        library.unpack((self.directory / "a.tar.gz").read_bytes(), self.directory / "repacked")
+        self.unpack("a-1/a.c", "a-1/b.c")
+        for archive, error in [((self.directory / "a.tar.gz").read_bytes(), "pinned checksum"), (b"<html>", "cannot be read")]:
+            self.assertRaisesRegex(BuildError, error, library.unpack, archive, self.directory / "changed")
 
     def test_modules_get_the_suffix_of_the_engine(self) -> None:
         self.extract({"a/_a.abi3.so": SHARED_LIBRARY, "a/__init__.py": b""})

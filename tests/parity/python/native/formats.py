@@ -47,6 +47,12 @@ def picture() -> Any:
     return Image.merge("RGB", [gradient, gradient.rotate(90), Image.radial_gradient("L")])
 
 
+def decode_square(side: int) -> None:
+    """The file is small, and its pixels take four bytes each."""
+    Image.new("1", (side, side)).save(file := io.BytesIO(), "PNG")
+    Image.open(file).convert("RGB")
+
+
 def probe_image_formats() -> Any:
     results = []
     for kind, options in [

@@ -89,6 +89,10 @@ def seek(descriptor: int, offset: int, whence: int) -> int:
     return os.lseek(descriptor, offset, whence)
 
 
+def duplicate(descriptor: int) -> int:
+    return os.dup(descriptor)
+
+
 def close(descriptor: int) -> None:
     if descriptor in sockets:
         sockets.pop(descriptor).close()

@@ -121,6 +121,10 @@ off_t __wrap_lseek(int descriptor, off_t offset, int whence) {
     return number_from("seek", "(iLi)", descriptor, offset, whence);
 }
 
+int __wrap_dup(int descriptor) {
+    return number_from("duplicate", "(i)", descriptor);
+}
+
 int __wrap_close(int descriptor) {
     return number_from("close", "(i)", descriptor);
 }

@@ -103,8 +103,17 @@ impl Compiled<'_> {
         let address = self.node.http.clone();
         let request = tokio::spawn(async move { raw::get(&address, "slow.test", "/?3600").await.unwrap().status });
         eventually("the query to start", || ready((sleeping() == "1").then_some(()))).await;
-        assert_eq!(request.await.unwrap(), 504);
+        self.a_huge_image_ends_at_the_memory_limit().await;
+        assert_eq!(request.await.unwrap(), 504, "the other request must run until its own timeout");
         eventually("the server to end the query", || ready((sleeping() == "0").then_some(()))).await;
+    }
+
+    async fn a_huge_image_ends_at_the_memory_limit(&self) {
+        // Pillow's own limit allows 13000 by 13000 pixels, which take 645 MiB.
+        for (side, status) in [(13_000, 500), (100, 200)] {
+            assert_eq!(raw::get(&self.node.http, "slow.test", &format!("/image?{side}")).await.unwrap().status, status);
+        }
+        self.node.until_says("logs slow", "memory limit reached").await;
     }
 
     fn deploy(&self, name: &str, keeps_connection: &str) {
