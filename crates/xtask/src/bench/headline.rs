@@ -1,4 +1,4 @@
-//! The ten figures that docs/benchmarks.md opens with, from parts of other benchmarks. Must never put unlike things side by side, such as a
+//! The main figures that docs/benchmarks.md opens with, from parts of other benchmarks. Must never put unlike things side by side, such as a
 //! reused sandbox and a fresh one.
 
 use anyhow::Result;
@@ -14,8 +14,18 @@ use super::{
 };
 use crate::process;
 
-const CALL_ROWS: [&str; 8] =
-    ["hello", "hello-wasmtime", "hello-reused", "hello-reused-wasmtime", "hop", "hop-nginx", "link-local", "read-spread"];
+const CALL_ROWS: [&str; 10] = [
+    "hello",
+    "hello-wasmtime",
+    "hello-proxied",
+    "hello-reused",
+    "hello-reused-wasmtime",
+    "hello-reused-proxied",
+    "hop",
+    "hop-nginx",
+    "link-local",
+    "read-spread",
+];
 
 /// CPU time in microseconds, with a baseline.
 struct Comparison {
@@ -36,7 +46,7 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     let reports = drones::measure(&process::root(), bench, None, rounds)?.number(0, "result")?;
 
     let how = format!("`cargo xtask bench`; µs are CPU time; medians of {rounds} rounds; {}", background.finish()?);
-    let mut section = Section::new("Ten figures", &how, &["what", "Shoal", "baseline", "ratio", "goal"]);
+    let mut section = Section::new("Main figures", &how, &["what", "Shoal", "baseline", "ratio", "goal"]);
     for one in &comparisons {
         let beside = format!("{}: {:.0} µs", one.baseline, one.baseline_micros);
         section.row(vec![
@@ -60,11 +70,13 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
 
 fn requests(bench: &Bench, rounds: usize, seconds: u64) -> Result<Vec<Comparison>> {
     let run = calls::Run { root: &process::root(), bench, old: None, rounds, seconds };
-    let [hello, fresh, reused, reusing, hop, nginx, link, read] = calls::medians(&run, CALL_ROWS)?;
+    let [hello, fresh, proxied_fresh, reused, reusing, proxied_reusing, hop, nginx, link, read] = calls::medians(&run, CALL_ROWS)?;
     let compare = |what, micros, baseline, baseline_micros, goal| Comparison { what, micros, baseline, baseline_micros, goal };
     Ok(vec![
         compare("A request in a fresh sandbox", hello.micros, "`wasmtime serve`, fresh", fresh.micros, 0.45),
+        compare("A request in a fresh sandbox", hello.micros, "nginx and `wasmtime serve`, fresh", proxied_fresh.micros, 0.45),
         compare("A request in a reused sandbox", reused.micros, "`wasmtime serve`, reused", reusing.micros, 1.0),
+        compare("A request in a reused sandbox", reused.micros, "nginx and `wasmtime serve`, reused", proxied_reusing.micros, 1.0),
         compare("Forwarding a request to another node", hop.asked_micros, "nginx", nginx.micros, 1.5),
         compare("Added by a call over a local link", link.micros - hello.micros, "a fresh request", hello.micros, 1.5),
         compare("A request that reads a Store", read.micros, "a fresh request", hello.micros, 3.0),

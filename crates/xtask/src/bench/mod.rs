@@ -43,11 +43,11 @@ use server::Bench;
 const USAGE: &str = "usage: cargo xtask bench [BENCHMARK] [OPTIONS]
 
 Cost (most need wrk):
-  headline    the default: the ten figures at the top of docs/benchmarks.md, and their chart (needs nginx and openssl)
+  headline    the default: the main figures at the top of docs/benchmarks.md, and their chart (needs nginx and openssl)
   calls       CPU time per request on three nodes, with a hop, a link, a Store or a Queue (some rows need npm, wasmtime or nginx)
               --only: hello, hop, link-local, link-remote, read, read-keyvalue, write, write-keyvalue, message, each also with -js;
               hello-reused, read-spread, idle, hop-nginx, hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime,
-              link-remote-wasmtime, link-remote-js-wasmtime
+              link-remote-wasmtime, link-remote-js-wasmtime; hello-proxied, hello-reused-proxied (nginx in front of wasmtime)
   change      CPU time of one more `apply` on a worker and on the leader, with 100 and 2,000 apps and --workers (30)
   rollout     time from `shoal apply` of compiled code to its first response
   drones      reports per second through the drone tracker on three nodes

@@ -4,8 +4,8 @@ use anyhow::Result;
 
 use super::{
     load::{self, HELLO, Sample},
-    proxy::{ANSWER, Proxy},
-    row::{Guests, Row, Work},
+    proxy::{self, ANSWER, Proxy},
+    row::{Guests, Program, Row, Work},
     wasmtime::{Baseline, REUSE, find_wasmtime},
 };
 
@@ -16,6 +16,11 @@ pub fn wasmtime(row: Row, guests: &Guests, seconds: u64) -> Result<Sample> {
     // The guest that calls imports `wasi:keyvalue`.
     let serve = |guest| Baseline::wasmtime(&program, guest, if guest == calls { &["-S", "keyvalue"] } else { &[] });
     let callee = if row.work == Work::ReusedHello { Baseline::wasmtime(&program, hello, &REUSE)? } else { serve(hello)? };
+    if row.program == Program::ProxiedWasmtime {
+        let directory = tempfile::tempdir()?;
+        let (front, address) = proxy::in_front_of(directory.path(), &callee.address)?;
+        return load::get(&[front.id(), callee.process.id()], &address, "localhost", "/", HELLO, seconds);
+    }
     if row.work != Work::RemoteLink {
         return load::get(&[callee.process.id()], &callee.address, "localhost", "/", HELLO, seconds);
     }

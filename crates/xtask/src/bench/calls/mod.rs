@@ -97,10 +97,13 @@ fn missing_tool(row: Row, guests: &Guests) -> Option<String> {
     if row.language == Language::JavaScript && guests.javascript.is_none() {
         return Some("needs jco, which `cargo xtask guests --languages` installs with npm".to_owned());
     }
+    let wasmtime = || wasmtime::find_wasmtime().err().map(|error| error.to_string());
+    let nginx = || (!nginx::is_installed()).then(|| nginx::NEEDS.to_owned());
     match row.program {
         Program::Shoal => None,
-        Program::Wasmtime => wasmtime::find_wasmtime().err().map(|error| error.to_string()),
-        Program::Nginx => (!nginx::is_installed()).then(|| nginx::NEEDS.to_owned()),
+        Program::Wasmtime => wasmtime(),
+        Program::ProxiedWasmtime => nginx().or_else(wasmtime),
+        Program::Nginx => nginx(),
     }
 }
 
@@ -121,7 +124,7 @@ fn measure_round(run: &Run<'_>, guests: &Guests, outcomes: &mut [Outcome], failu
         };
         let samples = match row.program {
             Program::Shoal => programs.iter().map(on_shoal).collect(),
-            Program::Wasmtime => baselines::wasmtime(row, guests, run.seconds).map(|sample| vec![sample]),
+            Program::Wasmtime | Program::ProxiedWasmtime => baselines::wasmtime(row, guests, run.seconds).map(|sample| vec![sample]),
             Program::Nginx => baselines::nginx(run.seconds).map(|sample| vec![sample]),
         };
         match samples {

@@ -1,4 +1,4 @@
-//! nginx as a reverse proxy with mutual TLS, the baseline of a node that forwards.
+//! nginx as a reverse proxy: with mutual TLS as the baseline of a node that forwards, or in front of another baseline.
 
 use std::{path::Path, process::Command};
 
@@ -51,4 +51,20 @@ impl Proxy {
         wait_for("nginx", || http::status(&nginx.address, "localhost").ok().filter(|status| *status == 200))?;
         Ok(nginx)
     }
+}
+
+/// Starts a proxy without TLS for the server at `upstream`, and returns the proxy with its address.
+pub fn in_front_of(directory: &Path, upstream: &str) -> Result<(Nginx, String)> {
+    let address = free_address();
+    let config = format!(
+        "access_log access.log;
+         upstream behind {{ server {upstream}; keepalive {CONNECTIONS}; keepalive_requests 100000000; }}
+         server {{
+             listen {address};
+             location / {{ proxy_pass http://behind; proxy_http_version 1.1; proxy_set_header Connection ''; }}
+         }}"
+    );
+    let nginx = Nginx::start(directory, "front", &config)?;
+    wait_for("nginx", || http::status(&address, "localhost").ok().filter(|status| *status == 200))?;
+    Ok((nginx, address))
 }

@@ -42,6 +42,8 @@ pub enum Language {
 pub enum Program {
     Shoal,
     Wasmtime,
+    /// nginx in front of `wasmtime serve`, which adds routing and an access log.
+    ProxiedWasmtime,
     Nginx,
 }
 
@@ -65,6 +67,9 @@ pub fn all() -> Vec<Row> {
             let row = Row { work, language, program: Program::Shoal };
             rows.push(row);
             rows.extend(row.baseline().filter(|baseline| !rows.contains(baseline)));
+            if language == Language::Rust && matches!(work, Hello | ReusedHello) {
+                rows.push(Row { program: Program::ProxiedWasmtime, ..row });
+            }
         }
     }
     rows.push(Row { work: Idle, language: Language::Rust, program: Program::Shoal });
@@ -91,6 +96,7 @@ impl Row {
         let program = match self.program {
             Program::Shoal => "",
             Program::Wasmtime => "-wasmtime",
+            Program::ProxiedWasmtime => "-proxied",
             Program::Nginx => "-nginx",
         };
         format!("{work}{}{program}", self.language.suffix())
@@ -102,6 +108,8 @@ impl Row {
             (Work::Idle, _) => return "an idle node: one server with its worker, no app".to_owned(),
             (Work::Hello, Program::Wasmtime) => "`hello` on `wasmtime serve`",
             (Work::ReusedHello, Program::Wasmtime) => "`hello` on `wasmtime serve`, each sandbox for 1,000 requests",
+            (Work::Hello, Program::ProxiedWasmtime) => "`hello` on `wasmtime serve` behind nginx",
+            (_, Program::ProxiedWasmtime) => "`hello` on `wasmtime serve` behind nginx, each sandbox for 1,000 requests",
             (_, Program::Wasmtime) => "a call from one `wasmtime serve` to `hello` on another",
             (Work::Hello, _) => "`hello`",
             (Work::ReusedHello, _) => "`hello` in reused sandboxes",
