@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// When the recorded keys with a ttl have expired. The clock of a machine may be behind that of the recording.
-const EXPIRED_AT_SECONDS: u64 = 1_798_718_400;
+const EXPIRED_AT_SECONDS: u64 = 1_798_822_800;
 
 /// The same tests for the directory of each release.
 macro_rules! releases {
@@ -45,6 +45,7 @@ macro_rules! releases {
 releases! {
     release_0_2: "cac12f50",
     release_0_3: "0.3.0",
+    release_0_4: "0.4.0",
 }
 
 async fn check_data_directory(release: &str) {
@@ -87,6 +88,17 @@ async fn a_backup_of_0_3_has_its_new_fields_and_the_last_lines_of_a_run() {
     assert_eq!(eventually("a local read", read).await.body, "late");
     let run = view(&node, "get job report").await["status"]["job"]["runs"][0].take();
     assert!(run["state"] == "failed" && run["lastLines"].to_string().contains("last-words"), "{run}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_4_has_its_logins_its_upstream_and_the_added_file_of_a_site() {
+    let node = Node::start_in(restore("0.4.0/all.backup.gz"), &[]).await;
+    let login = view(&node, "get cluster").await["spec"]["logins"][0].take();
+    assert_eq!(json!([login["name"], login["role"], login["namespace"]]), json!(["ci", "deployer", "default"]));
+    let upstream = view(&node, "get app services").await["spec"]["components"]["legacy"]["upstream"].take();
+    assert_eq!(json!([upstream["targets"], upstream["protocol"]]), json!([["https://127.0.0.1:25999"], "http2"]));
+    let read = || async { raw::get(&node.http, "pages.localhost", "/added.css").await.ok().filter(|answer| answer.status == 200) };
+    assert_eq!(eventually("the added file", read).await.body, "h1 { color: teal }\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
