@@ -320,3 +320,7 @@ pub const LOAD_REPORTED_FOR: Duration = Duration::from_secs(15);
 /// How many of the last eight requests from a queue must have lost their client before it serves the newest request first. A few
 /// impatient clients must not change the order for the others.
 pub(crate) const QUEUE_ABANDONED_MIN: u32 = 6;
+
+/// How many responses in a row, with no client leaving, restore arrival order. Patient clients would otherwise stay at the bottom of
+/// the queue. In an overload, old requests keep leaving the queue, and a wrong return wastes only the six requests above.
+pub(crate) const QUEUE_ANSWERED_MIN: u32 = 32;

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use crate::{
     balance::endpoint::{EndpointSet, EndpointState},
     clock,
-    limits::QUEUE_ABANDONED_MIN,
+    limits::{QUEUE_ABANDONED_MIN, QUEUE_ANSWERED_MIN},
     release::counts::Baseline,
     telemetry::component_metrics::ComponentMetrics,
 };
@@ -53,7 +53,9 @@ struct Queue {
     next_number: u64,
     /// One bit for each of the last requests that got a slot from this queue: its client left before the response.
     abandoned: u8,
-    /// The oldest requests have waited for as long as their clients do. Lasts until the queue is empty.
+    /// The responses since a client last left, in the queue or after it.
+    answered: u32,
+    /// The oldest requests have waited for as long as their clients do. Lasts until the queue is empty or clients stop leaving.
     serves_newest: bool,
     /// Admits waiters when an instance has more room. Made for the first of them.
     waker: Option<Waker>,
@@ -260,7 +262,9 @@ impl Queue {
     /// In arrival order, a long overload would give every slot to a client that is about to leave.
     fn record_end(&mut self, is_abandoned: bool) {
         self.abandoned = self.abandoned << 1 | u8::from(is_abandoned);
+        self.answered = if is_abandoned { 0 } else { self.answered.saturating_add(1) };
         self.serves_newest |= self.abandoned.count_ones() >= QUEUE_ABANDONED_MIN;
+        self.serves_newest &= self.answered < QUEUE_ANSWERED_MIN;
     }
 
     /// The requests that wait for the endpoints of `revision`. A revision that hangs must not fill the queue of the other.
@@ -370,6 +374,7 @@ impl Drop for QueueTicket {
         let mut queue = self.component.lock();
         if let Ok(at) = queue.waiters.binary_search_by_key(&self.position, |waiter| waiter.position) {
             queue.remove(at);
+            queue.answered = 0;
             self.component.waiting.fetch_sub(1, Ordering::SeqCst);
         }
         // A permit that was sent but not received is dropped with the receiver, after the lock: it then admits the next

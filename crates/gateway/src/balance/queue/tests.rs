@@ -81,17 +81,20 @@ fn hands_a_free_slot_to_the_longest_waiter() {
 fn serves_the_newest_request_while_the_clients_of_the_oldest_requests_leave() {
     // Whether each client leaves before its response, and the order in which the requests get the only slot.
     let in_order: Vec<usize> = (0..10).collect();
+    let patient = format!("xxxxxx{}", ".".repeat(44));
+    let back_in_order: Vec<usize> = (0..6).chain((18..50).rev()).chain(6..18).collect();
     for (leaves, expected) in [
         ("..........", &in_order[..]),
         ("x.x.x.x.x.", &in_order),
         ("xxxxx.....", &in_order),
         ("xxxxxx....", &[0, 1, 2, 3, 4, 5, 9, 8, 7, 6]),
+        (patient.as_str(), &back_in_order),
     ] {
         let bench = Bench::new(&[(R1, 1)]);
         // An empty queue starts afresh.
         for _ in 0..2 {
             let first = bench.now(R1);
-            let mut tickets: Vec<_> = (0..10).map(|number| (number, bench.wait(R1))).collect();
+            let mut tickets: Vec<_> = (0..leaves.len()).map(|number| (number, bench.wait(R1))).collect();
             drop(first);
             let mut order = Vec::new();
             while let Some((at, mut permit)) = tickets.iter_mut().enumerate().find_map(|(at, one)| Some((at, one.1.turn().now_or_never()?)))
