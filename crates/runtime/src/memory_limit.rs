@@ -136,9 +136,12 @@ impl MemoryLimit {
         self.denied = None;
     }
 
-    /// While a reusable sandbox starts, its growth raises the estimate for the next sandbox. Its end may be days away.
+    /// While a reusable sandbox starts, its growth raises the estimate for the next sandbox. Its end may be days away, so the
+    /// end of the start counts like the end of a sandbox, and may lower the estimate again.
     pub(crate) fn set_starting(&mut self, is_starting: bool) {
-        self.is_starting = is_starting;
+        if mem::replace(&mut self.is_starting, is_starting) && !is_starting {
+            self.metrics.record_final_memory(self.held_bytes as u64);
+        }
     }
 
     pub(crate) fn metrics(&self) -> &ComponentMetrics {

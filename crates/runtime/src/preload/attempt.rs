@@ -99,6 +99,7 @@ fn outage(record: &StartRecord, prepared: &Prepared) -> Option<Obstacle> {
 async fn run_top_level(program: &Arc<Program>, preload: &Preload, ordinal: u32, meter: &Arc<CpuMeter>) -> Result<Prepared, SandboxError> {
     let reserved = program.memory_budget.reserve_spare(ordinal, &program.metrics).await?;
     let mut sandbox = program.create_sandbox(reserved, meter.log().clone())?;
+    sandbox.store.data_mut().memory.set_starting(true);
     let (linked, (sender, prepared)) = (preload.component.plain.clone(), oneshot::channel());
     let limit_bytes = program.memory_budget.tenant.limit_bytes;
     let mode = program.reuse.policy.mode;
@@ -111,6 +112,7 @@ async fn run_top_level(program: &Arc<Program>, preload: &Preload, ordinal: u32, 
         };
         let ran: Result<_, SandboxError> = ran.await;
         GuestExit::from(ran.map(|(instance, (memory, can_serve))| {
+            sandbox.store.data_mut().memory.set_starting(false);
             if let Some(unused) = sandbox.store.data().memory.unused_reservation() {
                 unused.release();
             }

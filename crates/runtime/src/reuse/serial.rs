@@ -272,8 +272,8 @@ impl ActiveSandbox {
     }
 
     async fn run(mut self, program: Arc<Program>, pool: Arc<SandboxPool>, incoming: IncomingRequest) -> GuestExit {
-        self.sandbox.store.data_mut().memory.set_starting(self.instance.is_none());
         if self.instance.is_none() {
+            self.sandbox.store.data_mut().memory.set_starting(true);
             match self.sandbox.instantiate(&program.handler).await {
                 Ok(instance) => self.instance = Some(instance),
                 Err(error) => return GuestExit { result: Err(error), sandbox: Some(self.sandbox), on_exit: None },
@@ -288,6 +288,7 @@ impl ActiveSandbox {
         if !self.sandbox.store.data().response.is_finished() && !program.keeps_running() {
             return GuestExit { result: Ok(()), sandbox: Some(self.sandbox), on_exit: None };
         }
+        self.sandbox.store.data_mut().memory.set_starting(false);
         let rest = self.into_warm(&pool);
         let on_exit = move || {
             if let Some(warm) = rest {

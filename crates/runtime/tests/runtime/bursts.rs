@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{future::join_all, poll};
 use http_body_util::{BodyExt, Channel};
 use model::app::{Reuse, ReuseMode};
-use runtime::{ComponentMetrics, LogSource, Program, ProgramConfig, RequestContext, SandboxError, Settings};
+use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, SandboxError, Settings};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -114,6 +114,17 @@ async fn a_first_burst_waits_for_instance_memory_instead_of_failing() {
         join_all((0..4).map(|_| service.fetch_at(0, "/hold?mib=40"))).await;
         assert_eq!(service.bench.runtime.metrics().instantiations, sandboxes, "{mode:?} {instance_mib}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_large_first_request_does_not_keep_the_memory_estimate_high() {
+    let instances = Arc::new(InstanceMemories::default());
+    let service = Service::with("keeper", ReuseMode::Serial, 16, |config| config.instances = Arc::clone(&instances));
+    let estimate_mib = || InstanceMemories::usage([&*instances].into_iter(), &service.metrics).unwrap().estimate_bytes >> 20;
+    service.fetch_at(0, "/hold?mib=40").await;
+    assert!(estimate_mib() >= 40);
+    join_all((0..16).map(|_| service.fetch_at(0, "/sleep?ms=1000"))).await;
+    assert!(estimate_mib() < 8);
 }
 
 #[tokio::test(start_paused = true)]
