@@ -34,6 +34,9 @@ pub struct ComponentizeArgs {
     /// JavaScript: locales for `Intl`, in addition to the locales in the source code: `de-DE,fr`.
     #[arg(long, value_name = "LOCALES", value_delimiter = ',')]
     locales: Vec<String>,
+    /// Python: also install this package, such as an optional database driver; can be repeated.
+    #[arg(long = "with", value_name = "PACKAGE")]
+    packages: Vec<String>,
 }
 
 pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
@@ -41,6 +44,10 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
     if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty()) {
         let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
         return Err(Failure::usage(message, "remove these flags; to run another step first, chain the commands with `&&`"));
+    }
+    if language != Language::Python && !args.packages.is_empty() {
+        let message = format!("--with is for Python, and {} is {language:?}", args.entry.display());
+        return Err(Failure::usage(message, "remove --with, and add the package to the dependencies of the project"));
     }
     if language == Language::Go && args.preload {
         let message = format!("--preload is for JavaScript and Python, and {} is Go", args.entry.display());

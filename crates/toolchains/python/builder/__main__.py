@@ -23,7 +23,7 @@ from errors import BuildError
 PROJECT_BYTES_USUAL = 16 << 20
 
 
-def componentize(entry_text: str, target: Path, preloads: bool) -> None:
+def componentize(entry_text: str, target: Path, preloads: bool, added: list[str]) -> None:
     entry = project.entry_of(entry_text)
     target.parent.mkdir(parents=True, exist_ok=True)
     files, left_out = project.files_of(Path.cwd(), target)
@@ -33,7 +33,7 @@ def componentize(entry_text: str, target: Path, preloads: bool) -> None:
     # Before the installation, whose failure this may explain.
     for line in python_version.project_warnings(Path.cwd(), entry_directory):
         print(line, file=sys.stderr)
-    packages = dependencies.installed(Path.cwd(), entry_directory)
+    packages = dependencies.installed(Path.cwd(), entry_directory, added)
     for line in [*python_version.package_warnings(packages.notes["installed"]), *unsupported.warnings(packages.modules)]:
         print(line, file=sys.stderr)
     compiled, unused = packages.notes["compiled"], usage.unused(packages.notes["installed"], files)
@@ -63,7 +63,7 @@ def main() -> None:
             archive.pack("python", engine.standard_library(), {}, keeps_sources=False).save(engine.STANDARD_LIBRARY)
         else:
             order = json.loads(sys.argv[1])
-            componentize(order["entry"], Path(order["to"]), order["preload"])
+            componentize(order["entry"], Path(order["to"]), order["preload"], order["packages"])
     except (BuildError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

@@ -35,8 +35,9 @@ WITHOUT_WHEELS = {
 }
 
 
-def installed(project: Path, entry_directory: Path) -> archive.Layer:
+def installed(project: Path, entry_directory: Path, added: list[str]) -> archive.Layer:
     wanted = requirements.of(project, entry_directory)
+    wanted.added = added
     fingerprint = wanted.fingerprint()
     text = wanted.text().lower().replace("_", "-")
     excluded = [name for name in WITHOUT_WHEELS if re.search(rf"^[^#\n]*?(?<![\w-]){name}(?![\w-])", text, re.MULTILINE)]
@@ -48,8 +49,8 @@ def installed(project: Path, entry_directory: Path) -> archive.Layer:
     with tempfile.TemporaryDirectory() as scratch:
         directory = Path(scratch, "packages")
         directory.mkdir()
-        if wanted.file:
-            print(f"installing the packages of {wanted.file.name}", file=sys.stderr)
+        if wanted.origin():
+            print(f"installing the packages of {wanted.origin()}", file=sys.stderr)
             install_first(resolutions(wanted, excluded, Path(scratch)), wanted, directory)
         names = [str(path.relative_to(directory)) for path in directory.rglob("*") if path.is_file()]
         files = {name: (directory / name).read_bytes() for name in names if not UNUSED.search(name)}
@@ -78,15 +79,16 @@ def uv(*arguments: object) -> subprocess.CompletedProcess[str]:
 
 def resolutions(wanted: requirements.Requirements, excluded: list[str], scratch: Path) -> list[list[str]]:
     """The lines of a requirements file with every package: first with the preferred native packages, then without that preference."""
-    assert wanted.file
-    source = wanted.file if wanted.lines is None else scratch / "requirements.txt"
-    (scratch / "requirements.txt").write_text("\n".join(wanted.lines or []), "utf-8")
+    lines = [*(wanted.lines or []), *wanted.added]
+    sources = [wanted.file] if wanted.file and wanted.lines is None else []
+    sources += [scratch / "requirements.txt"] if lines or not sources else []
+    (scratch / "requirements.txt").write_text("\n".join(lines), "utf-8")
     (scratch / "excluded.txt").write_text("\n".join([*excluded, *substitutes.NOT_RESOLVED]))
 
     def attempt(pins: list[str]) -> subprocess.CompletedProcess[str]:
         (scratch / "constraints.txt").write_text("\n".join([*wanted.pins, *pins]))
         options = ["--no-header", "--no-annotate", "--emit-index-url", "--emit-find-links", "--constraint", scratch / "constraints.txt"]
-        return uv("compile", source, *TARGET, *options, "--excludes", scratch / "excluded.txt")
+        return uv("compile", *sources, *TARGET, *options, "--excludes", scratch / "excluded.txt")
 
     def constrained(versions: native.Versions) -> list[str] | None:
         resolved = attempt([f"{name}=={version}" for name, version in versions.items()])
@@ -94,7 +96,7 @@ def resolutions(wanted: requirements.Requirements, excluded: list[str], scratch:
 
     if (resolved := attempt([])).returncode:
         advice = "\nexact versions come from the lock file; if it is out of date, lock the project again" if wanted.pins else ""
-        raise BuildError(f"the packages of {wanted.file.name} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
+        raise BuildError(f"the packages of {wanted.origin()} cannot be resolved for Python 3.14:\n{resolved.stderr.rstrip()}{advice}")
     newest = lines_of(resolved.stdout)
     preferred = native.preferred(newest, constrained)
     return [newest] if preferred == newest else [preferred, newest]

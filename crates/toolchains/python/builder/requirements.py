@@ -36,9 +36,15 @@ class Requirements:
     pins: list[str] = field(default_factory=list)
     # The hashes that the files of a release may have, by `release_of`.
     hashes: dict[str, list[str]] = field(default_factory=dict)
+    # The requirements of `--with`. The pins and hashes of the project also apply to them.
+    added: list[str] = field(default_factory=list)
+
+    def origin(self) -> str:
+        """Empty if no package is wanted."""
+        return " and ".join(filter(None, [self.file.name if self.file else "", "`--with`" if self.added else ""]))
 
     def text(self) -> str:
-        return "\n".join([*(self.lines or []), *self.pins, with_includes(self.file, set()) if self.file else ""])
+        return "\n".join([*(self.lines or []), *self.added, *self.pins, with_includes(self.file, set()) if self.file else ""])
 
     def fingerprint(self) -> str | None:
         """Equal for equal requirements. None if they name a directory, whose content may have changed."""
