@@ -22,8 +22,8 @@ from recipes.python_packages import catalog  # noqa: E402
 # Only the directory of the recipes must stay unchanged.
 sys.dont_write_bytecode = bool(sys.flags.dont_write_bytecode)
 
-# A message of the Rust crate `rand`, whose default generator is seeded once and does not notice a fork.
-SEEDED_ONCE = re.compile(rb"could not initialize (ThreadRng|thread_rng)")
+# Generators that are seeded once and do not notice a fork: a message of the Rust crate `rand`, and an import from wasi-libc.
+SEEDED_ONCE = re.compile(rb"could not initialize (ThreadRng|thread_rng)|\x03env.arc4random", re.DOTALL)
 
 # The version of each package, by its normalized name.
 Versions = dict[str, str]

@@ -116,11 +116,12 @@ class Support(unittest.TestCase):
         recipe.assert_called_once_with(["--locked=ff", "a==1"])
 
     def test_a_package_that_would_repeat_random_numbers_prevents_preloading(self) -> None:
-        with cache_with("a-1", "b-1") as top, contextlib.redirect_stderr(io.StringIO()) as said:
-            (top / "b-1/modules/b.so").write_bytes(b"\0could not initialize ThreadRng: \0")
-            self.assertTrue(native.can_preload([top / "a-1"]))
-            self.assertFalse(native.can_preload([top / "a-1", top / "b-1"]))
-        self.assertRegex(said.getvalue(), "^warning: `--preload` is ignored.* b-1\n$")
+        for code in [b"\0could not initialize ThreadRng: \0", b"\x03env\x0aarc4random\0", b"\x03env\x0earc4random_buf\0"]:
+            with cache_with("a-1", "b-1") as top, contextlib.redirect_stderr(io.StringIO()) as said:
+                (top / "b-1/modules/b.so").write_bytes(code)
+                self.assertTrue(native.can_preload([top / "a-1"]))
+                self.assertFalse(native.can_preload([top / "a-1", top / "b-1"]))
+            self.assertRegex(said.getvalue(), "^warning: `--preload` is ignored.* b-1\n$")
 
     def test_a_module_is_required_if_it_has_no_fallback_and_an_import_of_the_project_leads_to_it(self) -> None:
         imports = {
