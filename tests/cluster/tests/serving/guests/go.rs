@@ -101,10 +101,13 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
 /// The same component ends as a process would, and within its limits.
 fn check_jobs(node: &Node, closed: &str) {
     let refusals = format!("refusals http://{closed}");
+    let hint = "hint: the program did not find /app/settings.json, /app/.env; a sandbox has only the `files`";
     for (task, succeeds, said) in [
         ("exit now", false, &["last words [now]", "exited with 7"][..]),
         ("deadlock", false, &["all goroutines are asleep - deadlock!"]),
         ("panic", false, &["panic: out of order", "tasks.go:"]),
+        ("unconfigured", false, &["cannot load the settings", hint]),
+        ("unconfigured panic", false, &["panic: open .env:", hint]),
         ("roots", true, &["has authorities: true"]),
         (&refusals, true, &["neither `egress.allow` nor `links`", "no `tcp://` rule", "is missing: true"]),
         ("hash", false, &["CPU time"]),
