@@ -163,7 +163,7 @@ func checkIdle(connection net.Conn) (state string) {
 	raw, _ := connection.(syscall.Conn).SyscallConn()
 	raw.Read(func(fd uintptr) bool {
 		count, err := syscall.Read(int(fd), make([]byte, 1))
-		state = fmt.Sprintf("[%d %v]", count, err)
+		state = fmt.Sprint([]any{count, err == nil, err == syscall.EAGAIN})
 		return true
 	})
 	return state
