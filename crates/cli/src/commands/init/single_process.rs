@@ -10,6 +10,7 @@ use super::project::{Source, sources};
 const SCHEDULER: &str = "runs a timer or a scheduler";
 const SESSIONS: &str = "keeps sessions in memory";
 const DATA: &str = "keeps data in memory";
+const CONSUMER: &str = "waits for messages";
 
 /// A line with one of `words` shows `finding`, unless the project also contains one of `unless`.
 struct Sign {
@@ -39,6 +40,11 @@ const GO: &[Sign] = &[
     Sign { words: &["/memstore\""], unless: &[], finding: SESSIONS },
     Sign { words: &["scs.New("], unless: &[".Store ="], finding: SESSIONS },
     Sign { words: &["patrickmn/go-cache"], unless: &[], finding: DATA },
+    Sign {
+        words: &[".Consume(", ".ConsumeWithContext(", "Subscribe(", "kafka.NewReader(", "asynq.NewServer(", "pq.NewListener("],
+        unless: &[],
+        finding: CONSUMER,
+    },
 ];
 
 /// Why the project in `directory` seems to need one process, as `FILE:LINE FINDING`.
@@ -177,6 +183,8 @@ mod tests {
             (Python, "APPS = []\nif DEBUG:\n    APPS.append('toolbar')", None),
             (Python, "asyncio.create_task(f())\nwhile True:\n    await asyncio.sleep(1)", Some(SCHEDULER)),
             (Go, "\tfor range time.Tick(time.Hour) {", Some(SCHEDULER)),
+            (Go, "\tdeliveries, err := channel.Consume(queue)", Some(CONSUMER)),
+            (Go, "\tnewsletter.Unsubscribe(address)", None),
             (Go, "var albums = []album{}\nfunc post() {\n\talbums = append(albums, a)\n}", Some(DATA)),
             (Go, "var names = map[int]string{}\nfunc init() {\n\tnames[1] = \"a\"\n}", None),
         ] {
