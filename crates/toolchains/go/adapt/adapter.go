@@ -90,6 +90,8 @@ func (a *adapter) load(path string) (*types.Package, error) {
 		a.loaded[path], err = a.compiled.Import(path)
 	case listed.Standard || listed.Dir == "":
 		err = fmt.Errorf("%s does not exist for wasip1", path)
+	case isTranslated(path):
+		a.loaded[path], err = a.omitCode(listed)
 	default:
 		a.loaded[path], err = a.adapt(listed)
 	}

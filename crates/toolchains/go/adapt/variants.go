@@ -138,13 +138,17 @@ func (a *adapter) checkSelection(listed *listing, names []string) (*checked, err
 			edits = append(edits, edit{spec.Path.Pos(), spec.Path.End(), strconv.Quote(syscallShim)})
 		}
 		if !slices.Contains(listed.GoFiles, source.name) {
-			// A name such as file_linux.go is a constraint too.
-			source.name = strings.ReplaceAll(strings.TrimSuffix(source.name, ".go"), ".", "_") + "_shoal.go"
+			source.name = unconstrainedName(source.name)
 			edits = append(edits, removeConstraints(file)...)
 		}
 		headers.sources, headers.files = append(headers.sources, source), append(headers.files, file)
 	}
 	return a.check(listed, headers.edited(edits))
+}
+
+// unconstrainedName renames a file, because a name such as file_linux.go is a build constraint too.
+func unconstrainedName(name string) string {
+	return strings.ReplaceAll(strings.TrimSuffix(name, ".go"), ".", "_") + "_shoal.go"
 }
 
 func importOf(file *ast.File, path string) *ast.ImportSpec {

@@ -12,11 +12,12 @@ const WEBSOCKETS: &str =
     "cannot accept WebSockets in a sandbox; set `websocket: true` on the route, or run the program behind an `upstream`";
 
 /// Packages that compile, but fail at their usual purpose.
-const UNSUPPORTED: [(&str, &str); 4] = [
+const UNSUPPORTED: [(&str, &str); 5] = [
     ("github.com/gorilla/websocket", WEBSOCKETS),
     ("github.com/coder/websocket", WEBSOCKETS),
     ("nhooyr.io/websocket", WEBSOCKETS),
     ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
+    ("modernc.org/sqlite", "needs Linux, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
 ];
 
 /// It compiles for WASI, but needs its files for Linux. go/adapt/variants.go gives the reason.
