@@ -81,6 +81,9 @@ function withoutSourceMap(path: string, source: string): string {
 
 const CHANGES = [withPlainRequire, withCompiledHashing, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
 
+/** For all passes of the bundler, by path. */
+const located = new Map<string, Promise<OnLoadResult | undefined>>();
+
 /** Gives each file its own `__dirname`, `import.meta` and `require.main`. */
 function locations(entry: string): Plugin {
   const locate = async (path: string): Promise<OnLoadResult | undefined> => {
@@ -125,9 +128,10 @@ function locations(entry: string): Plugin {
         const found = await bundler.resolve(`./${relative("/app", path)}`, { kind, resolveDir: resolve(".") });
         return found.errors.length > 0 ? { path, external: true } : found;
       });
-      bundler.onLoad({ filter: /(\.[cm]?[jt]sx?|\/[^./]+)$/, namespace: "file" }, ({ path }) =>
-        locate(path).catch((error) => (error.errors ? { errors: error.errors } : Promise.reject(error))),
-      );
+      bundler.onLoad({ filter: /(\.[cm]?[jt]sx?|\/[^./]+)$/, namespace: "file" }, ({ path }) => {
+        if (!located.has(path)) located.set(path, locate(path));
+        return located.get(path)?.catch((error) => (error.errors ? { errors: error.errors } : Promise.reject(error)));
+      });
     },
   };
 }

@@ -2,10 +2,10 @@
  * Finds what a program may load or read by a computed name. No program code runs during the build, so the evidence is the strings in the
  * code: a module is included if some file loads computed names, and a string names the module or its directory.
  */
-import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
 import { hashesPasswords } from "./passwords.ts";
-import { dependenciesOf, manifestOf, packageName, packageOf } from "./paths.ts";
+import { dependenciesOf, installedIn, manifestOf, packageName, packageOf } from "./paths.ts";
 import type { Facts, LoadKind } from "./syntax.ts";
 
 /** A package, or a file of it, as code in `directory` would name it. A guess is a dependency that no string names. */
@@ -47,6 +47,16 @@ function filesIn(path: string, isRecursive = true): string[] {
   return wanted.flatMap(({ name }) => filesIn(join(path, name))).sort();
 }
 
+/** The files below `directory` whose names match the last part of a glob pattern. */
+function matchingFiles(directory: string, pattern: string): string[] {
+  const source = basename(pattern)
+    .replace(/[^\w*{},]/g, "\\$&")
+    .replace(/\*+/g, ".*")
+    .replace(/\{([^{}]*)\}|[{}]/g, (_, list = "") => `(${list.replaceAll(",", "|")})`);
+  const name = new RegExp(`^${source}$`);
+  return filesIn(directory).filter((file) => name.test(basename(file)));
+}
+
 /** The files and directories below `root` that the strings of `file` name, relative to the file or to `root`. */
 function namedPaths(file: string, strings: Iterable<string>, root: string, skipped = NOT_FOR_PRODUCTION): string[] {
   const found = [...strings].flatMap((text) => {
@@ -56,8 +66,10 @@ function namedPaths(file: string, strings: Iterable<string>, root: string, skipp
     const bases = [dirname(file), dirname(dirname(file)), root];
     const paths = fixed.startsWith("/app/") ? [relative("/app", fixed)] : bases.map((base) => relative(".", join(base, fixed)) || ".");
     const completed = /^\/?\.\.?\/./.test(fixed) ? [`${paths[0]}.js`, `${paths[0]}.json`, `${paths[0]}.ts`] : [];
-    // Strings such as "/" and ".." are rarely meant as these directories.
-    return [...(isPattern && paths[0] === dirname(file) ? [paths[0]] : paths.filter((path) => !isWithin(file, path))), ...completed];
+    if (isPattern && paths[0] === dirname(file)) return [paths[0], ...completed];
+    // Strings such as "/" and ".." are rarely meant as these directories, except in a pattern such as `../**/*.entity.js`.
+    const above = isPattern && fixed.length > 1 && paths.find((path) => isWithin(file, path) && isWithin(path, root));
+    return [...paths.filter((path) => !isWithin(file, path)), ...(above ? matchingFiles(above, text) : []), ...completed];
   });
   const isAllowed = (path: string): boolean =>
     isWithin(path, root) &&
@@ -65,14 +77,6 @@ function namedPaths(file: string, strings: Iterable<string>, root: string, skipp
       .split("/")
       .some((name) => skipped.test(name));
   return [...new Set(found)].filter((path) => isAllowed(path) && kindOf(path));
-}
-
-/** Where Node.js finds the package, for code in `directory`. */
-export function installedIn(directory: string, name: string): string | undefined {
-  for (let at = realpathSync(directory); ; at = dirname(at)) {
-    if (existsSync(join(at, "node_modules", name))) return relative(".", join(at, "node_modules"));
-    if (at === dirname(at)) return undefined;
-  }
 }
 
 export class Discovery {

@@ -1,6 +1,6 @@
 /** Paths of a project. All are relative to its directory, as esbuild reports them. */
-import { existsSync, readFileSync } from "node:fs";
-import { join, relative } from "node:path";
+import { existsSync, readFileSync, realpathSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
 
 export type Manifest = {
   version?: string;
@@ -20,6 +20,14 @@ export const packageOf = (file: string): string | undefined => /.*node_modules\/
 
 /** The package that a name such as `pg/lib/client` refers to. */
 export const packageName = (specifier: string): string => specifier.split("/", specifier.startsWith("@") ? 2 : 1).join("/");
+
+/** Where Node.js finds the package, for code in `directory`. */
+export function installedIn(directory: string, name: string): string | undefined {
+  for (let at = realpathSync(directory); ; at = dirname(at)) {
+    if (existsSync(join(at, "node_modules", name))) return relative(".", join(at, "node_modules"));
+    if (at === dirname(at)) return undefined;
+  }
+}
 
 export function manifestOf(directory: string): Manifest {
   const path = join(directory, "package.json");

@@ -25,7 +25,7 @@ export class Script {
   /** Where the code of each file starts. */
   #sections: { start: number; file: string }[] = [];
   #locate: (file: string) => string;
-  /** The helpers of esbuild, which renames them to avoid the names of the program. */
+  /** The helpers of esbuild, which renames them and their parameters to avoid the names of the program. */
   #helpers: { name: string | undefined; require: string };
 
   /** `locate` gives the path of an input at run time. */
@@ -33,8 +33,8 @@ export class Script {
     this.#code = code;
     this.#locate = locate;
     this.#helpers = {
-      name: /^var (__name\d*) = \(target, value\) =>/m.exec(code)?.[1],
-      require: /^var (__require\d*) = \/\* @__PURE__ \*\/ \(\(x\) => typeof require/m.exec(code)?.[1] ?? "require",
+      name: /^var (__name\d*) = \(target\d*, value\d*\) =>/m.exec(code)?.[1],
+      require: /^var (__require\d*) = \/\* @__PURE__ \*\/ \(\(x\d*\) => typeof require/m.exec(code)?.[1] ?? "require",
     };
     const onComment = (_isBlock: boolean, text: string, start: number): void => {
       if (code[start - 1] === "\n" && inputs.has(text.slice(1))) this.#sections.push({ start, file: text.slice(1) });

@@ -1,9 +1,9 @@
 /** The table in which runtime/node/loader.ts looks up computed names. It is part of the bundle, so each module has one instance. */
 import { join, relative, resolve } from "node:path";
 import type { Message, Plugin, PluginBuild } from "esbuild";
-import { type Discovery, installedIn, SCRIPT } from "./discovery.ts";
-import { dependenciesOf, inSandbox, manifestOf, packageName, packageOf } from "./paths.ts";
-import { nativeAddon, throwing, UNCHECKED, unavailable } from "./unavailable.ts";
+import { type Discovery, SCRIPT } from "./discovery.ts";
+import { dependenciesOf, inSandbox, installedIn, manifestOf, packageName, packageOf } from "./paths.ts";
+import { forDevelopment, nativeAddon, throwing, UNCHECKED } from "./unavailable.ts";
 
 export const TABLE = "shoal:modules";
 
@@ -58,7 +58,7 @@ export class Table {
         if (path === TABLE) return { path, namespace: "table" };
         const isForTool =
           tools.includes(packageName(path)) && importer && !packageOf(importer) && !this.#imported.has(relative(".", importer));
-        return isForTool ? unavailable(`'${path}' is a development dependency: move it to \`dependencies\``) : undefined;
+        return isForTool ? forDevelopment(path) : undefined;
       });
       bundler.onLoad({ filter: /./, namespace: "table" }, async () => ({ contents: await this.#source(bundler), resolveDir: "." }));
       if (this.#broken.size === 0) return;

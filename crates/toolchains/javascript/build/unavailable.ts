@@ -4,7 +4,7 @@ import { isBuiltin } from "node:module";
 import { basename, join } from "node:path";
 import type { Metafile, OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from "esbuild";
 import { hashesPasswords } from "./passwords.ts";
-import { packageOf } from "./paths.ts";
+import { dependenciesOf, installedIn, type Manifest, manifestOf, packageName, packageOf } from "./paths.ts";
 
 const NAMESPACE = "unavailable";
 
@@ -42,6 +42,16 @@ export function throwing(reason: string): string {
   return `${warning}throw Object.assign(new Error(${JSON.stringify(`Cannot find module: ${reason}`)}), { code: "MODULE_NOT_FOUND" });`;
 }
 
+export const forDevelopment = (specifier: string): OnResolveResult =>
+  unavailable(`'${specifier}' is a development dependency: move it to \`dependencies\``);
+
+/** A package may load a tool that it does not declare, such as the compiler of TypeScript. A production install lacks that tool too. */
+function isUndeclaredTool({ path, importer }: OnResolveArgs, project: Manifest): boolean {
+  const [name, root, listed] = [packageName(path), packageOf(importer), dependenciesOf(project)];
+  if (!root || !Object.hasOwn(project.devDependencies ?? {}, name) || listed.includes(name)) return false;
+  return listed.some((other) => root.endsWith(`node_modules/${other}`)) && !dependenciesOf(manifestOf(root)).includes(name);
+}
+
 async function resolve(bundler: PluginBuild, { path, kind, importer, resolveDir }: OnResolveArgs): Promise<OnResolveResult> {
   const found = await bundler.resolve(path, { kind, importer, resolveDir, pluginData: UNCHECKED });
   if (path.startsWith("wasi:")) return unavailable(`'${path}' cannot be imported: reach Stores and Queues with \`fetch\``);
@@ -50,12 +60,27 @@ async function resolve(bundler: PluginBuild, { path, kind, importer, resolveDir 
   return refusal ? unavailable(refusal) : found;
 }
 
+/** For all passes of the bundler. esbuild reads the directories again for each call of `resolve`, which takes milliseconds. */
+const resolved = new Map<string, Promise<OnResolveResult>>();
+
+/** Packages that find the same installation get the same module. In the project, tsconfig.json can map a name to another file. */
+function keyOf({ path, kind, importer, resolveDir }: OnResolveArgs): string {
+  const root = packageOf(importer);
+  const isShared = root && /^[@\w]/.test(path) && !root.endsWith(`/${packageName(path)}`);
+  return JSON.stringify([path, kind, !!isShared, (isShared && installedIn(resolveDir, packageName(path))) || resolveDir]);
+}
+
 export const unavailableModules: Plugin = {
   name: NAMESPACE,
   setup(bundler) {
-    bundler.onResolve({ filter: /^[^./]|\.node$/ }, (request) =>
-      request.pluginData === UNCHECKED || isBuiltin(request.path) ? undefined : resolve(bundler, request),
-    );
+    const project = manifestOf(".");
+    bundler.onResolve({ filter: /^[^./]|\.node$/ }, (request) => {
+      if (request.pluginData === UNCHECKED || isBuiltin(request.path)) return undefined;
+      if (isUndeclaredTool(request, project)) return forDevelopment(request.path);
+      const key = keyOf(request);
+      if (!resolved.has(key)) resolved.set(key, resolve(bundler, request));
+      return resolved.get(key);
+    });
     // For `require("./routes/" + name)` esbuild takes every file of the directory.
     bundler.onLoad({ filter: /\.(md|map|sql|html|ya?ml)$|\/\.DS_Store$/, namespace: "file" }, ({ path }) => ({
       contents: `module.exports = {}; throw new SyntaxError(${JSON.stringify(`${basename(path)} is no module`)});`,

@@ -12,6 +12,8 @@ import { failure } from "./failure.ts";
 
 const load = createRequire(import.meta.url);
 const plugins = join(import.meta.dirname, "../plugins");
+// These names make the bundler rename the parameters of its helpers.
+const [x, target, value] = ["p", "g", ""];
 
 export async function modulesOfDirectory() {
   const names = readdirSync(join(plugins, "nested"));
@@ -20,8 +22,16 @@ export async function modulesOfDirectory() {
   return [names, first.map((module) => module?.default), first.every((module, at) => module === second[at]), counter];
 }
 
+/** As TypeORM finds its entities. The bundler itself never sees the name of the file. */
+export function modulesOfPattern() {
+  const [parent, ending] = "../**/*.entity{.ts,.cjs}".split(/\*.*\*|\{.*/);
+  const root = join(import.meta.dirname, parent);
+  const names = readdirSync(root).filter((name) => name.includes(ending));
+  return names.map((name) => load(join(root, name)));
+}
+
 export async function computedNames() {
-  const driver = ["p", "g"].join("");
+  const driver = [x, target].join(value);
   return [
     [load(join(plugins, "counter.cjs")) === counter, load(driver).Pool === pg.Pool, (await import(driver)).Pool === pg.Pool],
     load.resolve(driver).replace(/.*node_modules/, ""),

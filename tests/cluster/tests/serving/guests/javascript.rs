@@ -259,6 +259,22 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     }
 }
 
+#[test]
+fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
+    let files = [
+        ("package.json", r#"{"engines": {"node": "^22 || >=24"}, "dependencies": {"library": "1"}, "devDependencies": {"tool": "1"}}"#),
+        (".npmrc", "offline=true"),
+        ("app.js", "require('library')"),
+        ("node_modules/library/package.json", r#"{"name": "library", "version": "1.0.0"}"#),
+        ("node_modules/library/index.js", "exports.generate = () => require('tool')"),
+        ("node_modules/tool/package.json", r#"{"name": "tool", "version": "1.0.0"}"#),
+        ("node_modules/tool/index.js", "a syntax error"),
+    ];
+    let Some(project) = project_with(&files) else { return };
+    let built = shoal(project.path(), "componentize app.js").expect(0);
+    assert!(built.err.contains("package.json asks for Node.js ^22 || >=24"), "{built:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
     let Some((project, _turn)) = copy_of("sample-apps/helpdesk") else { return };
