@@ -49,7 +49,9 @@ pub fn of(app: &App, known: &ClusterFacts) -> Vec<Problem> {
 /// Warnings about what the artifacts of `checked` import and its manifest does not provide for.
 pub fn of_artifacts(checked: &ValidatedApp) -> Vec<Problem> {
     let inspected = checked.inspections.iter().filter_map(|(name, facts)| Some((name, facts.as_deref()?.as_ref().ok()?)));
-    inspected.flat_map(|(name, inspection)| inspect::warnings::of(inspection, &checked.app.spec.components[name], name)).collect()
+    let warnings = inspected.flat_map(|(name, inspection)| inspect::warnings::of(inspection, &checked.app.spec.components[name], name));
+    // A Job has no requests, so no advice on `reuse` applies to it.
+    warnings.filter(|warning| checked.app.spec.job.is_none() || warning.code != Code::E0210).collect()
 }
 
 pub fn of_lost_index(component: &model::id::Name) -> Problem {

@@ -116,7 +116,8 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     });
     assert!(first == second, "the build has left traces");
     let spec = format!("{{source: {}, suspend: true, retries: 0, resources: {{cpuTime: 5s}}}}", project.path().join("app.wasm").display());
-    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: tasks}}, spec: {spec}}}")).expect(0);
+    let applied = node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: tasks}}, spec: {spec}}}")).expect(0);
+    assert!(!applied.err.contains("E0210"), "a Job has no sandboxes to reuse: {applied:?}");
     let refusals = ["can't start new thread", "process", "only below /tmp", "may hold secrets", "`egress.allow`", "greenlet has native"];
     for (task, succeeds, said) in [
         ("exit", false, &["last words"][..]),
