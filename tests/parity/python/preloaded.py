@@ -18,7 +18,8 @@ from typing import Any
 
 unseeded, seeded = random.Random(), random.Random(7)
 events: list[str] = []
-pool = secrets.token_bytes(256) if os.environ["KEEP"] == "pool" else b""
+POOLS = {"pool": secrets.token_bytes, "nonces": ssl.RAND_bytes}
+pool = POOLS[os.environ["KEEP"]](256) if os.environ["KEEP"] in POOLS else b""
 
 
 def client_hello() -> bytes:

@@ -17,6 +17,15 @@ def date_formats() -> Any:
     return [datetime(2026, 3, 5, hour, 7).strftime(text) for hour in (0, 15) for text in formats]
 
 
+def copied_functions() -> Any:
+    import copy
+    import functools
+    import os
+    import pickle
+
+    return len(copy.deepcopy(functools.partial(os.urandom, 4))()), pickle.loads(pickle.dumps(os.stat)) is os.stat
+
+
 def codecs() -> Any:
     return b"\xe4\x80".decode("cp1252"), b"\xef\xbb\xbfa".decode("utf-8-sig"), "日本".encode("shift_jis"), "bücher.example".encode("idna")
 

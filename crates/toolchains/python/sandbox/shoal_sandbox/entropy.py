@@ -2,6 +2,7 @@
 
 import os
 import random
+import ssl
 
 from .patching import replace
 
@@ -13,13 +14,20 @@ TOTAL_BYTES_MAX = 1024
 
 POOL = "the top level keeps a pool of secure random bytes, which would repeat in every sandbox; generate them on first use"
 
-standard_urandom = os.urandom
+standard_urandom, standard_rand_bytes = os.urandom, ssl.RAND_bytes
 largest_bytes = total_bytes = 0
 
 
 def urandom(size: int, /) -> bytes:
+    return counted(standard_urandom(size))
+
+
+def rand_bytes(size: int, /) -> bytes:
+    return counted(standard_rand_bytes(size))
+
+
+def counted(drawn: bytes) -> bytes:
     global largest_bytes, total_bytes
-    drawn = standard_urandom(size)
     largest_bytes, total_bytes = max(largest_bytes, len(drawn)), total_bytes + len(drawn)
     return drawn
 
@@ -31,3 +39,4 @@ def obstacle() -> str | None:
 def install() -> None:
     replace(os, urandom=urandom)
     replace(random, _urandom=urandom)
+    replace(ssl, RAND_bytes=rand_bytes)

@@ -11,11 +11,27 @@ type Hook = Callable[[Any], None]
 HOOKS: dict[str, Hook] = {}
 
 
+class BuiltIn(staticmethod):  # type: ignore[type-arg]
+    """Stands for a built-in function, which does not become a method when a class keeps it, and is copied and pickled by its name."""
+
+    def __init__(self, function: Callable[..., object], module: str, name: str) -> None:
+        super().__init__(function)
+        self.place = (module, name)
+
+    def __reduce__(self) -> tuple[Callable[[str, str], object], tuple[str, str]]:
+        return member_of, self.place
+
+
+def member_of(module: str, name: str) -> object:
+    return getattr(sys.modules[module], name)
+
+
 def replace(owner: object, **attributes: object) -> None:
-    """A function of a module stands for a built-in one, which does not become a method when a class keeps it."""
     for name, value in attributes.items():
-        is_function_of_module = isinstance(owner, ModuleType) and isinstance(value, FunctionType)
-        setattr(owner, name, staticmethod(value) if is_function_of_module and callable(value) else value)
+        if isinstance(owner, ModuleType) and isinstance(value, FunctionType):
+            setattr(owner, name, BuiltIn(value, owner.__name__, name))
+        else:
+            setattr(owner, name, value)
 
 
 def after_import(*names: str) -> Callable[[Hook], Hook]:

@@ -69,6 +69,7 @@ async fn a_program_that_cannot_be_copied_starts_without_an_image(project: &Proje
         ("response", format!("a response of http://{peer} open"), "read it to the end"),
         ("sqlite", "a SQLite file open".to_owned(), "close the connection"),
         ("pool", "a pool of secure random bytes".to_owned(), "generate them on first use"),
+        ("nonces", "a pool of secure random bytes".to_owned(), "generate them on first use"),
     ] {
         project.deploy(kept);
         let reports = project.reports(kept).await;
