@@ -150,7 +150,7 @@ def umask(mask: int, /) -> int:
 
 
 def utime(path: Any, times: tuple[float, float] | None = None, *, ns: tuple[int, int] | None = None, **_: object) -> None:
-    changeable(path).modified = ns[1] / 1e9 if ns else times[1] if times else time.time()
+    changeable(path).modified = ns[1] / 1e9 if ns else float(times[1]) if times else time.time()
 
 
 def truncate(path: Any, length: int) -> None:
