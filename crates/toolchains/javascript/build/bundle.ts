@@ -113,6 +113,7 @@ function locations(entry: string): Plugin {
       loader,
       tsconfigRaw,
       jsx: "preserve",
+      keepNames: true,
       sourcefile: path,
       sourcemap: "inline",
       platform: "node",

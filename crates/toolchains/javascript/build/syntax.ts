@@ -17,6 +17,8 @@ type Edit = [start: number, end: number, text: string];
 
 const STRING_LENGTH_MAX = 200;
 const PURE = "/* @__PURE__ */ ";
+/** The bundle has this helper, and so has each file that esbuild has transformed before. */
+const NAMING_HELPER = /\b(__name\d*) = (?:\/\* @__PURE__ \*\/ \w+\()?\(target\d*, value\d*\) => __defProp/g;
 
 export class Script {
   readonly facts = new Map<string, Facts>();
@@ -26,14 +28,14 @@ export class Script {
   #sections: { start: number; file: string }[] = [];
   #locate: (file: string) => string;
   /** The helpers of esbuild, which renames them and their parameters to avoid the names of the program. */
-  #helpers: { name: string | undefined; require: string };
+  #helpers: { naming: Set<string>; require: string };
 
   /** `locate` gives the path of an input at run time. */
   constructor(code: string, inputs: ReadonlySet<string>, locate: (file: string) => string) {
     this.#code = code;
     this.#locate = locate;
     this.#helpers = {
-      name: /^var (__name\d*) = \(target\d*, value\d*\) =>/m.exec(code)?.[1],
+      naming: new Set([...code.matchAll(NAMING_HELPER)].map((match) => match[1])),
       require: /^var (__require\d*) = \/\* @__PURE__ \*\/ \(\(x\d*\) => typeof require/m.exec(code)?.[1] ?? "require",
     };
     const onComment = (_isBlock: boolean, text: string, start: number): void => {
@@ -73,7 +75,7 @@ export class Script {
     else if (node.type === "CallExpression") {
       const callee = node.callee.type === "Identifier" ? node.callee.name : "";
       const member = node.callee.type === "MemberExpression" && Object(node.callee.property).name;
-      if (callee === this.#helpers.name) this.#visitNaming(node, place);
+      if (this.#helpers.naming.has(callee)) this.#visitNaming(node, place);
       else if (member === "createRequire" || /^(createRequire|globRequire|globImport)/.test(callee) || this.#isImportedCreateRequire(node))
         this.#factsAt(node)?.loads.add(callee.startsWith("globImport") ? "import" : "require");
     }

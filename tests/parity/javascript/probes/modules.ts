@@ -1,6 +1,6 @@
 // Modules that are loaded by computed names, and the data files of packages.
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
+import Module, { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import connectPgSimple from "connect-pg-simple";
@@ -38,6 +38,19 @@ export async function computedNames() {
     [await failure(() => load(`${driver}-gone`)), await failure(() => import(`${driver}-gone`))],
   ];
 }
+
+/** The build transforms this file twice, because of `import.meta`. Each pass renames what shadows an outer name. */
+export function shadowingNames() {
+  const outer = () => {
+    function load() {}
+    class plugins {}
+    return [load.name, plugins.name];
+  };
+  return [outer.name, outer()];
+}
+
+/** TypeORM searches this list when it is imported. */
+export const globalPaths = () => Array.isArray(Object(Module).globalPaths);
 
 export function writtenModule() {
   const directory = mkdtempSync(join(tmpdir(), "module-"));

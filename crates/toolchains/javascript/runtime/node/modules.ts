@@ -91,6 +91,7 @@ const MODULES: Record<string, object> = {
   "fs/promises": fsPromises,
   module: {
     createRequire: (file: string | URL) => loader.of(`${file}`.startsWith("file:") ? url.fileURLToPath(file) : `${file}`).require,
+    globalPaths: [],
     isBuiltin: (name: string) => !!builtinModule(name),
     get builtinModules() {
       return Object.keys(MODULES);
