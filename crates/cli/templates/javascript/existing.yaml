@@ -9,6 +9,8 @@ spec:{rollout}
         command: {command}
         watch: {watch}
       {reuse}
+      # These limits also apply to the start of the program. Argon2 alone can take 64Mi.
+      resources: {{memory: 192Mi, cpuTime: 20s, queue: {{wait: 20s}}}}
       # The files that the program reads at run time. Its working directory is /app.
       files: [{files}]
       env: {{NODE_ENV: production{settings}}}
