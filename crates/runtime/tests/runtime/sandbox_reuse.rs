@@ -79,7 +79,8 @@ async fn default_reuse_depends_on_wasi_version() {
 async fn reuses_wasi_02_sandbox_serially() {
     let bench = TestRuntime::new();
     // WASI 0.2 cannot run requests concurrently and falls back to serial reuse.
-    let program = bench.sample_with("hello", config_with_reuse(reuse_with_mode(ReuseMode::Concurrent)));
+    let reuse = Reuse { sandboxes: Some(SLOTS), ..reuse_with_mode(ReuseMode::Concurrent) };
+    let program = bench.sample_with("hello", config_with_reuse(reuse));
     let requests: Vec<_> = (0..20).map(|_| fetch(&program, "/x")).collect();
     for answer in futures_util::future::join_all(requests).await {
         assert_eq!(answer.unwrap(), (200, "Hello from Shoal! You asked for /x\n".into()));
