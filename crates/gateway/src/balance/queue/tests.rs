@@ -46,7 +46,7 @@ impl Bench {
     }
 
     fn wait_for(&self, revision: RevisionNumber, reach: EndpointScope) -> QueueTicket {
-        match self.component.admit(revision, reach, 10, 0) {
+        match self.component.admit(revision, reach, 50, 0) {
             Admission::Queued(ticket) => ticket,
             other => panic!("{other:?}"),
         }
