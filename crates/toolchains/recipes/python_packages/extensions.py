@@ -22,13 +22,15 @@ FLAGS = ("-Os", "-fno-strict-overflow", "-fvisibility=hidden")
 # Packages read these results of CPython's `configure`, which the engine's `pyconfig.h` omits.
 FEATURES = "HAVE_INTTYPES_H HAVE_POLL HAVE_PROTOTYPES HAVE_STDINT_H HAVE_STDLIB_H HAVE_STRING_H STDC_HEADERS".split()
 
-# A diagnostic of clang, of the linker or of Cython.
+# A diagnostic of clang, of the linker or of Cython. Cargo puts the name of a crate before the output of its C compiler.
 COMPILER_ERROR = re.compile(
-    r"^\S+:\d+:\d+: (?:fatal )?error: .*|\b(?:rust-lld|wasm-ld): error: .*|^\S+\.pyx:\d+:\d+: .*",
+    r"(?<!\S)\S+:\d+:\d+: (?:fatal )?error: .*|\b(?:rust-lld|wasm-ld): error: .*|^\S+\.pyx:\d+:\d+: .*",
     re.MULTILINE,
 )
 # The first line of a diagnostic of rustc, and the location on its second line.
 RUST_ERROR = re.compile(r"^(error(?:\[E\d+\])?: .*)\n *--> (\S+)", re.MULTILINE)
+# The location and the message of a build script that gives up, usually because a C library is missing.
+RUST_PANIC = re.compile(r"panicked at (\S+):\n\s*(.*)")
 OTHER_ERROR = re.compile(r"^\W*(?:error|\w+Error)\b.*", re.MULTILINE | re.IGNORECASE)
 
 # The build requirements that run cargo. Packages in C can also have a Cargo.toml, for their bindings to Rust.
@@ -150,5 +152,7 @@ def first_error(output: str) -> str:
         return " ".join(found[0].split())
     if found := RUST_ERROR.search(output):
         return f"{found[2]}: {found[1]}"
+    if found := RUST_PANIC.search(output):
+        return f"{found[1]}: {found[2]}"
     lines: list[str] = OTHER_ERROR.findall(output) or output.strip().splitlines() or ["the build backend failed without a message"]
     return lines[-1].strip()

@@ -92,6 +92,8 @@ class Compiling(unittest.TestCase):
             ("a.c:1:2: warning: w\na.c:3:4: fatal error: first\na.c:5:6: error: second\nerror: failed", "a.c:3:4: fatal error: first"),
             ("rust-lld: error: unable to find library -lxml2\nerror: failed", "rust-lld: error: unable to find library -lxml2"),
             ("warning: w\n --> a.rs:1:1\nerror[E0433]: no unix\n  --> b.rs:2:3\nError: failed", "b.rs:2:3: error[E0433]: no unix"),
+            ("warning: a-sys@1.0.0: a.c:1:2: fatal error: no b.h\nError: failed", "a.c:1:2: fatal error: no b.h"),
+            ("error: failed to run\n  thread 'main' (7) panicked at build.rs:1:2:\n  no libb\nError: failed", "build.rs:1:2: no libb"),
             ("Traceback\nRuntimeError: no cmake\n", "RuntimeError: no cmake"),
             ("Install libxml2 first.\n", "Install libxml2 first."),
         ]:
