@@ -15,7 +15,7 @@ DIRECTIVE = re.compile(r"%([-_0^#]*)(\d*)[EO]?(.?)", re.ASCII | re.DOTALL)
 KNOWN = frozenset("%ABCDFGHIMRSTUVWXYZabcdeghjmnprstuwxyz")
 NUMBERS = frozenset("CGHIMSUVWYdegjklmsuwy")
 PADDED_WITH_SPACES = frozenset("ekls")
-# Those of glibc, with the conversion that has the same value.
+# The conversions that glibc adds, each with the conversion that has the same value.
 ADDED = {"k": "H", "l": "I", "P": "p"}
 
 standard_strftime = time.strftime
