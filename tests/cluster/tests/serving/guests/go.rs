@@ -150,6 +150,22 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals_and_tickers
     let node = parity::node_with_code("go").await;
     crate::guests::lifecycle::check(&node, project.path()).await;
     parity::keep_code(&node, "go");
+    check_start_errors(&node, project.path());
+}
+
+/// The error has the program's own line, even from standard output, and the setting that is missing.
+fn check_start_errors(node: &Node, project: &Path) {
+    let manifest = project.join("app.yaml");
+    let written = fs::read_to_string(&manifest).unwrap();
+    for (mistake, error) in [
+        ("return", "cannot start: usage: ticker serve; hint: main has returned; a server may need `args`"),
+        ("disk", "; hint: only /tmp is writable"),
+        ("ports", ": set PORT in `env` to the port that gets requests (exit code 1)"),
+    ] {
+        fs::write(&manifest, format!("{written}      args: [{mistake}]\n")).unwrap();
+        let applied = run(node.command(&["apply", "-f"]).arg(&manifest));
+        assert!(applied.code == 8 && format!("{}{}", applied.out, applied.err).contains(error), "{applied:?}");
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ func runTask(name string) {
 	case "unconfigured":
 		os.Stat("settings.json")
 		os.Open("/etc/settings.json")
+		executable, _ := os.Executable()
+		os.Open(executable)
 		_, err := os.ReadFile(".env")
 		if len(os.Args) > 2 {
 			panic(err)

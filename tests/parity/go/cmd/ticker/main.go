@@ -13,6 +13,10 @@ import (
 var visits int
 
 func main() {
+	if len(os.Args) > 1 {
+		failToStart(os.Args[1])
+		return
+	}
 	key := os.Getenv("KEY")
 	if key == "" {
 		panic("KEY is empty")
@@ -31,4 +35,16 @@ func main() {
 		visits++
 		fmt.Fprint(w, key, " ", visits)
 	}))
+}
+
+func failToStart(mistake string) {
+	switch mistake {
+	case "return":
+		fmt.Println("usage: ticker serve")
+	case "disk":
+		log.Fatal(os.MkdirAll("data/uploads", 0o700))
+	case "ports":
+		go http.ListenAndServe(":3001", nil)
+		http.ListenAndServe(":3002", nil)
+	}
 }

@@ -54,7 +54,7 @@ func shoalExplainOthers(chosen ShoalListener) {
 	for _, other := range shoalOpenListeners() {
 		if other.port != chosen.port && !other.isLoopback {
 			const remedy = "only the port in PORT gets requests; serve everything there, or run the program behind an `upstream`"
-			syscall.ShoalRefuse("accept connections on "+other.fd.laddr.String(), remedy)
+			syscall.ShoalRefuse("accept connections on "+other.name(), remedy)
 		}
 	}
 }
@@ -78,6 +78,16 @@ func ShoalListensOn(address string) bool {
 
 // The key of a context whose value is the address of a client.
 type shoalClient struct{}
+
+// name omits the host of a public listener, because the network in memory gives every listener a loopback address.
+func (l ShoalListener) name() string {
+	address := l.fd.laddr.String()
+	if l.isLoopback {
+		return address
+	}
+	_, port, _ := SplitHostPort(address)
+	return "port " + port
+}
 
 // Addr returns the same pointer as the Addr of the program's listener.
 func (l ShoalListener) Addr() Addr { return l.fd.laddr }
@@ -121,16 +131,22 @@ func ShoalAwaitListener() (ShoalListener, error) {
 			}
 			return candidates[0], nil
 		default:
-			first, second := candidates[0].fd.laddr.String(), candidates[1].fd.laddr.String()
-			return ShoalListener{}, errors.New("the program listens on " + first + " and " + second + ": set PORT in `env` to the port that gets requests")
+			ports := candidates[0].name() + " and " + candidates[1].name()
+			reason := "the program listens on " + ports + ": set PORT in `env` to the port that gets requests"
+			if !shoalIsStarted {
+				shoal.Fail(reason)
+			}
+			return ShoalListener{}, errors.New(reason)
 		}
 		if silence == nil {
 			silence = time.After(shoalSilenceMax)
 		}
 		select {
 		case <-silence:
-			print("a request waits, " + shoalExplainSilence() + "\n")
+			syscall.ShoalPrintNote("a request waits, " + shoalExplainSilence() + "\n")
 		case <-listened:
+			// The last explanation is out of date.
+			silence = nil
 		}
 	}
 }
@@ -162,7 +178,7 @@ func shoalExplainSilence() string {
 	if len(open) == 0 {
 		return "and the program listens on no port yet: `main` must call ListenAndServe or net.Listen"
 	}
-	address := open[0].fd.laddr.String()
+	address := open[0].name()
 	if shoalWantedPort() != 0 {
 		return "since PORT is " + os.Getenv("PORT") + " and the program listens on " + address
 	}

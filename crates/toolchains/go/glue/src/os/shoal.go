@@ -13,8 +13,7 @@ func init() {
 	}
 }
 
-// There is no such file, but programs look for their data in its directory.
-func executable() (string, error) { return "/app/app", nil }
+func executable() (string, error) { return syscall.ShoalExecutable, nil }
 
 func Exit(code int) {
 	if code != 0 {

@@ -79,7 +79,9 @@ var ShoalWriteOutput func(write func(int, []byte) (int, error), fd int, bytes []
 
 func Write(fd int, bytes []byte) (int, error) {
 	if fd == Stdout || fd == Stderr {
-		shoalLastOutput = fd
+		if fd == Stderr {
+			shoalNoteOutput = Stderr
+		}
 		if ShoalWriteOutput != nil {
 			return ShoalWriteOutput(native_Write, fd, bytes)
 		}

@@ -11,12 +11,17 @@ import (
 // Libraries for configuration try dozens of names.
 const shoalMissingPathsMax = 3
 
+// ShoalExecutable is the result of os.Executable. There is no such file, but programs look for their data in its directory.
+const ShoalExecutable = "/app/app"
+
 var (
 	// The latest paths below /app that the program did not find.
 	shoalMissingPaths []string
-	shoalHasStarted   bool
-	// The node reports standard output only if standard error is empty, so the hint follows the program's last line.
-	shoalLastOutput = Stderr
+	// The latest path that the program could not write. os.MkdirAll looks for it again.
+	shoalUnwritable string
+	shoalHasStarted bool
+	// The node reports standard output only if standard error is empty, so a note must not be the first line there.
+	shoalNoteOutput = Stdout
 )
 
 // shoalNoteMissing records the result of a lookup outside of /tmp, and returns it.
@@ -25,7 +30,8 @@ func shoalNoteMissing(fd int32, path *byte, length size, errno Errno) Errno {
 		return errno
 	}
 	name := shoalPrintable(stringslite.TrimSuffix(shoalNameOf(fd, path, length), "/"))
-	if !stringslite.HasPrefix(name+"/", "/app/") {
+	// Every program that imports protobuf tries to read its executable.
+	if !stringslite.HasPrefix(name+"/", "/app/") || name == ShoalExecutable || name == shoalUnwritable {
 		return errno
 	}
 	var paths []string
@@ -44,17 +50,25 @@ func shoalNoteMissing(fd int32, path *byte, length size, errno Errno) Errno {
 	return errno
 }
 
-func shoalForgetMissing() { shoalMissingPaths, runtime.ShoalHint = nil, "" }
+// shoalNoteUnwritable replaces the hint. A program looks for a path before it creates the path, and `files` would not help.
+func shoalNoteUnwritable(name string) {
+	if !shoalHasStarted {
+		shoalMissingPaths, shoalUnwritable = nil, shoalPrintable(stringslite.TrimSuffix(name, "/"))
+		runtime.ShoalHint = "hint: only /tmp is writable; a program that needs a disk belongs behind an `upstream`\n"
+	}
+}
 
 // ShoalEndStartup ends the recording, because later paths may come from requests.
 func ShoalEndStartup() {
-	shoalHasStarted = true
-	shoalForgetMissing()
+	shoalHasStarted, shoalMissingPaths, runtime.ShoalHint = true, nil, ""
 }
 
 // ShoalPrintHint must be called before the program exits with a failure.
 func ShoalPrintHint() {
 	if runtime.ShoalHint != "" {
-		native_Write(shoalLastOutput, []byte(runtime.ShoalHint))
+		ShoalPrintNote(runtime.ShoalHint)
 	}
 }
+
+// ShoalPrintNote logs a line about the start of the program, without hiding the program's own error.
+func ShoalPrintNote(line string) { native_Write(shoalNoteOutput, []byte(line)) }

@@ -36,6 +36,7 @@ func ShoalRefuse(action, remedy string) error {
 		}
 		shoalRefusals[remedy] = append(logged, refusal.action)
 		print("warning: " + refusal.Error() + "\n")
+		shoalNoteOutput = Stderr
 	}
 	return refusal
 }
@@ -62,9 +63,9 @@ func shoalRefuseWrite(fd int32, path *byte, length size, errno Errno) Errno {
 	if errno == 0 || errno == EEXIST {
 		return errno
 	}
-	// A program looks for a path before it creates the path, and `files` would not help.
-	shoalForgetMissing()
-	ShoalRefuse("write to "+shoalNameOf(fd, path, length), shoalDiskRemedy)
+	name := shoalNameOf(fd, path, length)
+	shoalNoteUnwritable(name)
+	ShoalRefuse("write to "+name, shoalDiskRemedy)
 	return errno
 }
 

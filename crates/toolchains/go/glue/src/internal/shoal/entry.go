@@ -4,7 +4,10 @@
 // WebAssembly has one thread, and Go does not preempt there: nothing here needs a lock.
 package shoal
 
-import "runtime"
+import (
+	"runtime"
+	"syscall"
+)
 
 // Handler answers a request. Package net/http sets it.
 var Handler func(*Exchange)
@@ -74,7 +77,7 @@ func start(first *task) {
 		close(initialized)
 		runtime.ShoalMain()
 		if !isJob {
-			Fail("main has returned, so the program answers no request; a program that ends is the source of a Job")
+			Fail("hint: main has returned; a server may need `args`, and a task belongs in a Job")
 		}
 		runtime.ShoalExit(0)
 	}()
@@ -82,6 +85,6 @@ func start(first *task) {
 
 // Fail ends the sandbox with a line in its log.
 func Fail(reason string) {
-	print(reason + "\n" + runtime.ShoalHint)
+	syscall.ShoalPrintNote(reason + "\n" + runtime.ShoalHint)
 	runtime.ShoalExit(1)
 }
