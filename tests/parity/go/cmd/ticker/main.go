@@ -41,6 +41,9 @@ func failToStart(mistake string) {
 	switch mistake {
 	case "return":
 		fmt.Println("usage: ticker serve")
+	case "directory":
+		entries, err := os.ReadDir(".")
+		log.Fatalln(len(entries), "files:", err, os.MkdirAll(".", 0o700))
 	case "disk":
 		log.Fatal(os.MkdirAll("data/uploads", 0o700))
 	case "ports":

@@ -20,6 +20,9 @@ var (
 	ShoalCreateDirectory = path_create_directory
 )
 
+// Stands for /app if `files` puts nothing there, because the working directory of a process exists.
+var shoalEmptyDirectory = shoalNewNode(true)
+
 func preparePath(path string) (int32, *byte, size) {
 	directory := cwd
 	if isAbs(path) {
@@ -54,25 +57,45 @@ func shoalFind(fd int32, path *byte, length size) (parent *shoalNode, name strin
 	if directory == nil {
 		return nil, "", nil, ENOENT
 	}
-	return directory.node.find(unsafe.String(path, length))
+	parent, name, node, errno = directory.node.find(unsafe.String(path, length))
+	if parent == shoalEmptyDirectory {
+		// Without a parent, nothing can be created there.
+		return nil, "", nil, ENOENT
+	}
+	return parent, name, node, errno
+}
+
+// shoalLacksWorkingDirectory says whether a lookup outside of /tmp has failed to find /app itself.
+func shoalLacksWorkingDirectory(fd int32, path *byte, length size, errno Errno) bool {
+	return errno == ENOENT && stringslite.TrimSuffix(shoalNameOf(fd, path, length), "/") == "/app"
+}
+
+func shoalOpen(file *shoalFile, opened *int32) Errno {
+	for *opened = shoalTemporary; shoalFiles[*opened] != nil; {
+		*opened++
+	}
+	shoalFiles[*opened] = file
+	return 0
 }
 
 func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflags, allowed, inherited rights, flags fdflags, opened *int32) Errno {
-	if shoalIsHosts(fd) {
-		errno := native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
-		if open&OFLAG_CREATE != 0 || allowed&RIGHT_FD_WRITE != 0 {
+	if fd < shoalTemporary {
+		errno := ENOENT
+		if shoalIsHosts(fd) {
+			errno = native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
+		} else if open&OFLAG_CREATE != 0 {
+			errno = EROFS
+		}
+		switch {
+		case open&OFLAG_CREATE != 0 || allowed&RIGHT_FD_WRITE != 0:
 			return shoalRefuseWrite(fd, path, length, errno)
+		case shoalLacksWorkingDirectory(fd, path, length, errno):
+			return shoalOpen(&shoalFile{node: shoalEmptyDirectory, allowed: allowed}, opened)
 		}
 		return shoalNoteMissing(fd, path, length, errno)
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
-	case fd == shoalNowhere && open&OFLAG_CREATE != 0:
-		return shoalRefuseWrite(fd, path, length, EROFS)
-	case fd == shoalNowhere && allowed&RIGHT_FD_WRITE != 0:
-		return shoalRefuseWrite(fd, path, length, errno)
-	case fd == shoalNowhere:
-		return shoalNoteMissing(fd, path, length, errno)
 	case errno != 0:
 		return errno
 	case node == nil && open&OFLAG_CREATE == 0:
@@ -89,19 +112,20 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 	case open&OFLAG_TRUNC != 0:
 		node.truncate(0)
 	}
-	for *opened = shoalTemporary; shoalFiles[*opened] != nil; {
-		*opened++
-	}
-	shoalFiles[*opened] = &shoalFile{node: node, allowed: allowed, appends: flags&FDFLAG_APPEND != 0}
-	return 0
+	return shoalOpen(&shoalFile{node: node, allowed: allowed, appends: flags&FDFLAG_APPEND != 0}, opened)
 }
 
 func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, stat unsafe.Pointer) Errno {
-	if shoalIsHosts(fd) {
-		return shoalNoteMissing(fd, path, length, native_path_filestat_get(fd, lookup, path, length, stat))
-	}
-	if fd == shoalNowhere {
-		return shoalNoteMissing(fd, path, length, ENOENT)
+	if fd < shoalTemporary {
+		errno := ENOENT
+		if shoalIsHosts(fd) {
+			errno = native_path_filestat_get(fd, lookup, path, length, stat)
+		}
+		if shoalLacksWorkingDirectory(fd, path, length, errno) {
+			*(*Stat_t)(stat) = shoalEmptyDirectory.stat()
+			return 0
+		}
+		return shoalNoteMissing(fd, path, length, errno)
 	}
 	_, _, node, errno := shoalFind(fd, path, length)
 	if node == nil {
