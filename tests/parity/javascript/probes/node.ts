@@ -121,3 +121,6 @@ export const legacyUrls = async () => [
   new URLSearchParams({ a: "\ud83d" }).get("a"),
   await failure(() => Object(new URLSearchParams()).append("a")),
 ];
+
+/** Programs do this when they load, even if they never use Brotli. */
+export const promisifiedBrotli = () => [typeof promisify(zlib.brotliCompress), typeof promisify(zlib.brotliDecompress)];

@@ -1,9 +1,9 @@
-/** `node:zlib`. Brotli is absent rather than refused, because libraries offer it to their peers if its functions exist. */
+/** `node:zlib`. The streams of Brotli are absent rather than refused, because libraries offer it to their peers if these exist. */
 import { Transform } from "node:stream";
 import { constants } from "unenv/node/zlib";
 import { Codec, FLUSH, type Format } from "../core/codec.ts";
 import { withCallback } from "../core/loop.ts";
-import { type Callback, coded, concat, refuseOptions, takeCallback } from "../core/support.ts";
+import { type Callback, coded, concat, refuseOptions, refusing, takeCallback } from "../core/support.ts";
 import { asBuffer, toBytes } from "./buffer.ts";
 
 type Options = { level?: number; flush?: number; finishFlush?: number; maxOutputLength?: number };
@@ -87,7 +87,10 @@ function convert(codec: Codec, input: unknown, { finishFlush = FLUSH.finish, max
   return asBuffer(concat(pieces));
 }
 
-export const zlib: Record<string, unknown> = { ...constants, constants };
+/** Programs give these functions to `promisify` when they load, long before they need them. */
+const brotli = refusing("zlib", "brotliCompress brotliCompressSync brotliDecompress brotliDecompressSync", "use gzip");
+
+export const zlib: Record<string, unknown> = { ...constants, ...brotli, constants };
 
 for (const [name, format, packs] of KINDS) {
   const codec = (options: Options): Codec => {
