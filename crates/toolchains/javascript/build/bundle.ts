@@ -14,6 +14,7 @@ import {
   transform,
 } from "esbuild";
 import { Discovery } from "./discovery.ts";
+import { origins } from "./origins.ts";
 import { withCompiledHashing } from "./passwords.ts";
 import { inSandbox, packageOf } from "./paths.ts";
 import { Script } from "./syntax.ts";
@@ -215,7 +216,7 @@ export async function bundle(given: string): Promise<Bundle> {
       [...discovery.named.values()].map(({ specifier }) => specifier),
       Object.keys(inputs),
     ),
-    ...origins(code, new SourceMap(JSON.parse(output.map))),
+    ...origins(code, JSON.parse(output.map), ROOT),
   };
 }
 
@@ -230,14 +231,4 @@ function additions(own: string[], packages: string[], imported: string[]): strin
 function withExtensions(code: string): string {
   const lookup = '["", ".js", ".json", "/index.js"].map((ending) => $2[$3 + ending]).find(Boolean)';
   return code.replace(/^(var __glob = .*\n.* = )(\w+)\[(\w+)\]/m, `$1${lookup}`);
-}
-
-function origins(code: string, map: SourceMap): Pick<Bundle, "files" | "lines"> {
-  const files = map.payload.sources;
-  const indexes = new Map(files.map((file, index) => [file, file === ROOT ? -1 : index]));
-  const lines = code.split("\n").flatMap((line, number) => {
-    const { originalSource, originalLine } = Object(map.findEntry(number, line.search(/\S|$/)));
-    return [indexes.get(originalSource) ?? -1, originalLine + 1];
-  });
-  return { files, lines: Uint32Array.from(lines) };
 }

@@ -14,35 +14,74 @@ export interface Facts {
 
 type Place = { node: AnyNode; parent?: Place };
 type Edit = [start: number, end: number, text: string];
+/** The helpers of esbuild, which renames them and their parameters to avoid the names of the program. */
+type Helpers = { naming: Set<string>; require: string };
 
 const STRING_LENGTH_MAX = 200;
 const PURE = "/* @__PURE__ */ ";
 /** The bundle has this helper, and so has each file that esbuild has transformed before. */
 const NAMING_HELPER = /\b(__name\d*) = (?:\/\* @__PURE__ \*\/ \w+\()?\(target\d*, value\d*\) => __defProp/g;
 
+/** For all passes of the bundler, by their code. Most sections do not change when a pass adds modules. */
+const knownSections = new Map<string, Section>();
+
 export class Script {
   readonly facts = new Map<string, Facts>();
-  #code: string;
-  #edits: Edit[] = [];
-  /** Where the code of each file starts. */
-  #sections: { start: number; file: string }[] = [];
-  #locate: (file: string) => string;
-  /** The helpers of esbuild, which renames them and their parameters to avoid the names of the program. */
-  #helpers: { naming: Set<string>; require: string };
+  #sections: Section[] = [];
 
   /** `locate` gives the path of an input at run time. */
   constructor(code: string, inputs: ReadonlySet<string>, locate: (file: string) => string) {
-    this.#code = code;
-    this.#locate = locate;
-    this.#helpers = {
+    const helpers = {
       naming: new Set([...code.matchAll(NAMING_HELPER)].map((match) => match[1])),
       require: /^var (__require\d*) = \/\* @__PURE__ \*\/ \(\(x\d*\) => typeof require/m.exec(code)?.[1] ?? "require",
     };
-    const onComment = (_isBlock: boolean, text: string, start: number): void => {
-      if (code[start - 1] === "\n" && inputs.has(text.slice(1))) this.#sections.push({ start, file: text.slice(1) });
-    };
-    this.#sections.push(...[...inputs].filter((file) => code.startsWith(`// ${file}\n`)).map((file) => ({ start: 0, file })));
-    const open: Place[] = [{ node: parse(code, { ecmaVersion: "latest", allowAwaitOutsideFunction: true, onComment }) }];
+    const headings = [...code.matchAll(/^\/\/ (.*)$/gm)].filter((heading) => inputs.has(heading[1]));
+    let current: RegExpExecArray | undefined;
+    for (const next of [...headings, undefined]) {
+      const [start, file] = [current?.index ?? 0, current?.[1]];
+      const text = code.slice(start, next?.index);
+      try {
+        this.#add(file, knownSections.get(text) ?? new Section(text, file && locate(file), helpers), text);
+        current = next;
+      } catch (error) {
+        const { loc, message } = Object(error);
+        // The next heading is part of a template or a comment.
+        if (next && message.startsWith("Unterminated")) continue;
+        if (loc) loc.line += code.slice(0, start).split("\n").length - 1;
+        throw error;
+      }
+    }
+  }
+
+  /** The code, in which functions do not depend on a helper for their names, and each file has its own `require`. */
+  edited(): string {
+    return this.#sections.map((section) => section.edited()).join("");
+  }
+
+  #add(file: string | undefined, section: Section, text: string): void {
+    knownSections.set(text, section);
+    this.#sections.push(section);
+    const { strings, loads } = section.facts;
+    if (file === undefined || strings.size + loads.size === 0) return;
+    const { strings: earlierStrings = [], loads: earlierLoads = [] } = this.facts.get(file) ?? {};
+    this.facts.set(file, { strings: new Set([...earlierStrings, ...strings]), loads: new Set([...earlierLoads, ...loads]) });
+  }
+}
+
+/** The code below the heading of one file. Each section is parsed separately, so that a later pass can reuse the result. */
+class Section {
+  readonly facts: Facts = { strings: new Set(), loads: new Set() };
+  #code: string;
+  #edits: Edit[] = [];
+  /** The path of the file at run time. Undefined for the helpers of esbuild. */
+  #path: string | undefined;
+  #helpers: Helpers;
+
+  constructor(code: string, path: string | undefined, helpers: Helpers) {
+    this.#code = code;
+    this.#path = path;
+    this.#helpers = helpers;
+    const open: Place[] = [{ node: parse(code, { ecmaVersion: "latest", allowAwaitOutsideFunction: true }) }];
     for (let parent = open.pop(); parent; parent = open.pop()) {
       this.#visit(parent);
       for (const key in parent.node) {
@@ -53,7 +92,6 @@ export class Script {
     }
   }
 
-  /** The code, in which functions do not depend on a helper for their names, and each file has its own `require`. */
   edited(): string {
     let at = 0;
     const parts = this.#edits
@@ -68,8 +106,8 @@ export class Script {
 
   #visit(place: Place): void {
     const { node } = place;
-    if (node.type === "Literal") this.#noteString(node, node.value);
-    else if (node.type === "TemplateElement") this.#noteString(node, node.value.cooked);
+    if (node.type === "Literal") this.#noteString(node.value);
+    else if (node.type === "TemplateElement") this.#noteString(node.value.cooked);
     else if (node.type === "ImportExpression") this.#relocate(node, "import", "import".length, true);
     else if (node.type === "Identifier" && node.name === this.#helpers.require) this.#visitRequire(place);
     else if (node.type === "CallExpression") {
@@ -77,7 +115,7 @@ export class Script {
       const member = node.callee.type === "MemberExpression" && Object(node.callee.property).name;
       if (this.#helpers.naming.has(callee)) this.#visitNaming(node, place);
       else if (member === "createRequire" || /^(createRequire|globRequire|globImport)/.test(callee) || this.#isImportedCreateRequire(node))
-        this.#factsAt(node)?.loads.add(callee.startsWith("globImport") ? "import" : "require");
+        this.facts.loads.add(callee.startsWith("globImport") ? "import" : "require");
     }
   }
 
@@ -96,10 +134,9 @@ export class Script {
   }
 
   #relocate(node: AnyNode, kind: LoadKind, length: number, isComputed: boolean, prefix = ""): void {
-    const file = this.#fileAt(node);
-    if (file === undefined) return;
-    if (isComputed) this.#factsAt(node)?.loads.add(kind);
-    this.#edits.push([node.start, node.start + length, `${prefix}__host.loader(${JSON.stringify(this.#locate(file))}).${kind}`]);
+    if (this.#path === undefined) return;
+    if (isComputed) this.facts.loads.add(kind);
+    this.#edits.push([node.start, node.start + length, `${prefix}__host.loader(${JSON.stringify(this.#path)}).${kind}`]);
   }
 
   /**
@@ -132,25 +169,8 @@ export class Script {
     }
   }
 
-  #noteString(node: AnyNode, value: unknown): void {
-    if (typeof value === "string" && value && value.length <= STRING_LENGTH_MAX) this.#factsAt(node)?.strings.add(value);
-  }
-
-  #factsAt(node: AnyNode): Facts | undefined {
-    const file = this.#fileAt(node);
-    if (file !== undefined && !this.facts.has(file)) this.facts.set(file, { strings: new Set(), loads: new Set() });
-    return file === undefined ? undefined : this.facts.get(file);
-  }
-
-  /** Undefined in the helpers of esbuild. */
-  #fileAt({ start }: AnyNode): string | undefined {
-    let [low, high] = [0, this.#sections.length];
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (this.#sections[middle].start <= start) low = middle + 1;
-      else high = middle;
-    }
-    return this.#sections[low - 1]?.file;
+  #noteString(value: unknown): void {
+    if (typeof value === "string" && value && value.length <= STRING_LENGTH_MAX) this.facts.strings.add(value);
   }
 }
 

@@ -49,6 +49,11 @@ export function shadowingNames() {
   return [outer.name, outer()];
 }
 
+/** The build splits the bundle at such lines. */
+export const headingInTemplate = () => `
+// plugins/counter.cjs
+${x}`;
+
 /** TypeORM searches this list when it is imported. */
 export const globalPaths = () => Array.isArray(Object(Module).globalPaths);
 
