@@ -99,7 +99,8 @@ function locations(entry: string): Plugin {
       __filename: filename,
       __dirname: meta.dirname,
       "import.meta": meta,
-      "module.parent": main ? null : {},
+      // A file with the syntax of an ES module has no `module`.
+      ...((main || /^(import|export)\s/m.test(source)) && { "module.parent": main ? null : {} }),
       "require.main": {},
       "require.main.filename": inSandbox(entry),
       "require.main.path": dirname(inSandbox(entry)),
@@ -165,7 +166,7 @@ async function link(entry: string, table?: Table): Promise<Output> {
     );
     const [map, code] = outputFiles.map((file) => file.text);
     if (table?.requiresAsynchronous(code)) return link(entry, table);
-    return { script: parsed(withExtensions(code), map, metafile), map, metafile };
+    return { script: parsed(withModuleObjects(withExtensions(code)), map, metafile), map, metafile };
   } catch (error) {
     if (!table?.tolerate((error as BuildFailure).errors ?? [])) throw error;
     return link(entry, table);
@@ -231,4 +232,14 @@ function additions(own: string[], packages: string[], imported: string[]): strin
 function withExtensions(code: string): string {
   const lookup = '["", ".js", ".json", "/index.js"].map((ending) => $2[$3 + ending]).find(Boolean)';
   return code.replace(/^(var __glob = .*\n.* = )(\w+)\[(\w+)\]/m, `$1${lookup}`);
+}
+
+/** The `module` of esbuild has only `exports`. Its helper gets an object whose only key is the path of the file. */
+function withModuleObjects(code: string): string {
+  return code.replace(/^var __commonJS\d* = \((\w+),.*?^\};/ms, (helper, bodies) =>
+    helper
+      .replace("try {", "const outer = __host.module; try {")
+      .replace("{ exports: {} }", `__host.module = __host.newModule(Object.keys(${bodies})[0])`)
+      .replace(/\n\};$/, " finally { __host.module = outer; }$&"),
+  );
 }

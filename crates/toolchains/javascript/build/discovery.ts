@@ -14,6 +14,8 @@ export type Named = { specifier: string; directory: string; kind: LoadKind; isGu
 export const SCRIPT = /\.([cm]?[jt]s|[jt]sx)$/;
 const TYPESCRIPT = /\.([cm]?ts|tsx)$/;
 const LOCATION = /__dirname|__filename|import\.meta\.(url|dirname|filename)/;
+/** As in `require("pkginfo")(module)`, which searches for package.json above the file or above its parent module. */
+const PASSES_MODULE = /require\([^()]+\)\(module[,)]/;
 const OWN_DIRECTORY = /(resolve|join)\(__dirname\)|return __dirname\s*[;}\n]/;
 const LISTS_DIRECTORIES = /readdir|opendir|\bglob(by|Sync)?\b/i;
 
@@ -115,6 +117,7 @@ export class Discovery {
     }
     if (loaders.length > 0) for (const [file, found] of own) this.#searchOwn(file, found, kinds, scansDirectories);
     for (const [root, members] of byPackage) if (root) this.#addData(root, members);
+    for (const [file] of files) if (PASSES_MODULE.test(this.#source(file))) this.#addManifests(file);
     const before = this.#reported;
     this.#reported = this.modules.size + this.named.size;
     return this.#reported > before;
@@ -191,6 +194,15 @@ export class Discovery {
     this.#addModule(file);
     // Loaders list the directory, and read the `type` of the project.
     for (const path of [file, "package.json"].filter(existsSync)) this.data.add(path);
+  }
+
+  /** The file itself is included so that its directory exists. */
+  #addManifests(file: string): void {
+    this.data.add(file);
+    for (const path of ["package.json", join(packageOf(file) ?? ".", "package.json")].filter(existsSync)) {
+      this.data.add(path);
+      this.#addModule(path);
+    }
   }
 
   #addModule(file: string): void {

@@ -43,7 +43,8 @@ tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
-Object.assign(host, { addons, warn: warnOnce, unsupported, addModules: loader.add.bind(loader), loader: loader.of.bind(loader) });
+Object.assign(host, { addons, warn: warnOnce, unsupported });
+Object.assign(host, { addModules: loader.add.bind(loader), loader: loader.of.bind(loader), newModule: loader.newModule.bind(loader) });
 
 function crash(error: unknown): never {
   host.print(2, `${util.format(error)}\n`);

@@ -8,6 +8,8 @@ import express from "express";
 import pg from "pg";
 // @ts-expect-error It has no types.
 import counter from "../plugins/counter.cjs";
+// @ts-expect-error It has no types.
+import members from "../plugins/outer.cjs";
 import { failure } from "./failure.ts";
 
 const load = createRequire(import.meta.url);
@@ -48,6 +50,8 @@ export function shadowingNames() {
   };
   return [outer.name, outer()];
 }
+
+export const moduleObject = () => members;
 
 /** The build splits the bundle at such lines. */
 export const headingInTemplate = () => `

@@ -41,6 +41,10 @@ interface Hooks {
   entry: string;
   /** The `require` and `import` of the file at `path`, for names that the build has not resolved. */
   loader(path: string): object;
+  /** The `module` of the CommonJS file at `path`, which is relative to the project. */
+  newModule(path: string): object;
+  /** The `module` of the CommonJS file whose top level is running. */
+  module?: object;
   /** By path: how to load a module of the bundle. By the path that a package name would have: its module for each kind of load. */
   addModules(files: Record<string, BundledModule>, names: Record<string, { require?: string; import?: string }>): void;
   /** What the build puts in place of the native code of packages. */

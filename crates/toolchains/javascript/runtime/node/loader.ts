@@ -40,6 +40,15 @@ export class Loader {
     this.#names = names;
   }
 
+  /** The `module` of a CommonJS file. */
+  newModule(file: string): Module & { path: string; parent: object | null; require(name: string): unknown } {
+    // A program has thousands of modules, and `node:path` is slow in an interpreter.
+    const filename = /^[./]/.test(file) ? path.resolve(PROJECT, file) : `${PROJECT}/${file}`;
+    const directory = filename.slice(0, filename.lastIndexOf("/")) || "/";
+    const parent = filename === host.entry ? null : (host.module ?? this.newModule(host.entry));
+    return { id: filename, path: directory, exports: {}, filename, parent, require: (name) => this.of(filename).require(name) };
+  }
+
   /** The `require` and `import` of `file`. */
   of(file: string): Loads {
     const known = this.#loads.get(file);
@@ -100,9 +109,9 @@ export class Loader {
     if (file.endsWith(".node")) throw unsupported(`the native addon ${file}`);
     const isBundled = listed("source files").some((source) => path.join(PROJECT, source) === file);
     if (isBundled) throw unsupported(`a second instance of ${file}`, INCLUDE);
-    const module: Module = { id: file, filename: file, exports: {} };
+    const module = this.newModule(file);
     const { require } = this.of(file);
-    this.#modules[file] = Object.assign(module, { require });
+    this.#modules[file] = module;
     try {
       if (file.endsWith(".json")) module.exports = JSON.parse(textOf(file));
       else compile(file).call(module.exports, module.exports, require, module, file, path.dirname(file));

@@ -38,6 +38,8 @@ export const util = {
   }),
   types: {
     ...base.types,
+    // lodash asks about most objects, and the package `util` finds out by catching exceptions.
+    isTypedArray: (value: unknown) => ArrayBuffer.isView(value) && !(value instanceof DataView),
     isUint8Array: (value: unknown) => value instanceof Uint8Array,
     // JavaScript cannot tell, and `got` asks about every socket.
     isProxy: () => false,
