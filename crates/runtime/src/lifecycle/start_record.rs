@@ -42,6 +42,7 @@ impl StartRecord {
     }
 
     pub(crate) fn printed(&mut self, line: &str, is_stderr: bool) {
+        let line = &without_colors(line);
         let lines = if is_stderr { &mut self.stderr } else { &mut self.stdout };
         if line.starts_with("Traceback (") || line.starts_with("panic: ") {
             lines.clear();
@@ -50,7 +51,7 @@ impl StartRecord {
             if lines.len() == ERROR_LINES_MAX {
                 lines.pop_front();
             }
-            lines.push_back(line.to_owned());
+            lines.push_back(line.clone());
         }
     }
 
@@ -58,6 +59,15 @@ impl StartRecord {
     pub(super) fn into_output(self) -> Vec<String> {
         Vec::from(if self.stderr.is_empty() { self.stdout } else { self.stderr })
     }
+}
+
+/// Removes the ANSI sequences that set colors, which some loggers write even to a file.
+fn without_colors(line: &str) -> String {
+    let mut parts = line.split("\x1b[");
+    let first = parts.next().unwrap_or_default();
+    let after_color =
+        |part| str::trim_start_matches(part, |next: char| next.is_ascii_digit() || next == ';').strip_prefix('m').unwrap_or(part);
+    std::iter::once(first).chain(parts.map(after_color)).collect()
 }
 
 /// False for the lines of a stack trace of JavaScript, Python or Go.
@@ -78,6 +88,7 @@ mod tests {
             ("warning: old\nTraceback (most recent call last):\n  File \"a.py\"\nKeyError: 'KEY'", "KeyError: 'KEY'"),
             ("panic: no key (KEY)\n\ngoroutine 6 [running]:\nmain.(*A).f({0x1, 0x2})\n\ta.go:3\ncreated by x", "panic: no key (KEY)"),
             ("a\nb\nc\nd", "b|c|d"),
+            ("\x1b[1;31mERROR\x1b[39m no key\n\x1b[90m    at main (a.js:1)\x1b[0m", "ERROR no key"),
             ("", "starting"),
         ] {
             let mut record = StartRecord::default();

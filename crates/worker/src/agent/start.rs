@@ -83,12 +83,22 @@ fn describe(failure: &StartFailure, secrets: &[&str]) -> String {
         SandboxError::Memory { .. } => "out of memory; raise `resources.memory`".to_owned(),
         error => redact(&error.to_string()),
     };
-    let mut lines: Vec<String> = failure.output.iter().map(|line| redact(line)).collect();
+    // A hint of the language runtime must not displace the error.
+    let (hints, mut lines): (Vec<_>, Vec<_>) = failure.output.iter().map(|line| redact(line)).partition(|line| line.starts_with("hint: "));
     while lines.len() > 1 && lines.join("; ").len() > OUTPUT_BYTES_MAX {
         lines.remove(0);
     }
-    let output = lines.join("; ");
-    if output.is_empty() { end } else { format!("{} ({end})", &output[..output.floor_char_boundary(OUTPUT_BYTES_MAX)]) }
+    let mut output = lines.join("; ");
+    if output.len() > OUTPUT_BYTES_MAX {
+        // An error begins with its cause, and ends with its remedy.
+        let half = OUTPUT_BYTES_MAX / 2;
+        output.replace_range(output.floor_char_boundary(half)..output.ceil_char_boundary(output.len() - half), "…");
+    }
+    if let Some(hint) = hints.last() {
+        let separator = if output.is_empty() { "" } else { "; " };
+        output = format!("{output}{separator}{}", &hint[..hint.floor_char_boundary(OUTPUT_BYTES_MAX)]);
+    }
+    if output.is_empty() { end } else { format!("{output} ({end})") }
 }
 
 #[cfg(test)]
@@ -105,6 +115,7 @@ mod tests {
         check(&[], "exit code 1");
         check(&["1 error", "invalid URL pg://shop:word@db"], "1 error; invalid URL *** (exit code 1)");
         check(&[&"warning ".repeat(30), "no key"], "no key (exit code 1)");
-        check(&[&"€".repeat(100)], &format!("{} (exit code 1)", "€".repeat(66)));
+        check(&[&"e".repeat(199), "hint: add files"], &format!("{}; hint: add files (exit code 1)", "e".repeat(199)));
+        check(&[&format!("cause{}remedy", "€".repeat(100))], &format!("cause{0}…{0}remedy (exit code 1)", "€".repeat(31)));
     }
 }
