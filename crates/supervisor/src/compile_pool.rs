@@ -150,27 +150,27 @@ async fn compile(node: &Node, digest: Digest, worker_id: Option<u32>) -> ToWorke
         return failed(digest, Code::E0405, full, true);
     }
     let start = Instant::now();
-    let mut has_progress = false;
-    let compiled = tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, worker_id, &mut has_progress)).await;
-    match compiled {
+    match tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, worker_id)).await {
         Ok(Ok(())) => {
             let millis = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
             tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
             ToWorker::Compiled { digest, millis }
         }
         Ok(Err(failure)) => failure,
-        // The next attempt finds the modules that are stored.
-        Err(_) => failed(digest, Code::E0309, format!("compiling took longer than {} s", COMPILE_WAIT_MAX.as_secs()), has_progress),
+        // An expensive component reaches the limit of CPU time instead. The next attempt finds the modules that are stored.
+        Err(_) => {
+            let message = format!("compiling did not finish in {} s; the node may be too busy", COMPILE_WAIT_MAX.as_secs());
+            failed(digest, Code::E0309, message, true)
+        }
     }
 }
 
 /// Compiles the component, and each of its missing modules in a process of its own. The component is stored last: the worker opens it
 /// as soon as it finds it.
-async fn compile_parts(node: &Node, artifact: Digest, worker_id: Option<u32>, has_progress: &mut bool) -> Result<(), ToWorker> {
+async fn compile_parts(node: &Node, artifact: Digest, worker_id: Option<u32>) -> Result<(), ToWorker> {
     let mut component = write_code(node, CompileConfig::of(node, artifact, None, worker_id)).await?;
     for module in std::mem::take(&mut component.missing) {
         compile_module(node, artifact, module, component.config.yields_to).await?;
-        *has_progress = true;
     }
     store_code(node, component).await
 }
