@@ -80,15 +80,16 @@ pub fn evaluate(app: &AppView, revision: RevisionNumber) -> Option<Verdict> {
     let desired = || status.instances.iter().filter(|instance| instance.revision == revision && instance.wanted == Wanted::Run);
     let failed = desired().find(|instance| instance.phase == InstancePhase::Failed);
     let blocking = || unplaced(app).filter(|wait| !has_enough_instances(app, &wait.instance.component.component));
+    let serving = status.serving.filter(|serving| *serving == revision || !is_down(app, *serving));
     match status.rollout.phase {
         RolloutPhase::Failed => {
-            Some(Verdict::Failed { code: status.rollout.code.clone(), reason: status.rollout.message.clone(), serving: status.serving })
+            Some(Verdict::Failed { code: status.rollout.code.clone(), reason: status.rollout.message.clone(), serving })
         }
-        RolloutPhase::Done if failed.is_some() => failed.map(|instance| instance_failure(instance, status.serving)),
+        RolloutPhase::Done if failed.is_some() => failed.map(|instance| instance_failure(instance, serving)),
         _ if status.instances.iter().any(is_in_progress) && blocking().next().is_some() => None,
         // A failure takes precedence over instances that wait for capacity. The server reports it shortly, unless it
         // retries.
-        RolloutPhase::Progressing if failed.is_some() => failed.map(|instance| instance_failure(instance, status.serving)),
+        RolloutPhase::Progressing if failed.is_some() => failed.map(|instance| instance_failure(instance, serving)),
         _ if blocking().next().is_some() => Some(Verdict::CannotPlace { waits: blocking().collect() }),
         RolloutPhase::Progressing => None,
         RolloutPhase::Done => {
@@ -159,6 +160,12 @@ fn instances_on_silent_nodes(app: &AppView) -> BTreeMap<&InstanceId, &str> {
     };
     let instances = app.status.instances.iter().filter(of_silent).map(|instance| (&instance.instance, instance.node.as_str()));
     waits.chain(instances).collect()
+}
+
+/// Whether `revision` needs instances and none of them works. A first revision has the routes even if it never starts.
+fn is_down(app: &AppView, revision: RevisionNumber) -> bool {
+    let mut own = app.status.instances.iter().filter(|instance| instance.revision == revision && instance.wanted == Wanted::Run).peekable();
+    own.peek().is_some() && own.all(|instance| !matches!(instance.phase, InstancePhase::Ready | InstancePhase::Unknown))
 }
 
 fn instance_failure(instance: &InstanceView, serving: Option<RevisionNumber>) -> Verdict {
@@ -419,6 +426,12 @@ mod tests {
             json!({"rollout": rollout, "serving": 1}),
             expect![[r#"
             8 hello r2 failed [E0301]: hello/web: compile failed; r1 keeps serving
+        "#]],
+        );
+        check(
+            json!({"rollout": rollout, "serving": 1, "instances": [samples::instance("hello/web.1", 1, "failed")]}),
+            expect![[r#"
+            8 hello r2 failed [E0301]: hello/web: compile failed; no revision is serving
         "#]],
         );
         check(
