@@ -1,6 +1,6 @@
 //! hello for WASI 0.3 with state: concurrent requests share a sandbox, and can disturb each other in every known way.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use wasip3::{
     clocks::monotonic_clock,
@@ -21,12 +21,17 @@ static MET: AtomicU64 = AtomicU64::new(0);
 /// Number of streams whose client disconnected.
 static ABANDONED: AtomicU64 = AtomicU64::new(0);
 
+static HAS_STARTED: AtomicBool = AtomicBool::new(false);
+
 const MILLISECOND: u64 = 1_000_000;
 
 struct Keeper;
 
 impl wasip3::exports::http::handler::Guest for Keeper {
     async fn handle(request: Request) -> Result<Response, ErrorCode> {
+        if !HAS_STARTED.swap(true, Relaxed) {
+            top_level().await;
+        }
         let target = request.get_path_with_query().unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let number = query.rsplit('=').next().and_then(|value| value.parse().ok()).unwrap_or(1);
@@ -70,6 +75,14 @@ impl wasip3::exports::http::handler::Guest for Keeper {
             }
             _ => Ok(text(format!("{target} is not known"))),
         }
+    }
+}
+
+/// Waits for `START_MS`, and then fails if `START_FAILS` is set.
+async fn top_level() {
+    if let Some(millis) = std::env::var("START_MS").ok().and_then(|millis| millis.parse::<u64>().ok()) {
+        monotonic_clock::wait_for(millis * MILLISECOND).await;
+        assert!(std::env::var("START_FAILS").is_err(), "the top level fails");
     }
 }
 

@@ -5,4 +5,4 @@ mod limits;
 pub(crate) mod start_check;
 pub(crate) mod start_record;
 pub(crate) mod state;
-mod wake;
+pub(crate) mod wake;

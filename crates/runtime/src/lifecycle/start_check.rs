@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{
     limits::{START_RETRY_DELAYS, SWITCH_GRACE},
     start_record::StartRecord,
-    wake::wake,
+    wake::{START_REQUEST_ID, wake},
 };
 use crate::{error::SandboxError, program::Program};
 
@@ -49,7 +49,7 @@ impl Program {
         let mut delays = START_RETRY_DELAYS.into_iter();
         loop {
             lifecycle.begin_check();
-            let result = wake(self, ordinal, "start").await;
+            let result = wake(self, ordinal, START_REQUEST_ID).await;
             let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();
             // The sandbox finishes its startup work and serves, unless it would forever keep the answer of a link that did not serve yet.
             if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 
 use crate::{
+    body::SandboxBody,
     error::SandboxError,
     program::Program,
     request::{RequestContext, Scheme},
@@ -16,9 +17,16 @@ const METHOD: &str = "SHOAL-WAKE";
 /// Milliseconds until the next timer of a guest that cannot wait for it between requests.
 const WAKE_AFTER: &str = "shoal-wake-after";
 
+/// The id of a wake request that starts a sandbox.
+pub(crate) const START_REQUEST_ID: &str = "start";
+
+pub(crate) fn request() -> http::Request<Empty<Bytes>> {
+    let request = http::Request::builder().method(METHOD).header(http::header::HOST, "localhost").body(Empty::new());
+    request.expect("its parts are valid constants")
+}
+
 /// Returns when the guest wants to be woken again.
 pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str) -> Result<Option<Duration>, SandboxError> {
-    let request = http::Request::builder().method(METHOD).header(http::header::HOST, "localhost").body(Empty::<Bytes>::new());
     let context = RequestContext {
         request_id: request_id.into(),
         scheme: Scheme::Http,
@@ -29,8 +37,13 @@ pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str)
         usage: None,
         is_check: true,
     };
-    let (head, mut body) = program.handle(request.expect("its parts are valid constants"), context).await?.into_parts();
+    Ok(read_response(program.handle(request(), context).await?, program.timeout).await)
+}
+
+/// Returns when the guest wants to be woken again.
+pub(crate) async fn read_response(response: http::Response<SandboxBody>, timeout: Duration) -> Option<Duration> {
+    let (head, mut body) = response.into_parts();
     // A sandbox is reused only if its response was read to the end.
-    let _ = tokio::time::timeout(program.timeout, async { while let Some(Ok(_)) = body.frame().await {} }).await;
-    Ok(head.headers.get(WAKE_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_millis))
+    let _ = tokio::time::timeout(timeout, async { while let Some(Ok(_)) = body.frame().await {} }).await;
+    head.headers.get(WAKE_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_millis)
 }

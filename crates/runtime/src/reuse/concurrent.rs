@@ -45,7 +45,8 @@ pub(super) async fn handle(
         WaitOutcome::Taken { left } => tokio::time::timeout(left, &mut answered).await,
     };
     // The timeout of a health check would end every start.
-    if waited.is_err() && params.is_check && waiter.is_in_starting_sandbox() && program.starts_slowly() {
+    let awaits_start = || waiter.is_in_starting_sandbox() || (waiter.is_waiting() && pool.has_spare());
+    if waited.is_err() && params.is_check && program.starts_slowly() && awaits_start() {
         waited = tokio::time::timeout(program.timeout.saturating_sub(params.limit), &mut answered).await;
     }
     match waited {

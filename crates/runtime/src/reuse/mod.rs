@@ -11,6 +11,7 @@ mod request_params;
 mod serial;
 mod shared_driver;
 pub(crate) mod shared_sandbox;
+mod spare;
 mod start_gate;
 
 use std::{error::Error, sync::Arc, time::Duration};

@@ -21,6 +21,7 @@ use wasmtime_wasi_http::WasiBody;
 use super::{
     policy::ReusePolicy,
     shared_sandbox::{PendingRequest, SharedSandbox},
+    spare::Recipients,
     start_gate::StartGate,
 };
 use crate::{
@@ -47,12 +48,14 @@ pub(crate) struct ReusePools {
     pub(super) is_expiry_running: AtomicBool,
     keeps_one_warm: AtomicBool,
     pub(super) gate: Arc<StartGate>,
+    pub(super) recipients: Recipients,
 }
 
 impl ReusePools {
     pub(crate) fn new(policy: ReusePolicy) -> Self {
         let gate = StartGate::new(BackgroundPool::threads(), policy.sandboxes_fitting);
-        Self { policy, pools: Mutex::default(), is_expiry_running: AtomicBool::new(false), keeps_one_warm: AtomicBool::new(false), gate }
+        let [is_expiry_running, keeps_one_warm] = [false; 2].map(AtomicBool::new);
+        Self { policy, pools: Mutex::default(), is_expiry_running, keeps_one_warm, gate, recipients: Recipients::default() }
     }
 
     /// Sets whether one sandbox outlasts the idle timeout. It is still evicted when the node needs room.
@@ -126,6 +129,11 @@ impl ReusePools {
     /// Takes an idle serial sandbox for a request of the instance `own`, preferably from that instance.
     pub(super) fn pop_for(&self, own: &SandboxPool) -> Option<WarmSandbox> {
         own.pop().or_else(|| if self.policy.lends_sandboxes() { self.pools().iter().find_map(|pool| pool.pop()) } else { None })
+    }
+
+    /// Whether a request that starts a serial sandbox could take another sandbox instead.
+    pub(super) fn has_other_serial_sandbox(&self) -> bool {
+        self.policy.lends_sandboxes() && self.pools().iter().map(|pool| pool.members()).sum::<usize>() > 1
     }
 
     /// Assigns a new serial sandbox to an instance that has more requests than sandboxes: `own`, or an instance that has
@@ -344,7 +352,19 @@ impl SandboxPool {
 
     /// Whether no sandbox can take a request and none is starting.
     pub(super) fn is_full(&self) -> bool {
-        !self.state().sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || (sandbox.can_accept(&self.policy) && !sandbox.is_blocked()))
+        let is_open = |sandbox: &SharedSandbox| sandbox.can_accept(&self.policy) && !sandbox.is_blocked();
+        !self.state().sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || sandbox.is_spare() || is_open(sandbox))
+    }
+
+    pub(super) fn has_spare(&self) -> bool {
+        self.state().sandboxes.iter().any(|sandbox| sandbox.is_spare())
+    }
+
+    /// Whether a shared sandbox other than the new `sandbox` may take a request soon.
+    pub(super) fn has_alternative_to(&self, sandbox: &Arc<SharedSandbox>) -> bool {
+        let state = self.state();
+        !state.idle.is_empty()
+            || state.sandboxes.iter().any(|other| !other.awaits_cpu() && !other.is_closed() && !Arc::ptr_eq(other, sandbox))
     }
 
     /// Whether a shared sandbox stays after a request has timed out. With `reuse.keepRunning` it holds the state of all clients, so it

@@ -26,6 +26,7 @@ use super::{
     expiry,
     pool::{KeptSandboxGauge, PoolMember, SandboxPool, WarmSandbox},
     request_params::RequestParams,
+    spare,
     start_gate::CpuClaim,
 };
 use crate::{
@@ -33,6 +34,7 @@ use crate::{
     error::SandboxError,
     guest_task::{GuestExit, GuestFuture, GuestTask},
     handler::{GuestResponse, HandlerInstance, IncomingRequest},
+    lifecycle::wake,
     logs::SandboxLog,
     meter::CpuMeter,
     pending_response::{PendingResponse, StartedRequest},
@@ -50,7 +52,7 @@ where
     let permit = match permit.map(|permit| (permit, ActiveSandbox::try_warm(program, &pool))) {
         Some((permit, Some(active))) => {
             let left = params.limit;
-            return active.insert_request(program, request, params, (pool, permit), left).map(StartedRequest::InSandbox);
+            return active.insert_request(program, request, params, (pool, Some(permit)), left).map(StartedRequest::InSandbox);
         }
         without => without.map(|(permit, _)| permit),
     };
@@ -67,7 +69,7 @@ where
         let begin = Instant::now();
         let active = ActiveSandbox::acquire(&program, &pool, &params, left).await?;
         let left = left.saturating_sub(begin.elapsed());
-        active.insert_request(&program, request, params, (pool, permit), left)?.drive_to_response().await
+        active.insert_request(&program, request, params, (pool, Some(permit)), left)?.drive_to_response().await
     })))
 }
 
@@ -96,6 +98,8 @@ impl SandboxPool {
             drop(state);
             return drop(warm);
         }
+        // Under the lock, so that a new recipient finds the sandbox in either place.
+        let Some(warm) = program.reuse.recipients.offer(warm) else { return };
         state.push_idle(warm);
         drop(state);
         program.reuse.gate.notify();
@@ -143,6 +147,11 @@ fn claim_for_request(program: &Program) -> Option<CpuClaim> {
     if program.reuse.policy.lends_sandboxes() { program.reuse.gate.claim_for_request() } else { None }
 }
 
+/// The longest wait for a sandbox. A request that timed out just after it got a sandbox would end that sandbox.
+fn patience(left: Duration) -> Duration {
+    left - left / 10
+}
+
 impl ActiveSandbox {
     fn from_warm(warm: WarmSandbox, claim: Option<CpuClaim>) -> Self {
         let WarmSandbox { sandbox, instance, meter, log, born, requests, counted, member } = warm;
@@ -158,9 +167,29 @@ impl ActiveSandbox {
         program.reuse.pop_for(pool).map(|warm| Self::from_warm(warm, claim))
     }
 
-    /// Takes whichever comes first, a free sandbox or a CPU to start a sandbox. Like the start itself, this wait counts
-    /// against the timeout of the request, and not against `queue.wait`.
+    /// Takes whichever comes first, a free sandbox or a new sandbox. This wait counts against the timeout of the request,
+    /// and not against `queue.wait`.
     async fn acquire(
+        program: &Arc<Program>,
+        pool: &Arc<SandboxPool>,
+        params: &RequestParams,
+        left: Duration,
+    ) -> Result<Self, SandboxError> {
+        let begin = Instant::now();
+        let active = Self::take_or_create(program, pool, params, left).await?;
+        if active.instance.is_some() || params.is_check || !program.starts_slowly() || !program.reuse.has_other_serial_sandbox() {
+            return Ok(active);
+        }
+        let start = RequestParams { request_id: wake::START_REQUEST_ID.into(), is_check: true, trace: None, ..*params };
+        let start = active.insert_request(program, wake::request(), start, (Arc::clone(pool), None), program.timeout)?;
+        match spare::start_and_take_first(program, pool, start, patience(left).saturating_sub(begin.elapsed())).await? {
+            Some(warm) => Ok(Self::from_warm(warm, claim_for_request(program))),
+            None => Self::take_or_create(program, pool, params, left.saturating_sub(begin.elapsed())).await,
+        }
+    }
+
+    /// Takes whichever comes first, a free sandbox or a CPU to start a sandbox.
+    async fn take_or_create(
         program: &Arc<Program>,
         pool: &Arc<SandboxPool>,
         params: &RequestParams,
@@ -176,8 +205,7 @@ impl ActiveSandbox {
             Some(vacancy) => vacancy,
             None => {
                 program.metrics.count(&program.metrics.start_waits);
-                // A request that timed out just after it got a sandbox would end that sandbox.
-                let wait = tokio::time::timeout(left - left / 10, gate.pass(find));
+                let wait = tokio::time::timeout(patience(left), gate.pass(find));
                 program.metrics.count_wait(wait).await.map_err(|_| SandboxError::Busy { sandboxes: pool.policy.sandboxes_max })?
             }
         };
@@ -201,20 +229,21 @@ impl ActiveSandbox {
         Ok(Self { member, sandbox, instance: None, meter, log, born: Instant::now(), requests: 0, counted, claim })
     }
 
-    /// Inserts a request, with `left` of its time limit. The guest has not run for it yet.
+    /// Inserts a request, with `left` of its time limit. The guest has not run for it yet. The wake request of a spare sandbox
+    /// has no permit, and does not count towards `reuse.maxRequests`.
     fn insert_request<B>(
         mut self,
         program: &Arc<Program>,
         request: http::Request<B>,
         params: RequestParams,
-        (pool, permit): (Arc<SandboxPool>, OwnedSemaphorePermit),
+        (pool, permit): (Arc<SandboxPool>, Option<OwnedSemaphorePermit>),
         left: Duration,
     ) -> Result<PendingResponse, SandboxError>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.sandbox.permit = Some(permit);
+        self.sandbox.permit = permit;
         let RequestParams { request_id, scheme, ordinal, limit, is_check, trace, .. } = params;
         // The timeout of a health check would end every start.
         let is_starting_check = is_check && self.instance.is_none() && program.starts_slowly();
@@ -250,6 +279,7 @@ impl ActiveSandbox {
         if self.requests > 0 {
             self.meter.begin_request();
         }
+        self.requests = self.requests.saturating_add(self.sandbox.permit.is_some().into());
         let meter = Arc::clone(&self.meter);
         let claim = self.claim.take();
         let work = self.run(Arc::clone(program), pool, incoming);
@@ -280,7 +310,6 @@ impl ActiveSandbox {
             }
         }
         let instance = self.instance.as_ref().expect("it was instantiated above or earlier");
-        self.requests = self.requests.saturating_add(1);
         if let Err(error) = instance.handle_request(&mut self.sandbox.store, incoming).await {
             let result = Err(self.sandbox.failure(&error));
             return GuestExit { result, sandbox: Some(self.sandbox), on_exit: None };

@@ -16,7 +16,10 @@ use std::{
 };
 
 use futures_util::stream::{FuturesUnordered, Stream};
-use tokio::time::{Instant, Sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, Sleep},
+};
 use wasmtime::{
     AsContextMut,
     component::{Accessor, Func},
@@ -24,11 +27,11 @@ use wasmtime::{
 use wasmtime_wasi_http::p3::bindings::Service;
 
 use super::{
-    expiry,
+    box_body, expiry,
     idle_cpu::IdleCpuBudget,
     policy::ReusePolicy,
     pool::{KeptSandboxGauge, PoolState, QueuedRequest, SandboxPool, WarmSandbox},
-    shared_sandbox::{SandboxFailure, SharedSandbox},
+    shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
     start_gate::CpuClaim,
 };
 use crate::{
@@ -36,10 +39,12 @@ use crate::{
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
     handler::{ConcurrentCall, HandlerInstance, bad_request, insert_request_03, metered},
+    lifecycle::wake,
     limits,
     lingering::Displaced,
     logs::SandboxLog,
     program::Program,
+    request::Scheme,
 };
 
 impl SandboxPool {
@@ -92,10 +97,15 @@ impl SandboxPool {
         let (count, capacity) =
             open().fold((0, 0), |(count, capacity), sandbox| (count + 1, capacity + sandbox.free_capacity(&self.policy)));
         let fullest = open().max_by_key(|sandbox| sandbox.in_flight()).cloned();
-        let is_behind = waiting > capacity || waiting > limits::REUSE_BACKLOG_MAX * count;
+        let is_behind = |waiting: usize| waiting > capacity || waiting > limits::REUSE_BACKLOG_MAX * count;
+        // Each spare sandbox was started for one request, and a cancelled request needs no sandbox.
+        let unprovided = || {
+            let spares = state.sandboxes.iter().filter(|sandbox| sandbox.is_spare()).count();
+            state.queue.iter().filter(|job| job.pending.is_waiting()).count().saturating_sub(spares)
+        };
         let may_grow =
             || state.sandbox_count() < self.policy.sandboxes_max as usize && !state.sandboxes.iter().any(|sandbox| sandbox.awaits_cpu());
-        if is_behind && (!state.idle.is_empty() || may_grow()) {
+        if is_behind(waiting) && (!state.idle.is_empty() || (may_grow() && is_behind(unprovided()))) {
             let (warm, expired) = state.pop_idle(&self.policy);
             let meter = warm.as_ref().map(|warm| Arc::clone(&warm.meter));
             let meter = meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None)));
@@ -285,8 +295,16 @@ impl DriverRun {
         }
         let error = warm.sandbox.failure(&error);
         let _ = shared_sandbox.failure.set(SandboxFailure { failed_request, error: error.clone(), reason: "another request in it failed" });
+        self.report_failed_spare(&error);
         pool.remove(shared_sandbox);
         GuestExit { result: Err(error), sandbox: Some(warm.sandbox), on_exit: None }
+    }
+
+    /// A start that fails costs a queued request, like any other start. Otherwise it would be repeated without end.
+    fn report_failed_spare(&self, error: &SandboxError) {
+        if self.shared_sandbox.is_spare() {
+            self.deferred.store(self.pool.start_failed(&self.shared_sandbox, error), Relaxed);
+        }
     }
 
     /// Creates a sandbox with memory of its instance.
@@ -303,6 +321,7 @@ impl DriverRun {
         sandbox.store.data_mut().memory.set_starting(true);
         let instance = sandbox.instantiate(&program.handler).await?;
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
+        self.shared_sandbox.set_spare(program.starts_slowly() && self.pool.has_alternative_to(&self.shared_sandbox));
         Ok(WarmSandbox {
             sandbox,
             instance,
@@ -320,6 +339,10 @@ impl DriverRun {
         let handle: Func = *service.wasi_http_handler().func_handle().func();
         let pool = &self.pool;
         let shared_sandbox = &self.shared_sandbox;
+        if shared_sandbox.is_spare() {
+            Box::pin(self.run_top_level(service, accessor, &warm)).await?;
+            shared_sandbox.set_spare(false);
+        }
         let mut running = FuturesUnordered::new();
         self.is_started.store(true, Relaxed);
         poll_fn(|context| {
@@ -342,7 +365,8 @@ impl DriverRun {
                     // A guest may still work for an answered request; its log lines must not get the id of this one.
                     let is_alone = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
                     warm.log.set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
-                    if let Some(request) = self.begin_request(service, accessor, job, &warm)? {
+                    if let Some(request) = self.begin_request(service, accessor, job)? {
+                        warm.count(&pool.policy, shared_sandbox);
                         running.push(request);
                     }
                     continue;
@@ -361,13 +385,34 @@ impl DriverRun {
         .await
     }
 
+    /// Starts the program of a spare sandbox with the wake request, so that no client is bound to this start.
+    async fn run_top_level(&self, service: &Service, accessor: &Accessor<HostState>, warm: &DrivenSandbox<'_>) -> wasmtime::Result<()> {
+        self.pool.dispatch_queued(&self.program);
+        let (answer, answered) = oneshot::channel();
+        let pending = PendingRequest::new(wake::START_REQUEST_ID.into(), None);
+        warm.log.set_request(Some(Arc::clone(&pending.request_id)), None);
+        let job = QueuedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
+        let Some(request) = self.begin_request(service, accessor, job)? else { return Ok(()) };
+        let answered = futures_util::future::try_join(request, async { Ok(answered.await.is_ok()) });
+        // `drain` wakes the driver.
+        let drained = poll_fn(|_| if self.shared_sandbox.is_draining() { Poll::Ready(()) } else { Poll::Pending });
+        tokio::select! {
+            biased;
+            answered = answered => return answered.map(drop),
+            () = drained => {}
+            () = self.program.shared.ending.cancelled() => {}
+            () = tokio::time::sleep(self.program.timeout) => drop(self.program.timeout_error(self.program.timeout, true, warm.log)),
+        }
+        self.shared_sandbox.drain();
+        Ok(())
+    }
+
     /// Inserts a request into the sandbox. None when the request is invalid; its client gets the error.
     fn begin_request<'a>(
         &'a self,
         service: &'a Service,
         accessor: &'a Accessor<HostState>,
         job: QueuedRequest,
-        warm: &DrivenSandbox<'_>,
     ) -> wasmtime::Result<Option<impl Future<Output = wasmtime::Result<()>> + use<'a>>> {
         let QueuedRequest { request, scheme, answer, pending } = job;
         let shared_sandbox = &self.shared_sandbox;
@@ -388,7 +433,6 @@ impl DriverRun {
                 return Ok(None);
             }
         };
-        warm.count(&self.pool.policy, shared_sandbox);
         if self.metered.swap(true, Relaxed) {
             shared_sandbox.meter.begin_concurrent_request(shared_sandbox.in_flight());
         }
@@ -532,6 +576,7 @@ impl Drop for GuestDriver {
             } else {
                 (SandboxError::Ended { reason: ENDED_BY_NODE }, ENDED_BY_NODE)
             };
+            self.driver_run.report_failed_spare(&error);
             let _ = shared_sandbox.failure.set(SandboxFailure { failed_request, error, reason });
         }
         shared_sandbox.close();

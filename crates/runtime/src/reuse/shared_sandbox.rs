@@ -50,6 +50,8 @@ pub(super) struct SharedSandbox {
     started: AtomicBool,
     /// It is new, and has not responded to any request yet.
     is_starting: AtomicBool,
+    /// It runs its top level for the wake request, and leaves the queue to other sandboxes until then.
+    is_spare: AtomicBool,
     /// Guest tasks and their requests.
     tasks: Mutex<Vec<(GuestTaskId, Arc<PendingRequest>)>>,
 }
@@ -91,13 +93,14 @@ impl SharedSandbox {
             awaits_cpu: AtomicBool::new(false),
             started: AtomicBool::new(false),
             is_starting: AtomicBool::new(false),
+            is_spare: AtomicBool::new(false),
             tasks: Mutex::default(),
         })
     }
 
     /// Whether it can take another request soon.
     pub(super) fn can_accept(&self, policy: &ReusePolicy) -> bool {
-        !self.is_closed() && !self.awaits_cpu() && !self.computing.load(SeqCst) && self.free_capacity(policy) > 0
+        !self.is_closed() && !self.awaits_cpu() && !self.is_spare() && !self.computing.load(SeqCst) && self.free_capacity(policy) > 0
     }
 
     pub(super) fn free_capacity(&self, policy: &ReusePolicy) -> usize {
@@ -189,6 +192,14 @@ impl SharedSandbox {
 
     pub(super) fn is_starting(&self) -> bool {
         self.is_starting.load(SeqCst)
+    }
+
+    pub(super) fn set_spare(&self, is_spare: bool) {
+        self.is_spare.store(is_spare, SeqCst);
+    }
+
+    pub(super) fn is_spare(&self) -> bool {
+        self.is_spare.load(SeqCst)
     }
 
     pub(super) fn set_computing(&self, computing: bool) {

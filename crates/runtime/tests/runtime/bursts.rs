@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode},
-    support::{TestRuntime, fetch, get, read, request_context, settings},
+    support::{TestRuntime, fetch, get, read, request_context, sample, settings},
 };
 
 const MOMENT: Duration = Duration::from_millis(100);
@@ -27,14 +27,29 @@ impl Service {
         Self::with(sample, mode, sandboxes, |_| ())
     }
 
-    fn with(sample: &str, mode: ReuseMode, sandboxes: u32, change: impl FnOnce(&mut ProgramConfig)) -> Self {
+    fn with(name: &str, mode: ReuseMode, sandboxes: u32, change: impl FnOnce(&mut ProgramConfig)) -> Self {
+        Self::of(&sample(name), mode, sandboxes, change)
+    }
+
+    /// `keeper` with the lifecycle marker, and a top level that waits for 5 s.
+    fn with_top_level(mode: ReuseMode, sandboxes: u32, change: impl FnOnce(&mut ProgramConfig)) -> Self {
+        // A section that exports the first core module.
+        let marker = b"\x0b\x16\x01\x00\x0fshoal-lifecycle\x00\x11\x00\x00";
+        Self::of(&[&sample("keeper")[..], marker].concat(), mode, sandboxes, |config| {
+            config.env.insert("START_MS".to_owned(), "5000".to_owned());
+            (config.timeout, config.queue_wait) = (Duration::from_secs(30), Duration::from_secs(20));
+            change(config);
+        })
+    }
+
+    fn of(component: &[u8], mode: ReuseMode, sandboxes: u32, change: impl FnOnce(&mut ProgramConfig)) -> Self {
         let bench = TestRuntime::with_settings(Settings { slots: sandboxes + 32, ..settings() });
         let reuse = Reuse { sandboxes: Some(sandboxes), max_concurrent: 1, max_requests: 0, ..reuse_with_mode(mode) };
         let instance_memory_bytes = u64::from(sandboxes + 32) * (64 << 20);
         let mut config = ProgramConfig { max_in_flight: 1_000, instance_memory_bytes, ..config_with_reuse(reuse) };
         change(&mut config);
         let metrics = Arc::clone(&config.metrics);
-        let program = bench.sample_with(sample, config);
+        let program = bench.runtime.program(&bench.open(component), config).unwrap();
         Self { bench, program, metrics }
     }
 
@@ -94,6 +109,56 @@ async fn a_request_that_waits_for_a_start_takes_a_free_sandbox_of_any_instance()
     sleeping.await;
     sleep(MOMENT).await;
     assert_eq!((waiting.await.as_str(), service.bench.live_sandboxes()), ("1", cpus() + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_takes_the_first_of_a_free_sandbox_and_a_new_sandbox() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        for (busy_seconds, count) in [(1, 2), (20, 1)] {
+            let service = Service::with_top_level(mode, 4, |_| ());
+            assert_eq!(fetch_number(&service.program, "/count").await, 1);
+            sleep(MOMENT).await;
+            let (busy, begin) = (format!("/sleep?ms={busy_seconds}000"), Instant::now());
+            let waiting = async { (fetch_number(&service.program, "/count").await, begin.elapsed().as_secs()) };
+            let (_, answer) = tokio::join!(biased; service.fetch_at(0, &busy), waiting);
+            assert_eq!(answer, (count, busy_seconds.min(5)), "{mode:?}");
+            assert_eq!((service.outcome().await.2, service.metrics.read().instantiations), (2, 2), "{mode:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_needs_at_most_one_start_per_request_and_gets_the_error_of_the_top_level() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        for (fails, max_requests) in [(false, 0), (false, 1), (true, 0)] {
+            let service = Service::with_top_level(mode, 8, |config| {
+                config.env.extend(fails.then(|| ("START_FAILS".to_owned(), String::new())));
+                config.reuse.as_mut().unwrap().max_requests = max_requests;
+            });
+            let burst = join_all((0..6).map(|_| fetch(&service.program, "/sleep?ms=1000")));
+            let answers = timeout(Duration::from_secs(7), burst).await.expect("all sandboxes start at the same time");
+            let is_expected = |answer: &Result<_, _>| if fails { matches!(answer, Err(SandboxError::Trap { .. })) } else { answer.is_ok() };
+            assert!(answers.iter().all(is_expected), "{mode:?} {answers:?}");
+            service.outcome().await;
+            assert_eq!(service.metrics.read().instantiations, 6, "{mode:?} {fails} {max_requests}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_sandbox_ends_at_the_timeout_and_with_the_node() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        let service = Service::with_top_level(mode, 2, |config| config.timeout = Duration::from_secs(3));
+        assert!(join_all((0..2).map(|_| fetch(&service.program, "/count"))).await.iter().all(Result::is_err), "{mode:?}");
+        assert_eq!(service.outcome().await.2, 0, "{mode:?}");
+
+        let service = Service::with_top_level(mode, 2, |_| ());
+        service.fetch_at(0, "/count").await;
+        sleep(MOMENT).await;
+        join_all((0..2).map(|_| service.fetch_at(0, "/sleep?ms=1000"))).await;
+        assert_eq!(service.bench.live_sandboxes(), 2, "{mode:?}");
+        assert_eq!(timeout(MOMENT, service.bench.live_sandboxes_after_shutdown()).await, Ok(0), "{mode:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
