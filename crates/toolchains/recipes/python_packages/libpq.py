@@ -22,10 +22,14 @@ FILES = {
 HEADERS = {"interfaces/libpq": ("libpq-fe.h", "libpq-events.h"), "include": ("postgres_ext.h", "libpq/libpq-fs.h")}
 PUBLIC = re.compile(r"PQ\w+|lo_\w+|pg_(char_to_encoding|encoding_to_char|valid_server_encoding\w*)")
 
+NO_UNIX_SOCKETS = "a sandbox has no Unix sockets; name the host of the connection"
+
 EDITS = {
     "interfaces/libpq/fe-connect.c": {
         # `additions.c` has the new function.
         "\nPQconnectPoll(PGconn *conn)": "\nestablish_connection(PGconn *conn)",
+        # libpq would copy the address into a `sockaddr_storage`, which is too small for a path on WASI.
+        "hint.ai_family = AF_UNIX;": f'libpq_append_conn_error(conn, "{NO_UNIX_SOCKETS}"); goto keep_going;',
         # A stream of the sandbox has no descriptor.
         "fstat(fileno(fp), &stat_buf)": "stat(pgpassfile, &stat_buf)",
     },

@@ -167,3 +167,6 @@ def print_denials() -> None:
     for driver in DRIVERS:
         for host in ("127.0.0.1", "localhost"):
             print("=>", failure_of(functools.partial(driver.connect, host=host, port=2), "`egress.allow`"))
+        # An empty host selects the default Unix socket.
+        for host in ("", "/run/postgresql"):
+            failure_of(functools.partial(driver.connect, host=host), "a sandbox has no Unix sockets")

@@ -1,4 +1,4 @@
-/* The address in WASI has no path. It is only needed to compile: `socket` refuses the family. */
+/* The address in WASI has no path. It is only needed to compile: the recipe makes libpq refuse Unix sockets. */
 
 #include <sys/socket.h>
 
