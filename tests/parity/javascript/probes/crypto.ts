@@ -16,6 +16,13 @@ export const hashes = () => [
   hex(crypto.hkdfSync("sha256", secret, "salt", "info", 70)),
 ];
 
+export const sha3 = async () => [
+  ["sha3-224", "SHA3-256", "sha3-384", "sha3-512", "shake128", "shake256"].map((name) => crypto.createHash(name).update("ä").digest("hex")),
+  [0, 5, 200].map((outputLength) => crypto.createHash("shake256", { outputLength }).update("ä").digest("hex")),
+  crypto.createHash("shake128", { outputLength: 3 }).update("a").copy({ outputLength: 7 }).update("b").digest("hex"),
+  await failure(() => crypto.createHash("sha3-256", { outputLength: 5 })),
+];
+
 export async function ciphers() {
   const results = Object.entries({ "aes-256-cbc": 16, "aes-256-ctr": 16, "aes-256-gcm": 12 }).map(([name, length]) => {
     const settings = [name, secret, Buffer.alloc(length, 7)] as const;

@@ -149,6 +149,8 @@ interface Cryptography {
   hashUpdate(state: Handle<"hash">, bytes: Input): void;
   hashCopy(state: Handle<"hash">): Handle<"hash">;
   hashDigest(state: Handle<"hash">): Bytes;
+  /** The output of SHAKE in `length` bytes, or the digest of any other hash. */
+  hashExtend(state: Handle<"hash">, length: number): Bytes;
   pbkdf2(hash: string, password: Input, salt: Input, rounds: number, length: number): Bytes;
   scrypt(password: Input, salt: Input, logCost: number, blockSize: number, lanes: number, length: number): Bytes;
   gcm(encrypts: boolean, key: Input, nonce: Input): Handle<"gcm">;

@@ -6,7 +6,9 @@ import { integer, invalidType, invalidValue, outOfRange, requireType } from "../
 import { asBuffer, toBytes } from "../buffer.ts";
 import { areEqual, secretOf } from "./keys.ts";
 
-export const HASHES = ["md5", "sha1", "sha224", "sha256", "sha384", "sha512"];
+/** These also work in HMACs, key derivation and signatures. */
+const KEYED_HASHES = ["md5", "sha1", "sha224", "sha256", "sha384", "sha512"];
+export const HASHES = [...KEYED_HASHES, "sha3-224", "sha3-256", "sha3-384", "sha3-512", "shake128", "shake256"];
 
 const UINT32_MAX = 2 ** 32 - 1;
 const HKDF_INFO_BYTES_MAX = 1024;
@@ -70,9 +72,12 @@ type HashOptions = TransformOptions & { outputLength?: number };
 
 /** Undefined after `digest`. */
 const STATE = Symbol("state");
+/** `options.outputLength`. */
+const LENGTH = Symbol("length");
 
 class Digest extends LazyTransform {
   declare [STATE]: Handle<"hash"> | undefined;
+  declare [LENGTH]: number | undefined;
 
   update(data: unknown, encoding?: string): this {
     host.hashUpdate(openState(this), dataOf(data, encoding));
@@ -80,7 +85,7 @@ class Digest extends LazyTransform {
   }
 
   digest(encoding?: string): Buffer | string {
-    const result = encodedResult(host.hashDigest(openState(this)), encoding);
+    const result = encodedResult(outputOf(this), encoding);
     this[STATE] = undefined;
     return result;
   }
@@ -91,7 +96,7 @@ class Digest extends LazyTransform {
   }
 
   override _flush(done: Callback<Buffer>): void {
-    done(null, asBuffer(host.hashDigest(openState(this))));
+    done(null, asBuffer(outputOf(this)));
   }
 }
 
@@ -100,13 +105,18 @@ function openState({ [STATE]: state }: Digest): Handle<"hash"> {
   return state;
 }
 
+function outputOf(hash: Digest): Bytes {
+  const length = hash[LENGTH];
+  return length === undefined ? host.hashDigest(openState(hash)) : host.hashExtend(openState(hash), length);
+}
+
 export class Hash extends Digest {
   constructor(source: string | Hash, options?: HashOptions) {
     super(options);
     this[STATE] = source instanceof Hash ? host.hashCopy(openState(source)) : host.hash(knownHash(source, "algorithm"));
-    const length = options?.outputLength;
-    if (length !== undefined && integer("options.outputLength", length, 0, UINT32_MAX) !== host.hashDigest(this[STATE]).length)
-      throw coded("ERR_OSSL_EVP_NOT_XOF_OR_INVALID_LENGTH", "this hash has a fixed length");
+    if (options?.outputLength === undefined) return;
+    this[LENGTH] = integer("options.outputLength", options.outputLength, 0, UINT32_MAX);
+    if (outputOf(this).length !== this[LENGTH]) throw coded("ERR_OSSL_EVP_NOT_XOF_OR_INVALID_LENGTH", "this hash has a fixed length");
   }
 
   copy(options?: HashOptions): Hash {
@@ -128,10 +138,11 @@ export class Hmac extends Digest {
 
 function knownHash(name: string, argument = "digest"): string {
   const known = hashName(name, argument);
-  if (HASHES.includes(known)) return known;
+  const usable = argument === "algorithm" ? HASHES : KEYED_HASHES;
+  if (usable.includes(known)) return known;
   // Programs search for the words of Node.js.
   const words = argument === "algorithm" ? "Digest method not supported" : "Invalid digest";
-  throw coded("ERR_CRYPTO_INVALID_DIGEST", `${words}: ${name}. Shoal has MD5, SHA-1 and SHA-2`, TypeError);
+  throw coded("ERR_CRYPTO_INVALID_DIGEST", `${words}: ${name}. For this use, Shoal has ${usable.join(", ")}`, TypeError);
 }
 
 export function pbkdf2Sync(password: unknown, salt: unknown, rounds: unknown, length: unknown, hash: string): Buffer {
