@@ -10,6 +10,6 @@ spec:{rollout}
         watch: {watch}
       {reuse}
       # These limits also apply to the import of the program.
-      resources: {{memory: 192Mi, instanceMemory: 512Mi, reserve: 128Mi, cpuTime: 20s, queue: {{wait: 20s}}}}
+      resources: {{{memory}, reserve: 128Mi, cpuTime: 20s, queue: {{wait: 20s}}}}
       env: {env}
       routes: [{{host: {name}.localhost}}]

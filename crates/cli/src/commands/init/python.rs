@@ -46,8 +46,15 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         reuse = single_process::settings(Language::Python, evidence),
         command = json!(format!("shoal componentize {}{}", shell_word(&entry), single_process::preload_flag(evidence))),
         watch = json!(sources(directory).context("listing the project")?),
+        memory = memory_limits(directory),
         env = json!(settings),
     ))
+}
+
+/// Argon2 takes up to 100 MiB for each password, and all four sandboxes may check a password at once.
+fn memory_limits(directory: &Path) -> &'static str {
+    let has_argon2 = project::sources(directory, Language::Python).iter().any(|source| source.text.to_lowercase().contains("argon2"));
+    if has_argon2 { "memory: 320Mi, instanceMemory: 1280Mi" } else { "memory: 192Mi, instanceMemory: 512Mi" }
 }
 
 /// The first line of `commands` that starts a server. Settings that the shell computes are left to the user.
@@ -129,6 +136,15 @@ mod tests {
         ] {
             let start = start_in(commands).unwrap_or_default();
             assert_eq!((start.application.as_str(), start.settings.into_keys().collect::<String>().as_str()), (application, settings));
+        }
+    }
+
+    #[test]
+    fn a_project_with_argon2_gets_memory_for_its_hashes() {
+        for (hasher, limit) in [("PBKDF2PasswordHasher", "{memory: 192Mi,"), ("Argon2PasswordHasher", "{memory: 320Mi,")] {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("app.py"), format!("PASSWORD_HASHERS = ['{hasher}']")).unwrap();
+            assert!(manifest(project.path(), &"shop".parse().unwrap(), None, None).is_ok_and(|text| text.contains(limit)), "{hasher}");
         }
     }
 
