@@ -15,14 +15,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[
-    "AcmeStep::FailedFor",
-    "Change::CreateLoginToken",
-    "Change::PutClusterWithLogins",
-    "CommandV1::ClockStep",
-    "CommandV1::OnTimeline",
-    "PlanStep::MarkPendingFor",
-];
+const UNRELEASED: &[&str] = &[];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -125,7 +118,12 @@ fn every_command_does_at_schema_15_what_release_0_2_did() {
 
 #[test]
 fn every_command_does_at_schema_16_what_release_0_3_did() {
-    assert_eq!(check(include_str!("past/schema-16.hex"), 16).missing(), UNRELEASED);
+    check(include_str!("past/schema-16.hex"), 16);
+}
+
+#[test]
+fn every_command_does_at_schema_17_what_release_0_4_did() {
+    assert_eq!(check(include_str!("past/schema-17.hex"), 17).missing(), UNRELEASED);
 }
 
 fn check(log: &'static str, schema: u32) -> Coverage {

@@ -158,7 +158,12 @@ fn every_command_does_what_release_0_2_did() {
 
 #[test]
 fn every_command_does_what_release_0_3_did() {
-    assert_eq!(check(include_str!("past/schema-16.hex")).missing(), UNRELEASED);
+    check(include_str!("past/schema-16.hex"));
+}
+
+#[test]
+fn every_command_does_what_release_0_4_did() {
+    assert_eq!(check(include_str!("past/schema-17.hex")).missing(), UNRELEASED);
 }
 
 fn check(log: &'static str) -> Coverage {
