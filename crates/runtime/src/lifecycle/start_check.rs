@@ -43,6 +43,11 @@ impl Program {
         self.lifecycle.is_some() && !self.has_image()
     }
 
+    /// Whether a sandbox may start without a client. A retired program keeps no sandbox for a later request.
+    pub(crate) fn may_start_spare(&self) -> bool {
+        self.starts_slowly() && !self.shared.ending.is_cancelled()
+    }
+
     /// Runs the program in the instance `ordinal` until it is ready for requests. Call it before the program has clients.
     pub async fn check_start(self: &Arc<Self>, ordinal: u32) -> Result<(), Box<StartFailure>> {
         let Some(lifecycle) = &self.lifecycle else { return Ok(()) };

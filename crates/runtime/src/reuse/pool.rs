@@ -245,6 +245,15 @@ impl PoolState {
         self.sandboxes.len() + self.idle.len()
     }
 
+    fn spares(&self) -> usize {
+        self.sandboxes.iter().filter(|sandbox| sandbox.is_spare()).count()
+    }
+
+    /// The queued requests whose client still waits, less one request for each spare sandbox.
+    pub(super) fn requests_without_spare(&self) -> usize {
+        self.queue.iter().filter(|job| job.pending.is_waiting()).count().saturating_sub(self.spares())
+    }
+
     /// Takes an idle sandbox. Also returns expired ones, which must be dropped after the lock is released.
     pub(super) fn pop_idle(&mut self, policy: &ReusePolicy) -> (Option<WarmSandbox>, Vec<WarmSandbox>) {
         let here = this_thread();
@@ -350,14 +359,16 @@ impl SandboxPool {
         self.queue_polls.load(Relaxed)
     }
 
-    /// Whether no sandbox can take a request and none is starting.
+    /// Whether no sandbox can take a request, and the starting sandboxes do not suffice for the queue.
     pub(super) fn is_full(&self) -> bool {
         let is_open = |sandbox: &SharedSandbox| sandbox.can_accept(&self.policy) && !sandbox.is_blocked();
-        !self.state().sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || sandbox.is_spare() || is_open(sandbox))
+        let state = self.state();
+        !state.sandboxes.iter().any(|sandbox| sandbox.awaits_cpu() || is_open(sandbox))
+            && (state.spares() == 0 || state.requests_without_spare() > 0)
     }
 
     pub(super) fn has_spare(&self) -> bool {
-        self.state().sandboxes.iter().any(|sandbox| sandbox.is_spare())
+        self.state().spares() > 0
     }
 
     /// Whether a shared sandbox other than the new `sandbox` may take a request soon.
@@ -421,13 +432,19 @@ impl SandboxPool {
         if error.is_transient() && state.sandbox_count() > 0 {
             return true;
         }
+        drop(state);
+        self.fail_oldest(error);
+        false
+    }
+
+    pub(super) fn fail_oldest(&self, error: &SandboxError) {
+        let mut state = self.state();
         let job = state.queue.pop_front();
         self.queued.store(state.queue.len(), SeqCst);
         drop(state);
         if let Some(job) = job {
             job.pending.fail(error.clone());
         }
-        false
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, PoolState> {

@@ -177,7 +177,7 @@ impl ActiveSandbox {
     ) -> Result<Self, SandboxError> {
         let begin = Instant::now();
         let active = Self::take_or_create(program, pool, params, left).await?;
-        if active.instance.is_some() || params.is_check || !program.starts_slowly() || !program.reuse.has_other_serial_sandbox() {
+        if active.instance.is_some() || params.is_check || !program.may_start_spare() || !program.reuse.has_other_serial_sandbox() {
             return Ok(active);
         }
         let start = RequestParams { request_id: wake::START_REQUEST_ID.into(), is_check: true, trace: None, ..*params };
@@ -276,7 +276,7 @@ impl ActiveSandbox {
                 return Err(error);
             }
         };
-        if self.requests > 0 {
+        if self.instance.is_some() {
             self.meter.begin_request();
         }
         self.requests = self.requests.saturating_add(self.sandbox.permit.is_some().into());

@@ -98,14 +98,9 @@ impl SandboxPool {
             open().fold((0, 0), |(count, capacity), sandbox| (count + 1, capacity + sandbox.free_capacity(&self.policy)));
         let fullest = open().max_by_key(|sandbox| sandbox.in_flight()).cloned();
         let is_behind = |waiting: usize| waiting > capacity || waiting > limits::REUSE_BACKLOG_MAX * count;
-        // Each spare sandbox was started for one request, and a cancelled request needs no sandbox.
-        let unprovided = || {
-            let spares = state.sandboxes.iter().filter(|sandbox| sandbox.is_spare()).count();
-            state.queue.iter().filter(|job| job.pending.is_waiting()).count().saturating_sub(spares)
-        };
         let may_grow =
             || state.sandbox_count() < self.policy.sandboxes_max as usize && !state.sandboxes.iter().any(|sandbox| sandbox.awaits_cpu());
-        if is_behind(waiting) && (!state.idle.is_empty() || (may_grow() && is_behind(unprovided()))) {
+        if is_behind(waiting) && (!state.idle.is_empty() || (may_grow() && is_behind(state.requests_without_spare()))) {
             let (warm, expired) = state.pop_idle(&self.policy);
             let meter = warm.as_ref().map(|warm| Arc::clone(&warm.meter));
             let meter = meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None)));
@@ -303,7 +298,7 @@ impl DriverRun {
     /// A start that fails costs a queued request, like any other start. Otherwise it would be repeated without end.
     fn report_failed_spare(&self, error: &SandboxError) {
         if self.shared_sandbox.is_spare() {
-            self.deferred.store(self.pool.start_failed(&self.shared_sandbox, error), Relaxed);
+            self.pool.fail_oldest(error);
         }
     }
 
@@ -321,7 +316,7 @@ impl DriverRun {
         sandbox.store.data_mut().memory.set_starting(true);
         let instance = sandbox.instantiate(&program.handler).await?;
         let counted = KeptSandboxGauge::increment(&program.shared.counters);
-        self.shared_sandbox.set_spare(program.starts_slowly() && self.pool.has_alternative_to(&self.shared_sandbox));
+        self.shared_sandbox.set_spare(program.may_start_spare() && self.pool.has_alternative_to(&self.shared_sandbox));
         Ok(WarmSandbox {
             sandbox,
             instance,

@@ -57,7 +57,8 @@ impl Drop for Recipient<'_> {
 }
 
 /// Runs `start`, the wake request of a new sandbox, in its own task, and waits up to `patience` for any sandbox.
-/// None when the start has succeeded, but its sandbox is not free yet or went to an older request.
+/// None when the start has ended without a failure, and without a sandbox for this request: the sandbox is not free yet, an
+/// older request took it, or the program was retired.
 pub(super) async fn start_and_take_first(
     program: &Arc<Program>,
     pool: &SandboxPool,
@@ -79,7 +80,7 @@ pub(super) async fn start_and_take_first(
     tokio::select! {
         biased;
         Ok(warm) = &mut recipient.offered => Ok(Some(warm)),
-        started = reported => started.unwrap_or(Err(SandboxError::Ended { reason: "the node stopped it" })).map(|_| None),
-        () = tokio::time::sleep(patience) => Err(SandboxError::Busy { sandboxes: pool.policy.sandboxes_max }),
+        started = reported => started.unwrap_or(Ok(None)).map(|_| None),
+        () = tokio::time::sleep(patience) => Err(SandboxError::Timeout { after: patience }),
     }
 }

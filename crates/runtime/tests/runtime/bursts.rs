@@ -149,7 +149,8 @@ async fn a_burst_needs_at_most_one_start_per_request_and_gets_the_error_of_the_t
 async fn a_spare_sandbox_ends_at_the_timeout_and_with_the_node() {
     for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
         let service = Service::with_top_level(mode, 2, |config| config.timeout = Duration::from_secs(3));
-        assert!(join_all((0..2).map(|_| fetch(&service.program, "/count"))).await.iter().all(Result::is_err), "{mode:?}");
+        let answers = join_all((0..2).map(|_| fetch(&service.program, "/count"))).await;
+        assert!(answers.iter().all(|answer| matches!(answer, Err(SandboxError::Timeout { .. }))), "{mode:?} {answers:?}");
         assert_eq!(service.outcome().await.2, 0, "{mode:?}");
 
         let service = Service::with_top_level(mode, 2, |_| ());
@@ -158,6 +159,29 @@ async fn a_spare_sandbox_ends_at_the_timeout_and_with_the_node() {
         join_all((0..2).map(|_| service.fetch_at(0, "/sleep?ms=1000"))).await;
         assert_eq!(service.bench.live_sandboxes(), 2, "{mode:?}");
         assert_eq!(timeout(MOMENT, service.bench.live_sandboxes_after_shutdown()).await, Ok(0), "{mode:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_waits_for_a_spare_outlasts_the_retirement_of_its_program() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        let service = Service::with_top_level(mode, 2, |_| ());
+        let retire = async {
+            sleep(MOMENT).await;
+            service.program.retire();
+        };
+        let (_, count, ()) = tokio::join!(biased; service.fetch_at(0, "/sleep?ms=20000"), service.fetch_at(0, "/count"), retire);
+        assert_eq!((count.as_str(), service.metrics.read().instantiations), ("1", 3), "{mode:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_exempts_only_one_request_from_the_queue_timeout() {
+    for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
+        let service = Service::with_top_level(mode, 2, |config| config.queue_wait = Duration::from_secs(1));
+        let answers = join_all((0..4).map(|_| fetch(&service.program, "/sleep?ms=1000"))).await;
+        let rejected = answers.iter().filter(|answer| matches!(answer, Err(SandboxError::Busy { .. }))).count();
+        assert_eq!((rejected, answers.iter().flatten().count()), (2, 2), "{mode:?} {answers:?}");
     }
 }
 
