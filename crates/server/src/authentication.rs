@@ -203,20 +203,28 @@ where
     }
 }
 
-/// A login token is used immediately, possibly at a server that has not applied it yet, and its ID token cannot be exchanged again.
-/// A cluster with login rules therefore refuses an unknown token only after this server has caught up with the leader.
+/// A server refuses an unknown token only after it has tried to catch up with the leader: the token may be new, or the server.
 async fn authenticate_current(context: &ServerContext, source: RequestSource, headers: &HeaderMap) -> Result<Caller, ApiError> {
     {
         let state = &context.replica.consensus.state().0;
         let result = authenticate(source, headers, state, clock::now());
-        if result.is_ok() || !has_unknown_token(headers, state) || state.cluster_spec().logins.is_empty() {
+        if result.is_ok() || !has_unknown_token(headers, state) {
             return result;
         }
     }
+    let caught_up = catch_up(context).await;
+    let state = context.state();
+    match (authenticate(source, headers, &state, clock::now()), caught_up) {
+        // The client must try again: a new server knows no tokens, and the ID token of a login cannot be exchanged twice.
+        (Err(_), Err(error)) if state.cluster().is_none() || !state.cluster_spec().logins.is_empty() => Err(error),
+        (result, _) => result,
+    }
+}
+
+async fn catch_up(context: &ServerContext) -> Result<(), ApiError> {
     let slot = tokio::time::timeout(READ_BARRIER_MAX, context.logins.unknown_token_slots.acquire()).await;
     let _slot = slot.map_err(|_| ApiError::new(Code::E0407, "too many requests have an unknown token", "try again in a moment"))?;
-    context.replica.consensus.read_barrier(READ_BARRIER_MAX).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
-    authenticate(source, headers, &context.state(), clock::now())
+    context.replica.consensus.read_barrier(READ_BARRIER_MAX).await.map(drop).map_err(|error| ApiError::no_leader(&chain(&error)))
 }
 
 fn has_unknown_token(headers: &HeaderMap, state: &ClusterState) -> bool {

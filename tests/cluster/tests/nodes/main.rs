@@ -19,6 +19,7 @@ mod lost_machine;
 mod machine_changes;
 mod members;
 mod missed_rollout;
+mod new_tokens;
 mod quiet;
 mod rebalancing;
 mod regions;
