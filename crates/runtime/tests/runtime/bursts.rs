@@ -146,7 +146,7 @@ async fn a_burst_needs_at_most_one_start_per_request_and_gets_the_error_of_the_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_sandbox_ends_at_the_timeout_and_with_the_node() {
+async fn a_spare_sandbox_ends_at_the_timeout_and_with_its_program() {
     for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
         let service = Service::with_top_level(mode, 2, |config| config.timeout = Duration::from_secs(3));
         let answers = join_all((0..2).map(|_| fetch(&service.program, "/count"))).await;
@@ -158,6 +158,7 @@ async fn a_spare_sandbox_ends_at_the_timeout_and_with_the_node() {
         sleep(MOMENT).await;
         join_all((0..2).map(|_| service.fetch_at(0, "/sleep?ms=1000"))).await;
         assert_eq!(service.bench.live_sandboxes(), 2, "{mode:?}");
+        service.program.retire();
         assert_eq!(timeout(MOMENT, service.bench.live_sandboxes_after_shutdown()).await, Ok(0), "{mode:?}");
     }
 }
