@@ -56,6 +56,7 @@ codes! {
     E0112 "mutually exclusive fields"
     E0113 "a secret value in a manifest"
     E0114 "a schedule that may not mean what it says"
+    E0115 "data in a temporary directory"
     E0201 "not a WebAssembly component"
     E0202 "a core module, not a component"
     E0203 "a release candidate of WASI 0.3"

@@ -48,6 +48,7 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
     warnings.extend(plain_routes_of_secured_hosts(app));
     warnings.extend(super::route_warnings::of(app));
     warnings.extend(surprising_schedules(app));
+    warnings.extend(super::temporary_paths::warnings(app));
     warnings
 }
 

@@ -128,7 +128,7 @@ fn check_refusals(node: &Node) {
     let refusals = [
         "run git: a program that starts processes belongs behind an `upstream`",
         "run /bin/true:",
-        "write to /app/server.log: write to /tmp",
+        "write to /app/server.log: only /tmp is writable",
         "write to /data:",
         "create links:",
         "connect to udp 127.0.0.1:8125:",

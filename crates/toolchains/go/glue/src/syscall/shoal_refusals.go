@@ -8,7 +8,7 @@ const (
 	shoalActionBytesMax       = 200
 
 	shoalProcessRemedy = "a program that starts processes belongs behind an `upstream`"
-	shoalDiskRemedy    = "write to /tmp, which is in memory; a program that needs a disk belongs behind an `upstream`"
+	shoalDiskRemedy    = "only /tmp is writable, and it ends with the sandbox; a program that needs a disk belongs behind an `upstream`"
 	shoalSystemRemedy  = "a program that needs this part of the operating system belongs behind an `upstream`"
 )
 

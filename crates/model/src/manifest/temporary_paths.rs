@@ -1,0 +1,71 @@
+//! Warns about settings that point a program's data at `/tmp`. No other directory is writable, so it is the obvious way to make a
+//! program start that expects a disk, and the program then loses its files without an error.
+
+use super::field_path::component_path;
+use crate::{Code, app::App, problem::Problem};
+
+/// A setting with one of these words in its name or path holds files that the program can do without.
+const DISPENSABLE: [&str; 8] = ["tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"];
+
+pub(super) fn warnings(app: &App) -> Vec<Problem> {
+    let mut warnings = Vec::new();
+    for (name, component) in &app.spec.components {
+        let mut warn = |field: String| {
+            let message = format!("`{field}` of component `{name}` points to `/tmp`, whose files are lost whenever a sandbox ends");
+            let help = "keep data in a database, a Store or S3, or run the program behind an `upstream`";
+            warnings.push(Problem::new(Code::E0115, message).at(component_path(name.as_str(), &field)).help(help));
+        };
+        component.env.iter().filter(|(key, value)| keeps_data_in_tmp(key, value)).for_each(|(key, _)| warn(format!("env.{key}")));
+        let mut flag = "";
+        for (index, argument) in component.args.iter().enumerate() {
+            if keeps_data_in_tmp(flag, argument) {
+                warn(format!("args[{index}]"));
+            }
+            flag = if argument.starts_with('-') && !argument.contains('=') { argument } else { "" };
+        }
+    }
+    warnings
+}
+
+/// `value` may be a path, a flag such as `--dir=PATH`, or a URL such as `sqlite:///PATH`.
+fn keeps_data_in_tmp(name: &str, value: &str) -> bool {
+    let Some((before, after)) = value.split_once("/tmp") else { return false };
+    let start = before.trim_end_matches('/');
+    // In `https://tmp/` the name is a host.
+    let is_root = (start.is_empty() || start.ends_with(['=', ':'])) && !before.ends_with(":/");
+    let path = after.split('?').next().unwrap_or_default();
+    let words = format!("{name} {before} {path}").to_lowercase();
+    let is_dispensable = words.split(|letter: char| !letter.is_ascii_alphabetic()).any(is_dispensable);
+    is_root && (after.is_empty() || after.starts_with('/')) && !is_dispensable
+}
+
+fn is_dispensable(word: &str) -> bool {
+    DISPENSABLE.iter().filter_map(|start| word.strip_prefix(start)).any(|rest| ["", "s", "dir", "file", "et", "orary"].contains(&rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::manifest::{Document, parse, warnings};
+
+    #[test]
+    fn only_data_in_tmp_gets_a_warning() {
+        for (fields, expected) in [
+            ("env: {MEMOS_DATA: /tmp}", "env.MEMOS_DATA"),
+            ("env: {BLOG_DIR: /tmp/templates/}", "env.BLOG_DIR"),
+            ("env: {DATABASE_URL: 'sqlite:////tmp/app.db'}", "env.DATABASE_URL"),
+            ("env: {DSN: 'file:/tmp/app.db?cache=shared'}", "env.DSN"),
+            ("args: [serve, --dir=/tmp/data]", "args[1]"),
+            ("args: [--cache, /tmp/a, --data, /tmp/b]", "args[3]"),
+            ("args: [--log=off, /tmp/data]", "args[1]"),
+            ("env: {TMPDIR: /tmp, XDG_CACHE_HOME: /tmp/a, FILE: /tmp/app.log}", ""),
+            ("args: [--pid-file=/tmp/a]", ""),
+            ("env: {A: /app/tmp, B: /tmpl, C: 'https://a.test/tmp/a', D: 'http://tmp/a', E: ./tmp}", ""),
+        ] {
+            let web = format!("{{source: a.wasm, {fields}}}");
+            let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {{components: {{web: {web}}}}}}}");
+            let Some(Document::App(app)) = parse(&text, "", &Default::default()).expect(fields).pop() else { panic!("an App") };
+            let found: Vec<_> = warnings(&app, &[]).into_iter().map(|problem| problem.path.replace("spec.components.web.", "")).collect();
+            assert_eq!(found.join(" "), expected, "{fields}");
+        }
+    }
+}
