@@ -148,8 +148,11 @@ impl ComponentMetrics {
         }
     }
 
-    /// Sets the memory that the instances of the component have booked on this node. A guarantee is for the guests, and their buffers come on top.
-    pub fn set_booked(&self, bytes: u64, is_guaranteed: bool) {
+    /// Sets the memory that the instances of the component have booked on this node, and the part of it that the manifest asks for.
+    /// A guarantee is for the guests, and their buffers come on top.
+    pub fn set_booked(&self, bytes: u64, guaranteed_bytes: Option<u64>) {
+        let is_guaranteed = guaranteed_bytes.is_some();
+        self.account.guaranteed.store(guaranteed_bytes.unwrap_or(0), Relaxed);
         self.account.booked.store(if is_guaranteed { bytes + bytes / 16 } else { bytes }, Relaxed);
         self.account.is_guaranteed.store(is_guaranteed, Relaxed);
     }

@@ -8,6 +8,8 @@ pub(crate) struct Account {
     pub(crate) booked: AtomicU64,
     /// Its manifest asks for a booking, or it is a task.
     pub(crate) is_guaranteed: AtomicBool,
+    /// The part of `booked` that its manifest asks for. The rest is measured.
+    pub(crate) guaranteed: AtomicU64,
     pub(super) held: AtomicU64,
     /// The part of `held` that stands for buffers.
     pub(crate) overhead: AtomicU64,
@@ -43,9 +45,10 @@ impl Account {
         !self.covers(self.wanted.load(Relaxed))
     }
 
-    /// A measured booking grows to cover idle sandboxes, and protects only one of them.
+    /// A measured booking grows to cover idle sandboxes, and protects only one of them, or as many as fill the guarantee.
     pub(crate) fn has_spare_sandbox(&self) -> bool {
-        !self.is_guaranteed.load(Relaxed) && self.sandboxes.load(Relaxed) > 1
+        let (held, sandboxes) = (self.held.load(Relaxed), self.sandboxes.load(Relaxed));
+        sandboxes > 1 && held - held / sandboxes >= self.guaranteed.load(Relaxed)
     }
 
     /// What its next sandbox needs, if that waits to start.

@@ -18,7 +18,7 @@ const KINDS: [(&str, ReuseMode); 4] = [
 
 fn program(bench: &TestRuntime, (guest, mode): (&str, ReuseMode), booked: u64) -> (Arc<Program>, Arc<ComponentMetrics>) {
     let metrics = Arc::<ComponentMetrics>::default();
-    metrics.set_booked(booked, booked > 0);
+    metrics.set_booked(booked, (booked > 0).then_some(booked));
     let (reuse, timeout) = (Some(Reuse { mode: Some(mode), ..Reuse::default() }), Duration::from_secs(600));
     let config = ProgramConfig { metrics: Arc::clone(&metrics), reuse, timeout, memory_bytes: 16 * MIB, ..config() };
     (bench.sample_with(guest, config), metrics)
@@ -75,10 +75,23 @@ async fn a_measured_booking_protects_one_idle_sandbox() {
     let bench = TestRuntime::new();
     bench.runtime.set_memory_capacity(32 * MIB);
     let ((idle, metrics), (other, _)) = (program(&bench, ("slow", ReuseMode::Serial), 0), program(&bench, ("slow", ReuseMode::Fresh), 0));
-    metrics.set_booked(32 * MIB, false);
+    metrics.set_booked(32 * MIB, None);
     tokio::try_join!(fetch(&idle, "/?ms=100&mib=10"), fetch(&idle, "/?ms=100&mib=10")).unwrap();
     for (capacity, is_served) in [(32, true), (20, false)] {
         bench.runtime.set_memory_capacity(capacity * MIB);
         assert_eq!((fetch(&other, "/?ms=0&mib=10").await.is_ok(), metrics.read().recycled), (is_served, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_booking_that_has_grown_beyond_its_guarantee_protects_only_the_guarantee() {
+    for (guaranteed, gives_way) in [(4 * MIB, true), (24 * MIB, false)] {
+        let bench = TestRuntime::new();
+        bench.runtime.set_memory_capacity(32 * MIB);
+        let ((idle, metrics), (other, _)) =
+            (program(&bench, ("slow", ReuseMode::Serial), 0), program(&bench, ("slow", ReuseMode::Fresh), 0));
+        metrics.set_booked(32 * MIB, Some(guaranteed));
+        tokio::try_join!(fetch(&idle, "/?ms=100&mib=10"), fetch(&idle, "/?ms=100&mib=10")).unwrap();
+        assert_eq!((fetch(&other, "/?ms=0&mib=10").await.is_ok(), metrics.read().recycled), (gives_way, u64::from(gives_way)));
     }
 }

@@ -73,7 +73,8 @@ struct ComponentShared {
 #[derive(Default)]
 struct Booking {
     bytes: u64,
-    is_guaranteed: bool,
+    /// The part that the manifest asks for.
+    guaranteed_bytes: Option<u64>,
     /// Of the revision that has the most.
     instances: u64,
 }
@@ -134,7 +135,7 @@ impl SandboxEngine {
     pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
         let bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
         let figures = self.components().entry(component.clone()).or_default().figures.clone();
-        bookings.get(component).inspect(|booking| figures.set_booked(booking.bytes, booking.is_guaranteed));
+        bookings.get(component).inspect(|booking| figures.set_booked(booking.bytes, booking.guaranteed_bytes));
         figures
     }
 
@@ -327,12 +328,14 @@ impl Engine for SandboxEngine {
             let booking = changed.entry(program.component.clone()).or_default();
             booking.bytes += booked.sum::<u64>();
             let range = model::booking::BookingRange::new(program.resources.instance_memory.0, program.reserve.map(|bytes| bytes.0));
-            booking.is_guaranteed |= program.is_task || range.min_bytes > model::booking::BOOKING_BYTES_MIN;
+            if program.is_task || range.min_bytes > model::booking::BOOKING_BYTES_MIN {
+                *booking.guaranteed_bytes.get_or_insert(0) += range.min_bytes * program.placements.len() as u64;
+            }
             booking.instances = booking.instances.max(program.placements.len() as u64);
         }
         let mut bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
         for (component, booking) in changed {
-            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes, booking.is_guaranteed));
+            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes, booking.guaranteed_bytes));
             bookings.insert(component, booking);
         }
         if bookings.len() > 2 * state.placements().size() {
