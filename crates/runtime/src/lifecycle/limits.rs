@@ -8,10 +8,6 @@ pub(super) const ERROR_LINES_MAX: usize = 3;
 /// A start rarely uses more than a few servers, and the guest chooses their names.
 pub(super) const DESTINATIONS_MAX: usize = 64;
 
-/// The delays before a failed start is repeated, if a server or a busy node may have caused the failure. A database that is starting
-/// accepts connections and rejects logins for a few seconds.
-pub(super) const START_RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(5)];
-
 /// Bounds how long a crashed program stays down. Far below the 25 s after which a guest suspends its timers.
 pub(super) const WAKE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    limits::{START_RETRY_DELAYS, SWITCH_GRACE},
+    limits::SWITCH_GRACE,
     start_record::StartRecord,
     wake::{START_REQUEST_ID, wake},
 };
@@ -48,32 +48,25 @@ impl Program {
         self.starts_slowly() && !self.shared.ending.is_cancelled()
     }
 
-    /// Runs the program in the instance `ordinal` until it is ready for requests. Call it before the program has clients.
+    /// Runs the program once in the instance `ordinal`, until it is ready for requests. Call it before the program has clients.
     pub async fn check_start(self: &Arc<Self>, ordinal: u32) -> Result<(), Box<StartFailure>> {
         let Some(lifecycle) = &self.lifecycle else { return Ok(()) };
-        let mut delays = START_RETRY_DELAYS.into_iter();
-        loop {
-            lifecycle.begin_check();
-            let result = wake(self, ordinal, START_REQUEST_ID).await;
-            let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();
-            // The sandbox finishes its startup work and serves, unless it would forever keep the answer of a link that did not serve yet.
-            if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {
-                self.reuse.end_all();
-            }
-            self.reuse.spare(ordinal, SWITCH_GRACE);
-            let Err(error) = result else { return Ok(()) };
-            let (unreachable, is_certain) = match (cause(&error, &record, lifecycle.has_links), delays.next()) {
-                (Cause::Rollout, _) => return Ok(()),
-                (Cause::Uncertain, Some(delay)) => {
-                    tokio::time::sleep(delay).await;
-                    continue;
-                }
-                (Cause::Unreachable(destination), _) => (Some(destination), false),
-                (Cause::Uncertain, None) => (None, false),
-                (Cause::Program, _) => (None, true),
-            };
-            return Err(Box::new(StartFailure { error, output: record.into_output(), unreachable, is_certain }));
+        lifecycle.begin_check();
+        let result = wake(self, ordinal, START_REQUEST_ID).await;
+        let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();
+        // The sandbox finishes its startup work and serves, unless it would forever keep the answer of a link that did not serve yet.
+        if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {
+            self.reuse.end_all();
         }
+        self.reuse.spare(ordinal, SWITCH_GRACE);
+        let Err(error) = result else { return Ok(()) };
+        let (unreachable, is_certain) = match cause(&error, &record, lifecycle.has_links) {
+            Cause::Rollout => return Ok(()),
+            Cause::Unreachable(destination) => (Some(destination), false),
+            Cause::Uncertain => (None, false),
+            Cause::Program => (None, true),
+        };
+        Err(Box::new(StartFailure { error, output: record.into_output(), unreachable, is_certain }))
     }
 }
 

@@ -265,8 +265,9 @@ impl<E: Engine> RunningAgent<E> {
                 (true, true) => start::Check::Candidate,
                 (true, false) => start::Check::FirstRevision,
             };
+            let earlier = start::obstacle(&self.state, key).cloned().unwrap_or_default();
             self.running.spawn(async move {
-                let result = start::run(assigned, secrets, check, &jobs, &programs).await;
+                let result = start::run(assigned, secrets, check, earlier, &jobs, &programs).await;
                 (job, result)
             });
         }
@@ -456,8 +457,8 @@ impl<E: Engine> RunningAgent<E> {
                 let before = if distrusted && busy == PlacementState::Starting { PlacementState::Absent } else { before };
                 self.state.advance(&concerned, &busy, &before);
             }
-            Ok(JobOutput::Blocked(message)) => {
-                self.state.set_start_obstacle(&concerned, &message);
+            Ok(JobOutput::Blocked(obstacle)) => {
+                self.state.set_start_obstacle(&concerned, &obstacle);
                 self.retry_after(job, start::BLOCKED_RETRY_DELAY);
             }
             Ok(done) => {

@@ -7,7 +7,11 @@ use model::Code;
 use runtime::{SandboxError, StartFailure};
 
 use crate::{
-    assignment::secrets::{MissingSecret, SecretValues},
+    assignment::{
+        next_step::StartObstacle,
+        secrets::{MissingSecret, SecretValues},
+        state::{AssignmentState, ProgramKey},
+    },
     programs::{
         ProgramSlot, Programs,
         engine::{Engine, JobError, RetryPolicy},
@@ -17,6 +21,9 @@ use crate::{
 
 /// Each attempt runs the top level of the program, which takes about a second of CPU time.
 pub(super) const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// A database that is starting accepts connections and rejects logins for a few seconds.
+const UNCERTAIN_FAILURES_MAX: u32 = 3;
 
 /// The servers keep 320 bytes of a message, and the last line of the output must be among them.
 const OUTPUT_BYTES_MAX: usize = 200;
@@ -34,10 +41,18 @@ pub(super) enum Check {
     FirstRevision,
 }
 
+/// The result of the earlier attempts to start the wanted instances of `key`.
+pub(super) fn obstacle<'a>(state: &'a AssignmentState, key: &ProgramKey) -> Option<&'a StartObstacle> {
+    let placements = state.placements_of_program(key).into_iter().filter_map(|id| state.placements().get(&id));
+    placements.filter(|local| local.wanted == Wanted::Run).find_map(|local| local.start_obstacle.as_ref())
+}
+
+/// Makes one attempt.
 pub(super) async fn run<E: Engine>(
     assigned: Arc<AssignedProgram>,
     secrets: Result<SecretValues, MissingSecret>,
     check: Check,
+    earlier: StartObstacle,
     jobs: &Jobs<E>,
     programs: &Arc<Programs<E>>,
 ) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
@@ -52,14 +67,11 @@ pub(super) async fn run<E: Engine>(
     if let Some((guest, ordinal)) = slot.guest().filter(|guest| check != Check::Skipped && guest.has_start_check()).zip(ordinal) {
         if let Err(failure) = guest.check_start(ordinal).await {
             let values: Vec<&str> = secrets.values().map(|value| value.reveal()).collect();
-            let (name, cause) = (&assigned.component.component, describe(&failure, &values));
-            return match &failure.unreachable {
-                Some(server) => Ok(JobOutput::Blocked(format!("waits for {server}, without which it cannot start: {cause}"))),
-                None if check == Check::FirstRevision && !failure.is_certain => {
-                    Ok(JobOutput::Blocked(format!("waits for its program, which cannot start yet: {cause}")))
-                }
-                None => Err(JobError::new(RetryPolicy::Never, Code::E0303, format!("component `{name}` cannot start: {cause}"))),
-            };
+            let next = next_attempt(&failure, describe(&failure, &values), check, &earlier);
+            return next.map(JobOutput::Blocked).map_err(|cause| {
+                let name = &assigned.component.component;
+                JobError::new(RetryPolicy::Never, Code::E0303, format!("component `{name}` cannot start: {cause}"))
+            });
         }
         // Linked components may not serve yet, so the image that the check has made is discarded.
         if !assigned.links.is_empty() && !slot.keeps_running() {
@@ -68,6 +80,27 @@ pub(super) async fn run<E: Engine>(
     }
     programs.preload(&slot).await;
     Ok(JobOutput::Started(slot))
+}
+
+/// What the instance waits for until its next attempt, or the cause of its final failure.
+fn next_attempt(failure: &StartFailure, cause: String, check: Check, earlier: &StartObstacle) -> Result<StartObstacle, String> {
+    let limit = match failure.error {
+        SandboxError::Timeout { .. } => Some("resources.timeout"),
+        SandboxError::CpuTime { .. } => Some("resources.cpuTime"),
+        SandboxError::Memory { .. } => Some("resources.memory"),
+        _ => None,
+    };
+    let cause = match earlier.cut_off_at.filter(|setting| Some(*setting) != limit) {
+        Some(setting) => format!("an attempt was cut off at `{setting}`; then: {cause}"),
+        None => cause,
+    };
+    let uncertain_failures = earlier.uncertain_failures.saturating_add(u32::from(failure.unreachable.is_none()));
+    let message = match &failure.unreachable {
+        Some(server) => format!("waits for {server}, without which it cannot start: {cause}"),
+        None if failure.is_certain || (check == Check::Candidate && uncertain_failures >= UNCERTAIN_FAILURES_MAX) => return Err(cause),
+        None => format!("waits for its program, which cannot start yet: {cause}"),
+    };
+    Ok(StartObstacle { message, uncertain_failures, cut_off_at: earlier.cut_off_at.or(limit) })
 }
 
 /// The program's own error, and how it ended. The text becomes part of the replicated state, so the values of `secrets` are removed.
@@ -104,6 +137,21 @@ fn describe(failure: &StartFailure, secrets: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_candidate_fails_after_three_attempts_and_names_an_earlier_timeout() {
+        let failure = |error, unreachable| StartFailure { error, output: Vec::new(), unreachable, is_certain: false };
+        let timeout = failure(SandboxError::Timeout { after: Duration::ZERO }, Some("a server".to_owned()));
+        let exit = failure(SandboxError::Exit { code: 1 }, None);
+        let mut earlier = next_attempt(&timeout, "slow".to_owned(), Check::Candidate, &StartObstacle::default()).unwrap();
+        assert_eq!(next_attempt(&timeout, "slow".to_owned(), Check::Candidate, &earlier), Ok(earlier.clone()));
+        for _ in 0..2 {
+            earlier = next_attempt(&exit, "locked".to_owned(), Check::Candidate, &earlier).unwrap();
+        }
+        let cause = "an attempt was cut off at `resources.timeout`; then: locked";
+        assert_eq!(next_attempt(&exit, "locked".to_owned(), Check::Candidate, &earlier).unwrap_err(), cause);
+        assert!(next_attempt(&exit, "locked".to_owned(), Check::FirstRevision, &earlier).unwrap().message.ends_with(cause));
+    }
 
     #[test]
     fn the_message_keeps_the_last_line_and_no_secret() {

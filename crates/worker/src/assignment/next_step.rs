@@ -46,6 +46,17 @@ pub enum PlacementState {
     },
 }
 
+/// Why the start of a placement is being retried, and what its earlier attempts have shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StartObstacle {
+    /// What the instance waits for, as shown to users.
+    pub message: String,
+    /// Failures that the program, a server that rejected it, or a busy node may have caused.
+    pub uncertain_failures: u32,
+    /// The first setting that has cut off an attempt. Its unfinished work, such as a lock, may fail all later attempts.
+    pub cut_off_at: Option<&'static str>,
+}
+
 /// An action for one placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlacementStep {

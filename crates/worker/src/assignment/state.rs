@@ -16,7 +16,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use crate::assignment::{
     change_log::ChangeLog,
     counts::Counts,
-    next_step::{PlacementState, PlacementStep, next_step},
+    next_step::{PlacementState, PlacementStep, StartObstacle, next_step},
 };
 
 /// A component at a revision: the unit that shares code, configuration and counters on a node.
@@ -55,7 +55,7 @@ pub struct LocalPlacement {
     /// The current state.
     pub state: PlacementState,
     /// Why its start is being retried.
-    start_obstacle: Option<String>,
+    pub start_obstacle: Option<StartObstacle>,
 }
 
 /// The part of an assignment for one app.
@@ -331,9 +331,9 @@ impl AssignmentState {
     }
 
     /// Reports `placements` as waiting for as long as they are starting.
-    pub fn set_start_obstacle(&mut self, placements: &[PlacementId], message: &str) {
+    pub fn set_start_obstacle(&mut self, placements: &[PlacementId], obstacle: &StartObstacle) {
         for id in placements {
-            self.update(*id, |local| local.start_obstacle = Some(message.to_owned()));
+            self.update(*id, |local| local.start_obstacle = Some(obstacle.clone()));
         }
     }
 
@@ -460,7 +460,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
 impl LocalPlacement {
     fn phase(&self) -> Phase {
         match (&self.state, &self.start_obstacle) {
-            (PlacementState::Starting, Some(message)) => Phase::Waiting { message: message.clone() },
+            (PlacementState::Starting, Some(obstacle)) => Phase::Waiting { message: obstacle.message.clone() },
             (state, _) => state.phase(),
         }
     }

@@ -8,7 +8,7 @@ use model::{Code, id::Digest, problem::chain};
 use tokio::sync::Semaphore;
 
 use crate::{
-    assignment::state::ProgramKey,
+    assignment::{next_step::StartObstacle, state::ProgramKey},
     backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
     directories::Directories,
@@ -41,8 +41,8 @@ pub enum JobOutput<S> {
     Compiled,
     /// A probe sandbox has started.
     Started(S),
-    /// The program cannot start until a server is reachable, as this message explains.
-    Blocked(String),
+    /// The program cannot start yet, and its start is retried.
+    Blocked(StartObstacle),
     /// The retry delay is over.
     RetryDue,
 }
