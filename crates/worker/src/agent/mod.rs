@@ -251,6 +251,10 @@ impl<E: Engine> RunningAgent<E> {
         let unknown = || PlacementState::WaitingForSecrets { message: "waits for its assignment".to_owned() };
         let (Job::Start(key) | Job::Reload(key)) = &job else { return unknown() };
         let Some(assigned) = self.state.program(key).cloned() else { return unknown() };
+        if matches!(job, Job::Start(_)) && start::is_abandoned(&self.state, key) {
+            let message = "it could not start, and is not retried because a later revision was deployed".to_owned();
+            return PlacementState::Failed { code: Code::E0303.into(), message };
+        }
         let secrets = self.secrets.values(&assigned);
         if let Err(missing @ MissingSecret::NotReceived { .. }) = &secrets {
             let message = missing.to_string();

@@ -47,6 +47,15 @@ pub(super) fn obstacle<'a>(state: &'a AssignmentState, key: &ProgramKey) -> Opti
     placements.filter(|local| local.wanted == Wanted::Run).find_map(|local| local.start_obstacle.as_ref())
 }
 
+/// Whether `key` is a first revision that has failed to start, and a later revision of its component is on this node. Another attempt
+/// could take a lock that the later revision needs, for example.
+pub(super) fn is_abandoned(state: &AssignmentState, key: &ProgramKey) -> bool {
+    let mut programs = state.apps().get(&key.component.app).into_iter().flat_map(|app| &app.programs);
+    state.program(key).is_some_and(|program| program.checks_start)
+        && obstacle(state, key).is_some()
+        && programs.any(|other| other.component == key.component && other.revision > key.revision)
+}
+
 /// Makes one attempt.
 pub(super) async fn run<E: Engine>(
     assigned: Arc<AssignedProgram>,
@@ -136,7 +145,24 @@ fn describe(failure: &StartFailure, secrets: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::id::PlacementId;
+
     use super::*;
+    use crate::fixtures::{assignment, place};
+
+    #[test]
+    fn a_blocked_first_revision_gives_way_to_a_later_revision() {
+        for (is_blocked, revisions, expected) in [(true, 1, false), (false, 2, false), (true, 2, true)] {
+            let first = AssignedProgram { checks_start: true, ..place("hello/web", 1, 1, Wanted::Run) };
+            let (key, mut state) = (ProgramKey::of(&first), AssignmentState::default());
+            let programs = [first, place("hello/web", 2, 2, Wanted::Run)].into_iter().take(revisions);
+            state.accept(assignment(1, programs.collect()).into()).unwrap();
+            if is_blocked {
+                state.set_start_obstacle(&[PlacementId(1)], &StartObstacle::default());
+            }
+            assert_eq!(is_abandoned(&state, &key), expected);
+        }
+    }
 
     #[test]
     fn a_candidate_fails_after_three_attempts_and_names_an_earlier_timeout() {
