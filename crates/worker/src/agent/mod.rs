@@ -242,6 +242,7 @@ impl<E: Engine> RunningAgent<E> {
     /// Replaces a running program by one with the current values; the old one serves until then.
     fn reload(&mut self, key: ProgramKey) {
         if self.state.needs_program(&key) {
+            self.agent.programs.set_reload_outdated(&key, self.active_jobs.contains(&Job::Reload(key.clone())));
             self.start_program(Job::Reload(key));
         }
     }

@@ -68,6 +68,8 @@ pub struct ProgramSlot<E: Engine> {
     used: AtomicBool,
     /// It passed its last health check.
     is_healthy: AtomicBool,
+    /// Its values have changed again since the running reload began.
+    is_reload_outdated: AtomicBool,
     idle: Mutex<IdleState>,
 }
 
@@ -150,6 +152,7 @@ impl<E: Engine> Programs<E> {
             loaded,
             used: AtomicBool::new(false),
             is_healthy: AtomicBool::new(false),
+            is_reload_outdated: AtomicBool::new(false),
             idle: cold,
         }))
     }
@@ -167,17 +170,25 @@ impl<E: Engine> Programs<E> {
             return;
         };
         let attempt = guest.preload(placement.ordinal);
-        let is_reload = self.contains(&ProgramKey::of(&slot.assigned));
+        let key = ProgramKey::of(&slot.assigned);
+        let is_current_reload = || self.shard(&key).load().get(&key).is_some_and(|old| !old.is_reload_outdated.load(Ordering::Relaxed));
         let attempts = async {
             attempt.await;
             // The old values still work. They must not stay in use for long, because they may have been revoked.
-            while is_reload && guest.has_failed_top_level() {
+            while is_current_reload() && guest.has_failed_top_level() {
                 tokio::time::sleep(PRELOAD_RECHECK_INTERVAL).await;
                 guest.preload(placement.ordinal).await;
             }
         };
         if is_successor {
             let _ = tokio::time::timeout(PRELOAD_WAIT_MAX, attempts).await;
+        }
+    }
+
+    /// An outdated reload stops retrying a failed top level, so that corrected values do not wait for it.
+    pub fn set_reload_outdated(&self, key: &ProgramKey, is_outdated: bool) {
+        if let Some(slot) = self.shard(key).load().get(key) {
+            slot.is_reload_outdated.store(is_outdated, Ordering::Relaxed);
         }
     }
 

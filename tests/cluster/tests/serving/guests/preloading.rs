@@ -1,6 +1,9 @@
 //! Preloading on a node: unloading, a rotated Secret, and what the commands show. The guest's file explains its statuses.
 
-use std::fs;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::{eventually, node::Node, raw};
 
@@ -65,4 +68,9 @@ async fn an_image_outlasts_idle_time_but_not_its_secret_and_why_explains_a_plain
     set_secret(&node, "x");
     until_metric(&node, &format!("shoal_component_preload_failures_total{labels} 2")).await;
     assert_eq!(status().await, 213, "the old program serves while the top level of the new program is retried");
+
+    let corrected = Instant::now();
+    set_secret(&node, "good");
+    eventually("the corrected value", || async { (status().await == 214).then_some(()) }).await;
+    assert!(corrected.elapsed() < Duration::from_secs(30), "a correction does not wait for the retries, which last 60 s");
 }
