@@ -48,9 +48,10 @@ pub fn next_command(ended: &RolloutEnd, session: &Session) -> Option<String> {
     Some(release::next_command(app)? + &session.namespace_flag(&app.metadata.namespace))
 }
 
-/// Prints the last log lines of an app that failed.
-pub async fn print_last_log_lines(app: &AppId, session: &Session) {
-    print_last_lines(LogQuery { app: Some(app.clone()), ..LogQuery::default() }, session).await;
+/// Prints the last log lines of a revision that failed.
+pub async fn print_last_log_lines(app: &AppId, revision: RevisionNumber, session: &Session) {
+    let query = LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_SEARCHED), ..LogQuery::default() };
+    print_log(&last_of_revision(read_log(&query, session).await, revision), session);
 }
 
 /// Prints the last lines that `query` selects.

@@ -370,7 +370,7 @@ async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session
 async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Session) {
     let terminal = &session.terminal;
     if matches!(ended.verdict, Verdict::Failed { .. }) {
-        rollout_report::print_last_log_lines(&object.app, session).await;
+        rollout_report::print_last_log_lines(&object.app, object.revision, session).await;
     }
     if let (Verdict::Done { .. }, Some(app)) = (&ended.verdict, &ended.app) {
         app.status.urls.iter().for_each(|url| terminal.print(url));
