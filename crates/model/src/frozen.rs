@@ -55,6 +55,7 @@ struct Derived {
     placements: BTreeMap<Name, Constraints>,
     with_data: BTreeSet<Name>,
     with_hash_by: BTreeSet<Name>,
+    kept_running: BTreeSet<Name>,
     /// The Store of each link that may write, by component and link.
     written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
@@ -109,9 +110,11 @@ impl Frozen {
         placements.into_iter().flatten().flat_map(|placement| &placement.anti_affinity)
     }
 
-    /// Whether instances of `component` may move to even out the nodes.
+    /// Whether instances of `component` may move to even out the nodes. By default, a program that keeps running does not move, because
+    /// it would lose its memory.
     pub fn rebalances(&self, component: &Name) -> bool {
-        self.job().is_none() && self.derived().placements.get(component).and_then(|placement| placement.rebalance).unwrap_or(true)
+        let written = self.placement(component).rebalance;
+        self.job().is_none() && written.unwrap_or_else(|| !self.derived().kept_running.contains(component))
     }
 
     /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to; also through
@@ -257,6 +260,7 @@ impl Frozen {
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
                 with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
                 with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
+                kept_running: named().filter(|(_, one)| keeps_running(one)).map(|(name, _)| name.clone()).collect(),
                 reserves,
                 written_stores,
                 rollout,
@@ -286,6 +290,10 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
 
 fn has_hash_by(component: &Component) -> bool {
     component.routes.iter().any(|route| route.hash_by.is_some())
+}
+
+fn keeps_running(component: &Component) -> bool {
+    component.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running())
 }
 
 /// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release

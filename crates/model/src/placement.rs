@@ -17,7 +17,7 @@ record! {
     pub PLACEMENT "Placement" as Constraints {
         /// Labels that a node must have, each with this value. `zone`, `region` and `node` (its name) are labels of every node.
         "nodeSelector": Shape::Map(&Shape::Raw) => optional node_selector: BTreeMap<String, String>,
-        /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true].
+        /// Whether running instances may move to other nodes, to spread them or to give a new node its share [true; false with `reuse.keepRunning`].
         "rebalance": Shape::Boolean => optional rebalance: Option<bool>,
         /// The topology levels to spread instances over, in order of priority, as far as capacity allows. `[]` packs instances onto the fullest nodes.
         "spread": Shape::List(&Shape::Word(&["node", "zone", "region"])); default("[node, zone]") omit_default() => optional spread: Option<Vec<Domain>>,

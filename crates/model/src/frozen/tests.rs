@@ -67,6 +67,19 @@ fn artifacts_are_component_and_file_sources() {
 }
 
 #[test]
+fn a_program_that_keeps_running_moves_only_if_its_manifest_says_so() {
+    let kept = "reuse: {keepRunning: true, sandboxes: 1, maxRequests: 0}, scale: {replicas: 1}";
+    for (fields, expected) in
+        [("env: {}".to_owned(), true), (kept.to_owned(), false), (format!("{kept}, placement: {{rebalance: true}}"), true)]
+    {
+        let spec = format!("{{rollout: {{autoRollback: false}}, components: {{web: {{source: '{DIGEST}', {fields}}}}}}}");
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {spec}}}");
+        let Some(Document::App(app)) = parse(&text, "", &BTreeMap::new()).expect(&fields).pop() else { panic!("an App") };
+        assert_eq!(freeze(&app).unwrap().rebalances(app.spec.components.keys().next().unwrap()), expected, "{fields}");
+    }
+}
+
+#[test]
 fn derives_links_and_triggers_from_fields_not_from_text() {
     let check = |fields: &str, expected: (bool, bool)| {
         let frozen = freeze(&app(&format!("{DIGEST}\n      {fields}"))).expect("the source is a digest");
