@@ -14,7 +14,6 @@ use crate::{connection::Connection, limits::Limits};
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
     free: Arc<Semaphore>,
-    connections_max: usize,
     /// Minimum idle time of a connection to be evicted, and the time until the next one is asked.
     idle_min: Duration,
     /// Candidates for eviction, least recently asked first. Some of them are closed.
@@ -25,7 +24,6 @@ impl ConnectionSlots {
     pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             free: Arc::new(Semaphore::new(limits.connections_max)),
-            connections_max: limits.connections_max,
             idle_min: limits.evict_idle_min,
             open: Mutex::default(),
         }
@@ -47,11 +45,7 @@ impl ConnectionSlots {
 
     /// Makes `connection` a candidate for eviction.
     pub(crate) fn track(&self, connection: &Arc<Connection>) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= 2 * self.connections_max {
-            open.retain(|connection| connection.strong_count() > 0);
-        }
-        open.push_back(Arc::downgrade(connection));
+        push_weak(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner), connection);
     }
 
     fn evict_one_idle(&self) {
@@ -64,5 +58,33 @@ impl ConnectionSlots {
                 return;
             }
         }
+    }
+}
+
+/// A weak reference keeps the allocation of a closed connection. Such references are removed before the queue grows, so that its
+/// length depends on the number of open connections, and not on the number of connections that were ever accepted.
+fn push_weak<T>(queue: &mut VecDeque<Weak<T>>, value: &Arc<T>) {
+    if queue.len() == queue.capacity() {
+        queue.retain(|entry| entry.strong_count() > 0);
+        // Twice the length keeps the average cost of a call constant.
+        queue.shrink_to(2 * queue.len());
+        queue.reserve_exact(queue.len());
+    }
+    queue.push_back(Arc::downgrade(value));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_connections_do_not_accumulate() {
+        let mut queue = VecDeque::new();
+        let mut open: Vec<_> = (0..1_000).map(Arc::new).collect();
+        open.iter().for_each(|connection| push_weak(&mut queue, connection));
+        open.truncate(10);
+        (0..10_000).for_each(|number| push_weak(&mut queue, &Arc::new(number)));
+        assert!(queue.capacity() <= 4 * open.len(), "{}", queue.capacity());
+        assert_eq!(queue.iter().filter_map(Weak::upgrade).collect::<Vec<_>>(), open);
     }
 }
