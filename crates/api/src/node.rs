@@ -388,6 +388,9 @@ pub struct AssignedProgram {
     /// Its revision is being deployed, so its instances are ready only after the program has started once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_start: bool,
+    /// `reuse.keepRunning`. It is not in `reuse`, because a worker of 0.3 refuses a whole assignment for an unknown field there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_running: bool,
     /// Read-only files.
     #[serde(default)]
     pub files: Vec<AssignedFile>,

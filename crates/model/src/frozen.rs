@@ -114,7 +114,12 @@ impl Frozen {
     /// it would lose its memory.
     pub fn rebalances(&self, component: &Name) -> bool {
         let written = self.placement(component).rebalance;
-        self.job().is_none() && written.unwrap_or_else(|| !self.derived().kept_running.contains(component))
+        self.job().is_none() && written.unwrap_or_else(|| !self.keeps_running(component))
+    }
+
+    /// Whether `component` has `reuse.keepRunning`.
+    pub fn keeps_running(&self, component: &Name) -> bool {
+        self.derived().kept_running.contains(component)
     }
 
     /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to; also through
@@ -238,6 +243,8 @@ impl Frozen {
             let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
             let outlined = outline.iter().flat_map(|outline| &outline.spec.components);
             let reserves = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.resources.as_ref()?.reserve))).collect();
+            let kept = outlined.clone().filter(|(_, one)| one.reuse.as_ref().is_some_and(|reuse| reuse.keep_running == Some(true)));
+            let kept_running = kept.map(|(name, _)| name.clone()).collect();
             let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
             let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
                 .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
@@ -260,7 +267,7 @@ impl Frozen {
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
                 with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
                 with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
-                kept_running: named().filter(|(_, one)| keeps_running(one)).map(|(name, _)| name.clone()).collect(),
+                kept_running,
                 reserves,
                 written_stores,
                 rollout,
@@ -290,10 +297,6 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
 
 fn has_hash_by(component: &Component) -> bool {
     component.routes.iter().any(|route| route.hash_by.is_some())
-}
-
-fn keeps_running(component: &Component) -> bool {
-    component.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running())
 }
 
 /// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release
@@ -344,6 +347,13 @@ struct OutlineComponent {
     #[serde(default)]
     links: OutlineLinks,
     resources: Option<OutlineResources>,
+    reuse: Option<OutlineReuse>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct OutlineReuse {
+    keep_running: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -8,11 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     id::{AppId, ComponentId, NodeId, PlacementId, RevisionNumber},
     placement::{Constraints, Taint},
-    upstream::UPSTREAM_DIGEST,
 };
 use state::{
     NodeRecord, Placement, State,
-    command::{Availability, SCHEDULING_SCHEMA, UPSTREAM_SCHEMA},
+    command::{Availability, KEEP_RUNNING_SCHEMA, SCHEDULING_SCHEMA, UPSTREAM_SCHEMA},
     limits::PLACEMENTS_PER_NODE_MAX,
 };
 
@@ -70,7 +69,11 @@ pub(crate) fn can_run(state: &State, node: &NodeRecord, workload: &Workload<'_>)
 
 /// Admission checks the release of all nodes, but a worker can join or be downgraded later.
 fn required_schema(workload: &Workload<'_>) -> u32 {
-    if workload.spec.is_upstream() { UPSTREAM_SCHEMA } else { 0 }
+    match () {
+        () if workload.spec.is_upstream() => UPSTREAM_SCHEMA,
+        () if workload.revision.frozen.keeps_running(&workload.spec.name) => KEEP_RUNNING_SCHEMA,
+        () => 0,
+    }
 }
 
 /// Taints count once every server knows them: a leader that does not would place instances there again.
@@ -182,9 +185,10 @@ impl<'a> NodeFilter<'a> {
 
 /// Whether [`displaced`] can find anything in `state`.
 pub(crate) fn can_displace(state: &State) -> bool {
-    let has_upstream_beside_older_node =
-        state.node_below(UPSTREAM_SCHEMA).is_some() && state.revisions_running(&UPSTREAM_DIGEST).next().is_some();
-    has_upstream_beside_older_node || state.has_anti_affinity() || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
+    let revisions = state.apps().flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
+    let has_node_that_is_too_old = state.node_below(UPSTREAM_SCHEMA.max(KEEP_RUNNING_SCHEMA)).is_some()
+        && revisions.flat_map(Workload::all).any(|workload| required_schema(&workload) > 0);
+    has_node_that_is_too_old || state.has_anti_affinity() || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
 }
 
 /// The running instances of `app` that break a rule, and have to leave their node: it has got a taint, or two plans that did

@@ -16,6 +16,7 @@ use model::{
     id::{AppId, ComponentId, Digest, Index, Name, NodeId, ObjectId, RevisionNumber},
     object::{TLS_CERTIFICATE, TLS_KEY},
     release::ReleaseRule,
+    reuse::Reuse,
     rollout::Split,
     routing::route::SiteFacts,
 };
@@ -329,7 +330,8 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
             // Workers get the booking with each placement, and older ones refuse `reserve`.
             None => Resources { timeout: spec.effective_timeout(), reserve: None, ..spec.resources.clone() },
         },
-        reuse: spec.reuse.clone(),
+        reuse: spec.reuse.clone().map(|reuse| Reuse { keep_running: None, ..reuse }),
+        keeps_running: spec.reuse.as_ref().is_some_and(Reuse::keeps_running),
         egress: if state.is_drill() { Default::default() } else { spec.effective_egress().into_owned() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
         stores: spec.links.store.keys().cloned().collect(),

@@ -22,11 +22,7 @@ pub(crate) struct ConnectionSlots {
 
 impl ConnectionSlots {
     pub(crate) fn new(limits: &Limits) -> Self {
-        Self {
-            free: Arc::new(Semaphore::new(limits.connections_max)),
-            idle_min: limits.evict_idle_min,
-            open: Mutex::default(),
-        }
+        Self { free: Arc::new(Semaphore::new(limits.connections_max)), idle_min: limits.evict_idle_min, open: Mutex::default() }
     }
 
     /// A slot for the next connection. While there is none, idle connections are evicted one after the other: clients

@@ -46,7 +46,8 @@ fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec, r
         let store = placement.remove("store").map(|to| ("data".to_owned(), serde_json::json!({"to": to[0], "access": "write"})));
         let links = serde_json::json!({"store": serde_json::Map::from_iter(store)});
         placement.extend([("nodeSelector".to_owned(), labels.into()), ("rebalance".to_owned(), component.rebalance.into())]);
-        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement, "links": links}))
+        let reuse = serde_json::json!({"keepRunning": component.name == "kept"});
+        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement, "links": links, "reuse": reuse}))
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
     serde_json::json!({"version": version, "spec": {"components": components, "rollout": rollout}}).to_string()
@@ -168,7 +169,7 @@ impl TestCluster {
         self.apply(command)
     }
 
-    /// Another `version` gives another revision. A component with the name `upstream` is an upstream.
+    /// Another `version` gives another revision. A component with the name `upstream` is an upstream, and `kept` keeps running.
     pub fn deploy(&mut self, app: &AppId, version: u8, components: &[TestComponent]) -> Result<Applied, Refused> {
         let component = |component: &TestComponent| ComponentSpecV1 {
             name: component.name.parse().expect("a name"),

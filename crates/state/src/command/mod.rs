@@ -141,6 +141,9 @@ pub const TYPED_CAUSES_SCHEMA: u32 = 17;
 /// The first schema whose workers run upstreams.
 pub const UPSTREAM_SCHEMA: u32 = 17;
 
+/// The first schema whose workers keep sandboxes running between requests.
+pub const KEEP_RUNNING_SCHEMA: u32 = 17;
+
 /// The first schema with `logins` of the Cluster.
 pub const LOGIN_SCHEMA: u32 = 17;
 

@@ -20,12 +20,13 @@ use http::{
 use http_body_util::{BodyExt, Empty};
 use inspect::sites;
 use logs::LogStore;
-use model::store::Reads;
 use model::{
     Code,
     health::HttpCheck,
     id::{AppId, ComponentId, Digest, Name, RevisionNumber},
     problem::chain,
+    reuse::Reuse,
+    store::Reads,
     upstream::UPSTREAM_DIGEST,
 };
 use runtime::{
@@ -271,7 +272,7 @@ impl Engine for SandboxEngine {
             queue_wait: assigned.resources.queue_wait.duration(),
             max_in_flight: assigned.resources.max_in_flight,
             timeout: assigned.resources.timeout.duration(),
-            reuse: assigned.reuse.clone(),
+            reuse: assigned.reuse.clone().map(|reuse| Reuse { keep_running: Some(assigned.keeps_running), ..reuse }),
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
             spin: assigned.spin.clone(),

@@ -4,9 +4,10 @@ use api::node::{AssignmentPart, AssignmentParts, AssignmentPosition};
 use model::{
     frozen::ScaleV1,
     id::{PlacementId, Timestamp},
+    manifest::Document,
 };
 use state::command::{
-    Change, CommandV1, DeleteApp, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCHEMA, SealedBytes, SecretKind,
+    Change, CommandV1, DeleteApp, Deploy, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCHEMA, SealedBytes, SecretKind,
     SetAvailability, SetScale, UpdateNode, UpdateStatus,
 };
 
@@ -126,6 +127,22 @@ fn a_reserve_reaches_the_worker_where_an_older_one_does_not_refuse_it() {
     let part = world.send().expect("a new app");
     let program = &part.apps[0].programs[0];
     assert_eq!((program.reserve.map(|bytes| bytes.0 >> 20), program.resources.reserve), (Some(64), None));
+}
+
+#[test]
+fn keep_running_reaches_the_worker_outside_of_reuse() {
+    for written in [false, true] {
+        let mut world = Fixture::new();
+        let reuse = format!("{{keepRunning: {written}, sandboxes: 1, maxRequests: 0}}");
+        let web = format!("{{source: '{}', reuse: {reuse}, scale: {{replicas: 1}}}}", Digest::of(b"artifact"));
+        let spec = format!("{{rollout: {{autoRollback: false}}, components: {{web: {web}}}}}");
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: kept}}, spec: {spec}}}");
+        let Some(Document::App(app)) = model::manifest::parse(&text, "", &Default::default()).unwrap().pop() else { panic!("an App") };
+        world.change(Change::Deploy(Deploy::of(&app).unwrap()));
+        let program = &world.send().expect("a new app").apps[0].programs[0];
+        assert_eq!(program.keeps_running, written);
+        assert!(!serde_json::to_string(&program.reuse).unwrap().contains("keepRunning"), "a worker of 0.3 would refuse the assignment");
+    }
 }
 
 #[test]
