@@ -536,7 +536,9 @@ impl<E: Engine> RunningAgent<E> {
             self.agent.gateway.publish_with_rooms(table, |target| self.agent.jobs.engine.room(target));
         }
         self.agent.status.send_if_modified(|seat| {
-            let modified = seat.assignment.version() != self.state.version();
+            let got_secrets = !seat.has_secrets && self.state.is_assigned() && self.secrets.covers(&self.state);
+            seat.has_secrets |= got_secrets;
+            let modified = got_secrets || seat.assignment.version() != self.state.version();
             if modified {
                 (seat.assignment, seat.settled) = (self.state.clone(), self.state.is_settled());
             }

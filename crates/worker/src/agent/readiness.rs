@@ -71,8 +71,8 @@ impl GatewayOpening {
 async fn wait_until_ready(status: &watch::Receiver<AgentStatus>, before: StartCondition, started_at: Instant) {
     let resuming = matches!(before, StartCondition::Resumed);
     match before {
-        StartCondition::Resumed if !settles_within(status.clone(), RESUME_WAIT_MAX).await => {
-            tracing::warn!(waited.ms = RESUME_WAIT_MAX.as_millis(), "not all assigned instances are ready again; serving the others");
+        StartCondition::Resumed if !resumes_within(status.clone(), RESUME_WAIT_MAX).await => {
+            tracing::warn!(waited.ms = RESUME_WAIT_MAX.as_millis(), "not all instances and Secrets are ready again; serving the others");
         }
         StartCondition::FirstStart(first) if !first.can_answer(status.clone(), FIRST_WAIT_MAX).await => {
             // The assignment may have arrived and still be compiling.
@@ -155,6 +155,11 @@ async fn settles_within(mut status: watch::Receiver<AgentStatus>, within: Durati
     timeout(within, status.wait_for(|status| status.settled && status.assignment.is_assigned())).await.is_ok()
 }
 
+/// As [`settles_within`], and the Secrets are here. They are never on disk, and a route without its Secret refuses valid keys.
+async fn resumes_within(mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
+    timeout(within, status.wait_for(|status| status.settled && status.has_secrets)).await.is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use api::node::Wanted;
@@ -164,6 +169,16 @@ mod tests {
         assignment::{endpoints::EndpointTable, state::AssignmentState},
         fixtures::{assignment, place},
     };
+
+    #[tokio::test(start_paused = true)]
+    async fn restarted_node_waits_a_limited_time_for_its_secrets() {
+        for (has_secrets, expected) in [(true, Duration::ZERO), (false, RESUME_WAIT_MAX)] {
+            let (_sender, status) = watch::channel(AgentStatus { settled: true, has_secrets, ..AgentStatus::default() });
+            let begin = tokio::time::Instant::now();
+            wait_until_ready(&status, StartCondition::Resumed, Instant::now()).await;
+            assert_eq!(begin.elapsed(), expected);
+        }
+    }
 
     /// Goal: a new node opens as soon as it or other nodes can answer, and not before.
     #[tokio::test]
@@ -185,7 +200,7 @@ mod tests {
             (&unassigned, &Endpoints::Unsupported, Some(0), false),
         ] {
             let settled = assignment.is_settled();
-            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled, precompiling: false });
+            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled, ..AgentStatus::default() });
             let (_endpoints, endpoints) = watch::channel(endpoints.clone());
             let (_count, component_count) = watch::channel(component_count);
             let first = FirstStart { endpoints, component_count };

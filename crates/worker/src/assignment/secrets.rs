@@ -94,6 +94,15 @@ impl SecretStore {
         self.apps.contains_key(app)
     }
 
+    /// Whether the values of every app that uses Secrets are here. The values of an app arrive together.
+    pub fn covers(&self, state: &AssignmentState) -> bool {
+        state.apps().iter().all(|(app, part)| {
+            self.has_app(app)
+                || (part.programs.iter().all(|program| program.secrets.is_empty())
+                    && part.all_routes().all(|route| route.certificate.is_none() && route.api_keys.is_none()))
+        })
+    }
+
     /// Adds the known values to the apps of `part`, which was read from disk.
     pub fn restore_into(&self, part: &mut AssignmentPart) {
         for app in &mut part.apps {
@@ -209,6 +218,26 @@ mod tests {
         assert_eq!(store.values(&wanting(3, "password")).unwrap()["PASSWORD"].reveal(), "new");
         let gone = AssignmentPart { apps: Vec::new(), gone: vec!["hello".parse().unwrap()], ..change };
         assert!(store.apply(take_secrets(&mut gone.clone())) && store.is_empty());
+    }
+
+    #[test]
+    fn an_assignment_is_covered_once_the_secrets_of_its_programs_and_routes_are_here() {
+        let used = Some(SecretVersionUse { secret: "db".parse().unwrap(), version: 1 });
+        let plain = || place("hello/web", 1, 7, Wanted::Run);
+        for (program, certificate, api_keys, is_covered) in [
+            (plain(), None, None, true),
+            (wanting(1, "password"), None, None, false),
+            (plain(), used.clone(), None, false),
+            (plain(), None, used, false),
+        ] {
+            let mut offered = part(1, program, vec![secret(1, "x")]);
+            offered.apps[0].routes = vec![api::node::AssignedRoute { certificate, api_keys, ..route("a.test", "hello/web", 1) }];
+            let (update, mut store, mut state) = (take_secrets(&mut offered), SecretStore::default(), AssignmentState::default());
+            state.accept(offered).unwrap();
+            assert_eq!(store.covers(&state), is_covered);
+            store.apply(update);
+            assert!(store.covers(&state));
+        }
     }
 
     #[test]

@@ -121,6 +121,8 @@ pub struct AgentStatus {
     pub assignment: AssignmentState,
     /// No wanted instance is still being prepared.
     pub settled: bool,
+    /// Since its start, the worker has once had the Secrets of all its programs and routes.
+    pub has_secrets: bool,
     /// Artifacts wait for their precompilation.
     pub precompiling: bool,
 }
