@@ -252,10 +252,6 @@ impl<E: Engine> RunningAgent<E> {
         let unknown = || PlacementState::WaitingForSecrets { message: "waits for its assignment".to_owned() };
         let (Job::Start(key) | Job::Reload(key)) = &job else { return unknown() };
         let Some(assigned) = self.state.program(key).cloned() else { return unknown() };
-        if matches!(job, Job::Start(_)) && start::is_abandoned(&self.state, key) {
-            let message = "it could not start, and is not retried because a later revision was deployed".to_owned();
-            return PlacementState::Failed { code: Code::E0303.into(), message };
-        }
         let secrets = self.secrets.values(&assigned);
         if let Err(missing @ MissingSecret::NotReceived { .. }) = &secrets {
             let message = missing.to_string();
@@ -457,6 +453,9 @@ impl<E: Engine> RunningAgent<E> {
         let (busy, before, after) = states_of_job(&job);
         let concerned = job.waiting_placements(&self.state);
         match result {
+            Ok(JobOutput::RetryDue) if matches!(&job, Job::Start(key) if start::is_paused(&self.state, key)) => {
+                self.retry_after(job, start::BLOCKED_RETRY_DELAY);
+            }
             Ok(JobOutput::RetryDue) => {
                 let distrusted = self.digests(&concerned).any(|digest| self.unusable_code.contains(&digest));
                 let before = if distrusted && busy == PlacementState::Starting { PlacementState::Absent } else { before };

@@ -47,13 +47,14 @@ pub(super) fn obstacle<'a>(state: &'a AssignmentState, key: &ProgramKey) -> Opti
     placements.filter(|local| local.wanted == Wanted::Run).find_map(|local| local.start_obstacle.as_ref())
 }
 
-/// Whether `key` is a first revision that has failed to start, and a later revision of its component is on this node. Another attempt
-/// could take a lock that the later revision needs, for example.
-pub(super) fn is_abandoned(state: &AssignmentState, key: &ProgramKey) -> bool {
-    let mut programs = state.apps().get(&key.component.app).into_iter().flat_map(|app| &app.programs);
+/// Whether the retries of `key` must wait, because a later revision of its component is being deployed on this node. Another attempt
+/// could take a lock that the later revision needs, for example. The retries continue if the later revision fails.
+pub(super) fn is_paused(state: &AssignmentState, key: &ProgramKey) -> bool {
+    let programs = state.apps().get(&key.component.app).into_iter().flat_map(|app| &app.programs);
+    let later = programs.filter(|other| other.component == key.component && other.revision > key.revision);
     state.program(key).is_some_and(|program| program.checks_start)
         && obstacle(state, key).is_some()
-        && programs.any(|other| other.component == key.component && other.revision > key.revision)
+        && later.flat_map(|other| &other.placements).any(|placement| placement.wanted == Wanted::Run)
 }
 
 /// Makes one attempt.
@@ -151,16 +152,17 @@ mod tests {
     use crate::fixtures::{assignment, place};
 
     #[test]
-    fn a_blocked_first_revision_gives_way_to_a_later_revision() {
-        for (is_blocked, revisions, expected) in [(true, 1, false), (false, 2, false), (true, 2, true)] {
+    fn a_blocked_first_revision_pauses_while_a_later_revision_is_wanted() {
+        let (run, stop) = (Some(Wanted::Run), Some(Wanted::Stop));
+        for (is_blocked, later, expected) in [(true, None, false), (false, run, false), (true, run, true), (true, stop, false)] {
             let first = AssignedProgram { checks_start: true, ..place("hello/web", 1, 1, Wanted::Run) };
             let (key, mut state) = (ProgramKey::of(&first), AssignmentState::default());
-            let programs = [first, place("hello/web", 2, 2, Wanted::Run)].into_iter().take(revisions);
+            let programs = std::iter::once(first).chain(later.map(|wanted| place("hello/web", 2, 2, wanted)));
             state.accept(assignment(1, programs.collect()).into()).unwrap();
             if is_blocked {
                 state.set_start_obstacle(&[PlacementId(1)], &StartObstacle::default());
             }
-            assert_eq!(is_abandoned(&state, &key), expected);
+            assert_eq!(is_paused(&state, &key), expected);
         }
     }
 
