@@ -14,7 +14,8 @@
 //!   keeps the traffic.
 //! - Instances on a drained node are stopped when enough are ready elsewhere, or when every node is drained. Those that
 //!   are not ready are stopped at once.
-//! - An instance of a serving revision that fails later is retried after a delay, unless the revision has never been ready.
+//! - An instance of a serving revision that fails later is retried after a delay, unless it cannot start and its revision
+//!   has never been ready.
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
 
 mod booking;
@@ -91,16 +92,17 @@ pub(crate) fn pending_retries<'a>(
     };
     let running = state.placements_of(&app.id).filter(|placement| placement.should_run());
     running
-        .filter(move |placement| !app.is_deleting && retried(placement.revision) && !is_abandoned(state, app, placement.revision))
+        .filter(move |placement| !app.is_deleting && retried(placement.revision) && !is_abandoned(state, observed, placement))
         // Only a recorded failure has a time; an observed one is recorded soon.
         .filter(|placement| is_failed(observed.phase(placement)) && is_failed(&placement.phase))
         .map(|placement| (placement.id, Timestamp(placement.since.0.saturating_add(RETRY_MILLIS))))
 }
 
-/// Whether a later revision was deployed before `revision` had ever been ready. Its failed instances are not retried, because their
-/// startup work, such as a migration, would interfere with the later revision.
-fn is_abandoned(state: &State, app: &AppRecord, revision: RevisionNumber) -> bool {
-    state.revision(&app.id, revision).is_some_and(|revision| revision.unserved.is_some())
+/// Whether `placement` cannot start, and a later revision was deployed before its revision had ever been ready. It is not retried, because
+/// its startup work, such as a migration, would interfere with the later revision.
+fn is_abandoned(state: &State, observed: &ObservedState, placement: &Placement) -> bool {
+    let revision = state.revision(&placement.instance.component.app, placement.revision);
+    observed.phase(placement).is_start_failure() && revision.is_some_and(|revision| revision.unserved.is_some())
 }
 
 struct AppPlanner<'a> {
@@ -315,7 +317,7 @@ impl<'a> AppPlanner<'a> {
             app.rollout == Rollout::Progressing
                 && placement.decided_at_index <= app.version
                 && is_failed(observed.phase(placement))
-                && !is_abandoned(state, app, placement.revision)
+                && !is_abandoned(state, observed, placement)
         };
         self.stop_where(|placement| due.contains(&placement.id) || redeployed(placement), |_| "failed, and is retried".to_owned());
     }

@@ -1,6 +1,9 @@
 //! Plans of the scheduler and reports of workers.
 
-use model::id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
+use model::{
+    Code,
+    id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{pending_kind::PendingKind, release::ReleaseStep, stop_cause::StopCause};
@@ -168,4 +171,11 @@ pub enum PlacementPhase {
         code: String,
         message: String,
     },
+}
+
+impl PlacementPhase {
+    /// Whether the code is on the node, and the program does not start.
+    pub fn is_start_failure(&self) -> bool {
+        matches!(self, Self::Failed { code, .. } if *code == Code::E0303)
+    }
 }
