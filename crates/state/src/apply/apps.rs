@@ -21,6 +21,8 @@ const UNSERVED_REVISIONS_SCHEMA: u32 = 3;
 /// The first schema in which an undo skips revisions identical to the current one. Older servers would choose another
 /// revision.
 const UNDO_SKIPS_IDENTICAL_SCHEMA: u32 = 4;
+/// The first schema in which a revision has not served while one of its components cannot start.
+const START_FAILURES_SCHEMA: u32 = 17;
 
 impl State {
     /// Deploys an app and sets the scale of the components in `scale`.
@@ -249,19 +251,31 @@ impl State {
         let is_unserved = self.revision(app, revision).is_some_and(|revision| revision.unserved.is_some());
         if serves
             && is_unserved
+            && !self.has_unstarted_component(app, revision)
             && let Some(revision) = self.revisions.get_mut(&(app.clone(), revision))
         {
             revision.unserved = None;
         }
     }
 
-    /// Why the wanted revision has not served. `None` once it has the traffic and an instance was ready.
+    /// Why the wanted revision has not served. `None` once it has the traffic and an instance was ready, unless a component cannot start.
     pub fn unserved_reason(&self, record: &AppRecord) -> Option<Unserved> {
         let ready = |placement: &Placement| placement.revision == record.wanted && placement.phase == PlacementPhase::Ready;
-        let served =
-            record.serving == Some(record.wanted) && (record.rollout == Rollout::Done || self.placements_of(&record.id).any(ready));
+        let has_started = || self.placements_of(&record.id).any(ready) && !self.has_unstarted_component(&record.id, record.wanted);
+        let served = record.serving == Some(record.wanted) && (record.rollout == Rollout::Done || has_started());
         let why = if matches!(record.rollout, Rollout::Failed { .. }) { Unserved::Failed } else { Unserved::Unready };
         (!served).then_some(why)
+    }
+
+    /// Whether a component of `revision` has an instance that cannot start, and no ready instance. The start check of a later revision
+    /// must not trust such a component.
+    fn has_unstarted_component(&self, app: &AppId, revision: RevisionNumber) -> bool {
+        let placements = || self.placements_of(app).filter(move |placement| placement.revision == revision && placement.should_run());
+        let has_ready_peer = |failed: &Placement| {
+            placements().any(|other| other.instance.component == failed.instance.component && other.phase == PlacementPhase::Ready)
+        };
+        self.cluster().is_some_and(|cluster| cluster.schema >= START_FAILURES_SCHEMA)
+            && placements().any(|placement| placement.phase.is_start_failure() && !has_ready_peer(placement))
     }
 
     /// Changes the desired state of `app` and sets its version to this index.

@@ -1,7 +1,10 @@
 //! Tests of single commands for apps. `random_commands.rs` tests sequences.
 
 use expect_test::expect;
-use model::id::{Index, PlacementId, RevisionNumber, Timestamp};
+use model::{
+    frozen::{AppSpecV1, ComponentSpecV1, Frozen},
+    id::{Index, PlacementId, RevisionNumber, Timestamp},
+};
 use state::{
     Applied, DeployOutcome, FOUNDER, Refused, Rollout, Unserved,
     command::{Change, CommandV1, DeleteApp, PlacementPhase, Plan, PlanStep, SCHEMA, Undo, UpdateStatus},
@@ -173,6 +176,32 @@ fn late_readiness_marks_a_revision_as_served() {
     ready(&mut cluster, 1);
     assert_eq!(unserved(&cluster), [None, None]);
     assert!(matches!(cluster.request(undo()), Ok(Applied::Undone { restored: RevisionNumber(1), .. })));
+}
+
+/// `api` cannot start. `web` becomes ready before or after the next deploy.
+#[test]
+fn a_ready_sibling_does_not_hide_a_component_that_cannot_start() {
+    for (schema, is_ready_first, expected) in
+        [(16, true, None), (SCHEMA, true, Some(Unserved::Unready)), (SCHEMA, false, Some(Unserved::Unready))]
+    {
+        let mut cluster = Cluster::with_schema(schema);
+        let Change::Deploy(mut deploy) = test_app("hello", 1, 1, &[]).deploy_change() else { panic!("expected a deploy") };
+        let web = deploy.frozen.spec.components[0].clone();
+        let api = ComponentSpecV1 { name: support::name("api"), ..web.clone() };
+        deploy.frozen = Frozen::new("two components".to_owned(), AppSpecV1 { components: vec![api, web] });
+        cluster.request(Change::Deploy(deploy)).expect("deploys");
+        let place_api =
+            PlanStep::Place { instance: "hello/api.1".parse().expect("an instance"), revision: RevisionNumber(1), node: FOUNDER };
+        assert_eq!(cluster.apply_steps(vec![serve(1), place(1), place_api]), (3, 0));
+        let phases = vec![(PlacementId(2), PlacementPhase::Failed { code: "E0303".into(), message: "no".into() })];
+        cluster.apply(CommandV1::UpdateStatus(UpdateStatus { at: Timestamp(3), node: FOUNDER, phases })).expect("observes");
+        if is_ready_first {
+            ready(&mut cluster, 1);
+        }
+        cluster.deploy(test_app("hello", 2, 1, &[])).expect("deploys");
+        ready(&mut cluster, 1);
+        assert_eq!(unserved(&cluster), [expected, None]);
+    }
 }
 
 fn serve(revision: u64) -> PlanStep {
