@@ -16,7 +16,8 @@ use axum::{
 use consensus::{Health, Leadership};
 use control::admission::{
     caller::Caller,
-    request_target::{Consistency, RequestTarget, is_write, request_target, strip_consistency},
+    principal,
+    request_target::{Consistency, RUN_OUTPUT_PATH, RequestTarget, is_write, request_target, strip_consistency},
 };
 use model::{Code, problem::chain};
 use tokio::time::{Instant, timeout_at};
@@ -43,6 +44,12 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
     if let Some(uri) = strip_consistency(request.uri()) {
         *request.uri_mut() = uri;
     }
+    let token_caller = request.extensions().get::<Caller>().filter(|caller| caller.token.is_some());
+    if let Some(caller) = token_caller.filter(|_| reaches_other_nodes(&path) && misses_revocations(&context.replica)).cloned()
+        && let Err(error) = wait_for_current_state(&context.replica, Some(caller)).await
+    {
+        return error.into_response();
+    }
     match target {
         _ if consistency == Consistency::Known && request.method() == Method::GET && target != RequestTarget::Local && !forwarded => {
             serve_known(&context, (target, &path), request, next).await
@@ -65,6 +72,17 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
             }
         }
     }
+}
+
+/// Whether `path` gets or changes live data on other nodes, which rely on this server to check the token.
+fn reaches_other_nodes(path: &str) -> bool {
+    principal::is_data_path(path) || ["/v1/logs", RUN_OUTPUT_PATH].contains(&path)
+}
+
+/// A follower that cannot write its log falls behind for as long as the fault lasts, while it still reaches the other nodes.
+fn misses_revocations(replica: &Replica) -> bool {
+    let is_refusing = matches!(*replica.consensus.health().borrow(), Health::Refusing { .. });
+    is_refusing && !replica.consensus.leadership().borrow().is_leading()
 }
 
 /// How a request reaches the leader.

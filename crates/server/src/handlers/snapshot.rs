@@ -64,14 +64,14 @@ pub(crate) async fn save(
     }
     if context.state().has_stores_or_queues() {
         // Also if the caller accepts a stale state, which could lack a bucket that holds data.
-        wait_for_current_state(&context.replica, None).await.map_err(|error| {
+        wait_for_current_state(&context.replica, Some(caller)).await.map_err(|error| {
             let help =
                 "a snapshot with Stores or Queues needs a majority of the servers; without one, stop a server and copy its data directory";
             ApiError::new(NO_LEADER, error.message(), help).status(StatusCode::SERVICE_UNAVAILABLE)
         })?;
     } else if *context.replica.consensus.health().borrow() != consensus::Health::Working {
         // This server falls behind while the cluster continues, so its state must not replace a backup.
-        wait_for_current_state(&context.replica, None).await?;
+        wait_for_current_state(&context.replica, Some(caller)).await?;
     }
     let permit =
         SENDING.try_acquire().map_err(|_| ApiError::new(Code::E0407, "other snapshots are being sent", "try again in a moment"))?;

@@ -10,8 +10,10 @@ use cluster_tests::{
     disk::Disk,
     eventually,
     node::{CommandOutput, Node, kill},
+    raw,
     store::{self, STORE},
 };
+use http_body_util::Full;
 use rustix::process::{Signal, kill_process};
 
 use crate::history::{AUTH, deploy, until_status};
@@ -168,6 +170,31 @@ async fn gateway_of_a_server_with_hanging_fsync_gets_new_auth_also_after_a_resta
     kill(stalled.child("worker").expect("the worker runs"));
     deploy(healthy, "new", "");
     until_status(stalled, "new", 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoked_token_reaches_no_store_through_a_server_with_hanging_fsync() {
+    let cluster = Cluster::start(3, 0).await;
+    let leader = cluster.leader().await;
+    let healthy = &cluster.nodes[leader];
+    let stalled = &cluster.nodes[(leader + 1) % 3];
+    healthy.apply(STORE).expect(0);
+    store::until_voters(&cluster, 3).await;
+    let token = healthy.run("token create leaver --role admin").expect(0).out;
+    let status = async |method: &str| {
+        let request = http::Request::builder().method(method).uri(format!("{}/a", store::KEYS));
+        let request = request.header("host", "localhost").header("authorization", format!("Bearer {}", token.trim()));
+        raw::send(&stalled.api, request.body(Full::default()).expect("a request")).await.expect("an answer").status
+    };
+    assert_eq!(status("PUT").await, 204);
+    let Some(_fault) = FsyncFault::inject(stalled, "delay_enter=600s").await else { return };
+    healthy.apply(CONFIG).expect(0);
+    store::until_metric(stalled, "shoal_log_writable 0").await;
+    let listed = healthy.run("token list -o name").expect(0).out;
+    healthy.run(&format!("token revoke {}", listed.trim().trim_start_matches("token/"))).expect(0);
+    for method in ["GET", "DELETE"] {
+        assert!([401, 503].contains(&status(method).await), "{method}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
