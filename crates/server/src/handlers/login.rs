@@ -28,6 +28,7 @@ use crate::{
     forward::{self, LeaderRoute},
     limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
+    raft::quorum_contact,
 };
 
 pub(crate) async fn providers(State(context): State<Arc<ServerContext>>) -> JsonResponse<List<LoginProvider>> {
@@ -74,8 +75,10 @@ async fn log_in(context: &Arc<ServerContext>, request: &LoginRequest, address: &
     let token = api_token(context, request, &id_token)?;
     // Repeats only if the Cluster changes during the login.
     loop {
+        // A refusal is final for the client. A server without contact may lack the rule, and a new server has no rules at all.
+        let contact = quorum_contact::require_contact(context);
         let (rules, version) = context.state().settings().map(|known| (known.spec().logins, known.version)).unwrap_or_default();
-        let rule = verified_rule(context, &rules, request, &id_token).await?;
+        let rule = verified_rule(context, &rules, request, &id_token).await.map_err(|error| contact.err().unwrap_or(error))?;
         if let Some(result) = recorded_result(context, &id_token, &token) {
             return result;
         }

@@ -111,4 +111,6 @@ async fn an_id_token_is_exchanged_once_in_the_whole_cluster() {
 
     cluster.nodes.remove(1).cut_power();
     assert_eq!(status(&cluster.nodes[0], &token, "/v1/whoami").await, 503, "without a leader, an unknown token may be a new token");
+    let (alone, body) = (&cluster.nodes[0], &json!({"idToken": issuer.token(&json!({"aud": "new"}))}));
+    eventually("a login to retry", || async move { exchange(alone, body).await.body.contains("E0422").then_some(()) }).await;
 }
