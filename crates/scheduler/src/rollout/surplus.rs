@@ -25,6 +25,8 @@ struct StopRank {
     /// It runs the tasks of a Job.
     has_slot: bool,
     is_ready: bool,
+    /// Only with `reuse.keepRunning`: an instance from before a short outage has more state in memory than its replacement.
+    youngest_with_state: Option<Reverse<PlacementId>>,
     /// With whether its region is home.
     worth: Option<(Worth, bool)>,
     /// Of its zone or region.
@@ -99,6 +101,7 @@ impl<'a> AppPlanner<'a> {
         let neighbors = Neighbors::new(self.state, &workload, &Planned::default());
         let bindings = self.state.job(&self.app.id).into_iter().flat_map(|job| job.bindings());
         let bound: BTreeSet<PlacementId> = bindings.map(|binding| binding.placement).collect();
+        let keeps_running = workload.revision.frozen.keeps_running(&workload.spec.name);
         while staying.len() > size {
             let rank = |placement: &Placement| {
                 let open_requests = self.observed.open_requests.get(&placement.id).copied().unwrap_or_default();
@@ -106,6 +109,7 @@ impl<'a> AppPlanner<'a> {
                 StopRank {
                     has_slot: bound.contains(&placement.id),
                     is_ready: *self.observed.phase(placement) == PlacementPhase::Ready,
+                    youngest_with_state: keeps_running.then_some(Reverse(placement.id)),
                     worth: regions.as_ref().map(|regions| regions.loss(&node(placement).locality.region)),
                     is_last: spread.is_last(node(placement)),
                     has_requests: open_requests > 0,
