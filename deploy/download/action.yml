@@ -8,7 +8,7 @@ inputs:
     description: The API of the cluster, or several URLs separated by commas. Without it, the action only installs the client.
     default: ""
   ca-digest:
-    description: The output of `shoal ca show`. It is not a secret.
+    description: The digest that `shoal ca show` prints. It is not a secret.
     default: ""
 runs:
   using: composite
