@@ -25,6 +25,19 @@ pub fn prepare() {
     }
 }
 
+/// Keeps large buffers out of the heap. glibc otherwise raises this threshold after the first large buffer is freed. Later buffers
+/// then spread over all free parts of the heap, so that the memory of a busy server follows the largest heap that it has ever had.
+/// A worker does not use this setting, because each mapping would add page faults to a request.
+pub fn map_large_buffers() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: these calls take no pointer, and lock the allocator.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
+        // A fixed threshold for mappings also fixes this threshold, at a value that would shrink and grow the heap too often.
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+    }
+}
+
 /// Returns free memory to the system at intervals.
 pub async fn trim() {
     let mut ticks = interval(TRIM_EVERY);
