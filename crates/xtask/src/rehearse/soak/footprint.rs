@@ -52,6 +52,7 @@ impl Footprint {
             files.push(open_files(supervisor));
             Ok(())
         })?;
+        println!("KiB of memory by process: {}", memory_by_process(supervisor));
         raft_group::remove_large_writes(&stage.laptop)?;
         let mut figures = vec![Figure::new("KiB of memory", memory), Figure::new("open files", files)];
         let data = server.shell.directory.join(DATA_DIRECTORY);
@@ -94,6 +95,15 @@ fn rotate_logs(server: &Machine, mut sample: impl FnMut() -> Result<()>) -> Resu
         }
     }
     bail!("{LARGE_WRITES_MAX} large writes did not rotate the log: {} still exists", old_files[0].display())
+}
+
+/// Shows which child of the supervisor has grown, if a soak fails.
+fn memory_by_process(supervisor: u32) -> String {
+    let describe = |process: u32| {
+        let command = fs::read_to_string(format!("/proc/{process}/cmdline")).ok()?;
+        Some(format!("{} {}", command.split('\0').nth(2)?, processes::anonymous_bytes(process).ok()? >> 10))
+    };
+    processes::descendants(supervisor).into_iter().skip(1).filter_map(describe).collect::<Vec<_>>().join(", ")
 }
 
 fn open_files(supervisor: u32) -> u64 {
