@@ -11,7 +11,7 @@ use model::{
     health::Health,
     history::TimelineId,
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber},
-    policy::RoutePolicy,
+    policy::{ApiKeys, Auth, RoutePolicy},
     quantity::{Bytes, Millis},
     release::ReleaseRule,
 };
@@ -147,7 +147,7 @@ pub struct GuardedRoutes {
 }
 
 /// [`GuardedRoutes`] as JSON. Release 0.3 does not know how the servers of an upstream read paths and methods, so the routes of an
-/// app with an upstream are under a key that it ignores.
+/// app with an upstream are under a key that it ignores. It sees only the routes with `auth`, and those are [`locked`].
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct GuardedForm {
@@ -161,8 +161,19 @@ impl From<GuardedRoutes> for GuardedForm {
     fn from(GuardedRoutes { routes, release }: GuardedRoutes) -> Self {
         let has_upstream = routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.upstream);
         let form = Self { routes, release, with_upstream: None };
-        if has_upstream { Self { routes: Vec::new(), release: None, with_upstream: Some(Box::new(form)) } } else { form }
+        if !has_upstream {
+            return form;
+        }
+        let routes = form.routes.iter().filter(|route| route.policy.auth.is_some()).cloned().map(locked).collect();
+        Self { routes, release: None, with_upstream: Some(Box::new(form)) }
     }
+}
+
+/// `route` with API keys that never arrive, so that a gateway refuses its requests. Without the route, a wider route of another app
+/// could take them to the same upstream.
+fn locked(mut route: AssignedRoute) -> AssignedRoute {
+    route.policy.auth = Some(Auth { api_keys: Some(ApiKeys { secret: route.component.component.clone() }), jwt: None });
+    AssignedRoute { api_keys: None, ..route }
 }
 
 impl From<GuardedForm> for GuardedRoutes {

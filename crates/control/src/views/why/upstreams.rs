@@ -69,7 +69,7 @@ fn target_steps(
 fn older_gateway(view: &StateView, revision: &Revision) -> Option<WhyStep> {
     let node = view.state.node_below(UPSTREAM_SCHEMA)?;
     let (state, effect) = if revision.frozen.has_auth() {
-        (WhyState::Blocks, "answers 404 for this app, because it cannot check `auth` for an upstream")
+        (WhyState::Blocks, "refuses the requests of this app, because it cannot check `auth` for an upstream")
     } else {
         (WhyState::Warns, "refuses WebSockets to an upstream, and may repeat a PUT or DELETE")
     };
