@@ -1,6 +1,8 @@
 //! What of an app enters the replicated log: the canonical JSON, opaque to `apply`, and a frozen spec with only what `apply` and the scheduler read.
 //! Owns the frozen shapes, which are bincode-encoded and so only ever grow new versions; must never parse text inside `apply`.
 
+mod outline;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -9,6 +11,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use self::outline::Outline;
 use crate::{
     app::{App, Component, Resources, Route, Source},
     booking::BookingRange,
@@ -321,62 +324,6 @@ impl fmt::Debug for Frozen {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Frozen").field("canonical", &self.canonical).field("spec", &self.spec).finish()
     }
-}
-
-/// Of the canonical form of an app what [`Frozen`] reads.
-#[derive(Debug, Deserialize)]
-struct Outline {
-    spec: OutlineSpec,
-}
-
-#[derive(Debug, Deserialize)]
-struct OutlineSpec {
-    components: BTreeMap<Name, OutlineComponent>,
-    #[serde(default)]
-    rollout: Option<RolloutSpec>,
-}
-
-#[derive(Debug, Deserialize)]
-struct OutlineComponent {
-    #[serde(default)]
-    source: Source,
-    #[serde(default)]
-    files: Vec<OutlineFile>,
-    #[serde(default)]
-    placement: Constraints,
-    #[serde(default)]
-    links: OutlineLinks,
-    resources: Option<OutlineResources>,
-    reuse: Option<OutlineReuse>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct OutlineReuse {
-    keep_running: Option<bool>,
-}
-
-#[derive(Debug, Deserialize)]
-struct OutlineResources {
-    reserve: Option<u64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-struct OutlineLinks {
-    #[serde(default)]
-    store: BTreeMap<Name, OutlineStoreLink>,
-}
-
-#[derive(Debug, Deserialize)]
-struct OutlineStoreLink {
-    to: Name,
-    #[serde(default)]
-    access: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct OutlineFile {
-    source: Source,
 }
 
 /// The first frozen app shape. Fields are never added, removed or reordered: a change is a `V2`.

@@ -1,0 +1,62 @@
+//! The parts of an app's canonical JSON that decisions read. Unknown fields are ignored, so an app of a newer release can be read too.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use crate::{app::Source, id::Name, placement::Constraints, rollout::RolloutSpec};
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Outline {
+    pub(super) spec: OutlineSpec,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineSpec {
+    pub(super) components: BTreeMap<Name, OutlineComponent>,
+    #[serde(default)]
+    pub(super) rollout: Option<RolloutSpec>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineComponent {
+    #[serde(default)]
+    pub(super) source: Source,
+    #[serde(default)]
+    pub(super) files: Vec<OutlineFile>,
+    #[serde(default)]
+    pub(super) placement: Constraints,
+    #[serde(default)]
+    pub(super) links: OutlineLinks,
+    pub(super) resources: Option<OutlineResources>,
+    pub(super) reuse: Option<OutlineReuse>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OutlineReuse {
+    pub(super) keep_running: Option<bool>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineResources {
+    pub(super) reserve: Option<u64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct OutlineLinks {
+    #[serde(default)]
+    pub(super) store: BTreeMap<Name, OutlineStoreLink>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineStoreLink {
+    pub(super) to: Name,
+    #[serde(default)]
+    pub(super) access: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineFile {
+    pub(super) source: Source,
+}
