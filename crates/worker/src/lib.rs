@@ -162,7 +162,7 @@ where
     let jobs = Arc::new(Jobs::new(engine.clone(), control_plane.clone(), supervisor.clone(), directories.clone(), counts));
     let programs = register_programs(&mut registry, Programs::new(jobs.clone()));
     let certificates = watch::Sender::new(Arc::default());
-    let tls = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
+    let (tls, merge) = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
     let traffic = gateway::Metrics::register(&mut registry);
     let exporters = Exporters::start(&settings.otlp, &settings.node, logs.clone(), &mut registry);
     let spans = exporters.spans.clone();
@@ -193,7 +193,7 @@ where
     let hops = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
-    let opening = worker.open_gateway(&agent, gate, opened, started_at, &mut tasks);
+    let opening = merge.wait_after(worker.open_gateway(&agent, gate, opened, started_at, &mut tasks));
     let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
     let result = worker.until_drained(run_gateway(server, opening, &mut tasks, stop), rest).await;
     tasks.shutdown().await;

@@ -15,6 +15,23 @@ use crate::{
     supervisor_link::SupervisorLink,
 };
 
+/// Shows whether the gateway uses the newest certificates of routes, which another task parses.
+pub struct MergeProgress {
+    assigned: watch::Receiver<Arc<RouteCertificates>>,
+    merged: watch::Receiver<Arc<RouteCertificates>>,
+}
+
+impl MergeProgress {
+    /// Waits for `opening`, and then for the certificates that are assigned by then. Otherwise, the handshakes that have waited in the
+    /// accept queue would fail.
+    pub async fn wait_after(self, opening: impl Future<Output = ()>) {
+        let Self { assigned, mut merged } = self;
+        opening.await;
+        // The channel is closed without a TLS listener.
+        let _ = merged.wait_for(|merged| *merged == *assigned.borrow()).await;
+    }
+}
+
 /// The TLS settings for `https`, if there is such a listener. Waits for the first set of certificates from the
 /// supervisor, which may be empty.
 ///
@@ -25,13 +42,15 @@ pub async fn config(
     advertised_port: Option<u16>,
     (supervisor, for_routes): (&SupervisorLink, watch::Receiver<Arc<RouteCertificates>>),
     tasks: &mut JoinSet<()>,
-) -> Result<Option<TlsConfig>, RunError> {
-    let Some(listener) = https else { return Ok(None) };
+) -> Result<(Option<TlsConfig>, MergeProgress), RunError> {
+    let merged = watch::Sender::new(Arc::default());
+    let progress = MergeProgress { assigned: for_routes.clone(), merged: merged.subscribe() };
+    let Some(listener) = https else { return Ok((None, progress)) };
     let from_directory = timeout(CERTIFICATES_WAIT_MAX, supervisor.certificates()).await;
     let Ok(Ok(from_directory)) = from_directory else { return Err(RunError::Certificates) };
     let (joined, certificates) = watch::channel(from_directory.borrow().clone());
-    tasks.spawn(merge(from_directory, for_routes, joined));
-    Ok(Some(TlsConfig { listener, certificates, advertised_port }))
+    tasks.spawn(merge(from_directory, for_routes, joined, merged));
+    Ok((Some(TlsConfig { listener, certificates, advertised_port }), progress))
 }
 
 /// Merges both sets whenever one of them changes; ends with the worker.
@@ -39,30 +58,58 @@ async fn merge(
     mut from_directory: watch::Receiver<Arc<CertificateSet>>,
     mut for_routes: watch::Receiver<Arc<RouteCertificates>>,
     joined: watch::Sender<Arc<CertificateSet>>,
+    merged: watch::Sender<Arc<RouteCertificates>>,
 ) {
     let mut warnings = CertificateWarnings::default();
     for_routes.mark_changed();
     loop {
         tokio::select! {
-            Ok(()) = from_directory.changed() => joined.send_replace(merged_certificates(&mut from_directory, &mut for_routes)),
-            Ok(()) = for_routes.changed() => joined.send_replace(merged_certificates(&mut from_directory, &mut for_routes)),
+            Ok(()) = from_directory.changed() => publish(&mut from_directory, &mut for_routes, &joined, &merged),
+            Ok(()) = for_routes.changed() => publish(&mut from_directory, &mut for_routes, &joined, &merged),
             // The set stays in use when both senders are gone.
-            () = tokio::time::sleep(CERTIFICATE_CHECK_EVERY) => joined.borrow().clone(),
-        };
+            () = tokio::time::sleep(CERTIFICATE_CHECK_EVERY) => {}
+        }
         let now = joined.borrow().clone();
         // The supervisor checks those of the directory.
         warnings.log(now.route_certificates().map(|certificate| (certificate.name(), certificate.info())), SystemTime::now());
     }
 }
 
-fn merged_certificates(
+fn publish(
     from_directory: &mut watch::Receiver<Arc<CertificateSet>>,
     for_routes: &mut watch::Receiver<Arc<RouteCertificates>>,
-) -> Arc<CertificateSet> {
+    joined: &watch::Sender<Arc<CertificateSet>>,
+    merged: &watch::Sender<Arc<RouteCertificates>>,
+) {
     let routes = for_routes.borrow_and_update().clone();
     let (set, refused) = from_directory.borrow_and_update().with_route_certificates(&routes);
     for (name, error) in refused {
         tracing::error!(error.code = Code::E0513.as_str(), certificate.name = name, error = %error, "the certificate of a route cannot be used");
     }
-    Arc::new(set)
+    joined.send_replace(Arc::new(set));
+    merged.send_replace(routes);
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use gateway::{CertificatePair, PrivateKeyPem};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn gateway_waits_until_assigned_certificates_are_merged() {
+        let pair = CertificatePair { name: "secret/default/tls".to_owned(), chain: String::new(), key: PrivateKeyPem::new(String::new()) };
+        let routes: RouteCertificates = vec![("shop.test".to_owned(), pair)];
+        let (_agent, assigned) = watch::channel(Arc::new(routes));
+        let (_supervisor, from_directory) = watch::channel(Arc::default());
+        let (joined, certificates) = watch::channel(Arc::default());
+        let merged = watch::Sender::new(Arc::default());
+        let progress = MergeProgress { assigned: assigned.clone(), merged: merged.subscribe() };
+        let mut opening = std::pin::pin!(progress.wait_after(std::future::ready(())));
+        assert!(opening.as_mut().now_or_never().is_none());
+        tokio::spawn(merge(from_directory, assigned, joined, merged));
+        opening.await;
+        assert!(certificates.has_changed().unwrap());
+    }
 }
