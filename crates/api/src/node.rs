@@ -11,7 +11,7 @@ use model::{
     health::Health,
     history::TimelineId,
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber},
-    policy::{ApiKeys, Auth, RoutePolicy},
+    policy::RoutePolicy,
     quantity::{Bytes, Millis},
     release::ReleaseRule,
 };
@@ -131,7 +131,7 @@ pub struct AssignedApp {
     /// The components that are upstreams, in the revisions that gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<(Name, RevisionNumber)>,
-    /// Holds `routes` and `release` of an app with `auth`; see [`AssignedApp::guard`].
+    /// Holds `routes` and `release` of an app with `auth` or an upstream; see [`AssignedApp::guard`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarded: Option<GuardedRoutes>,
 }
@@ -147,7 +147,7 @@ pub struct GuardedRoutes {
 }
 
 /// [`GuardedRoutes`] as JSON. Release 0.3 does not know how the servers of an upstream read paths and methods, so the routes of an
-/// app with an upstream are under a key that it ignores. It sees only the routes with `auth`, and those are [`locked`].
+/// app with an upstream are under a key that it ignores.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct GuardedForm {
@@ -161,19 +161,8 @@ impl From<GuardedRoutes> for GuardedForm {
     fn from(GuardedRoutes { routes, release }: GuardedRoutes) -> Self {
         let has_upstream = routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.upstream);
         let form = Self { routes, release, with_upstream: None };
-        if !has_upstream {
-            return form;
-        }
-        let routes = form.routes.iter().filter(|route| route.policy.auth.is_some()).cloned().map(locked).collect();
-        Self { routes, release: None, with_upstream: Some(Box::new(form)) }
+        if has_upstream { Self { routes: Vec::new(), release: None, with_upstream: Some(Box::new(form)) } } else { form }
     }
-}
-
-/// `route` with API keys that never arrive, so that a gateway refuses its requests. Without the route, a wider route of another app
-/// could take them to the same upstream.
-fn locked(mut route: AssignedRoute) -> AssignedRoute {
-    route.policy.auth = Some(Auth { api_keys: Some(ApiKeys { secret: route.component.component.clone() }), jwt: None });
-    AssignedRoute { api_keys: None, ..route }
 }
 
 impl From<GuardedForm> for GuardedRoutes {
@@ -212,9 +201,10 @@ impl AssignedApp {
     }
 
     /// Moves all routes to `guarded` if one has `auth`. An earlier program ignores fields that it does not know, and would serve such a
-    /// route to anybody, or its requests by a wider route. This way it answers 404.
+    /// route to anybody, or its requests by a wider route. This way it answers 404. The routes of an upstream always move, because
+    /// another app may guard a path of the same target.
     pub fn guard(&mut self) {
-        if has_auth(&self.routes, self.release.as_ref()) {
+        if needs_guard(&self.routes, self.release.as_ref()) {
             self.guarded = Some(GuardedRoutes { routes: std::mem::take(&mut self.routes), release: self.release.take() });
         }
     }
@@ -227,9 +217,9 @@ impl AssignedApp {
     }
 }
 
-/// Whether a route of either revision has `auth`.
-pub fn has_auth(routes: &[AssignedRoute], release: Option<&AssignedRelease>) -> bool {
-    routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.policy.auth.is_some())
+/// Whether a route of either revision has `auth` or leads to an upstream.
+pub fn needs_guard(routes: &[AssignedRoute], release: Option<&AssignedRelease>) -> bool {
+    routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.policy.auth.is_some() || route.upstream)
 }
 
 /// The values of one version of a Secret in the app's namespace.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::node::{
-    AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, has_auth,
+    AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, needs_guard,
 };
 use api::pace::Pace;
 use model::{
@@ -108,7 +108,7 @@ struct SavedAssignmentRef<'a> {
 
 impl Journaled for AssignmentState {
     fn whole(&self) -> impl Serialize {
-        let (guarded, open): (Vec<_>, Vec<_>) = self.apps().iter().partition(|(_, part)| has_auth(&part.routes, part.release.as_ref()));
+        let (guarded, open): (Vec<_>, Vec<_>) = self.apps().iter().partition(|(_, part)| needs_guard(&part.routes, part.release.as_ref()));
         SavedAssignmentRef {
             generation: self.generation(),
             node: self.node(),

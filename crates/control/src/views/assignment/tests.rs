@@ -132,7 +132,7 @@ fn a_reserve_reaches_the_worker_where_an_older_one_does_not_refuse_it() {
 #[test]
 fn keep_running_reaches_the_worker_outside_of_reuse() {
     for written in [false, true] {
-        let mut world = Fixture::new();
+        let mut world = Fixture { state: fixture::founded_with(SCHEMA), ..Fixture::new() };
         let reuse = format!("{{keepRunning: {written}, sandboxes: 1, maxRequests: 0}}");
         let web = format!("{{source: '{}', reuse: {reuse}, scale: {{replicas: 1}}}}", Digest::of(b"artifact"));
         let spec = format!("{{rollout: {{autoRollback: false}}, components: {{web: {web}}}}}");
@@ -525,10 +525,8 @@ fn resumes_only_from_what_the_server_has_seen() {
 }
 
 #[test]
-fn an_upstream_has_no_artifact_and_older_gateways_refuse_its_routes_with_auth() {
-    for (auth, is_open) in
-        [("", true), (", auth: {apiKeys: {secret: keys}}", false), (", auth: {jwt: {issuer: 'https://a.test', audience: a}}", false)]
-    {
+fn an_upstream_has_no_artifact_and_older_gateways_get_none_of_its_routes() {
+    for auth in ["", ", auth: {apiKeys: {secret: keys}}"] {
         let mut world = Fixture { state: fixture::founded_with(SCHEMA), ..Fixture::new() };
         let web = format!("web: {{upstream: {{targets: ['http://old.example']}}, routes: [{{host: shop.test{auth}}}]}}");
         let app = crate::admission::links::tests::app("shop", &web);
@@ -542,10 +540,8 @@ fn an_upstream_has_no_artifact_and_older_gateways_refuse_its_routes_with_auth() 
         assert!(later.programs[0].has_known_targets);
         let json = serde_json::json!(sent);
         assert_eq!(json["programs"][0]["egress"]["allow"][0], "http://old.example:80");
-        assert_eq!(json["routes"][0].is_object(), is_open);
-        let older: Option<AssignedRoute> = serde_json::from_value(json["guarded"]["routes"][0].clone()).expect("a route or null");
-        let is_locked = |route: AssignedRoute| route.api_keys.is_none() && route.policy.auth.is_some_and(|auth| auth.jwt.is_none());
-        assert_eq!(older.is_some_and(is_locked), !is_open);
+        assert!(json["routes"][0].is_null() && json["guarded"]["routes"][0].is_null(), "{json}");
+        assert_eq!(sent.guarded.as_ref().map(|guarded| guarded.routes.len()), Some(1));
         assert_eq!(serde_json::from_value::<AssignedApp>(json).expect("it is read"), sent);
     }
 }

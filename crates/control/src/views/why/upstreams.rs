@@ -23,7 +23,7 @@ pub fn add_targets(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubjec
             steps.extend(target_steps(view, revision, component, &failures.collect::<Vec<_>>(), is_routed));
         }
         if is_routed && upstreams().next().is_some() {
-            steps.extend(older_gateway(view, revision));
+            steps.extend(older_gateway(view));
         }
     }
     let first = |state| steps.iter().find(|step| step.state == state).map(|step| step.text.clone());
@@ -66,17 +66,12 @@ fn target_steps(
 }
 
 /// A worker that was downgraded.
-fn older_gateway(view: &StateView, revision: &Revision) -> Option<WhyStep> {
+fn older_gateway(view: &StateView) -> Option<WhyStep> {
     let node = view.state.node_below(UPSTREAM_SCHEMA)?;
-    let (state, effect) = if revision.frozen.has_auth() {
-        (WhyState::Blocks, "refuses the requests of this app, because it cannot check `auth` for an upstream")
-    } else {
-        (WhyState::Warns, "refuses WebSockets to an upstream, and may repeat a PUT or DELETE")
-    };
     Some(WhyStep {
         code: Some(Code::E0414.into()),
         help: Some("upgrade it, or send it no requests".to_owned()),
-        ..step("nodes", state, format!("{} runs shoal {} and {effect}", node.name, node.release))
+        ..step("nodes", WhyState::Blocks, format!("{} runs shoal {} and serves no route of this app", node.name, node.release))
     })
 }
 
