@@ -186,7 +186,7 @@ async fn revoked_token_reaches_no_store_through_a_server_with_hanging_fsync() {
         let request = request.header("host", "localhost").header("authorization", format!("Bearer {}", token.trim()));
         raw::send(&stalled.api, request.body(Full::default()).expect("a request")).await.expect("an answer").status
     };
-    assert_eq!(status("PUT").await, 204);
+    assert_eq!(status("PUT").await, 201);
     let Some(_fault) = FsyncFault::inject(stalled, "delay_enter=600s").await else { return };
     healthy.apply(CONFIG).expect(0);
     store::until_metric(stalled, "shoal_log_writable 0").await;

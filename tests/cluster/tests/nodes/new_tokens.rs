@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_tests::{cluster::Cluster, raw};
+use cluster_tests::{cluster::Cluster, eventually, raw};
 use http_body_util::Full;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -18,8 +18,13 @@ async fn a_new_token_works_on_every_server_and_a_wrong_token_on_none() {
     for (created, status) in [(kept, 200), (revoked, 401)] {
         for node in &cluster.nodes {
             let bearer = format!("Bearer {}", created["token"].as_str().expect("a token"));
-            let request = http::Request::get("/v1/whoami").header("host", &node.api).header("authorization", bearer);
-            let answer = raw::send(&node.api, request.body(Full::default()).expect("a request")).await.expect("an answer");
+            // A server that is still joining tells the client to try again.
+            let answer = eventually("a final answer", || async {
+                let request = http::Request::get("/v1/whoami").header("host", &node.api).header("authorization", &bearer);
+                let answer = raw::send(&node.api, request.body(Full::default()).expect("a request")).await.expect("an answer");
+                (answer.status != 503).then_some(answer)
+            })
+            .await;
             assert_eq!(answer.status, status, "{}", answer.body);
         }
     }
