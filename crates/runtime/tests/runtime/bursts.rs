@@ -167,6 +167,9 @@ async fn a_spare_sandbox_ends_at_the_timeout_and_with_its_program() {
 async fn a_request_that_waits_for_a_spare_outlasts_the_retirement_of_its_program() {
     for mode in [ReuseMode::Serial, ReuseMode::Concurrent] {
         let service = Service::with_top_level(mode, 2, |_| ());
+        // Without a warm sandbox, the first request could also wait for a spare.
+        service.fetch_at(0, "/count").await;
+        sleep(MOMENT).await;
         let retire = async {
             sleep(MOMENT).await;
             service.program.retire();
