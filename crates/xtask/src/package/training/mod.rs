@@ -1,6 +1,9 @@
 //! The load that the profile is recorded from. Owns the requests to the instrumented program; must never depend on how it was built.
 //!
-//! The compiler optimizes what the profile lacks for size, so the load has every kind of work that a busy node does.
+//! Only code that runs here benefits from the profile, so the load has every common kind of work that a busy node does.
+
+mod compiler;
+mod services;
 
 use std::{
     fs,
@@ -22,11 +25,22 @@ use crate::{
     guests,
 };
 
+/// A module from each process and each kind of component. The profile must have counts for all of them.
+pub const MODULES: [&str; 7] = [
+    "cranelift_codegen::machinst",
+    "gateway::mesh",
+    "runtime::reuse",
+    "scheduler::planner",
+    "server::stores",
+    "worker::programs::site_files",
+    "worker::upstream",
+];
+
 /// Guests of the three supported kinds.
 const GUESTS: [&str; 3] = ["hello", "lean", "hello-p3"];
 
-/// Number of requests per guest, so large that the start of the cluster is negligible.
-const REQUESTS: u64 = 40_000;
+/// Number of requests per component, so large that the start of the cluster is negligible.
+const REQUESTS: u64 = 20_000;
 
 /// Number of requests for each kind of call, and of reports to the drone tracker.
 const CALLS: u64 = 10_000;
@@ -39,7 +53,7 @@ const APPS: (usize, usize) = (200, 3);
 
 /// Runs the load on clusters of `shoal`, and moves their profile files to `directory`.
 pub fn run(root: &Path, shoal: &Path, directory: &Path) -> Result<Vec<PathBuf>> {
-    guests::build_named(root, &[&GUESTS[..], &["drones"]].concat())?;
+    let components = guests::build_named(root, &[&GUESTS[..], &["drones"]].concat())?;
     // Discards the profiles of the command line and the supervisors, which are not part of requests. Their children do not inherit the variable.
     // SAFETY: no other thread runs yet.
     unsafe { std::env::set_var("LLVM_PROFILE_FILE", "/dev/null") };
@@ -59,18 +73,25 @@ pub fn run(root: &Path, shoal: &Path, directory: &Path) -> Result<Vec<PathBuf>> 
             }
         }
     }
-    ensure!(!counts.is_empty(), "the program wrote no counts when it ended");
+    for component in components {
+        let file = directory.join(format!("{}.profraw", counts.len()));
+        compiler::profile(shoal, &component, &file)?;
+        counts.push(file);
+    }
     Ok(counts)
 }
 
-/// One instance of each guest, with requests through all gateways, so that forwarding is profiled too; then many apps.
+/// One instance of each component, with requests through all gateways, so that forwarding is profiled too; then many apps.
 fn plain_requests(bench: &Bench) -> Result<tempfile::TempDir> {
     let directory = tempfile::tempdir()?;
     let cluster = Cluster::start(&bench.shoal, directory.path(), true)?;
     let gateways: Vec<&str> = cluster.nodes.iter().map(|node| node.http.as_str()).collect();
     for guest in GUESTS {
         cluster.apply(&server::scaled_app(&bench.guests, directory.path(), &guest.replace('-', "_"), "{replicas: 1}")?)?;
-        send(Request { method: "GET", host: server::host(guest), path: "/".to_owned(), body: String::new() }, &gateways, REQUESTS)?;
+    }
+    cluster.apply(&services::prepare(&bench.guests, directory.path())?)?;
+    for host in GUESTS.into_iter().chain(services::NAMES).map(server::host) {
+        send(Request { method: "GET", host, path: "/".to_owned(), body: String::new() }, &gateways, REQUESTS)?;
     }
     let ((apps, replicas), source) = (APPS, bench.guests.join("lean.wasm"));
     let app = |number| {
