@@ -32,7 +32,7 @@ const USAGE: &str = "usage: cargo xtask package [--engines FILE] [--no-profile |
   builds the program (40 to 90 minutes on two cores) and packs it with the engines, its service, completions, manual, licenses and an installer;
   on macOS, builds and packs the client, which needs GNU tar as `gtar`
   --engines      pack this engine archive instead of building the engines
-  --no-profile   pack the release build, which takes less than half of the time and is slower
+  --no-profile   pack the release build, which takes about half of the time and is slower
   --binary       use this program instead of building one
   engines        write only the engine archive, which is the same for all platforms
   image          build the container image from the archive with docker, and save it as a file
