@@ -19,6 +19,10 @@ mod snapshot;
 
 use std::process::ExitCode;
 
+#[cfg(feature = "node")]
+#[global_allocator]
+static ALLOCATOR: supervisor::Allocator = supervisor::Allocator;
+
 fn main() -> ExitCode {
     dispatch::run()
 }

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use serde::{Deserialize, Serialize};
 
-use super::{addresses, capabilities, child_main, heap, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits};
+use super::{
+    addresses, allocator, capabilities, child_main, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits,
+};
 
 /// The configuration of a control plane process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +57,7 @@ pub fn run(config: ControlPlaneConfig, mut inherited: InheritedDescriptors) -> a
     };
     drop(inherited);
     child_main::kill_when_orphaned(&config_of_server.supervisor_link)?;
-    heap::map_large_buffers();
+    allocator::map_large_buffers();
     child_main::run("control-plane", heartbeats, |stop| server::run(config_of_server, stop))?;
     Ok(ExitCode::SUCCESS)
 }

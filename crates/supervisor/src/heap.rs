@@ -11,6 +11,11 @@ const ARENAS_MIN: usize = 2;
 /// millisecond of CPU time.
 const TRIM_EVERY: Duration = Duration::from_secs(30);
 
+/// Free bytes that an arena keeps at its end, which `malloc_trim` releases only for the main thread's arena. Without a fixed value,
+/// glibc keeps twice the largest buffer that was ever freed, up to 64 MiB per arena.
+#[cfg(target_env = "gnu")]
+const ARENA_SPARE_BYTES_MAX: libc::c_int = 1 << 20;
+
 /// Configures the allocator. Must be called before the process has a second thread.
 pub fn prepare() {
     #[cfg(target_env = "gnu")]
@@ -22,19 +27,9 @@ pub fn prepare() {
         // The per-thread caches hold small pieces; with the fast bins beside them every larger allocation would
         // consolidate those.
         libc::mallopt(libc::M_MXFAST, 0);
-    }
-}
-
-/// Keeps large buffers out of the heap. glibc otherwise raises this threshold after the first large buffer is freed. Later buffers
-/// then spread over all free parts of the heap, so that the memory of a busy server follows the largest heap that it has ever had.
-/// A worker does not use this setting, because each mapping would add page faults to a request.
-pub fn map_large_buffers() {
-    #[cfg(target_env = "gnu")]
-    // SAFETY: these calls take no pointer, and lock the allocator.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 128 << 10);
-        // A fixed threshold for mappings also fixes this threshold, at a value that would shrink and grow the heap too often.
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, ARENA_SPARE_BYTES_MAX);
+        // Fixing one threshold also fixes the other. Its initial value of 128 KiB would map the buffers of ordinary requests.
+        libc::mallopt(libc::M_MMAP_THRESHOLD, ARENA_SPARE_BYTES_MAX);
     }
 }
 

@@ -5,6 +5,7 @@
 //! `sandbox_process.rs` (privileges that a worker drops).
 
 mod addresses;
+mod allocator;
 mod capabilities;
 mod child;
 mod child_main;
@@ -57,6 +58,7 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub use allocator::Allocator;
 pub use bootstrap::formation::{InvalidPeerList, PeerList};
 pub use bootstrap::founding::{
     latency_check::Profile,
