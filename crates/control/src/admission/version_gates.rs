@@ -14,7 +14,7 @@ use state::{
 use crate::admission::objects::LIMITS_SCHEMA;
 
 /// Workers serve the `files` of a packed site.
-pub(super) const SITE_FILES_SCHEMA: u32 = 17;
+pub(crate) const SITE_FILES_SCHEMA: u32 = 17;
 
 /// Which programs must read which schema.
 #[derive(Debug, Clone, Copy)]

@@ -1,7 +1,10 @@
-//! The step `site` of `why`: requests that get 404 because the fallback page of a site needs different `auth`.
+//! What `why` says about requests to a site that get 404: the fallback page needs different `auth`, or a node ignores `files`.
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
-use control::views::{state_view::StateView, why::WhySubject};
+use control::views::{
+    state_view::StateView,
+    why::{WhySubject, edge},
+};
 use inspect::sites::{SiteIndex, WITHHELD_HELP};
 use model::{Code, app::Component, id::ComponentId, problem::Problem, routing::route::WithheldFallback};
 
@@ -47,6 +50,15 @@ pub(super) async fn add_for_app(context: &ServerContext, view: &StateView, answe
         answer.verdict.push_str("; some deep links get 404");
     }
     answer.steps.extend(warnings.into_iter().map(|warning| step(WhyState::Warns, warning.message)));
+}
+
+/// Adds a blocking step if a site has an instance on a node that ignores its `files`.
+pub(super) async fn add_older_nodes(context: &ServerContext, view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
+    for (component, node) in edge::files_on_older_nodes(view, subject) {
+        if examine(context, &component, |_| ()).await.is_some() {
+            return edge::add_older_node(answer, node, "does not serve the `files` of this site", "upgrade or drain that node");
+        }
+    }
 }
 
 /// Runs `check` on the site of `component`. `None` if the component is not a site, or its artifact is not available in time.
