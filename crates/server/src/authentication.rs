@@ -31,9 +31,9 @@ use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
+    forward,
     limits::{IDEMPOTENCY_KEY_BYTES_MAX, READ_BARRIER_MAX, TOKEN_CHECK_EVERY},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
-    raft::replica::Replica,
 };
 
 /// Name in the history for the local owner when the client sends none.
@@ -172,8 +172,8 @@ where
     F: Future<Output = Response>,
 {
     let source = request.extensions().get::<RequestSource>().copied().unwrap_or(RequestSource::OtherUser(None));
-    let path = request.extensions().get::<MatchedPath>().map_or_else(String::new, |path| path.as_str().to_owned());
-    let required = principal::required_access(request.method(), &path);
+    let route = request.extensions().get::<MatchedPath>().map_or_else(String::new, |path| path.as_str().to_owned());
+    let required = principal::required_access(request.method(), &route);
     if required == RequiredAccess::Public {
         return next(request).await;
     }
@@ -198,7 +198,7 @@ where
         tracing::warn!(by = who, from = %source, http.method = %method, url.path = path, error.code = code, "rejected an unauthorized caller");
     }
     match known {
-        Ok(caller) => context.stream_slots.limit_stream(caller.token.clone(), response, token_ended(context.replica.clone(), caller)),
+        Ok(caller) => context.stream_slots.limit_stream(caller.token.clone(), response, token_ended(context.clone(), route, caller)),
         Err(_) => response,
     }
 }
@@ -244,8 +244,9 @@ fn record_connection_owner(request: &Request) {
     }
 }
 
-async fn token_ended(replica: Replica, caller: Caller) {
-    while caller.has_valid_token(&replica.state(), clock::now()) {
+/// Returns when this server would no longer accept the token of `caller` for a new request to `route`.
+async fn token_ended(context: Arc<ServerContext>, route: String, caller: Caller) {
+    while forward::confirm_token(&context, &route, &caller).await.is_ok() && caller.has_valid_token(&context.state(), clock::now()) {
         tokio::time::sleep(TOKEN_CHECK_EVERY).await;
     }
 }

@@ -30,7 +30,7 @@ use crate::{
     deadline::{Handler, remaining_time},
     limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX, READ_BARRIER_MAX},
     listener::request_source::RequestSource,
-    raft::replica::Replica,
+    raft::{quorum_contact, replica::Replica},
 };
 
 /// Runs `next` here or forwards the request to the leader.
@@ -44,9 +44,8 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
     if let Some(uri) = strip_consistency(request.uri()) {
         *request.uri_mut() = uri;
     }
-    let token_caller = request.extensions().get::<Caller>().filter(|caller| caller.token.is_some());
-    if let Some(caller) = token_caller.filter(|_| reaches_other_nodes(&path) && misses_revocations(&context.replica)).cloned()
-        && let Err(error) = wait_for_current_state(&context.replica, Some(caller)).await
+    if let Some(caller) = request.extensions().get::<Caller>()
+        && let Err(error) = confirm_token(&context, &path, caller).await
     {
         return error.into_response();
     }
@@ -74,13 +73,20 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
     }
 }
 
-/// Whether `path` gets or changes live data on other nodes, which rely on this server to check the token.
-fn reaches_other_nodes(path: &str) -> bool {
-    principal::is_data_path(path) || ["/v1/logs", RUN_OUTPUT_PATH].contains(&path)
+/// Other nodes and databases rely on this server to check a token. A server that may have missed a revocation must therefore catch up
+/// before it serves their data at `route`.
+pub(crate) async fn confirm_token(context: &ServerContext, route: &str, caller: &Caller) -> Result<(), ApiError> {
+    let is_in_doubt = match route {
+        _ if caller.token.is_none() => false,
+        // Logs stay readable without a majority, because operators need them during that outage.
+        "/v1/logs" | RUN_OUTPUT_PATH => is_stuck_follower(&context.replica),
+        _ => principal::is_data_path(route) && quorum_contact::require_contact(context).is_err(),
+    };
+    if is_in_doubt { wait_for_current_state(&context.replica, Some(caller.clone())).await } else { Ok(()) }
 }
 
 /// A follower that cannot write its log falls behind for as long as the fault lasts, while it still reaches the other nodes.
-fn misses_revocations(replica: &Replica) -> bool {
+fn is_stuck_follower(replica: &Replica) -> bool {
     let is_refusing = matches!(*replica.consensus.health().borrow(), Health::Refusing { .. });
     is_refusing && !replica.consensus.leadership().borrow().is_leading()
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use cluster_tests::{
+    DEADLINE,
     cluster::Cluster,
     disk::Disk,
     eventually,
@@ -15,6 +16,11 @@ use cluster_tests::{
 };
 use http_body_util::Full;
 use rustix::process::{Signal, kill_process};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
 
 use crate::history::{AUTH, deploy, until_status};
 
@@ -173,7 +179,7 @@ async fn gateway_of_a_server_with_hanging_fsync_gets_new_auth_also_after_a_resta
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn revoked_token_reaches_no_store_through_a_server_with_hanging_fsync() {
+async fn revoked_token_reaches_no_store_or_log_through_a_server_with_hanging_fsync() {
     let cluster = Cluster::start(3, 0).await;
     let leader = cluster.leader().await;
     let healthy = &cluster.nodes[leader];
@@ -187,6 +193,13 @@ async fn revoked_token_reaches_no_store_through_a_server_with_hanging_fsync() {
         raw::send(&stalled.api, request.body(Full::default()).expect("a request")).await.expect("an answer").status
     };
     assert_eq!(status("PUT").await, 201);
+    deploy(healthy, "shop", "");
+    let mut logs = TcpStream::connect(&stalled.api).await.expect("a connection");
+    let headers = format!("host: localhost\r\nconnection: close\r\nauthorization: Bearer {}\r\n", token.trim());
+    logs.write_all(format!("GET /v1/logs?app=shop&follow=true HTTP/1.1\r\n{headers}\r\n").as_bytes()).await.expect("a request");
+    let mut status_line = [0; 12];
+    logs.read_exact(&mut status_line).await.expect("a response");
+    assert_eq!(&status_line, b"HTTP/1.1 200");
     let Some(_fault) = FsyncFault::inject(stalled, "delay_enter=600s").await else { return };
     healthy.apply(CONFIG).expect(0);
     store::until_metric(stalled, "shoal_log_writable 0").await;
@@ -195,6 +208,7 @@ async fn revoked_token_reaches_no_store_through_a_server_with_hanging_fsync() {
     for method in ["GET", "DELETE"] {
         assert!([401, 503].contains(&status(method).await), "{method}");
     }
+    timeout(DEADLINE, logs.read_to_end(&mut Vec::new())).await.expect("the open stream ends").expect("it is readable");
 }
 
 #[tokio::test(flavor = "multi_thread")]

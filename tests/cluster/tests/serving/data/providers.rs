@@ -7,6 +7,7 @@ use std::{
 };
 
 use cluster_tests::{
+    cluster::Cluster,
     eventually,
     node::{CommandOutput, Node},
     postgres::{Postgres, SECRET},
@@ -33,6 +34,30 @@ async fn until_described(node: &Node, text: &str) {
 
 pub async fn until_set(node: &Node, value: &str) {
     eventually("a write", || async { (node.shoal(&["store", "set", "data/notes", "a", value]).code == 0).then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_a_majority_serves_the_database_to_components_but_not_to_tokens() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let mut cluster = Cluster::start(3, 0).await;
+    let node = cluster.nodes.remove(0);
+    let notes = app("notes", "links: {store: {notes: {to: data, bucket: notes, access: write}}}");
+    node.apply(&[SECRET, &store_in("data", &postgres.provider()), &notes].join("---\n")).expect(0);
+    until_set(&node, "one").await;
+    let token = node.run("token create leaver --role admin").expect(0).out;
+    let read_with_token = async || {
+        let request = http::Request::get(format!("{}/a", store::KEYS)).header("host", "localhost");
+        let request = request.header("authorization", format!("Bearer {}", token.trim()));
+        raw::send(&node.api, request.body(Default::default()).expect("a request")).await.expect("an answer")
+    };
+    eventually("a read with the token", || async { (read_with_token().await.body == "one").then_some(()) }).await;
+
+    // This server cannot tell whether the other servers are down, or have revoked the token.
+    cluster.nodes.drain(..).for_each(|other| drop(other.cut_power()));
+    eventually("a refusal", || async { read_with_token().await.body.contains("E0422").then_some(()) }).await;
+    until_set(&node, "two").await;
+    let read = || async { store::request(&node.http, "GET", "/a", &[], "").await.ok().filter(|answer| answer.status == 200) };
+    assert_eq!(eventually("a read by a component", read).await.body, "two");
 }
 
 #[tokio::test(flavor = "multi_thread")]
