@@ -7,7 +7,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use super::{
     machine::Machine,
@@ -17,7 +17,7 @@ use super::{
 };
 
 /// Of about 1 MiB each. A server writes a snapshot every 64 MiB, and purges its log up to the one before.
-pub const LARGE_WRITES_MAX: usize = 200;
+const LARGE_WRITES_MAX: usize = 200;
 
 /// Configs of one large write.
 const LARGE_CONFIGS: usize = 4;
@@ -74,6 +74,18 @@ impl Group {
             Self::Storage => fs::read_dir(control.join("storage"))?.next().context("the Stores have no log")??.path(),
         })
     }
+}
+
+/// Repeats `write_large` until the servers have purged all of `log_files`.
+pub fn write_until_deleted(mut log_files: Vec<PathBuf>, mut write_large: impl FnMut() -> Result<()>) -> Result<()> {
+    for _ in 0..LARGE_WRITES_MAX {
+        write_large()?;
+        log_files.retain(|file| file.exists());
+        if log_files.is_empty() {
+            return Ok(());
+        }
+    }
+    bail!("{LARGE_WRITES_MAX} large writes did not rotate the log: {} still exists", log_files[0].display())
 }
 
 pub fn is_log_file(path: &Path) -> bool {

@@ -13,7 +13,7 @@ use crate::rehearse::{
     balancer::Service,
     ledger::{self, Finding},
     machine::Machine,
-    raft_group::{GROUPS, Group, LARGE_WRITES_MAX, configs},
+    raft_group::{GROUPS, Group, configs, write_until_deleted},
     request::Request,
     shell::Shell,
     stage::{self, Stage},
@@ -102,33 +102,13 @@ fn catch_up_by_snapshots(stage: &mut Stage, minority: usize, program: &Path) -> 
     stage.wait_until_healthy()
 }
 
-/// Writes until every server but `absent` has two new snapshots.
+/// Writes until every server but `absent` has deleted the log files that it has now.
 fn fill_log(stage: &Stage, group: Group, absent: usize) -> Result<()> {
     let others = [1, 2].map(|offset| &stage.servers[(absent + offset) % stage.servers.len()]);
-    let before = [group.snapshots(others[0])?, group.snapshots(others[1])?];
+    let files = [group.log_files(others[0])?, group.log_files(others[1])?].concat();
     let shell = &stage.servers[group.leader(stage)?].shell;
     let value = data::large_value(absent);
-    for _ in 0..LARGE_WRITES_MAX {
-        group.write_large(shell, &value)?;
-        let now = [group.snapshots(others[0])?, group.snapshots(others[1])?];
-        if now.iter().zip(&before).all(|(now, before)| now.difference(before).count() >= 2) {
-            return until_purged(others, group, stage.servers[absent].name);
-        }
-    }
-    bail!("{LARGE_WRITES_MAX} large writes did not cause two snapshots of {}", group.name())
-}
-
-/// A leader keeps the entries that it is sending until that attempt has failed. It has purged them when it tries a snapshot.
-fn until_purged(servers: [&Machine; 2], group: Group, absent: &str) -> Result<()> {
-    let lane = match group {
-        Group::Control => "Snapshots",
-        Group::Storage => "Storage(Snapshots)",
-    };
-    let line = format!("server=\"{absent}\" lane={lane}");
-    wait::until(PATIENCE, || {
-        ensure!(servers[0].log()?.contains(&line) || servers[1].log()?.contains(&line), "no server has purged the log of {}", group.name());
-        Ok(())
-    })
+    write_until_deleted(files, || group.write_large(shell, &value))
 }
 
 /// Crashes the leader of both groups. The third server has missed its last entries, so only `minority` can win, and only with that server's vote.

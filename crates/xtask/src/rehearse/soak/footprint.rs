@@ -5,13 +5,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use harness::processes;
 
 use super::plateau;
 use crate::rehearse::{
     machine::Machine,
-    raft_group::{self, GROUPS, LARGE_WRITES_MAX},
+    raft_group::{self, GROUPS},
     scenes::data,
     shell::DATA_DIRECTORY,
     stage::Stage,
@@ -86,15 +86,10 @@ fn rotate_logs(server: &Machine, mut sample: impl FnMut() -> Result<()>) -> Resu
         old_files.extend(files);
     }
     let value = data::large_value(0);
-    for _ in 0..LARGE_WRITES_MAX {
+    raft_group::write_until_deleted(old_files, || {
         GROUPS.into_iter().try_for_each(|group| group.write_large(&server.shell, &value))?;
-        sample()?;
-        old_files.retain(|file| file.exists());
-        if old_files.is_empty() {
-            return Ok(());
-        }
-    }
-    bail!("{LARGE_WRITES_MAX} large writes did not rotate the log: {} still exists", old_files[0].display())
+        sample()
+    })
 }
 
 /// Shows which child of the supervisor has grown, if a soak fails.
