@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
+    io::{self, BufRead, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     os::unix::fs::MetadataExt as _,
     process::{Command, Stdio},
@@ -252,10 +252,8 @@ fn proxy(bucket: &SeaweedFs, fault: Fault) -> (String, mpsc::Receiver<String>) {
     let (mut has_disconnected, mut stalled) = (false, Vec::new());
     let mut serve = move |mut client: TcpStream| -> io::Result<()> {
         let mut reader = BufReader::new(&client);
-        let lines: Vec<String> = (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-        let mut body = vec![0; lines.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0)];
-        reader.read_exact(&mut body)?;
-        let head = lines.join("\r\n");
+        let head = read_head(&mut reader);
+        let body = read_body(&mut reader, &head)?;
         let _ = seen.send(head.clone());
         match (fault, head.contains(SECOND_PART)) {
             (Fault::Flaky, true) if !has_disconnected => has_disconnected = true,
@@ -264,16 +262,20 @@ fn proxy(bucket: &SeaweedFs, fault: Fault) -> (String, mpsc::Receiver<String>) {
             }
             (Fault::Stall, true) => stalled.push(client),
             _ => {
-                let (mut server, mut response) = (TcpStream::connect(&target)?, Vec::new());
+                let mut server = TcpStream::connect(&target)?;
                 write!(server, "{head}\r\nconnection: close\r\n\r\n")?;
                 server.write_all(&body)?;
-                server.read_to_end(&mut response)?;
+                // SeaweedFS sometimes keeps the connection open, so the end of the stream cannot delimit the response.
+                let mut server = BufReader::new(server);
+                let response_head = read_head(&mut server);
+                let mut response = if head.starts_with("HEAD") { Vec::new() } else { read_body(&mut server, &response_head)? };
                 if let Some(last) = response.last_mut().filter(|_| fault == Fault::CorruptReads && head.starts_with("GET")) {
                     *last ^= 1;
                 }
                 if fault == Fault::Flaky && head.starts_with("POST") && head.contains("uploadId") {
                     return respond(&mut client, 404, "<Error><Code>NoSuchUpload</Code></Error>");
                 }
+                write!(client, "{response_head}\r\n\r\n")?;
                 client.write_all(&response)?;
             }
         }
@@ -281,6 +283,18 @@ fn proxy(bucket: &SeaweedFs, fault: Fault) -> (String, mpsc::Receiver<String>) {
     };
     std::thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(serve(client))));
     (endpoint, requests)
+}
+
+fn read_head(reader: &mut impl BufRead) -> String {
+    reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\r\n")
+}
+
+fn read_body(reader: &mut impl BufRead, head: &str) -> io::Result<Vec<u8>> {
+    let head = head.to_ascii_lowercase();
+    assert!(!head.contains("transfer-encoding:"), "the proxy does not support chunks: {head}");
+    let mut body = vec![0; head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0)];
+    reader.read_exact(&mut body)?;
+    Ok(body)
 }
 
 fn respond(client: &mut TcpStream, status: u16, body: &str) -> io::Result<()> {
