@@ -64,7 +64,7 @@ pub(crate) fn is_ungated(state: &State, app: &AppRecord) -> bool {
 }
 
 fn is_supported(state: &State) -> bool {
-    state.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) && state.nodes().all(|node| node.schema >= RELEASE_SCHEMA)
+    state.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) && state.node_below(RELEASE_SCHEMA).is_none()
 }
 
 /// How long `stage` lasts. `None` for a step that waits for a promotion, and for stages that do not end by time.

@@ -17,7 +17,7 @@ use crate::{
 impl State {
     /// Whether instances may book less than their limit.
     pub fn books_by_use(&self) -> bool {
-        self.has_schema(BOOKING_SCHEMA) && self.nodes().all(|node| node.schema >= BOOKING_SCHEMA)
+        self.has_schema(BOOKING_SCHEMA) && self.node_below(BOOKING_SCHEMA).is_none()
     }
 
     /// The bytes by which the booking of its component has outgrown that of `placement`. None for one that is parked or stops.
