@@ -9,8 +9,12 @@ use model::{
     id::{AppId, Index, InstanceId, Name, NodeId, ObjectId, PlacementId, RevisionNumber, TokenId},
     kinds::Kind,
 };
+use rpds::RedBlackTreeMapSync;
 
-use crate::{limits::CHANGES_MAX, paged_map::PagedMap};
+use crate::limits::CHANGES_MAX;
+
+/// Changes per page. The first append after a clone copies the newest page.
+const PAGE_CHANGES: usize = 64;
 
 /// Identifies an object of any kind, with enough data to describe a deleted one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,13 +111,14 @@ pub struct Compacted {
     pub oldest: Index,
 }
 
-/// The last [`CHANGES_MAX`] changes.
+/// The last [`CHANGES_MAX`] changes, numbered consecutively. Clones share their pages.
 #[derive(Debug, Clone)]
 pub(crate) struct WatchCache {
-    /// By a consecutive number.
-    entries: PagedMap<ObjectChange>,
+    /// Each page is one allocation. Separate allocations for the changes would be scattered among short-lived allocations, and would
+    /// keep the free memory between them resident.
+    pages: RedBlackTreeMapSync<usize, Vec<ObjectChange>>,
     /// The next number.
-    next: u64,
+    next: usize,
     /// Changes up to this index are incomplete.
     compacted_up_to: Index,
 }
@@ -121,21 +126,34 @@ pub(crate) struct WatchCache {
 impl WatchCache {
     /// Changes up to `floor` are unknown.
     pub(crate) fn since(floor: Index) -> Self {
-        Self { entries: PagedMap::empty(), next: 0, compacted_up_to: floor }
+        Self { pages: RedBlackTreeMapSync::new_sync(), next: 0, compacted_up_to: floor }
     }
 
     /// Appends the changes of the entry at `index`, and evicts the oldest.
     pub(crate) fn extend(&mut self, index: Index, changed: impl Iterator<Item = (ObjectKey, Op)>) {
-        let newest = self.next.checked_sub(1).and_then(|newest| self.entries.get(newest));
+        let newest = self.pages.last().and_then(|(_, page)| page.last());
         let first = newest.filter(|newest| newest.index == index).map_or(0, |newest| newest.number + 1);
         for (number, (object, op)) in (first..).zip(changed) {
-            self.entries.insert(self.next, ObjectChange { index, number, object, op });
-            self.next += 1;
-            let forgotten = self.next.checked_sub(CHANGES_MAX as u64 + 1);
-            if let Some(oldest) = forgotten.and_then(|oldest| self.entries.remove(oldest)) {
-                self.compacted_up_to = oldest.index;
+            self.push(ObjectChange { index, number, object, op });
+        }
+    }
+
+    fn push(&mut self, change: ObjectChange) {
+        match self.pages.get_mut(&(self.next / PAGE_CHANGES)) {
+            Some(page) => {
+                page.reserve_exact(PAGE_CHANGES - page.len());
+                page.push(change);
+            }
+            None => self.pages.insert_mut(self.next / PAGE_CHANGES, vec![change]),
+        }
+        if let Some(evicted) = self.next.checked_sub(CHANGES_MAX) {
+            let (page, position) = (evicted / PAGE_CHANGES, evicted % PAGE_CHANGES);
+            self.compacted_up_to = self.pages[&page][position].index;
+            if position == PAGE_CHANGES - 1 {
+                self.pages.remove_mut(&page);
             }
         }
+        self.next += 1;
     }
 
     pub(crate) fn after(&self, index: Index) -> Result<impl Iterator<Item = &ObjectChange>, Compacted> {
@@ -143,11 +161,37 @@ impl WatchCache {
             return Err(Compacted { oldest: self.compacted_up_to });
         }
         // Counts from the end, because most watches miss only the last few.
-        let news = self.entries.iter().rev().take_while(|(_, change)| change.index > index).count() as u64;
-        Ok(self.entries.from(self.next - news))
+        let first = self.next - self.pages.values().flatten().rev().take_while(|change| change.index > index).count();
+        Ok(self.pages.range(first / PAGE_CHANGES..).flat_map(|(_, page)| page).skip(first % PAGE_CHANGES))
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.entries.size()
+        self.next.min(CHANGES_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_clone_keeps_its_newest_changes_in_a_bounded_number_of_pages() {
+        const PER_ENTRY: usize = 3;
+        const KEPT_ENTRIES: u64 = (CHANGES_MAX / PER_ENTRY) as u64;
+        let mut cache = WatchCache::since(Index(0));
+        let mut clones = Vec::new();
+        for index in 1..=KEPT_ENTRIES + PAGE_CHANGES as u64 {
+            cache.extend(Index(index), std::iter::repeat_n((ObjectKey::Cluster, Op::Modified), PER_ENTRY));
+            clones.extend((index >= KEPT_ENTRIES).then(|| (index, cache.clone())));
+        }
+        for (newest, cache) in clones {
+            let oldest = newest - KEPT_ENTRIES;
+            assert_eq!(cache.compacted_up_to, Index(oldest));
+            assert!(cache.pages.values().map(Vec::capacity).sum::<usize>() < CHANGES_MAX + 2 * PAGE_CHANGES);
+            for after in [oldest, newest - 1, newest] {
+                let expected = (after + 1..=newest).flat_map(|index| (0..PER_ENTRY as u32).map(move |number| (index, number)));
+                assert!(cache.after(Index(after)).unwrap().map(|change| (change.index.0, change.number)).eq(expected), "{after}");
+            }
+        }
     }
 }

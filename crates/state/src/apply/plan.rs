@@ -82,10 +82,11 @@ impl State {
         let app = &instance.component.app;
         let Some(node_name) = self.node(node).map(|node| node.name.clone()) else { return false };
         let Some(memory_bytes) = self.memory_to_book(instance, revision, node, booking) else { return false };
+        let Some(component) = self.shared_component_id(&instance.component, revision) else { return false };
         let id = self.next_placement;
         let placement = Placement {
             id,
-            instance: instance.clone(),
+            instance: InstanceId { component, ordinal: instance.ordinal },
             revision,
             node,
             decided_at_index: self.index,
@@ -107,6 +108,12 @@ impl State {
         });
         self.record_event(at, EventKind::InstancePlaced, Some(app), instance.to_string(), format!("{revision} on {node_name}"));
         true
+    }
+
+    /// An equal id that shares its names with the revision. Each id in a decoded command has three allocations of its own.
+    fn shared_component_id(&self, id: &ComponentId, revision: RevisionNumber) -> Option<ComponentId> {
+        let revision = self.revision(&id.app, revision)?;
+        Some(ComponentId { app: revision.app.clone(), component: revision.component(id.component.as_str())?.name.clone() })
     }
 
     /// The memory to book for `instance` if it can run on `node`: the revision is wanted or serving, the instance does
