@@ -81,8 +81,9 @@ pub const SNAPSHOT_CHUNK_MS_MAX: u64 = 10_000;
 /// Entries a learner may lag and still be promoted: one or two round trips.
 pub const PROMOTE_LAG_MAX: u64 = 100;
 
-/// Bytes of one log file. Small, because opening the log reads each file whole and the newest one stays in memory.
-pub const FILE_BYTES_MAX: usize = 8 << 20;
+/// Bytes of one log file. The entries of the newest file stay in memory, where small entries need about twice their size.
+/// All files stay open, so a log of 200 MiB uses 100 file descriptors.
+pub const FILE_BYTES_MAX: usize = 2 << 20;
 
 /// Bytes that a disk writes atomically. Larger sectors are multiples of it.
 pub const SECTOR_BYTES: u64 = 512;
