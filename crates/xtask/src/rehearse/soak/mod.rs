@@ -1,6 +1,7 @@
 //! `rehearse --soak`: the repeatable scenes in random order, two at a time, and a search for what they leave behind.
 
 mod footprint;
+mod histories;
 mod pairs;
 mod plateau;
 
@@ -37,6 +38,10 @@ pub fn select(mut scenes: Vec<&'static Scene>, only: &[String]) -> Result<Vec<&'
 pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row> {
     let setup: Vec<&Scene> = scenes.iter().copied().filter(|scene| matches!(scene.play, Play::Setup(_))).collect();
     let mut rows = play_all(stage, &setup);
+    if rows.iter().all(|row| row.outcome == Outcome::Ok) {
+        let (start, filled) = (Instant::now(), histories::fill(&stage.servers[0].shell));
+        rows.push(conclude(stage, "histories", start, [filled]));
+    }
     if rows.iter().any(|row| row.outcome != Outcome::Ok) {
         return rows;
     }
