@@ -249,6 +249,9 @@ pub const BROADCAST_PAUSE_FACTOR: u32 = 4;
 /// Streams that a broadcast wakes before it lets other tasks run: a few milliseconds of writing.
 pub const WOKEN_AT_ONCE_MAX: usize = 16;
 
+/// Large assignment parts that are built before the runtime must schedule the next batch: about 16 MiB of output.
+pub const BUILD_BATCH_MAX: usize = 64;
+
 /// Shortest pause between updates of the endpoint table; the changes in between are sent as one line.
 pub const ENDPOINTS_EVERY: Duration = Duration::from_millis(2);
 

@@ -13,7 +13,7 @@ use control::views::{
 use futures_util::{StreamExt, stream};
 use model::id::NodeId;
 use tokio::{
-    sync::{Mutex, watch},
+    sync::watch,
     time::{sleep, timeout, timeout_at},
 };
 
@@ -21,7 +21,7 @@ use crate::{
     limits::{RECOMPUTE_CHEAP, WORKER_KEEP_ALIVE},
     raft::replica::Replica,
     streams::{self, catch_up_max, json_line, pause_after},
-    workers::{broadcast::Broadcast, remote_workers::CountedStream},
+    workers::{broadcast::Broadcast, build_queue::BuildQueue, remote_workers::CountedStream},
 };
 
 pub(crate) struct AssignmentStreams<S> {
@@ -29,8 +29,7 @@ pub(crate) struct AssignmentStreams<S> {
     sources: S,
     table: watch::Sender<Snapshot>,
     broadcast: Broadcast,
-    /// Large parts are built one at a time on a blocking thread, so that they delay no heartbeat.
-    builds: Arc<Mutex<()>>,
+    builds: BuildQueue,
 }
 
 struct StreamReader<S> {
@@ -43,7 +42,7 @@ struct StreamReader<S> {
 
 impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
     pub(crate) fn new(replica: Replica, sources: S) -> Self {
-        Self { replica, sources, table: watch::Sender::default(), broadcast: Broadcast::default(), builds: Arc::default() }
+        Self { replica, sources, table: watch::Sender::default(), broadcast: Broadcast::default(), builds: BuildQueue::start() }
     }
 
     /// Updates the table after state changes, until the process stops.
@@ -105,13 +104,8 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
     }
 
     async fn build_in_turn(self) -> Option<(Option<Bytes>, Self)> {
-        let turn = self.streams.builds.clone().lock_owned().await;
-        let built = tokio::task::spawn_blocking(move || {
-            // Also when the worker has left meanwhile.
-            let _turn = turn;
-            self.build()
-        });
-        built.await.ok()
+        let streams = self.streams.clone();
+        streams.builds.run(move || self.build()).await
     }
 
     fn build(mut self) -> (Option<Bytes>, Self) {

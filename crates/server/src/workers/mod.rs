@@ -2,6 +2,7 @@
 
 pub(crate) mod assignments;
 pub(crate) mod broadcast;
+mod build_queue;
 pub(crate) mod downloads;
 pub(crate) mod endpoints;
 pub(crate) mod log_merge;
