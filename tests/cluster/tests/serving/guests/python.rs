@@ -155,8 +155,12 @@ async def api(scope, receive, send):
         parity::directory_with(&[("Procfile", "web: GREETING=Moin uvicorn shop.api:api"), ("shop/api.py", server), ("main.py", "")]);
     shoal(project.path(), "init --name old").expect(0);
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
-    eventually("a third visit", || async { (raw::get(&node.http, "old.localhost", "/").await.unwrap().body == "Moin 2").then_some(()) })
-        .await;
+    // Several tasks can finish between two requests, so the count can skip a value.
+    eventually("two finished tasks", || async {
+        let body = raw::get(&node.http, "old.localhost", "/").await.unwrap().body;
+        body.strip_prefix("Moin ")?.parse::<u32>().ok().filter(|finished| *finished >= 2)
+    })
+    .await;
 }
 
 #[test]
