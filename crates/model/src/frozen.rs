@@ -360,7 +360,15 @@ pub struct ComponentSpecV1 {
     pub imports: Vec<String>,
 }
 
+/// The entry of [`ComponentSpecV1::imports`] for a site with `files`, which its node must add to the site. No interface has a space in its name.
+pub const SITE_FILES_IMPORT: &str = "site files";
+
 impl ComponentSpecV1 {
+    /// Whether it is a site with `files`. Recorded since schema 17.
+    pub fn has_site_files(&self) -> bool {
+        self.imports == [SITE_FILES_IMPORT]
+    }
+
     /// Whether it is an upstream, whose targets are then in `egress`.
     pub fn is_upstream(&self) -> bool {
         self.digest == UPSTREAM_DIGEST

@@ -8,6 +8,7 @@ use model::{
     app::Metadata,
     cluster::{CLUSTER_NAME, Cluster},
     difference, frozen,
+    frozen::SITE_FILES_IMPORT,
     id::{Index, Name, ObjectId},
     kinds::Kind,
     manifest::{self, Document},
@@ -164,11 +165,16 @@ fn apply_order(document: &Document) -> u8 {
     }
 }
 
-fn deploy(checked: &ValidatedApp) -> Deploy {
+pub(super) fn deploy(checked: &ValidatedApp) -> Deploy {
     let mut deploy = Deploy::of(&checked.app).expect("a checked app has a digest for every source");
     for component in &mut deploy.frozen.spec.components {
         let facts = checked.inspections.iter().find(|(name, _)| *name == component.name).and_then(|(_, facts)| facts.as_deref());
-        component.imports = facts.and_then(|facts| facts.as_ref().ok()).map(Inspection::grantable_interfaces).unwrap_or_default();
+        let has_files = !checked.app.spec.components[&component.name].files.is_empty();
+        component.imports = match facts.and_then(|facts| facts.as_ref().ok()) {
+            // Such a site is admitted only if all nodes know this entry.
+            Some(facts) if facts.is_site() && has_files => vec![SITE_FILES_IMPORT.to_owned()],
+            facts => facts.map(Inspection::grantable_interfaces).unwrap_or_default(),
+        };
     }
     deploy
 }

@@ -160,7 +160,7 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 mod tests {
     use state::command::{
         BOOKING_SCHEMA, CRON_SCHEMA, Change, Deploy, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
-        SCHEDULING_SCHEMA, STORE_SCHEMA,
+        SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, STORE_SCHEMA,
     };
 
     use super::*;
@@ -198,7 +198,7 @@ mod tests {
     fn refuses_a_site_and_names_the_node_that_cannot_serve_it() {
         let digest = model::id::Digest::of(b"");
         let files = format!(", files: [{{from: \"{digest}\", to: /www/a.txt}}]");
-        for (fields, schema) in [("", EDGE_SCHEMA), (files.as_str(), version_gates::SITE_FILES_SCHEMA)] {
+        for (fields, schema) in [("", EDGE_SCHEMA), (files.as_str(), SITE_FILES_SCHEMA)] {
             let app = app("shop", &format!("web: {{source: \"SOURCE\"{fields}}}"));
             let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(Inspection::of_site(1, digest, true)))))];
             let checked = ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() };
@@ -207,6 +207,26 @@ mod tests {
             let problem = unsupported_site(&older, &checked).expect("refused");
             let node = older.node_below(schema).expect("an older node");
             assert!(problem.code == Code::E0414 && problem.message.contains(&format!("{} runs shoal", node.name)), "{problem:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_site_with_files_avoids_an_older_worker_that_joins_later() {
+        let digest = model::id::Digest::of(b"");
+        let (site, guest) = (Inspection::of_site(1, digest, true), Inspection::from_names(1, digest, None, &[], &[]));
+        let files = ", files: [{from: 'SOURCE', to: /www/a.txt}]";
+        for (facts, fields, runs_there) in [(&site, files, false), (&site, "", true), (&guest, files, true)] {
+            let app = app("shop", &format!("web: {{source: 'SOURCE', scale: {{perNode: true}}{fields}}}"));
+            let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(facts.clone()))))];
+            let deploy = crate::admission::change_set::deploy(&ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() });
+            let policy = state::command::NamespacePolicy { interfaces: Some(Vec::new()), ..Default::default() };
+            assert!(state::namespace_policy::find_violation(&policy, &deploy.frozen.spec).is_none());
+            let mut state = fixture::founded_with(SITE_FILES_SCHEMA);
+            fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy)));
+            fixture::join(&mut state, fixture::worker("two", 3, SITE_FILES_SCHEMA - 1));
+            fixture::apply_plan(&mut state);
+            let older = state.node_named("two").expect("it has joined");
+            assert_eq!(state.placements_on(older.id).next().is_some(), runs_there, "{fields}");
         }
     }
 

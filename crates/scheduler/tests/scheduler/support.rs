@@ -169,7 +169,8 @@ impl TestCluster {
         self.apply(command)
     }
 
-    /// Another `version` gives another revision. A component with the name `upstream` is an upstream, and `kept` keeps running.
+    /// Another `version` gives another revision. A component with the name `upstream` is an upstream, `kept` keeps running, and
+    /// `mounted` is a site with `files`.
     pub fn deploy(&mut self, app: &AppId, version: u8, components: &[TestComponent]) -> Result<Applied, Refused> {
         let component = |component: &TestComponent| ComponentSpecV1 {
             name: component.name.parse().expect("a name"),
@@ -182,7 +183,7 @@ impl TestCluster {
             secrets: vec![],
             certificates: vec![],
             egress: vec![],
-            imports: vec![],
+            imports: Vec::from_iter((component.name == "mounted").then(|| model::frozen::SITE_FILES_IMPORT.to_owned())),
         };
         let but_scale: Vec<_> =
             components.iter().map(|component| (&component.name, component.memory, &component.routes, &component.label)).collect();

@@ -144,6 +144,9 @@ pub const UPSTREAM_SCHEMA: u32 = 17;
 /// The first schema whose workers keep sandboxes running between requests.
 pub const KEEP_RUNNING_SCHEMA: u32 = 17;
 
+/// The first schema whose workers serve the `files` of a packed site.
+pub const SITE_FILES_SCHEMA: u32 = 17;
+
 /// The first schema with `logins` of the Cluster.
 pub const LOGIN_SCHEMA: u32 = 17;
 

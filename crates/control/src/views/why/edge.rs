@@ -12,12 +12,11 @@ use model::{
 };
 use state::{
     NodeRecord,
-    command::{AcmeFailureCause, EDGE_SCHEMA, ROUTE_OPTIONS_SCHEMA},
+    command::{AcmeFailureCause, EDGE_SCHEMA, ROUTE_OPTIONS_SCHEMA, SITE_FILES_SCHEMA},
 };
 
 use crate::{
     acme::{self, Validity},
-    admission::version_gates::SITE_FILES_SCHEMA,
     views::{state_view::StateView, why::WhySubject},
 };
 
