@@ -29,7 +29,7 @@ use state::{
 
 use crate::{
     acme,
-    views::{failed_auth::FailedAuth, limits::EARLIER_SITES_MAX},
+    views::{failed_auth::FailedAuth, limits::EARLIER_SITES_MAX, start_checks},
 };
 
 /// Parsed apps and opened Secrets.
@@ -257,35 +257,9 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         program.has_known_targets = record.serving.is_some_and(|serving| has_known_targets(state, record, program, serving, sources));
     }
     for program in programs.values_mut().filter(|program| program.upstream.is_none() && !program.is_task) {
-        program.checks_start = is_unproven(state, record, program) && !has_served_unchanged(state, program, sources);
+        program.checks_start = start_checks::is_required(state, record, program, sources);
     }
     programs.into_values().collect()
-}
-
-/// Whether the revision of `program` has yet to show that it starts. The first revision of an app serves before it has.
-fn is_unproven(state: &State, record: &AppRecord, program: &AssignedProgram) -> bool {
-    if record.wanted != program.revision {
-        return state.revision(&record.id, program.revision).is_some_and(|revision| revision.unserved.is_some());
-    }
-    let is_first = || state.revisions(&record.id).all(|other| other.number == program.revision || other.unserved.is_some());
-    // Scaling is also a rollout, but keeps instances from before it.
-    let has_only_new_instances = || {
-        state
-            .placements_of(&record.id)
-            .filter(|one| one.should_run())
-            .all(|one| one.instance.component != program.component || one.decided_at_index > record.version)
-    };
-    record.rollout != Rollout::Done && (record.serving != Some(program.revision) || (is_first() && has_only_new_instances()))
-}
-
-/// Whether the same component has served in an earlier revision. An outage of its database then blocks neither a rollback nor a change of
-/// another component.
-fn has_served_unchanged(state: &State, program: &AssignedProgram, sources: &impl AssignmentSources) -> bool {
-    let (app, name) = (&program.component.app, &program.component.component);
-    let Some(own) = state.revision(app, program.revision).and_then(|revision| sources.app(revision)) else { return false };
-    let served = state.revisions(app).filter(|other| other.number < program.revision && other.unserved.is_none());
-    let with_same_code = served.filter(|other| other.component(name.as_str()).is_some_and(|found| found.digest == program.digest));
-    with_same_code.filter_map(|other| sources.app(other)).any(|other| other.spec.components.get(name) == own.spec.components.get(name))
 }
 
 /// An upstream waits for a target only if it reaches its targets differently than `serving`, or moves. An outage of the targets then

@@ -9,7 +9,7 @@ use std::{
 };
 
 use api::node::{AssignedApp, AssignedCluster};
-use model::id::{AppId, Digest, Index, NodeId, PlacementId};
+use model::id::{AppId, Digest, Index, Name, NodeId, PlacementId};
 use scheduler::{
     limits::PRECOMPILE_EVERYWHERE_MAX,
     spares::{Cutoff, Spares},
@@ -28,6 +28,7 @@ use crate::views::{
     assignment::{AssignmentSources, ReferencedVersions, assigned},
     change_order::{ChangeOrder, Position},
     limits::DELETED_APPS_KEPT,
+    start_checks,
 };
 
 /// Follows the state, and makes a [`Snapshot`] of it.
@@ -76,6 +77,8 @@ pub(super) struct AppEntry {
     /// Of the app's record; `None` once it is deleted.
     version: Option<Index>,
     references: ReferencedVersions,
+    /// See [`start_checks::proven_by_phase`].
+    proven: Vec<Name>,
     /// For workers that neither run nor precompile anything of it; `None` if they need nothing.
     shared: Option<EncodedApp>,
     shared_changed: Index,
@@ -253,7 +256,8 @@ impl AssignmentTable {
         let (mut position, before) = self.apps.remove(&app).unwrap_or_default();
         let mut entry = state.app(&app).map(|record| AppEntry::of(state, record, &self.workers, sources)).unwrap_or_default();
         let is_shared = entry.shared != before.shared;
-        let is_new_to_all = extent == Extent::Any || is_shared || entry.references != before.references || entry.version.is_none();
+        let has_other_inputs = (&entry.references, &entry.proven) != (&before.references, &before.proven);
+        let is_new_to_all = extent == Extent::Any || is_shared || has_other_inputs || entry.version.is_none();
         // Every stream reads an entry that has changed.
         let is_same =
             !is_new_to_all && extent == Extent::Status && (&entry.placements, &entry.spares) == (&before.placements, &before.spares);
@@ -334,6 +338,7 @@ impl AppEntry {
         Self {
             version: Some(record.status_version),
             references: ReferencedVersions::of(state, &record.id, state.revisions(&record.id)),
+            proven: start_checks::proven_by_phase(state, record),
             shared: assigned(state, record, &[], &[], sources).as_ref().map(EncodedApp::of),
             placements,
             spares: SpareNodes::of(state, record, workers),

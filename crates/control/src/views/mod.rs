@@ -22,6 +22,7 @@ mod release;
 pub mod reports;
 pub mod revisions;
 pub mod sent_assignment;
+mod start_checks;
 pub mod state_view;
 pub mod subscriptions;
 mod targets;

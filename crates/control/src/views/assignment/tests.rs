@@ -305,6 +305,27 @@ fn checks_the_start_of_new_revisions_but_not_of_a_scaled_or_serving_revision() {
 }
 
 #[test]
+fn a_component_is_checked_until_it_has_started_even_if_its_sibling_serves() {
+    for (ready, expected) in [(&["web"][..], &["api r1", "api r2", "web r2"][..]), (&["api", "web"], &["web r2"])] {
+        let mut world = Fixture { state: fixture::founded_with(SCHEMA), ..Fixture::new() };
+        let deploy = |version: u8| {
+            let components = format!("api: {{source: 'SOURCE'}}, web: {{source: 'SOURCE', env: {{V: '{version}'}}}}");
+            Change::Deploy(Deploy::of(&crate::admission::links::tests::app("shop", &components)).expect("it has digests"))
+        };
+        world.change(deploy(1));
+        let started = world.state.placements().filter(|one| ready.contains(&one.instance.component.component.as_str()));
+        let phases = started.map(|one| (one.id, PlacementPhase::Ready)).collect();
+        world.apply(CommandV1::UpdateStatus(UpdateStatus { at: Timestamp(1), node: NodeId(1), phases }));
+        world.change(deploy(2));
+        let part = world.send().expect("a new app");
+        let checked = part.apps[0].programs.iter().filter(|program| program.checks_start);
+        let mut checked: Vec<_> = checked.map(|program| format!("{} {}", program.component.component, program.revision)).collect();
+        checked.sort();
+        assert_eq!(checked, expected);
+    }
+}
+
+#[test]
 fn reports_deleted_app_as_gone() {
     let mut world = Fixture::new();
     world.deploy("hello", "1");

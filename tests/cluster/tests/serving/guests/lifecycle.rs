@@ -4,7 +4,7 @@
 use std::{fs, path::Path};
 
 use cluster_tests::{
-    engines, eventually,
+    engines, eventually, guest,
     node::{CommandOutput, Node},
     raw,
 };
@@ -59,6 +59,20 @@ pub async fn check(node: &Node, project: &Path) {
     assert!(!node.run("logs ticker").out.contains("are suspended"));
 }
 
+/// The database of the project is gone, so its component has never started when another component of the app changes.
+async fn check_waiting_sibling(node: &Node, project: &Path) {
+    let manifest = project.join("app.yaml");
+    let written = fs::read_to_string(&manifest).unwrap().replace("ticker", "pair");
+    for revision in 1..=2 {
+        let front = format!("{{source: {}, env: {{V: '{revision}'}}, routes: [{{host: front.localhost}}]}}", guest("hello").display());
+        fs::write(&manifest, format!("{written}    front: {front}\n")).unwrap();
+        run(node.command(&["apply", "--accept-permissions", "--detach", "-f"]).arg(&manifest)).expect(0);
+        node.until_says("why pair", &format!("1 of 2 instances of r{revision} are ready; pair/web.1 waits for localhost:")).await;
+        node.until_says("events app/pair", "takes requests").await;
+        assert_eq!(raw::get(&node.http, "front.localhost", "/").await.unwrap().status, 200);
+    }
+}
+
 /// The next connection on which `key` keeps arriving.
 async fn ticking(database: &TcpListener, key: u8) -> TcpStream {
     let accept = async {
@@ -88,7 +102,9 @@ fn the_build_warns_of_packages_that_are_known_not_to_work() {
 
 pub async fn check_javascript(node: &Node) {
     let files = [("package.json", "{}"), ("server.ts", include_str!("../../../../parity/javascript/ticker.ts"))];
-    check(node, parity::directory_with(&files).path()).await;
+    let project = parity::directory_with(&files);
+    check(node, project.path()).await;
+    check_waiting_sibling(node, project.path()).await;
 }
 
 pub async fn check_python(node: &Node) {
