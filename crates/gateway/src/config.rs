@@ -1,6 +1,7 @@
 //! Construction and control of a gateway. Owns [`Config::bind`] and the [`Handle`]; must never serve a request.
 
 use std::{
+    collections::BTreeSet,
     io,
     net::{SocketAddr, TcpListener},
     sync::{
@@ -14,7 +15,10 @@ use http::Method;
 use ipnet::IpNet;
 use model::{id::NodeId, release::ReleaseReport};
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
 
 use crate::{
     backend::BackendService,
@@ -27,6 +31,7 @@ use crate::{
     },
     https_redirect::Ports,
     limits::{ENCODERS_MAX, Limits},
+    pending_secrets::PendingSecrets,
     publisher::Publisher,
     state::GatewayState,
     table::RoutingTable,
@@ -114,6 +119,7 @@ impl<S: BackendService> Config<S> {
             tasks: TaskTracker::new(),
             mesh_calls: TaskTracker::new(),
             replay_bytes: AtomicUsize::new(0),
+            pending_secrets: OnceLock::new(),
             are_uploads_paused: AtomicBool::new(false),
         });
         let handle = Handle { shared: shared.clone(), address };
@@ -186,6 +192,15 @@ impl Handle {
     /// Sizes the buffers of WebSockets for a node with `bytes` of memory, as [`Limits::for_memory`] does at the start.
     pub fn set_node_memory(&self, bytes: u64) {
         self.shared.sockets.set_buffer_bytes_max(Limits::for_memory(bytes).buffer_bytes_max);
+    }
+
+    /// Until the result is dropped, requests wait for missing API keys, and handshakes for the certificates of `tls_hosts`.
+    /// Only the first call has an effect.
+    #[must_use]
+    pub fn expect_secrets(&self, tls_hosts: BTreeSet<String>) -> DropGuard {
+        let ended = self.shared.begin_drain.child_token();
+        let _ = self.shared.pending_secrets.set(PendingSecrets { tls_hosts, ended: ended.clone() });
+        ended.drop_guard()
     }
 
     /// Stops or resumes the reading of large request bodies. The idle timeout of their routes goes on.

@@ -30,6 +30,7 @@ mod links;
 mod live_table;
 pub mod mesh;
 mod normalize;
+mod pending_secrets;
 mod policy;
 mod preflight;
 mod protocol;

@@ -18,6 +18,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     https_redirect::Ports,
     limits::Limits,
+    pending_secrets::PendingSecrets,
     policy::rate_limit::RateLimiter,
     publisher::Publisher,
     telemetry::{access::AccessLog, metrics::Metrics, trace::Sampling},
@@ -33,6 +34,7 @@ pub(crate) struct GatewayState {
     pub(crate) certificates: Option<watch::Receiver<Arc<CertificateSet>>>,
     /// The warning about routes that require TLS on a node without it was logged.
     pub(crate) warned_no_tls: AtomicBool,
+    pub(crate) pending_secrets: OnceLock<PendingSecrets>,
     pub(crate) limits: Limits,
     pub(crate) trusted_proxies: ArcSwap<Vec<IpNet>>,
     /// This node, by which other gateways know its instances.
@@ -72,6 +74,11 @@ impl GatewayState {
     /// Whether `address` is a trusted proxy.
     pub(crate) fn trusts(&self, address: IpAddr) -> bool {
         self.trusted_proxies.load().iter().any(|proxies| proxies.contains(&address))
+    }
+
+    /// The Secrets that this node still expects after its start.
+    pub(crate) fn pending_secrets(&self) -> Option<&PendingSecrets> {
+        self.pending_secrets.get().filter(|pending| !pending.ended.is_cancelled())
     }
 
     /// From now on responses close their connections, and requests without an endpoint are refused.

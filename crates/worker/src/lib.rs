@@ -193,7 +193,7 @@ where
     let hops = port.gateway_connections();
     listen_for_nodes(&mut tasks, (mesh, port), (metrics, api)).map_err(io("listen for other machines"))?;
 
-    let opening = merge.wait_after(worker.open_gateway(&agent, gate, opened, started_at, &mut tasks));
+    let opening = worker.open_gateway(&agent, gate, merge, opened, started_at, &mut tasks);
     let rest = async { tokio::join!(hops.wait_until_closed(), consumers_ended.cancelled(), cron.finish(), job_tasks.finish()) };
     let result = worker.until_drained(run_gateway(server, opening, &mut tasks, stop), rest).await;
     tasks.shutdown().await;
@@ -311,6 +311,7 @@ impl<E: Engine> Worker<E> {
         &self,
         agent: &AgentHandle,
         gate: ListenerGate,
+        certificates: requests::tls::MergeProgress,
         opened: watch::Sender<bool>,
         started_at: Instant,
         tasks: &mut JoinSet<()>,
@@ -319,7 +320,8 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(agent::readiness::report_when_ready(self.supervisor.clone(), status.clone(), opened.subscribe(), started_at));
         let opening =
             GatewayOpening { status, refusal: self.control_plane.refusal(), gate, opened, events: self.events.clone(), started_at };
-        opening.open_when_ready(self.start_condition(agent))
+        let opening = opening.open_when_ready(self.start_condition(agent));
+        agent::secret_wait::after(opening, self.gateway.clone(), agent.status.clone(), certificates)
     }
 
     fn mesh_api(

@@ -154,6 +154,10 @@ pub const FINISH_WAIT_MAX: Duration = Duration::from_secs(3);
 /// queue meanwhile.
 pub const RESUME_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// How long after the gateway has opened requests still wait for their Secrets. Each unreachable server delays the Secrets by a
+/// connect timeout. Later requests fail at once, so that a load balancer can try another node.
+pub const SECRETS_WAIT_MAX: Duration = Duration::from_secs(30);
+
 /// How long the gateway of a new node stays closed until the node has its assignment: one component without capacity
 /// there must not keep the node out of service.
 pub const FIRST_WAIT_MAX: Duration = Duration::from_secs(30);

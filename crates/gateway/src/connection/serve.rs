@@ -78,7 +78,7 @@ where
 {
     let handshake = tokio::select! {
         biased;
-        handshake = tls.accept(stream) => handshake,
+        handshake = tls.accept(stream, connection.gateway.pending_secrets()) => handshake,
         () = drain_idle_expired(&connection) => return,
     };
     connection.gateway.metrics.count_handshake(&handshake);

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, server::TlsStream};
 
-use crate::limits::Limits;
+use crate::{limits::Limits, pending_secrets::PendingSecrets};
 
 /// The TLS listener and its certificates.
 #[derive(Debug)]
@@ -140,10 +140,18 @@ impl TlsAcceptor {
     }
 
     /// Performs the handshake within its timeout. On failure the client has already received the reason.
-    pub(crate) async fn accept<T: AsyncRead + AsyncWrite + Unpin>(&self, stream: T) -> Result<TlsConnection<T>, HandshakeFault> {
-        let deadline = Instant::now() + self.timeout;
+    pub(crate) async fn accept<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: T,
+        pending: Option<&PendingSecrets>,
+    ) -> Result<TlsConnection<T>, HandshakeFault> {
+        let mut deadline = Instant::now() + self.timeout;
         let late = |_| HandshakeFault::Timeout;
         let start = timeout_at(deadline, read_client_hello(stream)).await.map_err(late)??;
+        if let Some(pending) = pending.filter(|pending| pending.include_certificate_for(start.client_hello().server_name())) {
+            pending.ended.cancelled().await;
+            deadline = Instant::now() + self.timeout;
+        }
         // The rest costs processor time. A client that has not sent its ClientHello only holds a connection slot.
         let slot = timeout_at(deadline, self.handshake_slots.acquire()).await;
         let _slot = slot.ok().and_then(Result::ok).ok_or(HandshakeFault::Busy)?;

@@ -1,5 +1,5 @@
 //! The layer that applies the policies of a route. Owns their order: redirect, preflight, limit by address or header, `auth`, limit by
-//! caller. A request for an app without policies passes without an allocation, and links have none. It waits only for a token whose key is not known yet.
+//! caller. A request for an app without policies passes without an allocation, and links have none. It waits only for keys that are not known yet.
 
 use std::{
     future::Future,
@@ -20,9 +20,16 @@ use crate::{
     live_table::LiveTable,
     mesh::AFFINITY_HEADER,
     normalize,
-    policy::{Policy, ResponsePolicy, auth::Caller, client_value, compress, cors, form::FormScanner, guard, overrides},
+    policy::{
+        Policy, ResponsePolicy,
+        auth::{Auth, Caller},
+        client_value, compress, cors,
+        form::FormScanner,
+        guard, overrides,
+    },
     refusal::{BadRequest, Refusal, Unauthorized},
-    request::{Link, RoutedRequest, TunnelRequest},
+    request::{Destination, Link, RoutedRequest, TunnelRequest},
+    route,
     table::{Route, RoutingTable},
 };
 
@@ -56,17 +63,17 @@ where
             Ok(()) => return Either::Left(self.inner.call(routed)),
             Err(refusal) => refusal,
         };
+        if guard.as_ref().is_some_and(|guard| matches!(guard.auth, Some(Auth::Unavailable))) && !routed.address.is_socket {
+            let inner = self.inner.clone();
+            return Either::Right(Either::Right(Box::pin(async move { inner.oneshot(wait_for_api_keys(routed).await?).await })));
+        }
         let may_be_new_key =
             matches!(refusal, Refusal::NoKeys | Refusal::Unauthorized(Unauthorized::Signature)) && !routed.address.is_socket;
         let jwt = guard.as_ref().filter(|_| may_be_new_key).and_then(|guard| guard.auth.as_ref()?.jwt());
         let Some(keys) = jwt.map(|jwt| jwt.keys.clone()) else { return refuse(refusal) };
-        // The wait says nothing about a revision.
-        routed.choice.iter_mut().for_each(|choice| (choice.outstanding, choice.drawn) = (None, None));
         let inner = self.inner.clone();
         Either::Right(Either::Right(Box::pin(async move {
-            let is_outdated = tokio::time::timeout(KEYS_WAIT, keys.refreshed()).await.is_err() && !keys.is_empty();
-            let waited = routed.waiting_since.elapsed();
-            (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
+            let is_outdated = pause(&mut routed, tokio::time::timeout(KEYS_WAIT, keys.refreshed())).await.is_err() && !keys.is_empty();
             match from_auth_on(&mut routed, guard.as_deref()) {
                 Ok(()) => inner.oneshot(routed).await,
                 // The token may be valid, and a client that gets 401 logs its user out.
@@ -75,6 +82,30 @@ where
             }
         })))
     }
+}
+
+/// Waits for `keys`. The time counts neither against the timeouts of the request nor against a revision.
+async fn pause<T>(routed: &mut RoutedRequest, keys: impl Future<Output = T>) -> T {
+    routed.choice.iter_mut().for_each(|choice| (choice.outstanding, choice.drawn) = (None, None));
+    let result = keys.await;
+    let waited = routed.waiting_since.elapsed();
+    (routed.deadline, routed.waiting_since) = (routed.deadline + waited, routed.waiting_since + waited);
+    result
+}
+
+/// Waits while the node expects Secrets. They arrive with a new table, whose route and `auth` then apply to the request.
+async fn wait_for_api_keys(mut routed: RoutedRequest) -> Result<RoutedRequest, Refusal> {
+    let gateway = routed.exchange.connection.gateway.clone();
+    if let Some(pending) = gateway.pending_secrets() {
+        pause(&mut routed, pending.ended.cancelled()).await;
+    }
+    let live = gateway.publisher.live();
+    let Destination { route, backend } = route::find_again(&live, &routed)?;
+    routed.backend = backend;
+    let before = std::mem::replace(&mut routed.route, route);
+    recheck(&live, &mut routed, &before)?;
+    from_auth_on(&mut routed, None)?;
+    Ok(routed)
 }
 
 /// Returns the policy whose `auth` the request must pass.

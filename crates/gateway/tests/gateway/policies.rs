@@ -393,3 +393,21 @@ async fn a_preflight_allows_credentials_if_one_of_its_routes_does() {
     let reply = send(&bench, &format!("OPTIONS /\nOrigin: https://b.example\n{announced}")).await;
     assert_eq!(reply.header("access-control-allow-credentials"), Some("true"));
 }
+
+#[tokio::test]
+async fn a_request_that_waits_for_its_secret_is_checked_with_the_keys_that_arrive() {
+    for (arriving, expected) in [(Some("ada"), "200"), (Some("bob"), "401"), (None, "503")] {
+        let bench = start(policy(json!({"auth": {"apiKeys": {"secret": "keys"}}}), Credentials::Missing));
+        let pending = bench.handle.expect_secrets(BTreeSet::new());
+        let arrive = async {
+            bench.ask("GET / HTTP/1.1\r\nHost: other.localhost\r\n\r\n").await;
+            if let Some(name) = arriving {
+                bench.handle.publish(table(&one_endpoint(100), |rule| rule.policy = with_keys(json!({}), &[name])));
+            }
+            drop(pending);
+        };
+        let (reply, ()) = tokio::join!(send(&bench, "GET /\nX-Api-Key: ada-key"), arrive);
+        assert_eq!(reply.status.to_string(), expected);
+        assert_eq!(bench.calls() > 0, expected == "200");
+    }
+}

@@ -4,6 +4,7 @@
 pub(crate) mod drains;
 pub mod listener_gate;
 pub(crate) mod readiness;
+pub(crate) mod secret_wait;
 mod start;
 
 use std::{

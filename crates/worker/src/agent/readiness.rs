@@ -155,7 +155,7 @@ async fn settles_within(mut status: watch::Receiver<AgentStatus>, within: Durati
     timeout(within, status.wait_for(|status| status.settled && status.assignment.is_assigned())).await.is_ok()
 }
 
-/// As [`settles_within`], and the Secrets are here. They are never on disk, and a route without its Secret refuses valid keys.
+/// As [`settles_within`], and the Secrets are here. They are never on disk. `secret_wait.rs` handles Secrets that are late.
 async fn resumes_within(mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
     timeout(within, status.wait_for(|status| status.settled && status.has_secrets)).await.is_ok()
 }

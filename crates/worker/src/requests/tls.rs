@@ -1,7 +1,7 @@
 //! TLS certificates of the gateway: those of routes, which come with the assignment, before those of the certificate
 //! directory, which the supervisor sends. Owns merging them and the warnings before they expire.
 
-use std::{net::TcpListener, sync::Arc, time::SystemTime};
+use std::{collections::BTreeSet, net::TcpListener, sync::Arc, time::SystemTime};
 
 use certificates::{CertificateSet, CertificateWarnings};
 use gateway::TlsConfig;
@@ -22,13 +22,18 @@ pub struct MergeProgress {
 }
 
 impl MergeProgress {
-    /// Waits for `opening`, and then for the certificates that are assigned by then. Otherwise, the handshakes that have waited in the
-    /// accept queue would fail.
-    pub async fn wait_after(self, opening: impl Future<Output = ()>) {
-        let Self { assigned, mut merged } = self;
-        opening.await;
+    /// Waits until the gateway uses the certificates that are assigned.
+    pub async fn wait(&mut self) {
         // The channel is closed without a TLS listener.
-        let _ = merged.wait_for(|merged| *merged == *assigned.borrow()).await;
+        let _ = self.merged.wait_for(|merged| *merged == *self.assigned.borrow()).await;
+    }
+
+    /// The `hosts` of routes whose certificate the gateway does not have.
+    pub fn missing(&self, mut hosts: BTreeSet<String>) -> BTreeSet<String> {
+        for (host, _) in self.merged.borrow().iter() {
+            hosts.remove(host);
+        }
+        hosts
     }
 }
 
@@ -105,8 +110,8 @@ mod tests {
         let (_supervisor, from_directory) = watch::channel(Arc::default());
         let (joined, certificates) = watch::channel(Arc::default());
         let merged = watch::Sender::new(Arc::default());
-        let progress = MergeProgress { assigned: assigned.clone(), merged: merged.subscribe() };
-        let mut opening = std::pin::pin!(progress.wait_after(std::future::ready(())));
+        let mut progress = MergeProgress { assigned: assigned.clone(), merged: merged.subscribe() };
+        let mut opening = std::pin::pin!(progress.wait());
         assert!(opening.as_mut().now_or_never().is_none());
         tokio::spawn(merge(from_directory, assigned, joined, merged));
         opening.await;

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use cluster_tests::{
+    cluster::Cluster,
     eventually, guest,
     node::{CommandOutput, Node, kill},
     raw,
@@ -10,6 +11,7 @@ use cluster_tests::{
 };
 use http::Request;
 use http_body_util::Full;
+use rustix::process::{Signal, kill_process};
 
 /// A server with TLS and without a certificate directory.
 async fn server() -> Node {
@@ -183,4 +185,38 @@ async fn warns_of_a_redirect_to_a_host_without_a_certificate() {
         let output = run(&node, command, &manifest).expect(code);
         assert!(!is_warned(&output), "{command}: {}", output.err);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_requests_that_need_a_secret_wait_for_the_server_of_a_restarted_node() {
+    const KEY: &str = "k123456789abcdef0123456789abcdef";
+    let (authority, flags) = (Authority::new(), ["--https", "127.0.0.1:0"]);
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.join_worker_with("worker", &flags).await;
+    let (worker, server) = (cluster.nodes.remove(1), &cluster.nodes[0]);
+    let keys =
+        format!("{{apiVersion: shoal.dev/v1, kind: Secret, metadata: {{name: keys}}, spec: {{type: apiKeys, data: {{one: {KEY}}}}}}}");
+    let routes = "{host: tls.localhost, tls: {secret: web}}, {host: shop.localhost}, {host: shop.localhost, path: /api, auth: {apiKeys: {secret: keys}}}";
+    let certificate = secret("web", &authority.issue(&["tls.localhost"], 2100));
+    server.apply(&format!("{}      scale: {{perNode: true}}\n---\n{certificate}---\n{keys}", app(routes))).expect(0);
+    let directory = worker.cut_power();
+    let control = server.child("control-plane").unwrap();
+    kill_process(control, Signal::STOP).unwrap();
+    let worker = Node::start_worker_in(directory, &[&flags[..], &["--name", "worker", "--join", &cluster.peer]].concat()).await;
+
+    let with_key = async |key: &str| {
+        let request = Request::get("/api").header("host", "shop.localhost").header("x-api-key", key);
+        raw::send(&worker.http, request.body(Full::default()).unwrap()).await.unwrap().status
+    };
+    let over_tls = async {
+        let stream = connect(&worker.https, "tls.localhost", &authority.client(&["http/1.1"])).await.ok()?;
+        Some(send_h1(stream, secure("tls.localhost")).await.unwrap().status)
+    };
+    let public = async {
+        let status = raw::get(&worker.http, "shop.localhost", "/").await.unwrap().status;
+        connect(&worker.https, "shop.localhost", &authority.client(&[])).await.expect_err("the host has no certificate");
+        kill_process(control, Signal::CONT).unwrap();
+        status
+    };
+    assert_eq!(tokio::join!(with_key(KEY), with_key("wrong"), over_tls, public), (200, 401, Some(200), 200));
 }
