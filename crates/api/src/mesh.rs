@@ -17,6 +17,8 @@ use crate::{
 
 /// `GET`, NDJSON of log entries.
 pub const LOGS_PATH: &str = "/mesh/v1/logs";
+/// `GET`, JSON: the [`Millis`] since the worker sent its last heartbeat that a server accepted, or null. Since release 0.4.
+pub const CONTACT_PATH: &str = "/mesh/v1/contact";
 /// `GET`, Prometheus text.
 pub const METRICS_PATH: &str = "/mesh/v1/metrics";
 /// `GET`, JSON.

@@ -78,8 +78,10 @@ pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, nex
 pub(crate) async fn confirm_token(context: &ServerContext, route: &str, caller: &Caller) -> Result<(), ApiError> {
     let is_in_doubt = match route {
         _ if caller.token.is_none() => false,
-        // Logs stay readable without a majority, because operators need them during that outage.
-        "/v1/logs" | RUN_OUTPUT_PATH => is_stuck_follower(&context.replica),
+        // Operators need these while no majority exists, and no token can be revoked then.
+        "/v1/logs" | "/v1/why" | "/v1/top" | "/v1/traffic" | RUN_OUTPUT_PATH => {
+            is_stuck_follower(&context.replica) || quorum_contact::is_left_behind(context).await
+        }
         _ => principal::is_data_path(route) && quorum_contact::require_contact(context).is_err(),
     };
     if is_in_doubt { wait_for_current_state(&context.replica, Some(caller.clone())).await } else { Ok(()) }
@@ -183,7 +185,7 @@ fn new_leader_deadline(begin: Instant, now: Instant) -> Instant {
 /// Answers with local data and marks the response as stale.
 async fn serve_stale(context: &ServerContext, request: Request, next: Handler) -> Response {
     let mut response = next.run(request).await;
-    let silence = context.replica.consensus.last_quorum_contact().unwrap_or_else(|| Duration::from_millis(context.started.uptime().0));
+    let silence = quorum_contact::silence(context);
     if let Ok(node) = HeaderValue::from_str(&context.settings.node) {
         response.headers_mut().insert(STALE_HEADER, node);
     }

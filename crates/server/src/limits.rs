@@ -101,6 +101,12 @@ pub const WORKER_ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Workers that one query asks, unless it demands all. Each new connection is a TLS handshake of about 1 ms.
 pub const WORKERS_ASKED_MAX: usize = 200;
 
+/// A server without a majority asks up to this many workers, including its own, whether they reach a majority.
+pub const CONTACT_PROBES: usize = 16;
+
+/// How long it waits for their answers. Machines that are down delay each request with a token by this time.
+pub const CONTACT_PROBE_MAX: Duration = Duration::from_secs(1);
+
 /// Concurrent requests of one query in a cluster with more workers than that.
 pub const WORKERS_ASKED_AT_ONCE: usize = 64;
 

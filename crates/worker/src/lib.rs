@@ -339,6 +339,7 @@ impl<E: Engine> Worker<E> {
             connected: agent.connected.clone(),
             transport: self.control_plane.transport().clone(),
             is_open,
+            last_heartbeat: self.control_plane.last_heartbeat(),
             is_duplicate: self.control_plane.is_duplicate(),
             refusal: self.control_plane.refusal(),
             gateway: self.gateway.clone(),

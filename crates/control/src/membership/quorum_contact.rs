@@ -33,6 +33,12 @@ pub fn contact_timeout(profile: Profile) -> Duration {
     (election * CONTACT_ELECTIONS).max(CONTACT_LOST_MIN)
 }
 
+/// Whether a majority has worked during the `silence` of a server, given that another server accepted a heartbeat `heartbeat_age` ago.
+/// After a majority is lost, its leader keeps sending for less than `timeout`, and the followers accept heartbeats for another `timeout`.
+pub fn proves_majority(silence: Duration, heartbeat_age: Duration, timeout: Duration) -> bool {
+    silence.saturating_sub(heartbeat_age) > 2 * timeout
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -41,6 +47,14 @@ mod tests {
     fn contact_timeout_outlasts_elections() {
         for (profile, expected_ms) in [(Profile::Lan, 3_000), (Profile::Cloud, 3_000), (Profile::Wan, 9_000)] {
             assert_eq!(contact_timeout(profile), Duration::from_millis(expected_ms), "{profile:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_heartbeat_well_after_the_loss_of_contact_proves_a_majority() {
+        for (silence, age, expected) in [(4, 0, false), (7, 0, true), (60, 55, false), (60, 30, true), (60, 90, false)] {
+            let [silence, age, timeout] = [silence, age, 3].map(Duration::from_secs);
+            assert_eq!(proves_majority(silence, age, timeout), expected, "{silence:?} {age:?}");
         }
     }
 

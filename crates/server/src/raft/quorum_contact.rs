@@ -3,9 +3,23 @@
 
 use std::{sync::Arc, time::Duration};
 
+use api::mesh::CONTACT_PATH;
 use control::membership::quorum_contact::{self, ContactStatus};
+use futures_util::{StreamExt, future, stream::FuturesUnordered};
+use model::quantity::Millis;
+use tokio::time::timeout;
 
-use crate::{api_error::ApiError, context::ServerContext};
+use crate::{
+    api_error::ApiError,
+    context::ServerContext,
+    limits::{CONTACT_PROBE_MAX, CONTACT_PROBES},
+    workers::worker_client::WorkerNode,
+};
+
+/// The time since this server was last in contact with a majority, or since its start.
+pub(crate) fn silence(context: &ServerContext) -> Duration {
+    context.replica.consensus.last_quorum_contact().unwrap_or_else(|| Duration::from_millis(context.started.uptime().0))
+}
 
 /// How long this server still counts as connected; `None` once it lost contact.
 fn remaining_contact(context: &ServerContext) -> Option<Duration> {
@@ -14,7 +28,7 @@ fn remaining_contact(context: &ServerContext) -> Option<Duration> {
         is_listed: context.replica.consensus.state().0.node(context.replica.node).is_some(),
         is_leader: context.replica.consensus.leadership().borrow().is_leading(),
         health: &health,
-        silence: context.replica.consensus.last_quorum_contact().unwrap_or_else(|| Duration::from_millis(context.started.uptime().0)),
+        silence: silence(context),
     };
     quorum_contact::remaining(&status, quorum_contact::contact_timeout(context.settings.profile.into()))
 }
@@ -28,6 +42,24 @@ pub(crate) fn require_contact(context: &ServerContext) -> Result<(), ApiError> {
         Some(_) => Ok(()),
         None => Err(ApiError::no_leader("the server that was asked is not in contact with the cluster")),
     }
+}
+
+/// Whether a worker shows that a majority has continued without this server. The server alone cannot tell that from an outage of the others.
+pub(crate) async fn is_left_behind(context: &ServerContext) -> bool {
+    let (silence, contact_timeout) = (silence(context), quorum_contact::contact_timeout(context.settings.profile.into()));
+    let proves_majority = |age: Duration| quorum_contact::proves_majority(silence, age, contact_timeout);
+    if !proves_majority(Duration::ZERO) {
+        return false;
+    }
+    let workers = context.worker_client.workers(&context.state());
+    let sample = workers.iter().step_by(workers.len().div_ceil(CONTACT_PROBES).max(1));
+    let ages: FuturesUnordered<_> = sample.map(|worker| heartbeat_age(context, worker)).collect();
+    timeout(CONTACT_PROBE_MAX, ages.any(|age| future::ready(age.is_some_and(proves_majority)))).await.unwrap_or(false)
+}
+
+async fn heartbeat_age(context: &ServerContext, worker: &WorkerNode) -> Option<Duration> {
+    let answer = context.worker_client.read(worker, CONTACT_PATH, "").await.ok()?;
+    Some(serde_json::from_slice::<Option<Millis>>(&answer).ok()??.duration())
 }
 
 /// Returns once this server has lost contact with the cluster.

@@ -108,6 +108,7 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
         match status.ok().flatten() {
             Some(status) if status.is_success() => {
                 note(true);
+                record_acceptance(control, begin);
                 if let ControlPlaneTransport::Socket(_, fallback) = transport {
                     fallback.end();
                 }
@@ -145,7 +146,8 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
                 timeout(pace.server_silence_max(), send_over(&channel, report)).await.ok()?.ok()?.status().is_success().then_some(server)
             }
         });
-        last_accepted = first_success(attempts, pace).await;
+        let begin = Instant::now();
+        last_accepted = first_success(attempts, pace).await.inspect(|_| record_acceptance(control, begin));
         if let (None, ControlPlaneTransport::Socket(_, fallback)) = (&last_accepted, control.transport()) {
             // No other server is better. The local control plane still has artifacts and answers local reads.
             fallback.end();
@@ -171,6 +173,10 @@ async fn send_to_others(control: &ControlPlaneClient, mut reports: watch::Receiv
             return;
         }
     }
+}
+
+fn record_acceptance(control: &ControlPlaneClient, sent_at: Instant) {
+    control.last_heartbeat.send_modify(|last| *last = (*last).max(Some(sent_at)));
 }
 
 /// Starts one attempt after the other, each when the one before has failed or is late.

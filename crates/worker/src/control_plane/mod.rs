@@ -42,7 +42,7 @@ use tokio::{
     io::AsyncWriteExt,
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 use transport::Dialer;
@@ -134,6 +134,7 @@ pub struct ControlPlaneClient {
     /// The servers refuse its reports, because another machine has the identity of this node.
     is_duplicate: watch::Sender<bool>,
     refusal: watch::Sender<Option<ErrorDetail>>,
+    last_heartbeat: watch::Sender<Option<Instant>>,
 }
 
 /// Whether the node is about to stop, and waits until other nodes have replaced its instances.
@@ -174,6 +175,7 @@ impl ControlPlaneClient {
             process: watch::Sender::new(address_record::new_process()),
             is_duplicate: watch::Sender::default(),
             refusal: watch::Sender::default(),
+            last_heartbeat: watch::Sender::default(),
         }
     }
 
@@ -212,6 +214,11 @@ impl ControlPlaneClient {
     /// Why the servers refuse to send this worker its first assignment.
     pub fn refusal(&self) -> watch::Receiver<Option<ErrorDetail>> {
         self.refusal.subscribe()
+    }
+
+    /// When the last accepted heartbeat was sent. Only servers in contact with a majority accept heartbeats.
+    pub fn last_heartbeat(&self) -> watch::Receiver<Option<Instant>> {
+        self.last_heartbeat.subscribe()
     }
 
     /// Connects to servers.

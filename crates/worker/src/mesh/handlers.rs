@@ -4,8 +4,8 @@ use std::{convert::Infallible, process, sync::Arc, time::Instant};
 
 use api::{
     mesh::{
-        FIGURES_PATH, FiguresQuery, GatewayWhy, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH, TRAFFIC_PATH, WHY_PATH,
-        WorkerFigures, WorkerStatus,
+        CONTACT_PATH, FIGURES_PATH, FiguresQuery, GatewayWhy, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH,
+        TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
     },
     peer::ServerAddress,
     v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
@@ -40,6 +40,8 @@ pub struct MeshApi {
     pub status: watch::Receiver<AgentStatus>,
     /// Whether the assignment stream is open.
     pub connected: watch::Receiver<bool>,
+    /// When the last accepted heartbeat was sent.
+    pub last_heartbeat: watch::Receiver<Option<tokio::time::Instant>>,
     pub transport: ControlPlaneTransport,
     /// Whether the gateway accepts connections.
     pub is_open: watch::Receiver<bool>,
@@ -63,6 +65,7 @@ impl MeshApi {
             .route(METRICS_PATH, get(async |State(mesh): State<Self>| mesh.metrics_page()))
             .route(WHY_PATH, get(why))
             .route(STATUS_PATH, get(status))
+            .route(CONTACT_PATH, get(contact))
             .route(FIGURES_PATH, get(figures))
             .route(TRAFFIC_PATH, get(traffic))
             .route(RECALL_PATH, post(recall))
@@ -121,6 +124,10 @@ async fn recall(State(mesh): State<MeshApi>, Json(server): Json<ServerAddress>) 
     if let Some(servers) = mesh.transport.servers() {
         servers.add(server);
     }
+}
+
+async fn contact(State(mesh): State<MeshApi>) -> Json<Option<Millis>> {
+    Json(mesh.last_heartbeat.borrow().map(|at| Millis(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX))))
 }
 
 async fn status(State(mesh): State<MeshApi>) -> Json<WorkerStatus> {

@@ -23,4 +23,5 @@ mod new_tokens;
 mod quiet;
 mod rebalancing;
 mod regions;
+mod revocation;
 mod worker_connections;
