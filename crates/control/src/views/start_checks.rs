@@ -40,9 +40,12 @@ fn is_unproven(state: &State, record: &AppRecord, program: &AssignedProgram) -> 
 fn has_served_unchanged(state: &State, program: &AssignedProgram, sources: &impl AssignmentSources) -> bool {
     let (app, name) = (&program.component.app, &program.component.component);
     let Some(own) = state.revision(app, program.revision).and_then(|revision| sources.app(revision)) else { return false };
-    let served = state.revisions(app).filter(|other| other.number < program.revision && has_started(state, other, name));
-    let with_same_code = served.filter(|other| other.component(name.as_str()).is_some_and(|found| found.digest == program.digest));
-    with_same_code.filter_map(|other| sources.app(other)).any(|other| other.spec.components.get(name) == own.spec.components.get(name))
+    let earlier = state.revisions(app).rev().filter(|other| other.number < program.revision);
+    let with_same_code = earlier.filter(|other| other.component(name.as_str()).is_some_and(|found| found.digest == program.digest));
+    let is_same =
+        |other: &&Revision| sources.app(other).is_some_and(|other| other.spec.components.get(name) == own.spec.components.get(name));
+    // For the first revision, `has_started` may read all instances of the app, so it comes last.
+    with_same_code.filter(is_same).any(|other| has_started(state, other, name))
 }
 
 /// Whether `component` is known to have started in `revision`, which is no longer wanted. The first revision of an app counts as served
