@@ -56,7 +56,7 @@ pub use self::{
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 17;
+pub const SCHEMA: u32 = 18;
 
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.

@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// Release 0.3.0.
-pub const COMMIT: &str = "eb666c077836ffb2fb84a6d32894b4d2e133f49a";
+/// Release 0.4.0.
+pub const COMMIT: &str = "a6400987604a5bb949aa282a85f39252a606a857";
 
 /// The release build of `commit` of the clone at `root`.
 ///
