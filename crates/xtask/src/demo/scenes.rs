@@ -34,7 +34,7 @@ const ROLLED_BACK: i32 = 3;
 /// `broken_release` has the arguments of `shoal` that release a broken `api`.
 ///
 /// # Errors
-/// A scene stops making progress, the release stays or fails too many requests, or a report is lost.
+/// The drones fail, a scene stops making progress, the release stays or fails too many requests, or a report is lost.
 pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) -> Result<()> {
     let fleet = Fleet::launch(Options { drones: DRONES, rate: 1.0, ..options })?;
     fleet.set_load(CALM_DRONES, 1.0);
@@ -133,16 +133,16 @@ struct Stage {
 }
 
 impl Stage {
-    /// Prints a line each second until the scene is done. Also ends when the fleet has failed, whose error the ledger reports.
+    /// Prints a line each second until the scene is done. Fails as soon as the drones have failed.
     fn until(&mut self, title: &str, mut observe: impl FnMut(&Fleet, &View) -> Progress) -> Result<()> {
         println!("{title}");
         let start = Instant::now();
         let mut detector = StallDetector::default();
         loop {
+            self.fleet.ensure_flying()?;
             let view = self.fleet.view();
             let progress = observe(&self.fleet, &view);
-            let is_over = progress.is_done || !self.fleet.is_flying();
-            if is_over || self.printed.elapsed() >= LINE_INTERVAL {
+            if progress.is_done || self.printed.elapsed() >= LINE_INTERVAL {
                 self.printed = Instant::now();
                 let [api, processor] = SCALED.map(|(name, _)| "■".repeat(view.instances.get(name).map_or(0, |count| *count as usize)));
                 println!(
@@ -153,7 +153,7 @@ impl Stage {
                     view.lost
                 );
             }
-            if is_over {
+            if progress.is_done {
                 return Ok(());
             }
             ensure!(!detector.is_stalled(progress.steps, start.elapsed()), "no progress for {PROGRESS_TIMEOUT:?}: {title}");
@@ -164,7 +164,26 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
+    use std::{io::Write, net::TcpListener, path::Path};
+
     use super::*;
+
+    #[test]
+    fn a_scene_fails_with_the_cause_when_the_drones_cannot_start() {
+        let gateway = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", gateway.local_addr().unwrap());
+        std::thread::spawn(move || {
+            for mut stream in gateway.incoming().flatten() {
+                let _ = stream.write_all(b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 9\r\nconnection: close\r\n\r\nwrong key");
+                let _ = std::io::copy(&mut stream, &mut std::io::sink());
+            }
+        });
+        let options = Options::new(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), &[url]).unwrap();
+        let fleet = Fleet::launch(Options { drones: 1, rate: RUSH_RATE, ..options }).unwrap();
+        let mut stage = Stage { fleet, start: Instant::now(), printed: Instant::now() };
+        let error = stage.until("the first report", |fleet, _| Progress::toward(1, fleet.accepted())).unwrap_err();
+        assert_eq!(format!("{error:#}"), "the drones could not start: the API rejected a report with 401: wrong key");
+    }
 
     #[test]
     fn a_scene_times_out_only_without_progress() {

@@ -45,7 +45,7 @@ pub fn run(cluster: &mut Cluster, options: Options, size: FleetSize, broken_rele
         while signals.wait() != Wake::Stop {}
         interrupt.send(())
     });
-    let fleet = Fleet::launch(Options { drones: size.rush, rate: CALM_RATE, ..options })?;
+    let mut fleet = Fleet::launch(Options { drones: size.rush, rate: CALM_RATE, ..options })?;
     fleet.set_load(size.calm, CALM_RATE);
     println!("{help}");
     let start = Instant::now();
@@ -64,6 +64,7 @@ pub fn run(cluster: &mut Cluster, options: Options, size: FleetSize, broken_rele
         println!("\none of three servers is no quorum, so the ledger cannot be checked");
         return Ok(());
     }
+    fleet.ensure_flying()?;
     println!("\nthe drones land");
     fleet.land()
 }

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use harness::signals::{Waiter, Wake};
 
 use self::{drone::Drone, gateways::Target, sender::Control, viewer::Viewer};
@@ -103,6 +103,27 @@ impl Fleet {
         !self.senders.iter().all(JoinHandle::is_finished)
     }
 
+    /// Fails with the cause if the drones have stopped.
+    pub fn ensure_flying(&mut self) -> Result<()> {
+        if self.is_flying() {
+            return Ok(());
+        }
+        self.join_senders()?;
+        bail!("the drones have no more reports to send")
+    }
+
+    fn join_senders(&mut self) -> Result<Vec<Drone>> {
+        let mut drones = Vec::new();
+        for sender in std::mem::take(&mut self.senders) {
+            let result = sender.join().map_err(|_| anyhow!("a sender panicked"))?;
+            drones.extend(result.with_context(|| match self.accepted() {
+                0 => "the drones could not start".to_owned(),
+                accepted => format!("the drones failed after {accepted} accepted reports"),
+            })?);
+        }
+        Ok(drones)
+    }
+
     /// Stops the drones, waits until the store has every accepted report, and prints the ledger.
     ///
     /// # Errors
@@ -122,10 +143,7 @@ impl Fleet {
     /// Stops the drones and waits until the store has every accepted report.
     pub fn finish(mut self) -> Result<Summary> {
         self.control.is_stopping.store(true, Relaxed);
-        let mut drones = Vec::new();
-        for sender in std::mem::take(&mut self.senders) {
-            drones.extend(sender.join().map_err(|_| anyhow!("a sender panicked"))??);
-        }
+        let drones = self.join_senders()?;
         let sending = self.start.elapsed();
         let lost = ledger::settle(&mut self.target.gateways(0), &self.prefix, &drones)?;
         let (accepted, repeated) = (self.accepted(), self.control.repeated.load(Relaxed));
