@@ -1,7 +1,8 @@
-//! Clients that write and read Configs through all servers at once and record every response. Owns the workload; must never drop a response: retries
+//! Clients that write and read Configs or Store keys through all servers at once, and record every response. Retries
 //! use the same idempotency key and count as one operation.
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -9,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{
+    sync::{OwnedRwLockWriteGuard, RwLock, watch},
+    task::JoinSet,
+};
 
 use crate::{
     eventually,
@@ -47,8 +51,39 @@ pub struct Workload {
     pub keys: u32,
 }
 
+/// Pause of a pinned client between operations, which leaves CPU time for the servers.
+pub(crate) const PAUSE: Duration = Duration::from_millis(30);
+
+/// What the clients read and write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource {
+    /// Replicated by the control plane's Raft group.
+    Configs,
+    /// The keys of [`crate::store::STORE`], replicated by the storage group.
+    StoreKeys,
+}
+
+impl Resource {
+    pub async fn put(self, session: &mut Session, put: Put<'_>, timeout: Duration) -> WriteResult {
+        match self {
+            Self::Configs => session.put(put, timeout).await,
+            Self::StoreKeys => session.put_key(put, timeout).await,
+        }
+    }
+
+    pub async fn read(self, session: &mut Session, name: &str, timeout: Duration) -> ReadResult {
+        match self {
+            Self::Configs => session.read(name, timeout).await,
+            Self::StoreKeys => session.read_key(name, timeout).await,
+        }
+    }
+}
+
 /// Running clients.
 pub struct Clients {
+    resource: Resource,
+    /// Each operation holds a read lock.
+    activity: Arc<RwLock<()>>,
     history: Arc<History>,
     stop: Arc<AtomicBool>,
     running: JoinSet<()>,
@@ -68,8 +103,18 @@ pub struct Summary {
 }
 
 impl Clients {
-    /// Starts the clients.
+    /// Starts clients that use Configs through random servers, as fast as they can.
     pub fn start(workload: &Workload) -> Self {
+        Self::spawn(workload, Resource::Configs, false)
+    }
+
+    /// Starts paced clients that each try the same server first. A faulty server then keeps receiving requests, and delays no other client.
+    pub fn pinned(workload: &Workload, resource: Resource) -> Self {
+        Self::spawn(workload, resource, true)
+    }
+
+    fn spawn(workload: &Workload, resource: Resource, is_pinned: bool) -> Self {
+        let activity = Arc::new(RwLock::new(()));
         let history = Arc::new(History::default());
         let stop = Arc::new(AtomicBool::new(false));
         let values = Arc::new(AtomicU64::new(1));
@@ -79,6 +124,8 @@ impl Clients {
         for number in 0..workload.clients {
             let mut client = Client {
                 number,
+                resource,
+                is_pinned,
                 sessions: workload.servers.iter().map(|server| Session::new(server)).collect(),
                 servers: servers.subscribe(),
                 history: history.clone(),
@@ -89,14 +136,23 @@ impl Clients {
                 random_state: u64::from(number) * 2 + 0x9e37_79b9_7f4a_7c15,
                 last: vec![None; workload.keys as usize],
             };
-            let stop = stop.clone();
+            let (stop, activity) = (stop.clone(), activity.clone());
             running.spawn(async move {
                 while !stop.load(Relaxed) {
+                    if is_pinned {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    let _active = activity.read().await;
                     client.run_operation().await;
                 }
             });
         }
-        Self { history, stop, running, servers, values }
+        Self { resource, activity, history, stop, running, servers, values }
+    }
+
+    /// Waits for the operations in flight. No operation starts until the guard is dropped.
+    pub async fn suspend(&self) -> OwnedRwLockWriteGuard<()> {
+        self.activity.clone().write_owned().await
     }
 
     /// Sets new addresses of the servers, in the same order, `127.0.0.1:PORT` of each.
@@ -133,26 +189,29 @@ impl Clients {
         }
     }
 
-    /// Stops the clients, waits until all servers hold the same Configs, reads every key once more, and panics unless the history is linearizable.
+    /// Stops the clients, waits until all servers hold the same data, reads every key once more, and panics unless the history is linearizable.
     /// Then every acknowledged write is on every server.
     pub async fn finish(mut self) -> Summary {
         self.pause().await;
         let called = self.history.start_call();
         let servers = self.servers.borrow().clone();
-        let configs = converged_configs(&servers).await;
+        let stored = BTreeMap::from_iter(match self.resource {
+            Resource::Configs => converged_configs(&servers).await,
+            Resource::StoreKeys => converged_keys(&servers).await,
+        });
         let mut last: Vec<(u32, Option<VersionedValue>)> =
             self.history.operations().iter().map(|operation| (operation.key, None)).collect();
         last.sort_by_key(|(key, _)| *key);
         last.dedup_by_key(|(key, _)| *key);
         for (key, seen) in &mut last {
-            *seen = configs.iter().find(|(name, _)| *name == config_name(*key)).map(|(_, seen)| *seen);
+            *seen = stored.get(&config_name(*key)).copied();
             self.history.end_call(u32::MAX, *key, Action::Read, called, Outcome::Read(*seen));
         }
         assert_eq!(self.history.unexpected_responses(), Vec::<String>::new(), "unexpected responses");
         let operations = self.history.operations();
         let violation = tokio::task::spawn_blocking(move || (linearizable::check(&operations), operations)).await;
         let (checked, operations) = violation.expect("the checker does not panic");
-        checked.unwrap_or_else(|violation| panic!("the history is not linearizable: {violation:?}"));
+        checked.unwrap_or_else(|violation| panic!("the history of {:?} is not linearizable: {violation:?}", self.resource));
         let unknown = operations.iter().filter(|operation| operation.outcome == Outcome::Unknown).count() as u64;
         let summary = Summary { acknowledged: self.history.acknowledged(), unknown, operations };
         println!(
@@ -180,8 +239,22 @@ async fn converged_configs(servers: &[String]) -> Vec<(String, VersionedValue)> 
     .await
 }
 
+/// The keys of the Store, once every server lists the same keys.
+async fn converged_keys(servers: &[String]) -> Vec<(String, VersionedValue)> {
+    eventually("identical Store keys on every server", || async {
+        let mut lists = Vec::new();
+        for server in servers {
+            lists.push(Session::new(server).list_keys(ATTEMPT_TIMEOUT).await?);
+        }
+        lists.pop().filter(|last| lists.iter().all(|list| list == last))
+    })
+    .await
+}
+
 struct Client {
     number: u32,
+    resource: Resource,
+    is_pinned: bool,
     /// One per server.
     sessions: Vec<Session>,
     servers: watch::Receiver<Vec<String>>,
@@ -213,9 +286,9 @@ impl Client {
     }
 
     async fn read(&mut self, key: u32) {
-        let at = self.random_server();
+        let at = self.first_server();
         let called = self.history.start_call();
-        let outcome = match self.sessions[at].read(&config_name(key), ATTEMPT_TIMEOUT).await {
+        let outcome = match self.resource.read(&mut self.sessions[at], &config_name(key), ATTEMPT_TIMEOUT).await {
             ReadResult::Found(seen) => {
                 self.last[key as usize] = seen.map(|seen| seen.version);
                 Outcome::Read(seen)
@@ -238,11 +311,11 @@ impl Client {
         let idempotency_key = format!("write-{value}");
         let called = self.history.start_call();
         let mut outcome = Outcome::Failed;
-        let first = self.random_server();
+        let first = self.first_server();
         for attempt in 0..ATTEMPTS {
             let at = (first + attempt) % self.sessions.len();
             let put = Put { name: &name, value, bytes: VALUE_BYTES, expect, key: &idempotency_key };
-            match self.sessions[at].put(put, ATTEMPT_TIMEOUT).await {
+            match self.resource.put(&mut self.sessions[at], put, ATTEMPT_TIMEOUT).await {
                 WriteResult::Committed(version) => {
                     outcome = Outcome::Written { version };
                     if let Some(last) = self.last.get_mut(key as usize) {
@@ -268,8 +341,9 @@ impl Client {
         self.history.end_call(self.number, key, Action::Write { value, expect }, called, outcome);
     }
 
-    fn random_server(&mut self) -> usize {
-        usize::try_from(self.next_random() % self.sessions.len() as u64).expect("fewer than 2^32 servers")
+    fn first_server(&mut self) -> usize {
+        let choice = if self.is_pinned { self.number.into() } else { self.next_random() };
+        usize::try_from(choice % self.sessions.len() as u64).expect("fewer than 2^32 servers")
     }
 
     fn next_key(&mut self) -> u32 {

@@ -17,6 +17,7 @@ mod polling;
 pub mod postgres;
 mod programs;
 pub mod proxy;
+pub mod publishers;
 pub mod queue;
 pub mod queued_requests;
 pub mod raw;
@@ -25,6 +26,7 @@ pub mod s3;
 pub mod seeded;
 pub mod session;
 pub mod shared_code;
+pub mod stall;
 pub mod store;
 pub mod tls;
 

@@ -305,6 +305,7 @@ pub fn to_id(pid: Pid) -> u32 {
     pid.as_raw_nonzero().get().unsigned_abs()
 }
 
-fn to_pid(id: u32) -> Pid {
+/// The reverse of [`to_id`].
+pub fn to_pid(id: u32) -> Pid {
     Pid::from_raw(id.cast_signed()).expect("a process id is positive")
 }

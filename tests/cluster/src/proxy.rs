@@ -81,6 +81,11 @@ impl Network {
         address
     }
 
+    /// The number by which faults refer to the server that advertises `proxy`.
+    pub fn number_of(&self, proxy: &str) -> usize {
+        self.proxies().iter().position(|address| address == proxy).expect("the address is from `add_proxy`")
+    }
+
     fn proxies(&self) -> MutexGuard<'_, Vec<String>> {
         self.proxies.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -131,11 +136,12 @@ impl Network {
     }
 
     async fn forward(&self, dialed: TcpStream, port: u16, to: usize, target: &str) -> io::Result<()> {
+        // Connects first, because searching `/proc` for each attempt to reach a stopped server would occupy a core.
+        let target = TcpStream::connect(target).await?;
         let network = self.clone();
         let ports = (port, dialed.local_addr()?.port());
         // A connection of an unidentified server would pass through every partition. Its dialer tries again.
         let from = tokio::task::spawn_blocking(move || network.node_of_socket(ports)).await?.ok_or(io::ErrorKind::NotFound)?;
-        let target = TcpStream::connect(target).await?;
         dialed.set_nodelay(true)?;
         target.set_nodelay(true)?;
         let mut faults = self.faults.subscribe();

@@ -1,10 +1,10 @@
-//! One client's persistent connection to the API of one server, and the calls on a Config. Owns the interpretation of responses: committed, rejected
+//! One client's persistent connection to the API of one server, and the calls on a Config or a key. Owns the interpretation of responses: committed, rejected
 //! or unknown; must never retry.
 
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, StatusCode};
+use http::{Method, Response, StatusCode, request::Builder};
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, client::conn::http1::SendRequest};
 use hyper_util::rt::TokioIo;
@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use tokio::{net::TcpStream, task::JoinHandle};
 
 use crate::history::VersionedValue;
+
+mod store;
 
 /// Name of the value that tests write into a Config.
 const FIELD: &str = "value";
@@ -107,8 +109,19 @@ impl Session {
         key: &str,
         timeout: Duration,
     ) -> Result<(StatusCode, Bytes), CallError> {
+        let response = self.send(Request::builder().method(method).uri(path), body, key, timeout).await?;
+        Ok((response.status(), response.into_body()))
+    }
+
+    /// The JSON response to `GET path`; `None` unless its status is 200.
+    pub async fn get_json(&mut self, path: &str, timeout: Duration) -> Option<Value> {
+        let (status, body) = self.call(Method::GET, path, None, "", timeout).await.ok()?;
+        serde_json::from_slice(&body).ok().filter(|_| status == StatusCode::OK)
+    }
+
+    async fn send(&mut self, request: Builder, body: Option<Value>, key: &str, timeout: Duration) -> Result<Response<Bytes>, CallError> {
         let mut sent = false;
-        let answer = tokio::time::timeout(timeout, self.exchange(method, path, body, key, &mut sent)).await;
+        let answer = tokio::time::timeout(timeout, self.exchange(request, body, key, &mut sent)).await;
         let why = match answer {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) => format!("{error:#}"),
@@ -118,16 +131,9 @@ impl Session {
         Err(if sent { CallError::Sent(why) } else { CallError::NotSent(why) })
     }
 
-    async fn exchange(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Option<Value>,
-        key: &str,
-        sent: &mut bool,
-    ) -> anyhow::Result<(StatusCode, Bytes)> {
+    async fn exchange(&mut self, request: Builder, body: Option<Value>, key: &str, sent: &mut bool) -> anyhow::Result<Response<Bytes>> {
         let body = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        let mut request = Request::builder().method(method).uri(path).header("host", &self.address);
+        let mut request = request.header("host", &self.address);
         if !body.is_empty() {
             request = request.header("content-type", "application/json");
         }
@@ -138,7 +144,7 @@ impl Session {
         *sent = true;
         let answer = sender.send_request(request.body(Full::new(body))?).await?;
         let (head, body) = answer.into_parts();
-        Ok((head.status, body.collect().await?.to_bytes()))
+        Ok(Response::from_parts(head, body.collect().await?.to_bytes()))
     }
 
     async fn sender(&mut self) -> anyhow::Result<&mut SendRequest<Full<Bytes>>> {
@@ -188,8 +194,7 @@ impl Session {
     /// All Configs with the index of the read; with `stale`, the server's local copy.
     pub async fn list(&mut self, stale: bool, timeout: Duration) -> Option<(u64, Vec<(String, VersionedValue)>)> {
         let query = if stale { "?consistency=stale" } else { "" };
-        let (status, body) = self.call(Method::GET, &format!("/v1/configs{query}"), None, "", timeout).await.ok()?;
-        let list: Value = serde_json::from_slice(&body).ok().filter(|_| status == StatusCode::OK)?;
+        let list = self.get_json(&format!("/v1/configs{query}"), timeout).await?;
         let items = list["items"].as_array()?.iter().map(|item| Some((item["name"].as_str()?.to_owned(), parse_value(item)?)));
         Some((list["resourceVersion"].as_u64()?, items.collect::<Option<_>>()?))
     }
@@ -197,8 +202,7 @@ impl Session {
 
 /// The member list as the server at `address` has it: `/v1/cluster`.
 pub async fn members(address: &str, timeout: Duration) -> Option<Value> {
-    let answer = Session::new(address).call(Method::GET, "/v1/cluster?consistency=stale", None, "", timeout).await;
-    answer.ok().filter(|(status, _)| *status == StatusCode::OK).and_then(|(_, body)| serde_json::from_slice(&body).ok())
+    Session::new(address).get_json("/v1/cluster?consistency=stale", timeout).await
 }
 
 /// The API path of a Config.
@@ -235,6 +239,8 @@ pub fn interpret_write(status: StatusCode, body: &[u8]) -> WriteResult {
         (StatusCode::SERVICE_UNAVAILABLE, Some("E0422" | "E0407")) | (StatusCode::INSUFFICIENT_STORAGE, Some("E0406")) => {
             WriteResult::Refused(why())
         }
+        // The leader refuses the writes that a removed server forwards until it stops.
+        (StatusCode::FORBIDDEN, Some("E0421")) if why().contains("was removed from the cluster") => WriteResult::Refused(why()),
         (StatusCode::SERVICE_UNAVAILABLE, Some("E0431")) => WriteResult::Unknown(why()),
         _ => WriteResult::Unexpected(why()),
     }
@@ -258,6 +264,7 @@ mod tests {
         check(503, "E0407", "Refused");
         check(503, "E0431", "Unknown");
         check(507, "E0406", "Refused");
+        check(403, "E0421", "Unexpected");
         check(500, "", "Unexpected");
     }
 }

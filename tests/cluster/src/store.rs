@@ -62,6 +62,11 @@ async fn until_voters_of(cluster: &Cluster, store: &str, voters: usize) -> usize
     .await
 }
 
+/// Whether the server with the metrics address `metrics` considers itself the leader of the storage group.
+pub async fn leads(metrics: &str) -> bool {
+    raw::get(metrics, "localhost", "/metrics").await.is_ok_and(|page| page.body.contains("\nshoal_store_leads 1\n"))
+}
+
 /// Waits until the metrics of `node` have `line`.
 pub async fn until_metric(node: &Node, line: &str) {
     eventually(line, || async {

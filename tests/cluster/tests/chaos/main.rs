@@ -1,6 +1,7 @@
-//! Fault injection on three servers under concurrent writes: killed processes, partitions, slow and reset connections, full disks. Every acknowledged
-//! write survives, and the history stays linearizable. `SHOAL_TEST_KILLS` sets how often the leader is killed. A program of its own, because it uses
-//! the whole machine.
+//! Fault injection on three servers under concurrent writes. `robustness` checks the replicated data under every kind of fault. The tests
+//! in this file also check gateways, workers and queued requests; `SHOAL_TEST_KILLS` sets how often the leader is killed.
+
+mod robustness;
 
 use cluster_tests::{
     clients::{Clients, Workload},
@@ -138,38 +139,6 @@ async fn resumed_stale_leader_serves_no_stale_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loses_no_writes_during_network_partitions() {
-    if !Network::can_partition() {
-        return;
-    }
-    let (cluster, network) = Cluster::behind_proxies(3).await;
-    let clients = Clients::start(&workload(&cluster));
-    clients.acknowledged(20).await;
-    let follower = (cluster.leader().await + 1) % 3;
-    network.isolate(follower);
-    clients.acknowledged(30).await;
-    network.heal();
-    cluster.until_all_answer().await;
-    for outgoing_only in [None, Some(true), Some(false)] {
-        let (leader, _) = leader_process(&cluster).await;
-        match outgoing_only {
-            None => network.isolate(leader),
-            Some(true) => network.block_outgoing(leader),
-            Some(false) => network.block_incoming(leader),
-        }
-        println!("leader {leader} is partitioned, outgoing only: {outgoing_only:?}");
-        until_replaced(&cluster, leader).await;
-        println!("another server leads");
-        clients.acknowledged(20).await;
-        network.heal();
-        cluster.until_all_answer().await;
-        clients.acknowledged(20).await;
-    }
-    clients.finish().await;
-    cluster.until_members(3, 3).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn worker_switches_away_from_a_partitioned_server() {
     if !Network::can_partition() {
         return;
@@ -210,23 +179,6 @@ async fn worker_switches_away_from_a_partitioned_server() {
     );
     network.heal();
     cluster.until_all_answer().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn loses_no_writes_on_slow_and_reset_connections() {
-    let (cluster, network) = Cluster::behind_proxies(3).await;
-    let clients = Clients::start(&workload(&cluster));
-    clients.acknowledged(20).await;
-    network.delay(Duration::from_millis(5));
-    for _ in 0..3 {
-        let (leader, _) = leader_process(&cluster).await;
-        network.reset_connections(leader);
-        clients.acknowledged(15).await;
-    }
-    network.heal();
-    cluster.until_all_answer().await;
-    clients.finish().await;
-    cluster.until_members(3, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
