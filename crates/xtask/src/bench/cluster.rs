@@ -24,7 +24,8 @@ pub fn measure(bench: &Bench, rounds: usize) -> Result<Vec<Section>> {
     FIGURES.iter().map(|(name, per_round)| figure(bench, name, per_round * rounds)).collect()
 }
 
-fn figure(bench: &Bench, name: &str, count: usize) -> Result<Section> {
+/// Runs `cluster-figures NAME COUNT`.
+pub fn figure(bench: &Bench, name: &str, count: usize) -> Result<Section> {
     figure_with(bench, name, &[count.to_string()])
 }
 

@@ -75,6 +75,7 @@ Faults:
   nodes       --workers (40) and --apps (1000) under traffic, while machines are killed and return
   cluster     leadership transfers and killed leaders on three servers (200 kills with --rounds 5)
   store       writes, reads and killed leaders of a Store, compared with etcd (needs etcd)
+  stalls      writes and killed leaders of a Store while all servers stall, compared with etcd (needs etcd)
   logs        log lines lost in a collector outage of one minute, and the CPU time of exporting 1,000 lines per second (needs wrk)
   jobs        100,000 tasks while a worker and the leader are killed
 
@@ -137,6 +138,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds))),
     ("cluster", Several(|bench, options| cluster::measure(bench, options.rounds))),
     ("store", Several(|bench, options| cluster::measure_stores(bench, options.rounds))),
+    ("stalls", Single(|bench, options| cluster::figure(bench, "stalls", options.rounds * 2))),
     (
         "edge",
         Whole(|&Context { bench, old, options, .. }| {

@@ -69,8 +69,17 @@ impl Etcd {
     }
 
     pub fn kill_and_restart(&mut self, member: usize) {
-        let (command, child) = &mut self.members[member];
+        self.kill(member);
+        self.restart(member);
+    }
+
+    pub fn kill(&mut self, member: usize) {
+        let (_, child) = &mut self.members[member];
         child.kill().and_then(|()| child.wait()).expect("the member is killed");
+    }
+
+    pub fn restart(&mut self, member: usize) {
+        let (command, child) = &mut self.members[member];
         *child = command.spawn().expect("etcd starts again");
     }
 }

@@ -5,6 +5,7 @@ mod etcd;
 mod failover;
 mod hollow;
 mod lost;
+mod stalls;
 mod store;
 mod transfer;
 
@@ -21,6 +22,7 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   store SECONDS       64 clients that write and read keys of a Store, beside etcd
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
   store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
+  stalls KILLS        a minute of writes to a Store on stalling servers, then killed leaders, beside etcd
   hollow NODES APPS INSTANCES [SCENARIO]...
                       a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
                       commands, node, quarter and leader. SHOAL_SCENARIO_SECONDS (180) limits each";
@@ -49,6 +51,7 @@ async fn main() -> ExitCode {
         "store" => store::throughput(Duration::from_secs(count.into())).await,
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
+        "stalls" => stalls::measure(count).await,
         "hollow" if let Some(options) = hollow::Options::parse(&arguments[1..]) => hollow::measure(options).await,
         _ => {
             eprintln!("{USAGE}");

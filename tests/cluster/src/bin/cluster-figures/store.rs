@@ -23,20 +23,20 @@ use crate::{
 const CLIENTS: usize = 64;
 const KEY_COUNT: usize = 10_000;
 const VALUE_BYTES: usize = 256;
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client of etcd gives up after this: etcd holds a write that it sent to a dead leader for seven seconds.
 const ETCD_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 
 const PACED_WRITES_PER_SECOND: u32 = 5_000;
 
-enum Client {
+pub enum Client {
     Shoal(Session),
     Etcd(EtcdClient),
 }
 
 impl Client {
-    async fn call(&mut self, key: &str, writes: bool) -> bool {
+    pub async fn call(&mut self, key: &str, writes: bool) -> bool {
         match self {
             Self::Shoal(session) => {
                 // A JSON string with its quotes.
@@ -54,15 +54,15 @@ fn clients(addresses: &[String], client: fn(&str) -> Client) -> Vec<Client> {
     addresses.iter().cycle().take(CLIENTS).map(|address| client(address)).collect()
 }
 
-fn shoal_client(address: &str) -> Client {
+pub fn shoal_client(address: &str) -> Client {
     Client::Shoal(Session::new(address))
 }
 
-fn etcd_client(address: &str) -> Client {
+pub fn etcd_client(address: &str) -> Client {
     Client::Etcd(EtcdClient::new(address))
 }
 
-async fn cluster_with_store() -> Cluster {
+pub async fn cluster_with_store() -> Cluster {
     let cluster = Cluster::with_fast_elections(3).await;
     cluster.nodes[0].apply(STORE).expect(0);
     store::until_voters(&cluster, 3).await;
