@@ -30,6 +30,13 @@ const EXPLAINED_RULES_MAX: usize = 5;
 /// The claims for the repository and the run in GitHub Actions and GitLab, and the term for a run.
 const RUN_CLAIMS: [(&str, &str, &str); 2] = [("repository", "run_id", "run"), ("project_path", "job_id", "job")];
 
+/// The claims that name the client to which a token was issued: in OpenID Connect, RFC 9068, Okta and Entra ID.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
+
+/// The values of the claims `typ` (Keycloak), `token_use` (Amazon Cognito), `token_type` and `tokenName` (ForgeRock)
+/// in tokens that are not ID tokens.
+const OTHER_TOKEN_TYPES: [&str; 8] = ["access", "access_token", "bearer", "dpop", "logout", "offline", "refresh", "refresh_token"];
+
 /// Why an ID token gives no access. Never contains the values that a rule requires.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginRefusal {
@@ -41,6 +48,8 @@ pub enum LoginRefusal {
     Issuer(String),
     #[error("no login rule accepts its audience `{0}`")]
     Audience(String),
+    #[error("it is another type of token: {0}")]
+    TokenType(String),
     #[error("it has no claim `sub`")]
     Subject,
     #[error("it has expired")]
@@ -63,6 +72,7 @@ impl From<LoginRefusal> for ErrorDetail {
     fn from(refusal: LoginRefusal) -> Self {
         let help = match refusal {
             LoginRefusal::Unreadable(_) | LoginRefusal::Signature | LoginRefusal::Subject => "send an unmodified OpenID Connect ID token",
+            LoginRefusal::TokenType(_) => "send the provider's `id_token`; access tokens and logout tokens cannot log in",
             LoginRefusal::Expired => "get a new ID token; a CI job can log in early with `shoal whoami`",
             LoginRefusal::Early => "check the clocks of the server and the issuer",
             LoginRefusal::LongLived => "request an ID token with a shorter lifetime",
@@ -124,6 +134,36 @@ pub fn check_recovery(claims: &Claims, recovered_at: Option<Timestamp>, now: Tim
     if recovered_at.is_some_and(|at| issued_at(claims).max(accepted_from) < at) { Err(LoginRefusal::BeforeRecovery) } else { Ok(()) }
 }
 
+/// Refuses the other tokens that an issuer signs with the same key. `media_type` is the header `typ`.
+///
+/// ID tokens have no standard marker, so this recognizes the markers of the other types. The claims `scope` and `scp` are not such
+/// markers, because some issuers add them to ID tokens.
+///
+/// # Errors
+/// The token is not an ID token.
+pub fn check_token_type(media_type: Option<&str>, claims: &Value) -> Result<(), LoginRefusal> {
+    let refuse = |reason: String| Err(LoginRefusal::TokenType(reason));
+    // Explicit types (RFC 8725, section 3.11), such as `at+jwt` and `logout+jwt`.
+    let media_type = media_type.unwrap_or_default().to_ascii_lowercase();
+    if media_type.trim_start_matches("application/").strip_suffix("+jwt").is_some_and(|name| !matches!(name, "id" | "id_token")) {
+        return refuse(format!("its header `typ` is `{}`", printable(&media_type)));
+    }
+    for name in ["typ", "token_use", "token_type", "tokenName"] {
+        if let Some(value) = claims[name].as_str().filter(|value| OTHER_TOKEN_TYPES.iter().any(|other| value.eq_ignore_ascii_case(other))) {
+            return refuse(format!("its claim `{name}` is `{value}`"));
+        }
+    }
+    // Logout tokens and other security events (RFC 8417).
+    if claims["events"].is_object() {
+        return refuse("it has the claim `events`".to_owned());
+    }
+    // `Claims::audiences` falls back to the `client_id` of an access token.
+    if claims["aud"].is_null() {
+        return refuse("it has no claim `aud`".to_owned());
+    }
+    Ok(())
+}
+
 /// The first rule whose required claims are all present.
 ///
 /// # Errors
@@ -131,12 +171,8 @@ pub fn check_recovery(claims: &Claims, recovered_at: Option<Timestamp>, now: Tim
 pub fn matching_rule<'a>(rules: &[&'a LoginRule], claims: &Value) -> Result<&'a LoginRule, LoginRefusal> {
     let mut reasons = Vec::new();
     for &rule in rules {
-        // A job can choose any audience, and may carry the claims of the person who triggered it.
-        if rule.device_flow.is_some() && job_name(claims).is_some() {
-            reasons.push(format!("`{}` is for people, not for CI jobs", rule.name));
-            continue;
-        }
-        match rule.claims.iter().find_map(|(name, pattern)| mismatch(claims, name, pattern)) {
+        let of_person = rule.device_flow.as_ref().and_then(|_| person_mismatch(claims, &rule.audience));
+        match of_person.or_else(|| rule.claims.iter().find_map(|(name, pattern)| mismatch(claims, name, pattern))) {
             Some(reason) => reasons.push(format!("`{}` {reason}", rule.name)),
             None => return Ok(rule),
         }
@@ -174,6 +210,20 @@ pub fn grant(rule: &LoginRule, cluster_version: Index, id_token: &Unverified<'_>
 
 fn issued_at(claims: &Claims) -> u64 {
     claims.to_json()["iat"].as_f64().unwrap_or_default() as u64
+}
+
+/// Why a token is not the result of a person's login at `client`. In the tokens of machines, `azp` may name the caller instead.
+fn person_mismatch(claims: &Value, client: &str) -> Option<String> {
+    // A job can choose any audience, and may carry the claims of the person who triggered it.
+    if job_name(claims).is_some() {
+        return Some("is for people, not for CI jobs".to_owned());
+    }
+    let Some(issued_to) = CLIENT_CLAIMS.iter().map(|name| &claims[name]).find(|value| !value.is_null() && *value != "") else {
+        let has_other_audience = claims["aud"].as_array().is_some_and(|audiences| audiences.iter().any(|audience| audience != client));
+        return has_other_audience.then(|| "requires the claim `azp` in a token with several audiences".to_owned());
+    };
+    (scalar(issued_to).as_deref() != Some(client))
+        .then(|| format!("does not accept a token that was issued to the client {}", printable(&issued_to.to_string())))
 }
 
 fn mismatch(claims: &Value, name: &str, pattern: &str) -> Option<String> {
@@ -257,6 +307,46 @@ mod tests {
             let reason = mismatch(&claims, name, pattern);
             assert_eq!(reason.is_some(), expected.is_some(), "{claims}: {reason:?}");
             assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{claims}");
+        }
+    }
+
+    #[test]
+    fn only_id_tokens_pass() {
+        for (media_type, claims, is_accepted) in [
+            (Some("JWT"), json!({"aud": "shoal", "repository": "acme/shop", "event_name": "push"}), true),
+            (None, json!({"aud": ["shoal", "api"], "kubernetes.io": {"namespace": "ci"}}), true),
+            (Some("JWT"), json!({"aud": "shoal", "azp": "1122"}), true),
+            (Some("JOSE"), json!({"aud": "shoal", "scope": "write"}), true),
+            (Some("JWT"), json!({"aud": "shoal", "typ": "ID"}), true),
+            (Some("id_token+jwt"), json!({"aud": "shoal", "token_use": "id"}), true),
+            (Some("at+jwt"), json!({"aud": "shoal"}), false),
+            (Some("application/AT+JWT"), json!({"aud": "shoal"}), false),
+            (Some("logout+jwt"), json!({"aud": "shoal"}), false),
+            (Some("JWT"), json!({"aud": "shoal", "typ": "Bearer"}), false),
+            (None, json!({"aud": "shoal", "token_use": "access"}), false),
+            (None, json!({"aud": "shoal", "events": {"http://schemas.openid.net/event/backchannel-logout": {}}}), false),
+            (None, json!({"aud": "shoal", "tokenName": "refresh_token"}), false),
+            (None, json!({"client_id": "shoal"}), false),
+        ] {
+            assert_eq!(check_token_type(media_type, &claims).is_ok(), is_accepted, "{media_type:?} {claims}");
+        }
+    }
+
+    #[test]
+    fn a_person_needs_a_token_that_was_issued_to_the_client_of_the_rule() {
+        for (claims, is_accepted) in [
+            (json!({"aud": "shoal"}), true),
+            (json!({"aud": ["shoal"]}), true),
+            (json!({"aud": "shoal", "azp": ""}), true),
+            (json!({"aud": ["shoal", "project"], "azp": "shoal"}), true),
+            (json!({"aud": ["shoal", "wiki"]}), false),
+            (json!({"aud": "shoal", "azp": "wiki", "client_id": "shoal"}), false),
+            (json!({"aud": "shoal", "azp": ["wiki"]}), false),
+            (json!({"aud": "shoal", "client_id": "wiki"}), false),
+            (json!({"aud": "shoal", "cid": "wiki"}), false),
+            (json!({"aud": "shoal", "appid": "wiki"}), false),
+        ] {
+            assert_eq!(person_mismatch(&claims, "shoal").is_none(), is_accepted, "{claims}");
         }
     }
 

@@ -115,6 +115,11 @@ impl<'a> Unverified<'a> {
         model::id::Digest::of(self.signed).0
     }
 
+    /// The header `typ`.
+    pub fn media_type(&self) -> Option<&str> {
+        self.header.typ.as_deref()
+    }
+
     pub fn names(&self, key: &Key) -> bool {
         let Header { alg, kid, .. } = &self.header;
         key.algorithm.map_or(is_rsa(*alg), |own| own == *alg) && (kid.is_none() || key.id.is_none() || key.id == *kid)

@@ -140,7 +140,9 @@ async fn verified_rule<'a>(
     if candidates.is_empty() {
         return Err(refused(LoginRefusal::Signature));
     }
-    login::matching_rule(&candidates, &id_token.claims.to_json()).map_err(refused)
+    let claims = id_token.claims.to_json();
+    login::check_token_type(id_token.media_type(), &claims).map_err(refused)?;
+    login::matching_rule(&candidates, &claims).map_err(refused)
 }
 
 /// If `id_token` was exchanged: the answer if it was exchanged for `token`, and otherwise a refusal.

@@ -66,6 +66,34 @@ async fn check_bad_tokens(node: &Node, issuer: &Issuer) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tokens_of_other_applications_do_not_log_in() {
+    let (issuer, node) = (Issuer::start().await, Node::start().await);
+    let rules = [rule("ops", &issuer.url, "claims: {groups: ops}, deviceFlow: {}"), rule("ci", &issuer.url, "claims: {sub: robot}")];
+    node.apply(&cluster_manifest(&rules.join(", "))).expect(0);
+    let token = |mut claims: Value| {
+        claims["repository"] = Value::Null;
+        claims["groups"] = json!(["ops"]);
+        issuer.token(&claims)
+    };
+    for (claims, reason) in [
+        (json!({"aud": ["shoal", "account"], "azp": "wiki", "typ": "Bearer"}), "`typ` is `Bearer`"),
+        (json!({"aud": ["shoal", "wiki"], "azp": "wiki", "typ": "ID"}), "issued to the client"),
+        (json!({"aud": null, "client_id": "shoal"}), "no claim `aud`"),
+        (json!({"sub": "robot", "events": {}}), "the claim `events`"),
+    ] {
+        check_refused(&node, &token(claims), reason).await;
+    }
+    let person = token(json!({"azp": "shoal", "typ": "ID"}));
+    let access_token = format!("{}.{}", encode(&json!({"alg": "ES256", "typ": "at+jwt"})), person.split('.').nth(1).unwrap());
+    check_refused(&node, &issuer.sign(&access_token), "`at+jwt`").await;
+    accepted(&node, &json!({"idToken": person, "rule": "ops"})).await;
+    // Service accounts of Google and of Kubernetes.
+    for claims in [json!({"sub": "robot", "azp": "robot"}), json!({"sub": "robot", "aud": ["shoal", "api"]})] {
+        accepted(&node, &json!({"idToken": token(claims)})).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_id_token_is_exchanged_once_in_the_whole_cluster() {
     let issuer = Issuer::start().await;
     let mut cluster = Cluster::start(3, 0).await;
