@@ -14,6 +14,7 @@ pub mod body;
 mod clock;
 mod config;
 mod connection;
+mod connection_auth;
 mod error;
 mod error_response;
 mod exchange;
@@ -67,6 +68,7 @@ pub use connection::{
     server::{Drained, Gateway},
     tls::{self, TlsConfig},
 };
+pub use connection_auth::{CLIENT_CONNECTION_HEADER, authenticates_connection};
 pub use error::{BoxError, CallError, CallErrorKind, Retry};
 pub use error_response::ErrorCode;
 pub use forward::DIRECTORY_HEADER;

@@ -9,6 +9,7 @@ use tower::{Service, ServiceBuilder};
 use crate::{
     backend::BackendService,
     balance::Balance,
+    connection_auth,
     forward::Forward,
     normalize::Normalize,
     policy::enforce::Enforce,
@@ -37,6 +38,8 @@ pub(crate) fn stack<S: BackendService>(
         .layer_fn(|inner| Enforce { inner })
         // Below the policies, which hold for a WebSocket and each of its messages.
         .layer_fn(|inner| Handshake { inner })
+        // Above the tunnel, whose handshake may use NTLM or Negotiate too.
+        .map_request(connection_auth::identify_client)
         // Above the deadline, the release and the queue, which hold only for the handshake of a tunnel.
         .layer_fn(|inner| OpenTunnel { inner })
         // Above the queue, so that a request with a body that is too large is refused before it waits.

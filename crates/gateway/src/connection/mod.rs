@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     pub(crate) tls: Option<&'static str>,
     /// Set when the protocol is known.
     pub(crate) is_h1: OnceLock<bool>,
+    /// Set when the client first sends NTLM or Negotiate credentials to an upstream.
+    pub(crate) id: OnceLock<HeaderValue>,
     next_head: Mutex<PendingHead>,
     /// HTTP/1 has given way to a WebSocket.
     upgraded: AtomicBool,
@@ -80,6 +82,7 @@ impl Connection {
             is_from_component: false,
             tls: None,
             is_h1: OnceLock::new(),
+            id: OnceLock::new(),
             next_head: Mutex::default(),
             upgraded: false.into(),
             is_tunnel: false.into(),

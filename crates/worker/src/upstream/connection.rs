@@ -18,6 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{
     budget::ConnectionPermit,
     limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, IDLE_TIMEOUT, SERVER_CLOSE_TIMEOUT, WINDOW_BYTES},
+    reuse::Reuse,
     socket::Socket,
     upload::Upload,
 };
@@ -26,6 +27,7 @@ use super::{
 pub struct Connection {
     sender: Sender,
     pub socket: Socket,
+    pub reuse: Reuse,
     tasks: DropGuard,
     /// A check needs none.
     _permit: Option<ConnectionPermit>,
@@ -86,7 +88,7 @@ impl Connection {
                 Sender::Http2(sender)
             }
         };
-        Ok(Self { sender, socket, tasks: guard, _permit: None })
+        Ok(Self { sender, socket, reuse: Reuse::Shared, tasks: guard, _permit: None })
     }
 
     pub fn with_permit(self, permit: ConnectionPermit) -> Self {
@@ -111,6 +113,10 @@ impl Connection {
     pub async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, SendError> {
         let (sent, received_bytes) = match &mut self.sender {
             Sender::Http1(sender) => {
+                // A reserved connection may still be finishing its previous request. If it has closed, sending reports that.
+                if self.reuse != Reuse::Shared {
+                    let _ = sender.ready().await;
+                }
                 self.socket.start_counting();
                 (sender.try_send_request(request).await, self.socket.stop_counting())
             }

@@ -11,6 +11,7 @@ mod monitor;
 pub(crate) mod proxy;
 pub(crate) mod registry;
 pub(crate) mod response;
+mod reuse;
 mod servers;
 mod socket;
 mod upload;

@@ -30,6 +30,7 @@ use super::{
     limits::{FIRST_FRAME_WAIT, PASSES_MAX, SENDS_MAX, TIMEOUT_LEAD},
     monitor::Monitor,
     response::{UpstreamBody, broken_upload, call_error},
+    reuse::{Reuse, ReusePolicy},
     servers::{Lease, Server, ServerSet, Target, UpstreamContext},
     upload::{Progress, Upload, UploadState},
 };
@@ -51,6 +52,7 @@ struct Call {
     host: Option<HeaderValue>,
     protocol: Protocol,
     is_tunnel: bool,
+    reuse: ReusePolicy,
     started_at: Instant,
     timeout: Duration,
     upload: Option<Progress>,
@@ -92,11 +94,17 @@ impl Proxy {
         let left = deadline.saturating_duration_since(started_at);
         let of_route = request.headers_mut().remove(TIMEOUT_HEADER).and_then(|millis| millis.to_str().ok()?.parse().ok());
         let is_tunnel = request.extensions().get::<TunnelRequest>().is_some();
+        let mut reuse = ReusePolicy::take_from(request.headers_mut());
+        // The HTTP/1.1 connection of a WebSocket handshake does not fit into a pool of HTTP/2 connections.
+        if is_tunnel && self.context.protocol != Protocol::Http1 {
+            reuse = ReusePolicy { claim: None, unreserved: Reuse::Never };
+        }
         let call = Call {
             id: request_id.text().clone(),
             host: request.headers().get(HOST).filter(|_| self.host_header == HostHeader::Client).cloned(),
             protocol: if is_tunnel { Protocol::Http1 } else { self.context.protocol },
             is_tunnel,
+            reuse,
             started_at,
             timeout: of_route.map_or(left - TIMEOUT_LEAD.min(left / 10), Duration::from_millis).min(self.timeout),
             upload: request.body().progress(),
@@ -123,8 +131,10 @@ impl Proxy {
 
     async fn send_with_retries(&self, mut request: Request<Upload>, call: &Call) -> Result<Response<UpstreamBody>, CallError> {
         let is_repeatable = is_read(request.method()) && request.body().is_end_stream();
+        let (mut reserved_lease, mut reserved) = call.reuse.claim.as_ref().and_then(|claim| self.servers.take_reserved(claim)).unzip();
         // An HTTP/1.1 server may close a kept connection at any time, and the client cannot tell whether it has read the request.
-        let is_single_use = !is_repeatable && call.protocol == Protocol::Http1 && !call.is_tunnel;
+        let may_share = !call.is_tunnel && (is_repeatable || call.protocol == Protocol::Http2);
+        let is_single_use = call.is_single_use(is_repeatable, reserved.is_some());
         if is_single_use {
             headers::ask_to_close(&mut request);
         }
@@ -132,11 +142,10 @@ impl Proxy {
         let mut sends = 0;
         let mut was_sent = false;
         let mut last_error = None;
-        while let Some(lease) = self.pick(&tried).await {
+        while let Some(lease) = if reserved_lease.is_some() { reserved_lease.take() } else { self.pick(&tried).await } {
             let server = &lease.0;
             // A server that has closed one idle connection is probably closing all of them.
-            let may_reuse = last_error.is_none() && !call.is_tunnel && !is_single_use;
-            let idle = if may_reuse { server.take_idle(is_repeatable) } else { None };
+            let idle = reserved.take().or_else(|| if may_share && last_error.is_none() { server.take_idle(is_repeatable) } else { None });
             let is_reused = idle.is_some();
             let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.connection_permit().map(ConnectionSlot::New));
             let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(was_sent))) };
@@ -187,7 +196,7 @@ impl Proxy {
             if let Some(permit) = self.context.budget.try_acquire() {
                 return Some(permit);
             }
-            drop(self.servers.take_any_idle()?);
+            self.servers.close_any_idle()?;
         }
     }
 
@@ -224,6 +233,16 @@ impl Drop for Proxy {
 }
 
 impl Call {
+    /// Whether the server should close the connection after its response.
+    fn is_single_use(&self, is_repeatable: bool, has_reserved: bool) -> bool {
+        let is_last = match self.reuse.unreserved {
+            Reuse::Shared => !is_repeatable && !has_reserved,
+            Reuse::Client(_) | Reuse::Handshake(_) => false,
+            Reuse::Never => true,
+        };
+        is_last && self.protocol == Protocol::Http1 && !self.is_tunnel
+    }
+
     async fn attempt(
         &self,
         server: &Server,
@@ -250,6 +269,7 @@ impl Call {
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request).await?;
         headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Received })?;
+        connection.reuse = self.reuse.after(&connection.reuse, &response);
         Ok((response, connection))
     }
 

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use model::{Code, problem::chain};
 use runtime::TargetError;
 
-use super::{connection::Connection, servers::Lease, upload::Progress};
+use super::{connection::Connection, reuse::Reuse, servers::Lease, upload::Progress};
 
 pub struct UpstreamBody {
     inner: Incoming,
@@ -52,7 +52,9 @@ impl UpstreamBody {
 
     fn finish(&mut self) {
         match self.connection.take() {
-            Some(connection) if connection.socket.is_single_use() => drop(tokio::spawn(connection.close_after_server())),
+            Some(connection) if connection.socket.is_single_use() || connection.reuse == Reuse::Never => {
+                drop(tokio::spawn(connection.close_after_server()))
+            }
             // hyper would send the next request as HTTP/1.0 too, and drop a body of unknown length.
             Some(connection) if self.version != Version::HTTP_10 => self.lease.0.keep_idle(connection),
             _ => {}

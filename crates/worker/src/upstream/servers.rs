@@ -34,6 +34,7 @@ use super::{
     connection::{Connection, closed_early},
     health::{Availability, ServerHealth},
     limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY},
+    reuse::Reuse,
 };
 use crate::clock;
 
@@ -130,12 +131,22 @@ impl ServerSet {
         let ranked = untried.map(|server| (server.health().availability, server));
         let usable = ranked.filter(|(availability, _)| *availability != Availability::Down);
         let (_, server) = usable.min_by_key(|(availability, server)| (*availability, server.in_flight.load(Relaxed)))?;
-        server.in_flight.fetch_add(1, Relaxed);
-        Some(Lease(server.clone()))
+        Some(Lease::new(server))
     }
 
-    pub fn take_any_idle(&self) -> Option<Connection> {
-        self.servers.load().iter().find_map(|server| server.take_idle(true))
+    /// The newest connection that is reserved for `claim`, and its server. Older connections belong to abandoned handshakes.
+    pub fn take_reserved(&self, claim: &Reuse) -> Option<(Lease, Connection)> {
+        let is_reserved = |connection: &Connection| connection.reuse == *claim && !connection.is_closed();
+        let servers = self.servers.load();
+        let server =
+            servers.iter().max_by_key(|server| server.idle().iter().rfind(|(idle, _)| is_reserved(idle)).map(|(_, since)| *since))?;
+        let (connection, _) = server.take_newest(is_reserved)?;
+        connection.socket.is_quiet().then(|| (Lease::new(server), connection))
+    }
+
+    /// Closes an idle connection, even if it is reserved. Returns `None` if there is none.
+    pub fn close_any_idle(&self) -> Option<()> {
+        self.servers.load().iter().find_map(|server| server.take_newest(Connection::is_ready)).map(drop)
     }
 
     pub fn of_target(&self, target: &Arc<Target>) -> Vec<Arc<Server>> {
@@ -176,12 +187,9 @@ impl Server {
         connected.inspect_err(|error| self.update_health(|health| health.connect_failed(error.clone())))
     }
 
-    /// The newest idle connection. A request that cannot be repeated gets no connection that the server may be closing.
+    /// The newest shared connection. A request that cannot be repeated gets no connection that the server may be closing.
     pub fn take_idle(&self, is_repeatable: bool) -> Option<Connection> {
-        let mut idle = self.idle();
-        let newest = idle.iter().rposition(|(connection, _)| connection.is_ready())?;
-        let (connection, since) = idle.remove(newest)?;
-        drop(idle);
+        let (connection, since) = self.take_newest(|connection| connection.reuse == Reuse::Shared && connection.is_ready())?;
         (is_repeatable || (since.elapsed() < IDLE_TIMEOUT_WITHOUT_RETRY && connection.socket.is_quiet())).then_some(connection)
     }
 
@@ -225,6 +233,12 @@ impl Server {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn take_newest(&self, is_usable: impl Fn(&Connection) -> bool) -> Option<(Connection, Instant)> {
+        let mut idle = self.idle();
+        let newest = idle.iter().rposition(|(connection, _)| is_usable(connection))?;
+        idle.remove(newest)
+    }
+
     fn name(&self) -> String {
         let url = &self.target.url;
         if url.host() == self.address.to_string() { url.to_string() } else { format!("{url} at {}", self.address) }
@@ -232,6 +246,13 @@ impl Server {
 
     fn idle(&self) -> MutexGuard<'_, VecDeque<(Connection, Instant)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Lease {
+    fn new(server: &Arc<Server>) -> Self {
+        server.in_flight.fetch_add(1, Relaxed);
+        Self(server.clone())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The proxy of an upstream: what passes it, what it repeats, and how it treats failing targets.
 
+mod connection_auth;
 mod manifest;
 mod nginx;
 mod targets;

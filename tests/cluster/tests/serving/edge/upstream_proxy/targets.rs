@@ -27,6 +27,8 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
+use super::connection_auth::Login;
+
 #[derive(Clone)]
 pub enum Kind {
     Http1,
@@ -108,7 +110,8 @@ async fn accept(stream: TcpStream, kind: Kind, state: Arc<State>) -> io::Result<
 }
 
 async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S, is_http2: bool, state: Arc<State>) {
-    let service = service_fn(move |request| respond(request, state.clone()));
+    let login = Arc::<Mutex<Login>>::default();
+    let service = service_fn(move |request| respond(request, state.clone(), login.clone()));
     let _ = if is_http2 {
         http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await
     } else {
@@ -116,7 +119,11 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(stream: S, is
     };
 }
 
-async fn respond(request: Request<Incoming>, state: Arc<State>) -> Result<Response<BoxBody<Bytes, hyper::Error>>, Infallible> {
+async fn respond(
+    request: Request<Incoming>,
+    state: Arc<State>,
+    login: Arc<Mutex<Login>>,
+) -> Result<Response<BoxBody<Bytes, hyper::Error>>, Infallible> {
     let (head, body) = request.into_parts();
     let line = format!("{} {}", head.method, head.uri.path_and_query().unwrap());
     state.request_lines.lock().unwrap().push(line.clone());
@@ -127,6 +134,10 @@ async fn respond(request: Request<Incoming>, state: Arc<State>) -> Result<Respon
         "/connection" => (response, head.headers.get("connection").map_or("none", |value| value.to_str().unwrap()).to_owned()),
         "/health" if state.is_sick.load(SeqCst) => (response.status(503), String::new()),
         "/health" => (response.status(if head.headers["host"] == "web.localhost" { 301 } else { 400 }), String::new()),
+        "/whoami" => {
+            body.collect().await.unwrap();
+            login.lock().unwrap().respond(&head.headers)
+        }
         "/forged" => (response.header("x-shoal-refused", "E0503").header("x-large", "x".repeat(50_000)), "ok".to_owned()),
         "/login" => (response.status(302).header("location", "/").header("set-cookie", "a=1").header("set-cookie", "b=2"), String::new()),
         "/file" if head.headers.contains_key("if-none-match") => (response.status(304).header("etag", "\"1\""), String::new()),
