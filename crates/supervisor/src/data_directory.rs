@@ -19,19 +19,22 @@ use super::{
     openat,
     sandbox_process::UserId,
     start_error::StartError,
+    unfinished::{self, Marker, Operation},
 };
 
 /// The format version that this program reads and writes.
 const FORMAT: &str = "3";
 
 /// Files that an interrupted first start leaves.
-const INTERRUPTED_START_FILES: [&str; 3] = ["lock", "format.new", "children.lock"];
+const INTERRUPTED_START_FILES: [&str; 5] = ["lock", "format.new", "children.lock", Marker::Restore.file(), Marker::Join.file()];
 
 /// A locked data directory.
 #[derive(Debug)]
 pub struct DataDirectory {
     /// Its absolute path.
     pub path: PathBuf,
+    /// An earlier process has begun to join a cluster, which may have admitted the node.
+    pub resumes_join: bool,
     /// Held shared by every child, so that the next supervisor can wait for them.
     children: File,
     /// Held exclusively by the supervisor.
@@ -42,6 +45,14 @@ pub struct DataDirectory {
 #[derive(Debug)]
 struct ExclusiveLock(File);
 
+impl ExclusiveLock {
+    /// Only for the error message of a second server; on a full disk the process id is missing there.
+    fn record_holder(&mut self) {
+        let file = &mut self.0;
+        let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| file.write_all(format!("{}\n", std::process::id()).as_bytes()));
+    }
+}
+
 impl Drop for ExclusiveLock {
     fn drop(&mut self) {
         let _ = rustix::fs::flock(&self.0, FlockOperation::Unlock);
@@ -50,15 +61,18 @@ impl Drop for ExclusiveLock {
 
 impl DataDirectory {
     /// Creates the directory when it is missing, locks it, checks its format and waits for children of an earlier
-    /// supervisor.
-    pub fn open(path: &Path) -> Result<Self, StartError> {
+    /// supervisor. Refuses a directory with an unfinished operation other than `intent`.
+    pub fn open(path: &Path, intent: Option<Operation>) -> Result<Self, StartError> {
         let make = |source| StartError::File { attempt: "make", path: path.to_owned(), source };
         fs::create_dir_all(path).map_err(make)?;
         let path = fs::canonicalize(path).map_err(make)?;
-        let lock = lock(&path)?;
+        let mut lock = lock(&path)?;
+        let resumes_join = Marker::Join.is_set(&path)?;
+        unfinished::admit(&path, intent)?;
+        lock.record_holder();
         check_format(&path)?;
         let children = wait_for_orphans(&path)?;
-        Ok(Self { path, children, _lock: lock })
+        Ok(Self { path, resumes_join, children, _lock: lock })
     }
 
     /// Creates the subdirectories with minimal permissions. `worker` is the user id of the worker, if it has its own.
@@ -168,8 +182,6 @@ fn lock(path: &Path) -> Result<ExclusiveLock, StartError> {
         }
         Err(error) => return Err(attempt(error.into())),
     }
-    // Only for the error message of a second server; on a full disk the process id is missing there.
-    let _ = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
     Ok(ExclusiveLock(file))
 }
 
@@ -233,24 +245,28 @@ mod tests {
     fn rejects_locked_directory_and_names_the_holder() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("data");
-        let first = DataDirectory::open(&path).unwrap();
-        let error = DataDirectory::open(&path).unwrap_err();
+        let first = DataDirectory::open(&path, None).unwrap();
+        let error = DataDirectory::open(&path, None).unwrap_err();
         assert_eq!(error.code(), Some(model::Code::E0602));
         assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
         drop(first);
-        DataDirectory::open(&path).unwrap();
+        DataDirectory::open(&path, None).unwrap();
     }
 
     #[test]
     fn rejects_other_format_without_changes() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(directory.path().join("format"), "1\n").unwrap();
-        let error = DataDirectory::open(directory.path()).unwrap_err();
+        let error = DataDirectory::open(directory.path(), None).unwrap_err();
         assert_eq!(error.code(), Some(model::Code::E0603));
         assert_eq!(fs::read_to_string(directory.path().join("format")).unwrap(), "1\n");
         fs::remove_file(directory.path().join("format")).unwrap();
         fs::create_dir(directory.path().join("control")).unwrap();
-        assert_eq!(DataDirectory::open(directory.path()).unwrap_err().code(), Some(model::Code::E0603), "data without a format version");
+        assert_eq!(
+            DataDirectory::open(directory.path(), None).unwrap_err().code(),
+            Some(model::Code::E0603),
+            "data without a format version"
+        );
     }
 
     #[test]
@@ -284,7 +300,7 @@ mod tests {
             fs::write(victim.join("file"), "theirs").unwrap();
             fs::set_permissions(&victim, Permissions::from_mode(0o755)).unwrap();
             let before = fs::metadata(&victim).unwrap();
-            let data = DataDirectory::open(&directory.path().join("data")).unwrap();
+            let data = DataDirectory::open(&directory.path().join("data"), None).unwrap();
             let path = data.path.join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             symlink(&victim, &path).unwrap();
@@ -306,7 +322,7 @@ mod tests {
     fn directories_are_private() {
         use std::os::unix::fs::MetadataExt;
         let directory = tempfile::tempdir().unwrap();
-        let data = DataDirectory::open(&directory.path().join("data")).unwrap();
+        let data = DataDirectory::open(&directory.path().join("data"), None).unwrap();
         data.create_layout(None).unwrap();
         for name in [".", "control", "code", "worker", "worker/logs"] {
             let mode = fs::metadata(data.path.join(name)).unwrap().mode() & 0o777;

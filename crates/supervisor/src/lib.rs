@@ -37,6 +37,7 @@ mod supervisor;
 mod system_limits;
 mod systemd;
 mod telemetry;
+mod unfinished;
 mod watchdog;
 mod worker_process;
 
@@ -68,7 +69,7 @@ pub use bootstrap::founding::{
 pub use landlock_support::LandlockSupport;
 pub use limits::FREE_BYTES_MIN;
 pub use membership::enrollment::is_member;
-pub use offline::{OfflineServer, restore};
+pub use offline::{OfflineServer, RestoreTarget};
 pub use options::{
     FormOptions, InternalCommand, JoinOptions, JoinTokens, LogFormat, LogOptions, NodeAttributes, NodeKind, ReadyInfo, RetentionOptions,
     ServerOptions,
@@ -112,8 +113,8 @@ impl RunningNode {
 /// caller stops the node. Initializes logging with `options.log`, unless the caller has done so.
 ///
 /// # Errors
-/// A [`model::problem::Problem`] when the refusal has a code: E0601, E0602, E0603, E0606, E0607, E0608, E0609, E0611, E0619, E0620,
-/// E0621.
+/// A [`model::problem::Problem`] when the refusal has a code: E0601, E0602, E0603, E0606, E0607, E0608, E0609, E0611, E0612, E0613,
+/// E0619, E0620, E0621.
 pub async fn start(options: ServerOptions) -> anyhow::Result<RunningNode> {
     telemetry::start(&options.log);
     spawn_node(options)?.ready().await

@@ -25,6 +25,7 @@ use crate::{
     sockets::Sockets,
     start_error::StartError,
     system_limits,
+    unfinished::Operation,
 };
 
 /// A node before its first child starts.
@@ -61,7 +62,7 @@ impl Node {
         let certificates = options.certificate_directory.clone().map(CertificateStore::open).transpose()?.map(Arc::new);
         let named = [&options.certificate_directory, &options.token_file, &options.ready_file];
         data_directory::reject_foreign(&options.data_directory, named.into_iter().flatten())?;
-        let directory = DataDirectory::open(&options.data_directory)?;
+        let directory = DataDirectory::open(&options.data_directory, options.join.as_ref().map(|_| Operation::Join))?;
         // Only a server needs disk space, for its log.
         if options.kind.has_control_plane()
             && let Err(full) = data_directory::check_space(&directory.path)

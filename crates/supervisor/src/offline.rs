@@ -1,7 +1,7 @@
 //! Commands for the data directory of a server that does not run: restoring a snapshot into it, and recovering the
 //! cluster from it. Owns the lock and the checks.
 
-use std::{fs, io::Read, path::Path};
+use std::{io::Read, path::Path};
 
 use bootstrap::founding::{
     recovery::{Recovery, SurvivingServer, SurvivorError},
@@ -11,34 +11,70 @@ use model::problem::chain;
 
 use crate::{
     data_directory::{DataDirectory, check_space, first_unknown_entry},
-    membership::enrollment::Enrollment,
+    membership::{
+        enrollment::{Enrollment, is_member},
+        membership_files::remove,
+    },
     start_error::{StartError, to_problem},
+    unfinished::{Marker, Operation},
 };
 
 /// Files of a data directory that was opened but never used.
-const INITIAL_FILES: [&str; 3] = ["lock", "format", "children.lock"];
+const INITIAL_FILES: [&str; 5] = ["lock", "format", "format.new", "children.lock", Marker::Restore.file()];
 
-/// Restores the snapshot in `from` into the data directory `data`, which is created when it is missing. `file` names it in errors.
-///
-/// # Errors
-/// A [`model::problem::Problem`] when the error has a code: E0602, E0603, E0607, E0612. The directory stays empty,
-/// except for the files that every start creates.
-pub fn restore(file: &Path, from: impl Read, data: &Path, terms: &RestoreOptions<'_>) -> anyhow::Result<Restored> {
-    let refused = |why: String, remedy| to_problem(StartError::Restore { path: file.to_owned(), why, remedy });
-    if let Some(name) = first_unknown_entry(data, |name| INITIAL_FILES.contains(&name))? {
-        return Err(refused(
-            format!("the data directory {} is not empty: it has {name}", data.display()),
-            "restore into an empty directory:   --data-dir DIR",
-        ));
+/// A locked data directory that waits for a snapshot. No node starts in it until a restore has succeeded.
+pub struct RestoreTarget<'a> {
+    /// The name of the snapshot in errors.
+    file: &'a Path,
+    directory: DataDirectory,
+}
+
+impl<'a> RestoreTarget<'a> {
+    /// Creates the directory `data` if it is missing, and discards the files of an unfinished restore.
+    ///
+    /// # Errors
+    /// A [`model::problem::Problem`] when the error has a code: E0602, E0603, E0607, E0612.
+    pub fn open(file: &'a Path, data: &Path) -> anyhow::Result<Self> {
+        reject_used(file, data)?;
+        let directory = DataDirectory::open(data, Some(Operation::Restore)).map_err(to_problem)?;
+        // Another process may have used the directory before it was locked.
+        reject_used(file, data)?;
+        Marker::Restore.set(&directory.path).map_err(to_problem)?;
+        remove(&directory.path.join("control")).map_err(to_problem)?;
+        check_space(&directory.path).map_err(to_problem)?;
+        directory.restrict_access().map_err(to_problem)?;
+        Ok(Self { file, directory })
     }
-    let directory = DataDirectory::open(data).map_err(to_problem)?;
-    check_space(&directory.path).map_err(to_problem)?;
-    directory.restrict_access().map_err(to_problem)?;
-    let restored = restore::restore(from, &directory.path, terms).inspect_err(|_| {
-        // The data may be incomplete; the next attempt starts with an empty directory.
-        let _ = fs::remove_dir_all(directory.path.join("control"));
-    });
-    restored.map_err(|error| refused(chain(&error), remedy(&error)))
+
+    /// Restores the snapshot in `from`.
+    ///
+    /// # Errors
+    /// A [`model::problem::Problem`] with the code E0612. The restore can be repeated.
+    pub fn restore(self, from: impl Read, options: &RestoreOptions<'_>) -> anyhow::Result<Restored> {
+        let data = &self.directory.path;
+        let restored = restore::restore(from, data, options).map_err(|error| {
+            // Frees the space. If this fails, the next attempt removes the files.
+            let _ = remove(&data.join("control"));
+            to_problem(StartError::Restore { path: self.file.to_owned(), why: chain(&error), remedy: remedy(&error) })
+        })?;
+        Marker::Restore.clear(data).map_err(to_problem)?;
+        Ok(restored)
+    }
+}
+
+/// Rejects a directory that contains anything but an unfinished restore.
+fn reject_used(file: &Path, data: &Path) -> anyhow::Result<()> {
+    let is_unfinished = Marker::Restore.is_set(data)?;
+    let Some(name) = first_unknown_entry(data, |name| INITIAL_FILES.contains(&name) || (is_unfinished && name == "control"))? else {
+        return Ok(());
+    };
+    let remedy = if !is_unfinished && !is_member(data) && matches!(Recovery::read(data), Ok(Some(_))) {
+        "it contains a completed restore: start it with `shoal server`, or restore into an empty directory:   --data-dir DIR"
+    } else {
+        "restore into an empty directory:   --data-dir DIR"
+    };
+    let why = format!("the data directory {} is not empty: it has {name}", data.display());
+    Err(to_problem(StartError::Restore { path: file.to_owned(), why, remedy }))
 }
 
 fn remedy(error: &RestoreError) -> &'static str {
@@ -75,7 +111,7 @@ impl OfflineServer {
         if !data.join("control").is_dir() {
             return Err(refused("there is no server in it".to_owned(), NO_SERVER));
         }
-        let directory = DataDirectory::open(data).map_err(to_problem)?;
+        let directory = DataDirectory::open(data, Some(Operation::Recovery)).map_err(to_problem)?;
         let enrolled = Enrollment::read(&directory.path).map_err(to_problem)?;
         let enrolled = enrolled.ok_or_else(|| refused("the server in it belongs to no cluster".to_owned(), NO_SERVER))?;
         let survivor = SurvivingServer::read(&directory.path, enrolled.node, enrolled.cluster).await;
@@ -122,11 +158,13 @@ mod tests {
         let file = directory.path().join("file");
         let data = directory.path().join("data");
         let refused = |data: &Path| {
-            format!("{:#}", restore(&file, b"something else".as_slice(), data, &RestoreOptions::default()).expect_err("refused"))
+            let restore = |target: RestoreTarget<'_>| target.restore(b"something else".as_slice(), &RestoreOptions::default());
+            format!("{:#}", RestoreTarget::open(&file, data).and_then(restore).expect_err("refused"))
         };
         assert!(refused(&data).contains("not a snapshot"), "{}", refused(&data));
-        assert!(refused(&data).contains("not a snapshot"), "a failed restore leaves an empty directory");
-        fs::write(data.join("node.json"), b"{}").expect("written");
+        assert!(refused(&data).contains("not a snapshot"), "a failed restore can be repeated");
+        assert!(matches!(DataDirectory::open(&data, None), Err(StartError::Unfinished { .. })));
+        std::fs::write(data.join("node.json"), b"{}").expect("written");
         assert!(refused(&data).contains("is not empty: it has node.json"), "{}", refused(&data));
     }
 }

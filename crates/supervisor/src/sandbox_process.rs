@@ -342,7 +342,7 @@ mod tests {
     /// Checks what a thread with `hardening` can and cannot access in a data directory.
     fn check_separation(hardening: impl FnOnce(&Path) -> Hardening) {
         let directory = tempfile::tempdir().unwrap();
-        let data = crate::data_directory::DataDirectory::open(&directory.path().join("data")).unwrap();
+        let data = crate::data_directory::DataDirectory::open(&directory.path().join("data"), None).unwrap();
         data.create_layout(worker_user()).unwrap();
         fs::write(data.path.join("control/log"), "votes").unwrap();
         fs::write(data.path.join("code/x.code"), "code").unwrap();

@@ -6,6 +6,8 @@ use bootstrap::founding::membership_check::MembershipProblem;
 use model::{Code, problem::Problem};
 use rustix::io::Errno;
 
+use crate::unfinished::Operation;
+
 /// A node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -46,6 +48,12 @@ pub enum StartError {
         /// The version of this program.
         known: &'static str,
     },
+    /// An operation on the directory was interrupted or has failed.
+    #[error("cannot use the data directory {}: it contains an unfinished {}", path.display(), operation.name())]
+    Unfinished { path: PathBuf, operation: Operation },
+    /// The directory has the data of a cluster, but no membership.
+    #[error("cannot create a cluster in {}: it contains `{found}` of an earlier cluster, but no `node.json`", path.display())]
+    Leftover { path: PathBuf, found: &'static str },
     /// The node cannot join the cluster.
     #[error("cannot join the cluster{}: {why}", if address.is_empty() { String::new() } else { format!(" at {address}") })]
     Join { address: String, why: String, remedy: String },
@@ -140,7 +148,8 @@ impl StartError {
         Some(match self {
             Self::PortInUse { .. } => Code::E0601,
             Self::Locked { .. } | Self::Orphans { .. } => Code::E0602,
-            Self::Format { .. } | Self::Foreign { .. } => Code::E0603,
+            Self::Format { .. } | Self::Foreign { .. } | Self::Leftover { .. } => Code::E0603,
+            Self::Unfinished { operation, .. } => operation.code(),
             Self::Join { .. } | Self::Identity { .. } => Code::E0609,
             Self::Form(error) => error.code()?,
             Self::Bound { .. } | Self::Contradiction { .. } => Code::E0621,
@@ -165,6 +174,10 @@ impl StartError {
             Self::Orphans { .. } => "they hold the file `children.lock`;   fuser -v DIR/children.lock   names them".to_owned(),
             Self::Format { .. } => "use the version of shoal that wrote it, or an empty directory".to_owned(),
             Self::Foreign { .. } => "name an empty or new directory with   --data-dir DIR".to_owned(),
+            Self::Unfinished { operation, .. } => operation.remedy().to_owned(),
+            Self::Leftover { .. } => {
+                "repeat an interrupted join; to restore a snapshot or create a cluster, use an empty directory".to_owned()
+            }
             Self::Join { remedy, .. } => remedy.clone(),
             Self::Form(error) => error.help(),
             Self::Bound { .. } => {

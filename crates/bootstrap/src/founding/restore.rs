@@ -153,7 +153,6 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         restored: Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: options.is_drill }),
     };
     recovery::begin(recovered, stored, data, &recovery)?;
-    // Last, so that an interrupted restore does not start.
     recovery.write(data)?;
     Ok(restored)
 }

@@ -33,7 +33,22 @@ pub fn wipe(directory: &Path) -> Result<(), Failure> {
         let problem = Problem::new(Code::E0602, format!("a node runs on {shown}, so --fresh does not delete it"));
         return Err(Failure::from_problem(problem.help("stop it first, or name another directory with --data-dir")));
     }
-    fs::remove_dir_all(directory).map_err(failed)
+    remove_format_last(directory).map_err(failed)
+}
+
+/// After an interruption, `format` still identifies the rest as a data directory. Like `remove_dir_all`, it follows no link.
+fn remove_format_last(directory: &Path) -> io::Result<()> {
+    if !directory.is_symlink() {
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?;
+            } else if entry.file_name() != "format" {
+                fs::remove_file(entry.path())?;
+            }
+        }
+    }
+    fs::remove_dir_all(directory)
 }
 
 /// Writes a .gitignore, because the directory contains private keys and the cluster log. An existing file is kept.

@@ -12,7 +12,7 @@ use cli::{
     s3::{self, Object},
 };
 use model::{Code, problem::Problem};
-use supervisor::{RestoreOptions, Restored};
+use supervisor::{RestoreOptions, RestoreTarget, Restored};
 
 use super::{bucket::SETTINGS_HELP, cluster_key};
 
@@ -28,18 +28,24 @@ struct Source {
 }
 
 pub(super) fn restore(name: &Path, data: &Path, options: &RestoreOptions<'_>) -> Result<Restored, Failure> {
-    let mut source = Source { from: open(name, options.key)?, error: None };
-    let restored = supervisor::restore(name, &mut source, data, options);
+    let failed = |error: io::Error| failure(name, &error);
+    let object = s3::url(name).map(Object::open).transpose()?;
+    match s3::url(name).zip(object.as_ref()) {
+        Some((url, object)) if object.is_prefix() => return Err(prefix_failure(url, &object.newest(LISTED_MAX).map_err(failed)?)),
+        Some(_) => {}
+        // A mistyped name leaves the directory untouched.
+        None => _ = name.metadata().map_err(failed)?,
+    }
+    // Before the first read, because the restore may be killed while it waits for the network or a pipe.
+    let target = RestoreTarget::open(name, data)?;
+    let mut source = Source { from: open(name, object, options.key)?, error: None };
+    let restored = target.restore(&mut source, options);
     restored.map_err(|error| source.error.map_or_else(|| error.into(), |cause| failure(name, &cause)))
 }
 
-fn open(name: &Path, key_file: Option<&Path>) -> Result<Box<dyn Read>, Failure> {
+fn open(name: &Path, object: Option<Object>, key_file: Option<&Path>) -> Result<Box<dyn Read>, Failure> {
     let failed = |error: io::Error| failure(name, &error);
-    let encrypted: Box<dyn Read> = if let Some(url) = s3::url(name) {
-        let object = Object::open(url)?;
-        if object.is_prefix() {
-            return Err(prefix_failure(url, &object.newest(LISTED_MAX).map_err(failed)?));
-        }
+    let encrypted: Box<dyn Read> = if let Some(object) = object {
         Box::new(object.download().map_err(failed)?)
     } else {
         // The file may be a pipe, which cannot seek.

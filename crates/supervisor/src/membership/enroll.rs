@@ -2,7 +2,7 @@
 //! joins one with a token (`join.rs`). The identity files are written before any child starts.
 //!
 //! An interrupted node continues: its keys are on disk before it uses the token, so that a second attempt shows the
-//! same ones, and `node.json` is written last.
+//! same ones, and `node.json` is written last. `unfinished.rs` keeps it from founding a cluster instead.
 
 use bootstrap::{
     formation::{ClusterBinding, with_port},
@@ -23,7 +23,9 @@ use crate::{
         other_cluster, removal_watch,
     },
     node::Node,
+    options::JoinOptions,
     start_error::StartError,
+    unfinished::Marker,
 };
 
 /// The membership of this node, existing or new. Retries while no server answers.
@@ -31,8 +33,11 @@ use crate::{
 /// # Errors
 /// The node is no member and has no way to become one, its token is invalid, or a file cannot be written.
 pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
-    other_cluster::leave_if_restored(node).await?;
     let data = &node.directory.path;
+    if Marker::Leave.is_set(data)? {
+        archive_state(data)?;
+    }
+    other_cluster::leave_if_restored(node).await?;
     if let Some(enrolled) = Enrollment::read(data)? {
         reject_other_kind(data, node.options.kind.has_control_plane())?;
         contradiction::reject(node, &enrolled).await?;
@@ -41,7 +46,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
         }
         match check_existing(node, &enrolled).await? {
             None => {
-                ClusterBinding::remove(data)?;
+                finish(node)?;
                 return Ok(enrolled);
             }
             Some(problem) => {
@@ -55,10 +60,7 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
     let beginning = beginning(node, restored.is_some());
     let enrolled = match (restored, &node.options.join, &node.options.form) {
         (Some(recovery), ..) => founder::resume_recovery(node, &recovery)?,
-        (None, Some(join), _) => {
-            reject_bound(data)?;
-            join::join_from_options(node, join).await?
-        }
+        (None, Some(join), _) => join_cluster(node, join).await?,
         (None, None, Some(options)) => form::form(node, options).await?,
         (None, None, None) if node.options.kind.has_control_plane() => founder::found_cluster(node)?,
         (None, None, None) => {
@@ -69,10 +71,28 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
     };
     let enrolled = Enrollment { beginning, ..enrolled };
     enrolled.write(data)?;
-    join::remove_pending_keys(node);
-    // The node is a member now: the bond to a cluster in formation ends.
-    ClusterBinding::remove(data)?;
+    finish(node)?;
     Ok(enrolled)
+}
+
+async fn join_cluster(node: &Node, options: &JoinOptions) -> Result<Enrollment, StartError> {
+    let data = &node.directory.path;
+    reject_bound(data)?;
+    Marker::Join.set(data)?;
+    let joined = join::join_from_options(node, options).await;
+    // The refused first attempt of a new node leaves nothing to finish.
+    let is_new = !node.directory.resumes_join && options.replaces.is_none();
+    if is_new && matches!(joined, Err(StartError::Join { .. })) && !join::has_credentials(node) {
+        Marker::Join.clear(data)?;
+    }
+    joined
+}
+
+/// Removes the files that a node needs only until it is a member.
+fn finish(node: &Node) -> Result<(), StartError> {
+    join::remove_pending_keys(node);
+    ClusterBinding::remove(&node.directory.path)?;
+    Marker::Join.clear(&node.directory.path)
 }
 
 /// How the cluster begins on a node that is no member yet; none when it joins.

@@ -17,6 +17,7 @@ use crate::{
     },
     node::Node,
     start_error::StartError,
+    unfinished,
 };
 
 /// Founds a cluster with one node.
@@ -31,6 +32,7 @@ pub fn found_cluster(node: &Node) -> Result<Enrollment, StartError> {
 /// authority.
 pub fn create_cluster(node: &Node, sources: &[IpAddr]) -> Result<AuthorityDigest, StartError> {
     let data = &node.directory.path;
+    unfinished::reject_cluster_data(data)?;
     cluster::create_cluster(data, &introduction(node, sources), node.options.kind.has_worker(), SystemClock.now())
         .map_err(StartError::identity)?;
     chown_worker_identity(node, Role::Worker)?;

@@ -235,6 +235,11 @@ async fn try_server(
     }
 }
 
+/// Whether a cluster has issued a certificate to this node.
+pub fn has_credentials(node: &Node) -> bool {
+    roles(node).any(|role| Credentials::read(&identity_dir(&node.directory.path, role)).is_ok())
+}
+
 /// Removes the saved keys of the join, which is complete.
 pub fn remove_pending_keys(node: &Node) {
     for role in roles(node) {
@@ -250,6 +255,9 @@ fn pending_key(node: &Node, role: Role) -> Result<KeyPair, StartError> {
         return KeyPair::read(&path).map_err(StartError::identity);
     }
     fs::create_dir_all(&directory).map_err(|source| StartError::File { attempt: "make", path: directory.clone(), source })?;
+    // The cluster admits a node again only with the same key, so a power failure must not lose the new directory.
+    let parent = directory.parent().expect("it is below the data directory");
+    atomic_file::sync(parent).map_err(|source| StartError::File { attempt: "write", path: parent.to_owned(), source })?;
     let key = KeyPair::generate();
     key.write(&path).map_err(StartError::identity)?;
     Ok(key)

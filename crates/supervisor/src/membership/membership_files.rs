@@ -7,7 +7,7 @@ use bootstrap::{formation::ClusterBinding, founding::cluster::identity_dir};
 use model::id::Digest;
 use transport::{KeyPair, Role};
 
-use crate::{membership::enrollment::FILE, node::Node, openat, start_error::StartError};
+use crate::{membership::enrollment::FILE, node::Node, openat, start_error::StartError, unfinished::Marker};
 
 /// Rejects a server's directory for a worker and the other way round: a server that restarts as a worker would be a
 /// missing vote.
@@ -33,28 +33,25 @@ pub fn reject_bound(data: &Path) -> Result<(), StartError> {
 
 /// Archives the state of a former server. Its logs stay in the directory: they may hold entries that no other server has.
 ///
-/// After an interruption the next start continues: while `node.json` exists, a server without its log is as unfit as
-/// before; without `node.json` it joins, and finds no log of its own.
+/// Can be repeated after an interruption. Afterwards the node can only join a cluster.
 pub fn archive_state(data: &Path) -> Result<(), StartError> {
+    Marker::Leave.set(data)?;
     for log in ["control/storage", "control/log"].map(|name| data.join(name)).into_iter().filter(|log| log.exists()) {
         let old = log.with_extension("before");
         remove(&old)?;
         fs::rename(&log, &old).map_err(|source| StartError::File { attempt: "set aside", path: log, source })?;
         fsync_directory(&data.join("control"))?;
     }
-    remove(&data.join("worker/assignment.json"))?;
-    remove(&data.join("worker/endpoints.json"))?;
-    fsync_directory(&data.join("worker"))?;
-    // They belong to the archived state, and no later write replaces them.
-    remove(&data.join("control/disputed.json"))?;
-    remove(&data.join("control/recovery.json"))?;
-    fsync_directory(&data.join("control"))?;
     remove(&data.join(FILE))?;
-    fsync_directory(data)?;
-    // A new join overwrites the remaining files.
-    ["control/identity", "control/cluster.key", "control/reached.json", "control/audited", "worker/identity"]
-        .iter()
-        .try_for_each(|name| remove(&data.join(name)))
+    for (directory, names) in [
+        ("worker", ["assignment.json", "endpoints.json", "identity"].as_slice()),
+        ("control", &["disputed.json", "recovery.json", "identity", "cluster.key", "reached.json", "audited"]),
+    ] {
+        names.iter().try_for_each(|name| remove(&data.join(directory).join(name)))?;
+        fsync_directory(&data.join(directory))?;
+    }
+    Marker::Join.set(data)?;
+    Marker::Leave.clear(data)
 }
 
 /// Removes the files of a cluster that was never founded, because this node joins another one.
@@ -63,7 +60,8 @@ pub fn remove_founding_files(data: &Path) -> Result<(), StartError> {
     if data.join("control").exists() { fsync_directory(&data.join("control")) } else { Ok(()) }
 }
 
-fn remove(path: &Path) -> Result<(), StartError> {
+/// Removes a file or a directory tree, if it exists.
+pub fn remove(path: &Path) -> Result<(), StartError> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {

@@ -8,6 +8,7 @@ mod expired_certificates;
 mod faults;
 mod follow;
 mod forwarding;
+mod interruptions;
 mod older_state;
 mod queues;
 mod recovery;

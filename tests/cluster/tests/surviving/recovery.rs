@@ -225,7 +225,7 @@ impl Drop for DamagedServer {
 }
 
 /// Copies files and directories; a server creates its sockets again.
-fn copy_all(from: &Path, to: &Path) {
+pub fn copy_all(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory is made");
     fs::set_permissions(to, fs::metadata(from).expect("a directory").permissions()).expect("permissions are set");
     for entry in fs::read_dir(from).expect("a readable directory") {
