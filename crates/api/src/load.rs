@@ -139,6 +139,10 @@ pub struct ComponentLoad {
     /// `maxInFlight`. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
+    /// Cores that one instance can use, where it has fewer sandboxes than the node has cores. Not summed. Older workers
+    /// omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_cores: Option<u32>,
     /// The most bytes that it has needed in the last seconds, for each of its instances on this node. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,

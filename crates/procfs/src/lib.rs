@@ -1,14 +1,19 @@
 //! Reads resource usage of processes and of the machine from /proc. Never fails: a value that the kernel does not
 //! report is zero.
 
+mod cgroup;
 mod gauge;
+mod idle;
 mod memory;
+mod size;
 
 use std::fs;
 
 pub use gauge::MemoryGauge;
+pub use idle::IdleMeter;
 pub use memory::available_memory_bytes;
 use memory::kibibytes_field;
+pub use size::size_factor;
 
 /// `USER_HZ`, which is 100 on every Linux since 2.6.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -36,19 +41,6 @@ pub fn process_usage(pid: u32) -> Option<Usage> {
     })
 }
 
-/// Idle time since boot, summed over all processors. `None` where the kernel does not report it.
-pub fn cpu_idle_seconds() -> Option<f64> {
-    parse_idle_seconds(&fs::read_to_string("/proc/stat").ok()?)
-}
-
-/// Adds idle and I/O wait: the 4th and 5th number of the first line, which sums all processors.
-fn parse_idle_seconds(stat: &str) -> Option<f64> {
-    let mut ticks = stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().skip(3).map(str::parse::<f64>);
-    let idle = ticks.next()?.ok()?;
-    let waiting = ticks.next()?.ok()?;
-    Some((idle + waiting) / TICKS_PER_SECOND)
-}
-
 /// Adds user and system time: the 14th and 15th field. The 2nd is a name in parentheses that may contain spaces.
 fn parse_cpu_seconds(stat: &str) -> f64 {
     let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
@@ -73,12 +65,5 @@ mod tests {
         assert_eq!(super::process_usage(u32::MAX), None);
         assert!((parse_cpu_seconds("7 (a) b) S 1 1 1 0 -1 4 0 0 0 0 250 50 0 0") - 3.0).abs() < f64::EPSILON);
         assert_eq!(kibibytes_field("VmRSS:\t     12 kB\n", "VmRSS:"), 12_288);
-    }
-
-    #[test]
-    fn idle_time_includes_io_wait() {
-        assert_eq!(parse_idle_seconds("cpu  100 0 50 1400 100 0 4 9 0 0\ncpu0 1 0 1 1 1 0 0 0 0 0\n"), Some(15.0));
-        assert_eq!(parse_idle_seconds(""), None);
-        assert!(cpu_idle_seconds().is_some());
     }
 }

@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::cgroup::{Cgroup, CgroupVersion, own_cgroups};
+
 /// Bytes of memory of this machine, or the lowest cgroup limit if that is less.
 pub fn available_memory_bytes() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
@@ -37,20 +39,16 @@ pub(crate) struct GroupFiles {
 
 /// The control groups that contain this process, whether or not they have a limit at the moment.
 pub(crate) fn own_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<GroupFiles> {
-    let [groups, mounts] = ["/proc/self/cgroup", "/proc/self/mountinfo"].map(|path| read(Path::new(path)).unwrap_or_default());
     let mut found = Vec::new();
-    for mount in mounts.lines().filter_map(CgroupMount::parse) {
-        let Some(own) = own_cgroup(&groups, mount.version).map(|group| mount.directory_of(group)) else { continue };
-        for directory in own.ancestors().take_while(|directory| directory.starts_with(&mount.mount_point)) {
-            let stat = directory.join("memory.stat");
-            let limits = match mount.version {
-                // Only the root group has this file. It cannot have a limit, and its statistics are slow to read.
-                CgroupVersion::One if read(&directory.join("release_agent")).is_some() => continue,
-                CgroupVersion::One => vec![stat.clone()],
-                CgroupVersion::Two => vec![directory.join("memory.max"), directory.join("memory.high")],
-            };
-            found.push(GroupFiles { stat, limits });
-        }
+    for Cgroup { version, directory, .. } in own_cgroups("memory", &read) {
+        let stat = directory.join("memory.stat");
+        let limits = match version {
+            // Only the root group has this file. It cannot have a limit, and its statistics are slow to read.
+            CgroupVersion::One if read(&directory.join("release_agent")).is_some() => continue,
+            CgroupVersion::One => vec![stat.clone()],
+            CgroupVersion::Two => vec![directory.join("memory.max"), directory.join("memory.high")],
+        };
+        found.push(GroupFiles { stat, limits });
     }
     found
 }
@@ -59,61 +57,6 @@ pub(crate) fn own_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<GroupFil
 /// container included.
 pub(crate) fn parse_limit(text: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")).unwrap_or(text).trim().parse().ok()
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CgroupVersion {
-    One,
-    Two,
-}
-
-/// Where the groups that limit memory are mounted.
-#[derive(Debug)]
-struct CgroupMount {
-    version: CgroupVersion,
-    /// The mounted group: the root, or that of a container.
-    root: PathBuf,
-    mount_point: PathBuf,
-}
-
-impl CgroupMount {
-    /// Parses a line of `/proc/self/mountinfo`: `36 35 0:31 ROOT POINT rw,… - TYPE SOURCE OPTIONS`
-    /// (proc_pid_mountinfo(5)).
-    fn parse(line: &str) -> Option<Self> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut kind = kind.split(' ');
-        let version = match (kind.next()?, kind.nth(1)?) {
-            ("cgroup2", _) => CgroupVersion::Two,
-            ("cgroup", options) if options.split(',').any(|option| option == "memory") => CgroupVersion::One,
-            _ => return None,
-        };
-        let mut place = place.split(' ').skip(3);
-        Some(Self { version, root: place.next()?.into(), mount_point: place.next()?.into() })
-    }
-
-    /// The directory of `group`. A group outside of the mount belongs to a container that sees its own group as the
-    /// root.
-    fn directory_of(&self, group: &str) -> PathBuf {
-        match Path::new(group).strip_prefix(&self.root) {
-            Ok(below) if !group.contains("..") => self.mount_point.join(below),
-            _ => self.mount_point.clone(),
-        }
-    }
-}
-
-/// The group of this process in `/proc/self/cgroup`: `0::/GROUP` in version 2, `4:memory:/GROUP` in version 1.
-fn own_cgroup(groups: &str, version: CgroupVersion) -> Option<&str> {
-    groups.lines().find_map(|line| {
-        let mut fields = line.splitn(3, ':');
-        let number = fields.next()?;
-        let controllers = fields.next()?;
-        let group = fields.next()?;
-        let fits = match version {
-            CgroupVersion::One => controllers.split(',').any(|controller| controller == "memory"),
-            CgroupVersion::Two => number == "0" && controllers.is_empty(),
-        };
-        fits.then_some(group)
-    })
 }
 
 #[cfg(test)]

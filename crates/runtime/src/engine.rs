@@ -125,7 +125,7 @@ fn pool_config(kind: EngineKind, settings: &Settings) -> PoolingAllocationConfig
         .max_tables_per_module(limits::TABLES_PER_COMPONENT_MAX)
         .max_core_instance_size(limits::INSTANCE_METADATA_BYTES_MAX)
         .max_component_instance_size(limits::INSTANCE_METADATA_BYTES_MAX)
-        .max_unused_warm_slots(limits::WARM_SLOTS_MAX.min(slots))
+        .max_unused_warm_slots(limits::WARM_SLOTS_MAX.saturating_mul(settings.size_factor).min(slots))
         .linear_memory_keep_resident(limits::KEEP_RESIDENT_BYTES)
         .table_keep_resident(limits::TABLE_KEEP_RESIDENT_BYTES)
         .pagemap_scan(match settings.dirty_pages {

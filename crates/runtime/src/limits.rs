@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Default number of slots. At 20 µs per request this is more than two cores can use, and it reserves 4 TiB of address
+/// Slots for each unit of `Settings::size_factor`. At 20 µs per request this is more than two cores can use, and it reserves 4 TiB of address
 /// space per engine, which every 47-bit machine has.
 pub(crate) const SLOTS_DEFAULT: u32 = 1_000;
 
@@ -36,7 +36,7 @@ pub(crate) const METADATA_BYTES_FREE: u64 = 1 << 20;
 /// Maximum host memory of one function, global, import or other item of a core instance.
 pub(crate) const RECORD_BYTES: u64 = 32;
 
-/// Warm slots per engine. Each keeps at most `KEEP_RESIDENT_BYTES`, so they cost at most 25 MiB per engine.
+/// Warm slots per engine, times the size factor. Each keeps at most `KEEP_RESIDENT_BYTES`, so 100 cost at most 25 MiB.
 pub(crate) const WARM_SLOTS_MAX: u32 = 100;
 
 /// Memory of a used slot that is cleared instead of unmapped. Sizes from 64 KiB to 1 MiB performed equally; this one
@@ -275,8 +275,8 @@ pub(crate) const LINGER_MIN: Duration = Duration::from_millis(250);
 /// slots to others. 1,000 slots allow 125 of them, more than the default of 100 concurrent requests.
 pub(crate) const SLOTS_PER_PERMIT_AFTER_RESPONSE: u32 = 8;
 
-/// Concurrent outgoing requests per component: twice the need of a busy frontend, and far below the ephemeral ports of
-/// an address.
+/// Concurrent outgoing requests per component, times the size factor: twice the need of a busy frontend, and far below
+/// the ephemeral ports of an address.
 pub(crate) const EGRESS_IN_FLIGHT_MAX: usize = 256;
 
 /// Concurrent outgoing requests per sandbox. More of them wait, so that one request cannot use up the limit of its
@@ -289,7 +289,7 @@ pub(crate) const LINK_DEPTH_MAX: u8 = 8;
 /// Open connections per component, idle ones included. Above half of it, connections are not kept idle.
 pub(crate) const EGRESS_CONNECTIONS_MAX: usize = model::limits::COMPONENT_CONNECTIONS_MAX as usize;
 
-/// Open connections of all components. Each is a file; a process has 65,536 of them when configured, 4,096 by default.
+/// Open connections of all components, times the size factor. Each is a file, of which a process has 4,096 by default.
 pub(crate) const EGRESS_CONNECTIONS_OF_NODE_MAX: usize = 2_048;
 
 /// Idle connections per destination, for a steady stream of requests.

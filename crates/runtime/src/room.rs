@@ -44,8 +44,13 @@ pub struct SandboxUsage {
 impl InstanceLimits {
     /// The requests of an instance whose sandboxes hold `sandbox_bytes` each; none unless that is below `max_in_flight`.
     pub fn capacity(&self, sandbox_bytes: u64) -> Option<u32> {
+        Some(self.requests_in(self.cores(sandbox_bytes).into())).filter(|requests| *requests < self.max_in_flight)
+    }
+
+    /// The cores that such an instance can use on a node of any size: one for each sandbox that can have a request.
+    pub fn cores(&self, sandbox_bytes: u64) -> u32 {
         let fitting = self.memory_bytes / MEMORY_UNIT_BYTES / sandbox_bytes.div_ceil(MEMORY_UNIT_BYTES).max(1);
-        Some(self.requests_in(fitting.max(1))).filter(|requests| *requests < self.max_in_flight)
+        fitting.min(self.sandboxes.min(self.max_in_flight).into()).max(1) as u32
     }
 
     fn requests_in(&self, sandboxes: u64) -> u32 {
@@ -57,6 +62,16 @@ impl InstanceRoom {
     /// The requests that fit into the sandboxes that it has, and into those for which memory is free.
     pub fn requests_max(&self) -> u32 {
         self.limits.requests_in(self.memory.reservations_max(self.metrics.estimate_bytes()))
+    }
+
+    /// The cores that its sandboxes can use on a node of any size.
+    pub fn cores(&self) -> u32 {
+        self.limits.cores(self.metrics.estimate_bytes())
+    }
+
+    /// Whether most recent requests of the component computed for milliseconds.
+    pub fn is_cpu_heavy(&self) -> bool {
+        self.metrics.is_cpu_heavy()
     }
 
     /// The reusable sandboxes that it has. Any lingering sandbox of the component may be among them, and is subtracted.

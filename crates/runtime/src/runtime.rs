@@ -123,7 +123,7 @@ impl Runtime {
         let executors = Arc::new(GuestExecutors::new(ticker, counters.clone(), tasks.clone(), settings.background_pool));
         let wasi_02 = LinkedEngine::start(EngineKind::Wasi02, settings, &executors)?;
         let cluster = Arc::new(ClusterSockets::new(settings));
-        let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone()));
+        let host_context = Arc::new(HostContext::new(Arc::clone(&cluster), tasks.clone(), settings.size_factor as usize));
         let idle = Arc::<IdleSandboxes>::default();
         let images = Arc::new(NodeImages::new(settings.codes.div_ceil(2) as usize));
         let (evictable, evictable_images) = (Arc::clone(&idle), Arc::clone(&images));

@@ -11,6 +11,8 @@ use crate::limits;
 pub struct Settings {
     /// Maximum number of concurrent sandboxes.
     pub slots: u32,
+    /// Multiplies the limits for warm slots, outgoing requests and outgoing connections.
+    pub size_factor: u32,
     /// Number of open code files for which resources are planned.
     pub codes: u32,
     /// Maximum memory per sandbox in bytes.
@@ -70,7 +72,12 @@ pub struct SystemRequirements {
 impl Settings {
     /// The default settings, reduced to what this machine supports.
     pub fn for_this_machine() -> Self {
-        Machine::probe().settings()
+        Self::for_size(1)
+    }
+
+    /// The same with `size_factor` times the default limits.
+    pub fn for_size(size_factor: u32) -> Self {
+        Machine::probe().settings(size_factor)
     }
 
     /// The required system resources.
@@ -127,9 +134,10 @@ impl Machine {
         }
     }
 
-    fn settings(self) -> Settings {
+    fn settings(self, size_factor: u32) -> Settings {
         let mut settings = Settings {
-            slots: limits::SLOTS_DEFAULT,
+            slots: limits::SLOTS_DEFAULT.saturating_mul(size_factor),
+            size_factor,
             codes: limits::CODES_DEFAULT,
             slot_memory_bytes_max: limits::SLOT_MEMORY_BYTES_MAX,
             tick: limits::TICK,
@@ -141,6 +149,11 @@ impl Machine {
             restricted_sockets: Vec::new(),
             blocked_ports: Vec::new(),
         };
+        // The threads and heaps of a large machine need more maps too.
+        let with_reserve = Self { maps_max: self.maps_max.saturating_sub(limits::MAPS_BASE * u64::from(size_factor)), ..self };
+        while settings.slots > limits::SLOTS_DEFAULT && !with_reserve.satisfies(settings.system_requirements()) {
+            settings.slots -= limits::SLOTS_DEFAULT;
+        }
         while !self.satisfies(settings.system_requirements()) && settings.slots > limits::SLOTS_MIN {
             settings.slots = (settings.slots / 2).max(limits::SLOTS_MIN);
             settings.codes = (settings.codes / 2).max(limits::SLOTS_MIN);
@@ -206,6 +219,7 @@ mod tests {
     fn displays_system_requirements() {
         let settings = Settings {
             slots: 10,
+            size_factor: 1,
             codes: 1_000,
             slot_memory_bytes_max: 1,
             tick: limits::TICK,
@@ -227,11 +241,19 @@ mod tests {
     #[test]
     fn reduces_slots_on_small_machines() {
         let machine = Machine { maps_max: 65_530, files_max: 1_024, kernel: (6, 18), pagemap: true };
-        let settings = machine.settings();
+        let settings = machine.settings(1);
         assert_eq!((settings.slots, settings.codes), (250, 250));
         assert!(settings.system_requirements().files <= 1_024);
-        let crowded = Machine { maps_max: 10, ..machine }.settings();
+        let crowded = Machine { maps_max: 10, ..machine }.settings(1);
         assert_eq!((crowded.slots, crowded.codes), (limits::SLOTS_MIN, limits::SLOTS_MIN));
+    }
+
+    #[test]
+    fn adds_slots_on_large_machines_as_far_as_memory_maps_allow() {
+        for (size_factor, maps_max, slots) in [(1, 1 << 20, 1_000), (2, 65_530, 2_000), (8, 45_000, 2_000), (8, 15_000, 1_000)] {
+            let settings = Machine { maps_max, files_max: 1 << 20, kernel: (6, 18), pagemap: true }.settings(size_factor);
+            assert_eq!((settings.slots, settings.codes), (slots, limits::CODES_DEFAULT), "{size_factor}, {maps_max} maps");
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ const TARGET_MESSAGE_SHARE: f64 = 0.8;
 const TARGET_CAPACITY_SHARE: f64 = 0.7;
 
 /// Share of a node's processors that a component may use before it gets another node, and of its booked processor time
-/// before it gets another instance. Above it, requests delay each other noticeably.
+/// or the cores of its sandboxes before it gets another instance. Above it, requests delay each other noticeably.
 const TARGET_CPU_SHARE: f64 = 0.7;
 
 /// CPU pressure from which a node has no CPU left for another instance.
@@ -83,6 +83,8 @@ pub struct LoadTotals {
     pub message_slots: u32,
     /// Requests that the sandboxes and the memory of one instance allow at once, if that is less than `maxInFlight`.
     pub capacity: Option<u32>,
+    /// Cores that the sandboxes of one instance can use, if its node has more.
+    pub instance_cores: Option<u32>,
     /// The report of a node with an instance is missing, so the load may be higher.
     pub is_incomplete: bool,
     /// It [fills the CPUs](fills_cpus) of every node on which it has requests.
@@ -110,6 +112,8 @@ pub enum ResizeReason {
     Processors { percent: u32 },
     /// The instances use most of the processor time that they have booked, or more.
     Booking { used_millis: u32, booked_millis: u32 },
+    /// The sandboxes of the instances compute most of the time, and each can use only one core.
+    Cores { used_millis: u32, instance_cores: u32 },
     /// The load was lower for the whole stabilization window.
     LessLoad {
         in_flight: u32,
@@ -139,6 +143,9 @@ impl fmt::Display for ResizeReason {
             Self::Processors { percent } => write!(f, "processors {percent} % busy"),
             Self::Booking { used_millis, booked_millis } => {
                 write!(f, "{used_millis}m of processor time in use, {booked_millis}m booked per instance")
+            }
+            Self::Cores { used_millis, instance_cores } => {
+                write!(f, "{:.1} cores in use; the sandboxes of an instance can use {instance_cores}", f64::from(*used_millis) / 1_000.0)
             }
             Self::LessLoad { in_flight, held } => write!(f, "less load for {held}, {in_flight} {} in flight now", requests(*in_flight)),
             Self::Idle { idle } => write!(f, "no requests for {idle}"),
@@ -280,7 +287,11 @@ pub fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32,
     // Not limited by the nodes: instances that find no processor time are pending, and that asks for another node.
     let (used_millis, booked_millis) = (load.cpu * 1_000.0, scale.booked_cpu_millis);
     let by_booking = if booked_millis > 0 { round_up(used_millis / (TARGET_CPU_SHARE * f64::from(booked_millis))) } else { 0 };
-    let reason = if by_lag > by_slots.max(by_processors).max(by_booking) {
+    let by_cores = instances_for_cores(load).min(useful);
+    let by_others = by_slots.max(by_processors).max(by_lag).max(by_booking);
+    let reason = if let Some(instance_cores) = load.instance_cores.filter(|_| by_cores > by_others) {
+        ResizeReason::Cores { used_millis: round_up(used_millis), instance_cores }
+    } else if by_lag > by_slots.max(by_processors).max(by_booking) {
         ResizeReason::Lag { messages: round_up(load.lag) }
     } else if by_booking > by_slots.max(by_processors) {
         ResizeReason::Booking { used_millis: round_up(used_millis), booked_millis }
@@ -293,12 +304,18 @@ pub fn required_instances(scale: &AutoscalerConfig, now_size: u32, workers: u32,
     } else {
         ResizeReason::Concurrency { in_flight: round_up(in_flight) }
     };
-    (by_slots.max(by_processors).max(by_lag).max(by_booking).min(scale.max), reason)
+    (by_others.max(by_cores).min(scale.max), reason)
 }
 
 /// Whether a component with this `pressure` on a node fills its CPUs. It uses `cores` of the `all_cores` that components use there.
 pub fn fills_cpus(pressure: f64, cores: f64, all_cores: f64) -> bool {
     pressure >= SATURATED_PRESSURE && cores >= CPU_BOUND_CORES_MIN.max(all_cores / 2.0)
+}
+
+/// Instances whose sandboxes have CPU time to spare. More instances than requests would not be used.
+fn instances_for_cores(load: &LoadTotals) -> u32 {
+    let Some(cores) = load.instance_cores else { return 0 };
+    round_up(load.cpu / (TARGET_CPU_SHARE * f64::from(cores.max(1)))).min((load.in_flight_1s + load.waiting).round() as u32)
 }
 
 /// Instances that hold the messages in flight and work off the rest in time.

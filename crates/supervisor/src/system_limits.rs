@@ -49,7 +49,7 @@ pub fn set_non_dumpable() {
 /// does not fit.
 pub fn prepare() -> Result<(), StartError> {
     let allowed = SystemLimits { maps: maps_max(), files: raise_files() };
-    let settings = Settings::for_this_machine();
+    let settings = Settings::for_size(procfs::size_factor());
     let needs = settings.system_requirements();
     check(needs, allowed)?;
     tracing::debug!(

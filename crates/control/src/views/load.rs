@@ -217,6 +217,7 @@ impl LoadReports {
             total.pressure += load.pressure;
             total.cpu += load.cpu;
             total.capacity = total.capacity.into_iter().chain(load.capacity).min();
+            total.instance_cores = total.instance_cores.into_iter().chain(load.instance_cores).min();
             if let Some(bytes) = load.memory {
                 memory_peaks.entry(load.component.clone()).and_modify(|peak| *peak = bytes.max(*peak)).or_insert(bytes);
             }
@@ -279,6 +280,7 @@ mod tests {
                 pressure: 0.5,
                 cpu: 0.0,
                 capacity: Some(10 * node as u32),
+                instance_cores: None,
                 instances: Vec::new(),
             };
             let report = LoadReport {

@@ -12,7 +12,7 @@ pub(crate) struct HostContext {
 
 impl HostContext {
     /// `cluster` holds the sockets of the cluster, `tasks` tracks work that outlives a request.
-    pub(crate) fn new(cluster: Arc<ClusterSockets>, tasks: TaskTracker) -> Self {
-        Self { http: Arc::new(HttpContext::new(cluster, tasks)) }
+    pub(crate) fn new(cluster: Arc<ClusterSockets>, tasks: TaskTracker, size_factor: usize) -> Self {
+        Self { http: Arc::new(HttpContext::new(cluster, tasks, size_factor)) }
     }
 }

@@ -1,5 +1,6 @@
 //! Runs the autoscaler on simulated traffic ([`simulation`]) and checks single rules.
 
+mod machines;
 mod simulation;
 
 use self::simulation::{Random, Service, SimulatedTraffic};
@@ -220,6 +221,7 @@ fn stays_between_min_and_max_with_random_reports() {
             lag: figure(),
             message_slots: 16,
             capacity: Some(figure() as u32),
+            instance_cores: Some(figure() as u32),
             is_incomplete: figure() > 1.0,
             is_cpu_bound: figure() > 1.0,
         };
@@ -241,6 +243,8 @@ fn resize_reasons_are_sentences() {
     assert_eq!(reason(load(312.0, 3.0)), "312 requests in flight");
     assert_eq!(reason(load(8.0, 90.0)), "90 requests waiting for an instance");
     assert_eq!(reason(LoadTotals { pressure: 1.88, ..load(1.0, 0.0) }), "processors 94 % busy");
+    let computing = LoadTotals { cpu: 3.9, instance_cores: Some(2), ..load(4.0, 0.0) };
+    assert_eq!(reason(computing), "3.9 cores in use; the sandboxes of an instance can use 2");
     let mut history = LoadHistory::default();
     let mut ended = |in_flight: f64, now: u64| recommend_size(&SCALE, 3, 3, &load(in_flight, 0.0), &mut history, Timestamp(now));
     assert_eq!((ended(5.0, 0), ended(1.0, 1_000), ended(0.0, 2_000)), (None, None, None));

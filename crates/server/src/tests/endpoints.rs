@@ -53,6 +53,7 @@ async fn rejects_load_report_of_another_node() {
         pressure,
         cpu: 0.0,
         capacity: None,
+        instance_cores: None,
         instances: Vec::new(),
     };
     let good = LoadReport {

@@ -119,6 +119,7 @@ fn idle_load(component: &ComponentId, capacity: Option<u32>) -> ComponentLoad {
         pressure: 0.0,
         cpu: 0.0,
         capacity,
+        instance_cores: None,
         instances: Vec::new(),
     }
 }

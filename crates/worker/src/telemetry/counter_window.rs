@@ -34,10 +34,6 @@ impl CounterWindow {
         self.0.is_empty()
     }
 
-    pub(super) fn total(&self) -> f64 {
-        self.0.back().map_or(0.0, |(_, total)| *total)
-    }
-
     pub(super) fn is_growing(&self) -> bool {
         self.0.front().map(|(_, total)| total) != self.0.back().map(|(_, total)| total)
     }

@@ -64,6 +64,7 @@ struct ComponentMeter {
     instances: Vec<InstanceLoad>,
     capacity_meter: CapacityMeter,
     capacity: Option<u32>,
+    instance_cores: Option<u32>,
     /// A peak with its time. It stays for some reports, as the leader reads only the newest.
     memory: (u64, Duration),
 }
@@ -82,8 +83,7 @@ impl LoadAverages {
         counted: BTreeMap<ComponentId, ComponentTotals>,
     ) -> Vec<ComponentLoad> {
         if let Some(total) = idle_seconds {
-            // The idle time that the kernel reports sometimes decreases.
-            self.idle.push(at, total.max(self.idle.total()));
+            self.idle.push(at, total);
         }
         self.components.retain(|component, _| counted.contains_key(component));
         for (component, counted) in counted {
@@ -99,6 +99,7 @@ impl LoadAverages {
                 meter.memory = (counted.memory_bytes, at);
             }
             meter.capacity = counted.sandboxes.and_then(|usage| meter.capacity_meter.update(at, &usage));
+            meter.instance_cores = counted.sandboxes.map(|usage| meter.capacity_meter.cores(&usage));
         }
         self.components.iter().filter(|(_, meter)| meter.is_busy()).map(|(component, meter)| self.load(component, meter)).collect()
     }
@@ -113,6 +114,7 @@ impl LoadAverages {
             pressure: self.pressure(meter.cpu.per_second(LOAD_SHORT)),
             cpu: meter.cpu.per_second(LOAD_SHORT),
             capacity: meter.capacity,
+            instance_cores: meter.instance_cores.filter(|cores| f64::from(*cores) < self.processors),
             memory: Some(meter.memory.0).filter(|bytes| *bytes > 0),
             instances: meter.instances.clone(),
         }
@@ -170,6 +172,7 @@ impl<E: Engine> LoadReporter<E> {
     async fn sample(&self, reports: watch::Sender<Bytes>, pace: watch::Receiver<Pace>) {
         let started_at = Instant::now();
         let mut averages = LoadAverages::new(available_parallelism().map_or(1, usize::from));
+        let mut idle = procfs::IdleMeter::for_this_process();
         let mut entering = EnteredAverages::default();
         let mut queues = self.gateway.watch_queues();
         let mut releases = self.gateway.watch_releases();
@@ -183,7 +186,7 @@ impl<E: Engine> LoadReporter<E> {
             } else {
                 entering.update(at, &counted)
             };
-            let components = averages.update(at, procfs::cpu_idle_seconds(), self.read_totals(counted));
+            let components = averages.update(at, idle.read(at), self.read_totals(counted));
             let pressure = averages.node_pressure();
             sequence += 1;
             let pace = *pace.borrow();
@@ -300,6 +303,16 @@ mod tests {
         let sample = |number: u64| (number * 250, ComponentTotals { sandboxes, ..counted(1.25 * number as f64, 0, 0.0, 4) });
         let load = load_after(&(0..=4).map(sample).collect::<Vec<_>>(), 4.0).unwrap();
         assert_eq!((load.waiting, load.in_flight_1s, load.capacity), (7, 2.0, Some(2)));
+    }
+
+    #[test]
+    fn reports_the_cores_of_an_instance_that_cannot_fill_the_node() {
+        for (sandboxes, sandbox_mib, expected) in [(2, 1, Some(2)), (4, 1, None), (u32::MAX, 1, None), (100, 80, Some(3))] {
+            let limits = runtime::InstanceLimits { memory_bytes: 256 << 20, sandboxes, requests_per_sandbox: 50, max_in_flight: 100 };
+            let usage = SandboxUsage { limits, sandboxes: 1, held_bytes: sandbox_mib << 20, estimate_bytes: 0, waiting: 0 };
+            let load = load_after(&[(0, ComponentTotals { sandboxes: Some(usage), ..counted(0.0, 0, 0.0, 1) })], 4.0).unwrap();
+            assert_eq!(load.instance_cores, expected, "{usage:?}");
+        }
     }
 
     #[test]

@@ -35,6 +35,11 @@ impl CapacityMeter {
         }
         usage.limits.capacity(self.sandbox_bytes as u64)
     }
+
+    /// The cores that an instance can use on a node of any size, as of the last sample.
+    pub fn cores(&self, usage: &SandboxUsage) -> u32 {
+        usage.limits.cores(self.sandbox_bytes as u64)
+    }
 }
 
 #[cfg(test)]

@@ -172,6 +172,7 @@ impl NodeState {
             pressure: 0.0,
             cpu: 0.01,
             capacity: None,
+            instance_cores: None,
             instances: Vec::new(),
         };
         let mut loads: Vec<_> = busy.map(load).collect();

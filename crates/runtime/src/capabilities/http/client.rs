@@ -20,7 +20,11 @@ use hyper_util::{
     },
     rt::TokioTimer,
 };
-use model::{egress::Egress, id::ComponentId};
+use model::{
+    app::{Reuse, ReuseMode},
+    egress::Egress,
+    id::ComponentId,
+};
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -48,6 +52,7 @@ pub(super) struct EgressClient {
     executor: Option<Handle>,
     in_flight: Arc<Semaphore>,
     connections: Arc<Semaphore>,
+    pub(super) connections_max: usize,
     connector: OnceLock<Connector>,
     pool: OnceLock<Pool>,
 }
@@ -93,14 +98,26 @@ struct RequestTimeouts {
     between_bytes: Duration,
 }
 
+/// The connections of a component on this node. `shoal plan` promises a database that no instance exceeds the base limit, so
+/// a component with TCP access gets a higher limit only if its number of sandboxes keeps that promise.
+fn connections_max(egress: &Egress, reuse: Option<&Reuse>, size_factor: usize) -> usize {
+    let sandboxes =
+        reuse.filter(|reuse| matches!(reuse.mode, Some(ReuseMode::Serial | ReuseMode::Concurrent))).and_then(|reuse| reuse.sandboxes);
+    let is_bounded = sandboxes.is_some_and(|count| count as usize * limits::SOCKETS_OF_SANDBOX_MAX <= limits::EGRESS_CONNECTIONS_MAX);
+    limits::EGRESS_CONNECTIONS_MAX * if is_bounded || !egress.allows_tcp() { size_factor } else { 1 }
+}
+
 impl EgressClient {
-    pub(super) fn new(egress: Arc<Egress>, http_context: Arc<HttpContext>) -> Self {
+    pub(super) fn new(egress: Arc<Egress>, reuse: Option<&Reuse>, http_context: Arc<HttpContext>) -> Self {
+        let size_factor = http_context.size_factor;
+        let connections_max = connections_max(&egress, reuse, size_factor);
         Self {
             egress,
             http_context,
             executor: Handle::try_current().ok(),
-            in_flight: Arc::new(Semaphore::new(limits::EGRESS_IN_FLIGHT_MAX)),
-            connections: Arc::new(Semaphore::new(limits::EGRESS_CONNECTIONS_MAX)),
+            in_flight: Arc::new(Semaphore::new(limits::EGRESS_IN_FLIGHT_MAX * size_factor)),
+            connections: Arc::new(Semaphore::new(connections_max)),
+            connections_max,
             connector: OnceLock::new(),
             pool: OnceLock::new(),
         }
@@ -226,7 +243,7 @@ impl EgressClient {
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let response = response.map_err(|error| EgressFailure::from_client_error(&error))?;
         // Closes the connection after use, so that idle connections leave room for other destinations.
-        if self.connections.available_permits() < limits::EGRESS_CONNECTIONS_MAX / 2
+        if self.connections.available_permits() < self.connections_max / 2
             && let Some(connection) = &*connection.connection_metadata()
         {
             connection.poison();

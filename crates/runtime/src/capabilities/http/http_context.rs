@@ -20,6 +20,8 @@ type Resolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 pub(crate) struct HttpContext {
     pub(super) cluster: Arc<ClusterSockets>,
+    /// Multiplies the limits of the node and of each component.
+    pub(super) size_factor: usize,
     /// Limits open connections of the node.
     pub(super) connections: Arc<Semaphore>,
     /// Limits concurrent DNS lookups of the node.
@@ -34,10 +36,11 @@ pub(crate) struct HttpContext {
 }
 
 impl HttpContext {
-    pub(crate) fn new(cluster: Arc<ClusterSockets>, tasks: TaskTracker) -> Self {
+    pub(crate) fn new(cluster: Arc<ClusterSockets>, tasks: TaskTracker, size_factor: usize) -> Self {
         Self {
             cluster,
-            connections: Arc::new(Semaphore::new(limits::EGRESS_CONNECTIONS_OF_NODE_MAX)),
+            size_factor,
+            connections: Arc::new(Semaphore::new(limits::EGRESS_CONNECTIONS_OF_NODE_MAX * size_factor)),
             lookups: Arc::new(Semaphore::new(limits::EGRESS_LOOKUPS_MAX)),
             resolver: Box::new(resolve_with_system),
             tasks,

@@ -73,6 +73,11 @@ pub(super) struct EgressGrant {
 }
 
 impl EgressGrant {
+    /// The limit of open connections of the component on this node.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.client.connections_max
+    }
+
     pub(super) fn connector(&self) -> &Connector {
         self.client.connector()
     }
@@ -129,7 +134,7 @@ impl Capability for Http {
     type State = HttpState;
 
     fn grant(config: &ProgramConfig, host_context: &HostContext) -> Result<Arc<EgressGrant>, OpenError> {
-        let client = EgressClient::new(Arc::new(config.egress.clone()), Arc::clone(&host_context.http));
+        let client = EgressClient::new(Arc::new(config.egress.clone()), config.reuse.as_ref(), Arc::clone(&host_context.http));
         let buckets = config.buckets.iter().map(|(name, bucket)| (name.clone(), DataLink::Bucket(bucket.clone())));
         let queues = config.queues.iter().map(|(name, topics)| (name.clone(), DataLink::Queue(topics.clone())));
         Ok(Arc::new(EgressGrant {

@@ -77,7 +77,7 @@ impl Sockets {
         }
         let Some(permits) = Arc::clone(slots).try_acquire_owned().ok().and_then(|own| Some((own, egress.try_reserve()?))) else {
             denials.log(log, || {
-                let most = format!("{} per sandbox, {} per component", limits::SOCKETS_OF_SANDBOX_MAX, limits::EGRESS_CONNECTIONS_MAX);
+                let most = format!("{} per sandbox, {} per component", limits::SOCKETS_OF_SANDBOX_MAX, egress.connections_max());
                 format!("E0312: a TCP socket denied: too many connections are open (at most {most})")
             });
             return Err(SocketRefusal::Limit);

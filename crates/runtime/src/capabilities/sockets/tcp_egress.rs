@@ -60,6 +60,10 @@ impl TcpEgress {
         self.egress.connector().try_reserve()
     }
 
+    pub(super) fn connections_max(&self) -> usize {
+        self.egress.connections_max()
+    }
+
     /// Logs a denial for which the port is not known.
     pub(super) fn deny(&self, denials: &DenialLog, log: &SandboxLog, what: &str, host: &str) {
         self.egress.count_denial();

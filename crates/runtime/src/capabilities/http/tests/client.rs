@@ -268,7 +268,7 @@ async fn reports_request_body_length_mismatch() {
 async fn no_rule_allows_cluster_sockets() {
     let server = Server::start(|_| async { text("in") }).await;
     let cluster = Arc::new(ClusterSockets::default());
-    let context = Arc::new(HttpContext::new(Arc::clone(&cluster), TaskTracker::new()));
+    let context = Arc::new(HttpContext::new(Arc::clone(&cluster), TaskTracker::new(), 1));
     let url = format!("http://{}/", server.address);
     let port = server.address.port();
     let ask = async || get(&client_with_context(Arc::clone(&context), &[format!("http://{}", server.address)]), &url).await;

@@ -101,7 +101,7 @@ fn body(text: &str) -> WasiBody {
 }
 
 fn http_context() -> Arc<HttpContext> {
-    Arc::new(HttpContext::new(Arc::default(), TaskTracker::new()))
+    Arc::new(HttpContext::new(Arc::default(), TaskTracker::new(), 1))
 }
 
 /// A context in which `resolve` replaces the system resolver.
@@ -109,7 +109,7 @@ fn http_context_with_resolver<R>(cluster: &Arc<ClusterSockets>, resolve: R) -> A
 where
     R: Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
 {
-    let mut context = HttpContext::new(Arc::clone(cluster), TaskTracker::new());
+    let mut context = HttpContext::new(Arc::clone(cluster), TaskTracker::new(), 1);
     context.resolver = Box::new(resolve);
     Arc::new(context)
 }
@@ -120,7 +120,7 @@ fn client_with_rules(rules: &[String]) -> EgressClient {
 
 fn client_with_context(context: Arc<HttpContext>, rules: &[String]) -> EgressClient {
     let allow = rules.iter().map(|rule| rule.parse().unwrap()).collect();
-    EgressClient::new(Arc::new(Egress { allow }), context)
+    EgressClient::new(Arc::new(Egress { allow }), None, context)
 }
 
 fn request_permits() -> Arc<Semaphore> {
@@ -159,5 +159,17 @@ fn failed(result: Result<Response<WasiBody>, EgressFailure>) -> Error {
         Err(EgressFailure::Failed(error, _)) => error,
         Err(EgressFailure::Denied(denied)) => panic!("{denied:?}"),
         Ok(response) => panic!("{}", response.status()),
+    }
+}
+
+#[test]
+fn a_large_node_allows_more_connections_within_the_bound_of_the_plan() {
+    let context = Arc::new(HttpContext::new(Arc::default(), TaskTracker::new(), 4));
+    assert_eq!(context.connections.available_permits(), 8_192);
+    let (http, tcp) = ("https://api.example", "tcp://db.example:5432");
+    for (rule, sandboxes, expected) in [(http, None, 1_024), (tcp, Some(8), 1_024), (tcp, Some(9), 256), (tcp, None, 256)] {
+        let reuse = model::app::Reuse { mode: Some(model::app::ReuseMode::Serial), sandboxes, ..Default::default() };
+        let client = EgressClient::new(Arc::new(Egress { allow: vec![rule.parse().unwrap()] }), Some(&reuse), Arc::clone(&context));
+        assert_eq!(client.connections_max, expected, "{rule}, {sandboxes:?}");
     }
 }
