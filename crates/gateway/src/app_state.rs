@@ -40,8 +40,8 @@ impl AppState {
         self.components.is_empty() && self.endpoints.is_empty() && self.remotes.is_empty()
     }
 
-    /// `local_first` requests may be at a local instance before other nodes are considered.
-    pub(crate) fn backend(&mut self, instances: &Instances, room_of: RoomOf<'_>, local_first: u32, metrics: &Metrics) -> Backend {
+    /// `cores` is the number of cores of this node.
+    pub(crate) fn backend(&mut self, instances: &Instances, room_of: RoomOf<'_>, cores: u32, metrics: &Metrics) -> Backend {
         let id = &instances.component;
         let component = self.components.entry(id.clone()).or_insert_with(|| metrics.add_component(id)).clone();
         let revision = instances.revision;
@@ -54,7 +54,7 @@ impl AppState {
             state.clone()
         });
         let remotes = self.remotes.entry((id.clone(), revision)).or_default().clone();
-        let endpoints = Arc::new(EndpointSet::new(locals.collect(), remotes, local_first));
+        let endpoints = Arc::new(EndpointSet::new(locals.collect(), remotes, cores));
         let local_queue = QueueLimits { length: instances.queue_length, wait: instances.queue_wait };
         Backend { component, revision, endpoints, local_queue, counter: None }
     }

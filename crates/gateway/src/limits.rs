@@ -165,9 +165,28 @@ pub const BROADCASTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Elements of `X-Forwarded-For` kept from trusted proxies; longer chains are loops.
 pub const FORWARDED_HOPS_MAX: usize = 32;
 
-/// Requests per processor at a local instance before other nodes are considered: a guest that only computes gets slower
-/// with more, and one that waits gains nothing from another node.
+/// Requests per core at the local instances before other nodes are considered: a guest that only computes gets slower
+/// with more, and one that waits gains nothing from another node. For CPU-heavy guests it is one request per core.
 pub const LOCAL_FIRST_PER_PROCESSOR: u32 = 4;
+
+/// The local load, in percent of another node's load, above which a request goes there. Smaller differences are mostly
+/// noise. With much more, a single entry node of three would serve most of its requests itself.
+pub(crate) const FORWARD_ABOVE_PERCENT: u64 = 150;
+
+/// The age at which the reported load of a node is refreshed by one request.
+pub(crate) const LOAD_REFRESH_AFTER: Duration = Duration::from_secs(1);
+
+/// At most one in this many requests refreshes a load, however many nodes there are.
+pub(crate) const LOAD_REFRESH_ONE_IN: usize = 32;
+
+/// For each other node, the time after which a reported load is forgotten. More nodes take longer to refresh.
+pub(crate) const LOAD_FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+
+/// The successes that make up for one failed request: a node that fails more than a fifth of its requests is failing.
+pub(crate) const FAILURE_WEIGHT: u32 = 4;
+
+/// The failure score from which a node is failing: three failures in a row.
+pub(crate) const FAILING_SCORE: u32 = 3 * FAILURE_WEIGHT;
 
 /// How long other nodes are preferred after a node refused a request for lack of room: a slot becomes free within the
 /// time of one request.
@@ -304,6 +323,12 @@ impl Limits {
     pub fn for_memory(bytes: u64) -> Self {
         let (standard, share) = (Self::standard(), usize::try_from(bytes / 16).unwrap_or(usize::MAX));
         Self { buffer_bytes_max: share.clamp(16 * SOCKET_MESSAGE_BYTES_MAX, standard.buffer_bytes_max), ..standard }
+    }
+
+    /// For a large machine, which takes `size_factor` times as many connections.
+    pub fn scaled(self, size_factor: u32) -> Self {
+        let factor = size_factor as usize;
+        Self { connections_max: self.connections_max * factor, handshakes_max: self.handshakes_max * factor, ..self }
     }
 
     pub(crate) fn replay_bytes_max(&self) -> usize {

@@ -338,7 +338,7 @@ async fn handle<S: BackendService>(
         return Ok(handshake.open(response, gateway)?.map(|()| ResponseBody::Own { inner: Full::default() }));
     }
     strip_hop_by_hop(response.headers_mut());
-    // A guest could otherwise cause retries.
+    // A guest could otherwise cause retries, or report a false load.
     remove_headers(response.headers_mut(), is_internal_header);
     let response = match reject_informational(response) {
         Ok(response) => response.map(|body| ResponseBody::Guest { inner: GuestBody::new(body, permit, Duration::MAX) }),
@@ -356,6 +356,9 @@ async fn handle<S: BackendService>(
     }
     if let Some(handshake) = handshake {
         handshake.decline(&mut response);
+    }
+    if let Some(backend) = gateway.publisher.live().serving(&(call.component, call.revision)) {
+        backend.endpoints.local_load().write(response.headers_mut());
     }
     Ok(response)
 }

@@ -24,7 +24,7 @@ use crate::{
         remote::RemoteEndpoints,
     },
     clock,
-    limits::{LEFTOVER_SWEEP_EVERY, LOAD_REPORTED_FOR, LOCAL_FIRST_PER_PROCESSOR},
+    limits::{LEFTOVER_SWEEP_EVERY, LOAD_REPORTED_FOR},
     live_table::{AppBackends, LiveTable},
     release::counts::ReleaseCounts,
     table::{Instances, RoutingTable},
@@ -55,8 +55,8 @@ struct Registry {
     nodes: HashMap<NodeId, Arc<NodeHealth>>,
     regions: HashMap<String, Arc<FarRegion>>,
     releases: HashMap<AppId, ReleaseCounts>,
-    /// Requests in flight at a local instance before other nodes are considered.
-    local_first: u32,
+    /// The cores of this node.
+    cores: u32,
     /// The grace period of a withdrawn instance begins this much later.
     propagation_micros: u64,
 }
@@ -70,8 +70,8 @@ struct LastRequests {
 
 impl Publisher {
     pub(crate) fn new(metrics: Metrics) -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
-        let registry = Registry { local_first: processors.saturating_mul(LOCAL_FIRST_PER_PROCESSOR), ..Registry::default() };
+        let cores = std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(u32::MAX));
+        let registry = Registry { cores, ..Registry::default() };
         let changed = watch::Sender::new(());
         let queue_starts = watch::Sender::new(0);
         Self {
@@ -165,7 +165,7 @@ impl Publisher {
         }
         let state = registry.apps.entry(app.clone()).or_default();
         let backend = |instances: &Instances| {
-            let mut backend = state.backend(instances, room_of, registry.local_first, &self.metrics);
+            let mut backend = state.backend(instances, room_of, registry.cores, &self.metrics);
             if let Some(release) = release.filter(|release| release.rule.new == instances.revision) {
                 let new_counts = || ReleaseCounts::new(release.rule.id, release.rule.gate, self.release_news.clone());
                 let counts = registry.releases.entry(app.clone()).or_insert_with(new_counts);

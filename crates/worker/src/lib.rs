@@ -114,7 +114,7 @@ async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), Ru
     let settings = runtime::Settings {
         restricted_sockets: config.settings.cluster_sockets.clone(),
         blocked_ports: config.settings.closed_ports.clone(),
-        ..runtime::Settings::for_this_machine()
+        ..runtime::Settings::for_size(procfs::size_factor())
     };
     let engine = SandboxEngine::start(&settings, &directories, logs.clone())?;
     let runtime = engine.runtime().clone();
@@ -535,7 +535,10 @@ fn bind_gateway<S: gateway::BackendService>(
         tls: listeners.tls,
         backend: service,
         trusted_proxies: parse_networks(&settings.trusted_proxies)?,
-        limits: gateway::Limits { drain_max: WORKER_DRAIN_MAX, ..gateway::Limits::for_memory(memory.total_bytes()) },
+        limits: gateway::Limits {
+            drain_max: WORKER_DRAIN_MAX,
+            ..gateway::Limits::for_memory(memory.total_bytes()).scaled(procfs::size_factor())
+        },
         own_spans: settings.otlp.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
         access_log: Arc::new(telemetry::access_log::AccessLogWriter { logs, spans }),
         metrics,

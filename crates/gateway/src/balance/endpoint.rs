@@ -1,10 +1,12 @@
 //! Endpoints and their current load. Owns the choice of the endpoint for the next request; must never know how requests
 //! are queued.
 //!
-//! Order of choice: the local instance at low load, which saves a hop; else the less loaded of two random endpoints;
-//! else any with room. Nodes that refused a request within the last milliseconds are chosen after the others, silent
-//! and ejected nodes last. Each of these kinds is tried in this region first, then in the others by distance, and never in
-//! one that cannot be reached. Among local instances, those with a free warm sandbox come first.
+//! Order of choice: a local instance, unless another node of this region is [clearly less busy](offload); else the less
+//! loaded of two random nodes; else any with room. Nodes that refused a request within the last milliseconds are chosen
+//! after the others, silent and ejected nodes last. Each of these kinds is tried in this region first, then in the others by
+//! distance, and never in one that cannot be reached. Among local instances, those with a free warm sandbox come first.
+
+mod offload;
 
 use std::{
     sync::{
@@ -24,11 +26,12 @@ use crate::{
         affinity,
         health::{self, NodeHealth},
         in_flight::{self, InFlight},
+        load::{NodeLoad, RemoteLoad},
         region::FarRegion,
         room::Room,
     },
     clock,
-    limits::{REFUSED_BACKOFF, WITHDRAWN_GRACE},
+    limits::{LOAD_REFRESH_AFTER, REFUSED_BACKOFF, WITHDRAWN_GRACE},
     random,
     target::{EndpointLocation, Target},
 };
@@ -61,6 +64,8 @@ pub(crate) struct EndpointState {
     node: Option<Arc<NodeHealth>>,
     /// `None` in this region.
     region: Option<Arc<FarRegion>>,
+    /// Empty for an instance of this process.
+    load: RemoteLoad,
     /// The node is not preferred until then, because it refused a request.
     refused_until: AtomicU64,
     /// When it left the table; zero while it is in it.
@@ -128,6 +133,7 @@ impl EndpointState {
             aborted: false.into(),
             node,
             region: None,
+            load: RemoteLoad::default(),
             refused_until: 0.into(),
             withdrawn_at: 0.into(),
             drain_changed: Notify::new(),
@@ -212,9 +218,9 @@ impl EndpointState {
         withdrawn_at > 0 && now < withdrawn_at + WITHDRAWN_GRACE.as_micros() as u64 && !self.is_aborted()
     }
 
-    /// Admits one request, unless it is full or has `limit` requests.
-    fn try_enter(&self, limit: u32, now: u64) -> bool {
-        self.try_enter_below(self.requests_max().min(limit), now)
+    /// Admits one request, unless it is full.
+    fn try_enter(&self, now: u64) -> bool {
+        self.try_enter_below(self.requests_max(), now)
     }
 
     fn try_enter_below(&self, limit: u32, now: u64) -> bool {
@@ -272,9 +278,20 @@ impl EndpointState {
         (self.region().map(|region| region.name.as_str()), self.target.location)
     }
 
-    /// Compares requests per unit of capacity, without division.
-    fn is_less_loaded_than(&self, other: &Self) -> bool {
-        u64::from(self.in_flight()) * u64::from(other.capacity()) <= u64::from(other.in_flight()) * u64::from(self.capacity())
+    /// Prefers an endpoint that is not failing, and then fewer requests per unit of capacity.
+    fn is_better_than(&self, other: &Self, now: u64) -> bool {
+        let rank = |one: &Self, other: &Self| {
+            (one.load.is_failing(LOAD_REFRESH_AFTER, now), u64::from(one.in_flight()) * u64::from(other.capacity()))
+        };
+        rank(self, other) <= rank(other, self)
+    }
+
+    /// Records the result of a request at another node, and the load that came with it. The request still counts as in flight.
+    pub(crate) fn record_response(&self, load: Option<NodeLoad>, has_failed: bool, now: u64) {
+        if let Some(load) = load {
+            self.load.record_load(load, self.in_flight(), now);
+        }
+        self.load.record_result(has_failed, now);
     }
 }
 
@@ -334,14 +351,14 @@ impl RemoteSet {
 pub(crate) struct EndpointSet {
     locals: Box<[Arc<EndpointState>]>,
     remotes: Arc<RemoteSet>,
-    /// Requests in flight at a local instance before other nodes are considered.
-    local_first: u32,
+    /// The cores of this node.
+    cores: u32,
 }
 
 impl EndpointSet {
-    pub(crate) fn new(mut locals: Vec<Arc<EndpointState>>, remotes: Arc<RemoteSet>, local_first: u32) -> Self {
+    pub(crate) fn new(mut locals: Vec<Arc<EndpointState>>, remotes: Arc<RemoteSet>, cores: u32) -> Self {
         locals.sort_by_key(|endpoint| endpoint.target.ordinal());
-        Self { locals: locals.into(), remotes, local_first }
+        Self { locals: locals.into(), remotes, cores }
     }
 
     /// The instances of this process.
@@ -370,8 +387,7 @@ impl EndpointSet {
         if !self.has_remotes() {
             return self.pick_local(now);
         }
-        let near = Candidates { locals: &self.locals, remotes: &[] }.pick(self.local_first, now);
-        near.or_else(|| self.with_all(|all| all.pick_nearest(&[], now)))
+        self.pick_less_busy_node(now).or_else(|| self.pick_local(now)).or_else(|| self.pick_remote(now))
     }
 
     /// Chooses the first endpoint with room in the order that `hash` prefers. `own` is this node.
@@ -388,7 +404,7 @@ impl EndpointSet {
         let mut nodes: Vec<_> = others.chain([(Preference::Normal, here, None)]).collect();
         nodes.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.total_cmp(&one.1)));
         nodes.into_iter().find_map(|(_, _, endpoint)| match endpoint {
-            Some(endpoint) => endpoint.try_enter(u32::MAX, now).then(|| endpoint.clone()),
+            Some(endpoint) => endpoint.try_enter(now).then(|| endpoint.clone()),
             None => self.pick_local_by_hash(hash, now),
         })
     }
@@ -399,12 +415,12 @@ impl EndpointSet {
         let score = |local: &EndpointState| affinity::score(!hash, local.target.ordinal().unwrap_or_default().into(), 1);
         let mut locals: Vec<_> = self.locals.iter().collect();
         locals.sort_by(|one, other| score(other).total_cmp(&score(one)));
-        locals.into_iter().find(|local| local.try_enter(u32::MAX, now)).cloned()
+        locals.into_iter().find(|local| local.try_enter(now)).cloned()
     }
 
     /// Chooses among the instances of this process.
     pub(crate) fn pick_local(&self, now: u64) -> Option<Arc<EndpointState>> {
-        Candidates { locals: &self.locals, remotes: &[] }.pick(u32::MAX, now)
+        pick_warm(&self.locals, now).or_else(|| pick_preferred(&self.locals, Preference::Normal, &[], now))
     }
 
     /// Chooses an instance of this process that lacks only room, for a request that cannot wait in the queue any longer.
@@ -425,12 +441,12 @@ impl EndpointSet {
 
     /// Chooses among the other nodes.
     pub(crate) fn pick_remote(&self, now: u64) -> Option<Arc<EndpointState>> {
-        Candidates { locals: &[], remotes: &self.remotes.load().endpoints }.pick_nearest(&[], now)
+        pick_nearest(&self.remotes.load().endpoints, &[], now)
     }
 
-    /// Chooses among the endpoints that are not in `tried`.
+    /// Chooses among the endpoints that are not in `tried`, local instances first.
     pub(crate) fn pick_untried(&self, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        self.with_all(|all| all.pick_nearest(tried, now))
+        pick_preferred(&self.locals, Preference::Normal, tried, now).or_else(|| pick_nearest(&self.remotes.load().endpoints, tried, now))
     }
 
     /// The regions of the endpoints, if there are some and none of them can be reached.
@@ -454,11 +470,7 @@ impl EndpointSet {
 
     /// Whether all endpoints are in `tried`.
     pub(crate) fn all_tried(&self, tried: &[Arc<EndpointState>]) -> bool {
-        self.with_all(|all| all.locals.iter().chain(all.remotes).all(|endpoint| tried.iter().any(|one| Arc::ptr_eq(one, endpoint))))
-    }
-
-    fn with_all<T>(&self, act: impl FnOnce(Candidates<'_>) -> T) -> T {
-        act(Candidates { locals: &self.locals, remotes: &self.remotes.load().endpoints })
+        self.locals.iter().chain(&self.remotes.load().endpoints).all(|endpoint| tried.iter().any(|one| Arc::ptr_eq(one, endpoint)))
     }
 
     /// Records a request that failed at another node or on the way there. Returns whether the node is ejected for it.
@@ -483,67 +495,55 @@ fn by_region(endpoints: &[Arc<EndpointState>]) -> impl Iterator<Item = &[Arc<End
 
 const PREFERENCES: [Preference; 3] = [Preference::Normal, Preference::Refused, Preference::Last];
 
-#[derive(Clone, Copy)]
-struct Candidates<'a> {
-    locals: &'a [Arc<EndpointState>],
-    remotes: &'a [Arc<EndpointState>],
+/// The nodes of this region, and those of the other regions.
+fn near_and_far(remotes: &[Arc<EndpointState>]) -> (&[Arc<EndpointState>], &[Arc<EndpointState>]) {
+    remotes.split_at(remotes.partition_point(|endpoint| endpoint.region.is_none()))
 }
 
-impl<'a> Candidates<'a> {
-    fn len(self) -> usize {
-        self.locals.len() + self.remotes.len()
+/// A node with room that is not in `tried`: by preference, and within that by distance.
+fn pick_nearest(remotes: &[Arc<EndpointState>], tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
+    let (near, far) = near_and_far(remotes);
+    if let Some(found) = pick_preferred(near, Preference::Normal, tried, now) {
+        return Some(found);
     }
-
-    fn get(self, at: usize) -> &'a Arc<EndpointState> {
-        self.locals.get(at).unwrap_or_else(|| &self.remotes[at - self.locals.len()])
-    }
-
-    /// An endpoint with room that is not in `tried`: by preference, and within that by distance.
-    fn pick_nearest(self, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        let (near, far) = self.remotes.split_at(self.remotes.partition_point(|endpoint| endpoint.region.is_none()));
-        let near = Self { remotes: near, ..self };
-        if let Some(found) = near.pick_preferred(Preference::Normal, u32::MAX, tried, now) {
-            return Some(found);
-        }
-        let mut regions: Vec<_> = by_region(far).filter(|endpoints| !endpoints[0].is_cut_off()).collect();
-        regions.sort_by_cached_key(|endpoints| endpoints[0].region().map(FarRegion::round_trip_micros));
-        let far = regions.into_iter().map(|remotes| Self { locals: &[], remotes });
-        let all = std::iter::once(near).chain(far);
-        let mut turns = PREFERENCES.into_iter().flat_map(|preference| all.clone().map(move |candidates| (preference, candidates))).skip(1);
-        turns.find_map(|(preference, candidates)| candidates.pick_preferred(preference, u32::MAX, tried, now))
-    }
-
-    /// Among instances of this process, which all have the same preference.
-    fn pick(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
-        self.pick_warm(limit, now).or_else(|| self.pick_preferred(Preference::Normal, limit, &[], now))
-    }
-
-    /// One of several local instances that has a free warm sandbox.
-    fn pick_warm(self, limit: u32, now: u64) -> Option<Arc<EndpointState>> {
-        if self.locals.len() <= 1 {
-            return None;
-        }
-        let (before, after) = self.locals.split_at(random::below(self.locals.len()));
-        after.iter().chain(before).find(|local| local.in_flight() < local.warm_sandboxes() && local.try_enter(limit, now)).cloned()
-    }
-
-    /// The less loaded of two random endpoints, if it has `preference`, is not in `tried`, and has room and fewer than `limit`
-    /// requests; else any such.
-    fn pick_preferred(self, preference: Preference, limit: u32, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        let suits =
-            |endpoint: &Arc<EndpointState>| endpoint.preference(now) == preference && !tried.iter().any(|one| Arc::ptr_eq(one, endpoint));
-        let enters = |endpoint: &&Arc<EndpointState>| suits(endpoint) && endpoint.try_enter(limit, now);
-        let count = self.len();
-        if count <= 1 {
-            return (count == 1).then(|| self.get(0)).filter(enters).cloned();
-        }
-        let first = random::below(count);
-        let (one, two) = (self.get(first), self.get((first + 1 + random::below(count - 1)) % count));
-        let best = if suits(one) && (!suits(two) || one.is_less_loaded_than(two)) { one } else { two };
-        // Both may be full while others have room: a request is refused only when all are full.
-        std::iter::once(best).chain((first..count).chain(0..first).map(|at| self.get(at))).find(enters).cloned()
-    }
+    let mut regions: Vec<_> = by_region(far).filter(|endpoints| !endpoints[0].is_cut_off()).collect();
+    regions.sort_by_cached_key(|endpoints| endpoints[0].region().map(FarRegion::round_trip_micros));
+    let all = std::iter::once(near).chain(regions);
+    let mut turns = PREFERENCES.into_iter().flat_map(|preference| all.clone().map(move |candidates| (preference, candidates))).skip(1);
+    turns.find_map(|(preference, candidates)| pick_preferred(candidates, preference, tried, now))
 }
 
+/// One of several local instances that has a free warm sandbox.
+fn pick_warm(locals: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
+    if locals.len() <= 1 {
+        return None;
+    }
+    let (before, after) = locals.split_at(random::below(locals.len()));
+    after.iter().chain(before).find(|local| local.in_flight() < local.warm_sandboxes() && local.try_enter(now)).cloned()
+}
+
+/// The better of two random candidates, if it has `preference` and room and is not in `tried`; else any such. The candidates
+/// must be all local or all remote: a local count includes the requests of other gateways, and a remote count does not.
+fn pick_preferred(
+    candidates: &[Arc<EndpointState>],
+    preference: Preference,
+    tried: &[Arc<EndpointState>],
+    now: u64,
+) -> Option<Arc<EndpointState>> {
+    let suits =
+        |endpoint: &Arc<EndpointState>| endpoint.preference(now) == preference && !tried.iter().any(|one| Arc::ptr_eq(one, endpoint));
+    let enters = |endpoint: &&Arc<EndpointState>| suits(endpoint) && endpoint.try_enter(now);
+    if candidates.len() <= 1 {
+        return candidates.first().filter(enters).cloned();
+    }
+    let [first, second] = random::two_below(candidates.len());
+    let (one, two) = (&candidates[first], &candidates[second]);
+    let best = if suits(one) && (!suits(two) || one.is_better_than(two, now)) { one } else { two };
+    // Both may be full while others have room: a request is refused only when all are full.
+    std::iter::once(best).chain(&candidates[first..]).chain(&candidates[..first]).find(enters).cloned()
+}
+
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ pub(crate) mod affinity;
 pub(crate) mod endpoint;
 pub(crate) mod health;
 pub(crate) mod in_flight;
+pub(crate) mod load;
 pub(crate) mod queue;
 pub(crate) mod region;
 pub(crate) mod remote;
@@ -29,6 +30,7 @@ use tower::{Service, ServiceExt as _};
 use crate::{
     balance::{
         endpoint::EndpointState,
+        load::NodeLoad,
         queue::{Admission, EndpointScope, Permit, QueueTicket},
         retry::{Attempts, FailedRequest, is_idempotent},
     },
@@ -211,6 +213,18 @@ fn has_buffer_space(routed: &RoutedRequest) -> bool {
     gateway.replay_bytes.load(Ordering::Relaxed) < gateway.limits.replay_bytes_max() / 2
 }
 
+/// Records what the result of a hop shows about the instances of the other node.
+fn record_hop<B>(endpoint: &EndpointState, result: &mut Result<Response<B>, Refusal>) {
+    match result {
+        Ok(response) => endpoint.record_response(NodeLoad::take(response.headers_mut()), response.status().is_server_error(), clock::now()),
+        // Refusals and unreachable nodes have their own backoff.
+        Err(Refusal::Failed(error)) if error.retry != Retry::Unread && error.kind != CallErrorKind::Unreachable => {
+            endpoint.record_response(None, true, clock::now());
+        }
+        Err(_) => {}
+    }
+}
+
 fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: &CallError, is_client_fault: bool) {
     let Some(node) = endpoint.node() else { return };
     if error.kind != CallErrorKind::Unreachable {
@@ -354,9 +368,12 @@ where
                 Poll::Ready(Err(Refusal::Failed(CallError::instance_stopped())))
             }
             BalanceProjection::Local { call, permit, idle } => {
-                let result = ready!(call.poll(cx));
+                let mut result = ready!(call.poll(cx));
                 let mut permit = permit.take().expect("polled after completion");
                 permit.record_result();
+                if !permit.endpoint().is_local() {
+                    record_hop(permit.endpoint(), &mut result);
+                }
                 let mut response = result?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);

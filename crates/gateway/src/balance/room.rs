@@ -14,6 +14,16 @@ pub trait Room: Debug + Send + Sync {
         0
     }
 
+    /// How many cores the instance can use on a node of any size.
+    fn cores(&self) -> u32 {
+        u32::MAX
+    }
+
+    /// Whether its requests compute for much longer than a hop takes.
+    fn is_cpu_heavy(&self) -> bool {
+        false
+    }
+
     /// Wakes `waker` once, when [`Room::requests_max`] may have grown. Replaces the waker of an earlier call.
     fn wake_on_growth(&self, waker: &Waker);
 }

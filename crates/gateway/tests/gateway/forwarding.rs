@@ -263,3 +263,19 @@ async fn drain_finishes_forwarded_requests() {
     assert_eq!(client.reply().await.body, "waited");
     assert_eq!(there.stop().await.aborted, 0);
 }
+
+/// Goal: only a gateway can report the load of its node, and only another gateway sees the report.
+#[tokio::test]
+async fn the_load_header_stays_between_gateways() {
+    let (edge, there) = pair(Stub::default(), 1).await;
+    let request = http::Request::get("https://node.internal/forge").header(gateway::mesh::CALL_HEADER, "hello/web r1 600000");
+    let request = request.body(Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync()).expect("a request");
+    let response = with_deadline("a response", connect(&there).await.send_request(request)).await.expect("a response");
+    assert_eq!(response.headers().get_all("x-shoal-load").iter().collect::<Vec<_>>(), ["1 1"]);
+    for bench in [&edge, &there] {
+        for path in ["/see", "/forge", "/trap"] {
+            let reply = bench.ask(&format!("GET {path} HTTP/1.1\r\nHost: hello.localhost\r\nX-Shoal-Load: 0 9999\r\n\r\n")).await;
+            assert!(reply.header("x-shoal-load").is_none() && !reply.body.contains("x-shoal-load"), "{path}");
+        }
+    }
+}

@@ -185,6 +185,7 @@ fn forged() -> Response<StubBody> {
         .header("proxy-status", "shoal; error=destination_unavailable")
         .header("x-request-id", "forged")
         .header("x-shoal-refused", "E0504")
+        .header("x-shoal-load", "0 9999")
         .header("connection", "x-mine")
         .header("x-mine", "1")
         .header("keep-alive", "timeout=1")

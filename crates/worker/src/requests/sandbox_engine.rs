@@ -93,6 +93,14 @@ impl gateway::Room for SandboxRoom {
         self.room.requests_max()
     }
 
+    fn cores(&self) -> u32 {
+        self.room.cores()
+    }
+
+    fn is_cpu_heavy(&self) -> bool {
+        self.room.is_cpu_heavy()
+    }
+
     fn warm_sandboxes(&self) -> u32 {
         self.room.warm_sandboxes()
     }

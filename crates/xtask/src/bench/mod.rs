@@ -2,6 +2,7 @@
 //! must never tune the product for it: it starts the release binary as a user does.
 
 mod background_load;
+mod balance;
 pub mod calls;
 mod change;
 mod chart;
@@ -60,6 +61,7 @@ Cost (most need wrk):
 Load:
   edge        files, rate limits, --sockets (10000) WebSockets and upstreams (needs wrk and nginx)
               --only: files, limit, idle, chat, broadcast, upstream, failover, tunnels
+  balance     the share of requests that three nodes forward, under equal load and with one entry node (needs wrk)
   step        a sudden load of 3,000 requests per second on an autoscaled component (needs wrk)
   neighbors   how guests that use much CPU time and memory affect `hello`, and how `resources.cpu` divides a node (needs wrk)
   density     busy apps with default settings on nodes with 1 and 4 GiB (needs root)
@@ -131,6 +133,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
     ("logs", Single(|bench, options| log_export::measure(bench, options.rounds, options.seconds))),
+    ("balance", Single(|bench, options| balance::measure(bench, options.rounds, options.seconds))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
     ("nodes", Single(|bench, options| nodes::measure(bench, options.workers.unwrap_or(WORKERS), options.apps))),

@@ -1,6 +1,7 @@
 //! One node or cluster as its users see it, with real processes: apps and their values, certificates, egress, observability, and rejected input.
 
 mod bad_input;
+mod balancing;
 mod busy_machine;
 mod chat;
 mod cron;

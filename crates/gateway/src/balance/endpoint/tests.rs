@@ -8,13 +8,13 @@ use crate::target::EndpointLocation;
 const NOW: u64 = 1_000_000;
 
 /// A component with endpoints of these capacities: instances of this process, and nodes from 1 on.
-struct Bench {
-    set: EndpointSet,
+pub(super) struct Bench {
+    pub(super) set: EndpointSet,
     nodes: Vec<Arc<NodeHealth>>,
 }
 
 impl Bench {
-    fn new(locals: &[u32], remotes: &[u32], local_first: u32) -> Self {
+    pub(super) fn new(locals: &[u32], remotes: &[u32], cores: u32) -> Self {
         let target = |at| Target { component: "hello/web".parse().expect("a valid id"), revision: RevisionNumber(1), location: at };
         let local = |(at, capacity): (usize, &u32)| {
             let ordinal = u32::try_from(at + 1).expect("tests are small");
@@ -27,7 +27,7 @@ impl Bench {
         let set = Arc::<RemoteSet>::default();
         let endpoints = remotes.iter().enumerate().map(remote).collect();
         set.replace(RemoteNodes { endpoints, ..RemoteNodes::default() });
-        Self { set: EndpointSet::new(locals.iter().enumerate().map(local).collect(), set, local_first), nodes }
+        Self { set: EndpointSet::new(locals.iter().enumerate().map(local).collect(), set, cores), nodes }
     }
 
     /// One node with a capacity of 1 for each of `regions`, in their order; none stands for this region.
@@ -74,13 +74,54 @@ fn fills_every_endpoint_before_refusing() {
 
 #[test]
 fn prefers_the_local_instance_at_low_load() {
-    let bench = Bench::new(&[100], &[100, 100], 4);
+    let bench = Bench::new(&[100], &[100, 100], 1);
     assert_eq!(bench.pick(4), [".1"; 4]);
-    // From then on all three compete equally: the instance has four requests more than the nodes.
-    let picked = bench.pick(8);
-    assert!(count(&picked, ".1") < 4, "{picked:?}");
-    // Without other nodes all requests stay local.
-    assert_eq!(Bench::new(&[100], &[], 4).pick(100), [".1"; 100]);
+    assert_eq!(count(&bench.pick(4), ".1"), 0);
+    // Without other nodes in the region all requests stay local.
+    assert_eq!(Bench::new(&[100], &[], 1).pick(100), [".1"; 100]);
+    assert_eq!(Bench::in_regions(&[100], &[Some(&region("us", 80))]).pick(100), [".1"; 100]);
+}
+
+#[derive(Debug)]
+struct TwoSandboxes {
+    is_cpu_heavy: bool,
+}
+
+impl Room for TwoSandboxes {
+    fn requests_max(&self) -> u32 {
+        100
+    }
+
+    fn cores(&self) -> u32 {
+        2
+    }
+
+    fn is_cpu_heavy(&self) -> bool {
+        self.is_cpu_heavy
+    }
+
+    fn wake_on_growth(&self, _: &Waker) {}
+}
+
+#[test]
+fn a_node_is_busy_by_the_cores_that_its_instances_can_use() {
+    for (instances, cores, is_cpu_heavy, kept) in [(1, 64, false, 8), (3, 64, false, 24), (3, 2, false, 8), (3, 64, true, 6)] {
+        let bench = Bench::new(&vec![100; instances], &[100], cores);
+        bench.set.locals().iter().for_each(|local| local.set_room(Some(Box::new(TwoSandboxes { is_cpu_heavy }))));
+        assert_eq!(bench.pick(50).iter().position(|name| name == "node-1"), Some(kept), "{instances} instances, {cores} cores");
+    }
+}
+
+#[test]
+fn a_reported_load_is_refreshed_by_one_request_and_later_forgotten() {
+    random::set_seed(1);
+    for (age_seconds, expected) in [(0, 0), (2, 1), (11, 400)] {
+        let bench = Bench::new(&[1_000], &[1_000], 1);
+        let node = &bench.set.remotes().load().endpoints[0];
+        node.record_response(Some(NodeLoad { requests: 900, cores: 1 }), false, NOW);
+        assert!((0..1_000).all(|_| bench.set.pick(NOW + age_seconds * 1_000_000).is_some()));
+        assert!(node.in_flight().abs_diff(expected) <= expected / 100, "{} after {age_seconds} s", node.in_flight());
+    }
 }
 
 #[derive(Debug)]
