@@ -12,6 +12,7 @@ use crate::{
     errors::{InitializeError, MembershipError, ProposeError, ReadError, TransferError},
     group::{Leadership, Membership, Peer, ReplicationProgress},
     health::HealthStatus,
+    log_guard::Acknowledgments,
     member::Member,
     propose::Responses,
     raft::{AppliedState, EncodedCommand},
@@ -29,6 +30,8 @@ pub(crate) trait AnyMember: Send + Sync {
     fn committed_voters(&self) -> Vec<u64>;
     fn term(&self) -> u64;
     fn response_timeout(&self) -> Duration;
+    fn has_recent_stall(&self) -> bool;
+    fn acknowledgments(&self) -> Acknowledgments;
     fn initialize(&self, first: Peer) -> BoxFuture<'_, Result<(), InitializeError>>;
     fn handle_message(&self, from: u64, message: Bytes) -> BoxFuture<'_, io::Result<Bytes>>;
     fn write(&self, commands: Vec<EncodedCommand>, under: Option<Leadership>) -> BoxFuture<'_, Result<Responses, ProposeError>>;
@@ -84,6 +87,14 @@ impl<R: AsyncRuntime> AnyMember for Member<R> {
 
     fn response_timeout(&self) -> Duration {
         Member::response_timeout(self)
+    }
+
+    fn has_recent_stall(&self) -> bool {
+        self.observations.detector().has_recent_stall()
+    }
+
+    fn acknowledgments(&self) -> Acknowledgments {
+        self.observations.guard().record().clone()
     }
 
     fn initialize(&self, first: Peer) -> BoxFuture<'_, Result<(), InitializeError>> {

@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::PROCESS_STALL_MS;
+
 /// Identifies a group: 128 random bits, chosen at initialization. Messages and directories of other groups are
 /// rejected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -113,6 +115,21 @@ pub struct Timing {
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
+}
+
+impl Timing {
+    pub(crate) fn heartbeat(self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms)
+    }
+
+    pub(crate) fn election_max(self) -> Duration {
+        Duration::from_millis(self.election_max_ms)
+    }
+
+    /// How long after a request its response counts. This covers the round trip and the next one, each with a stall of both members.
+    pub(crate) fn late_response_max(self) -> Duration {
+        Duration::from_millis(self.election_max_ms + 4 * PROCESS_STALL_MS)
+    }
 }
 
 impl Profile {

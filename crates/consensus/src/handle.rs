@@ -12,6 +12,7 @@ use crate::{
     errors::{InitializeError, MembershipError, OpenError, ProposeError, ReadError, TransferError},
     group::{Leadership, Membership, Peer, ReplicationProgress},
     health::Health,
+    log_guard::{Acknowledgments, LogFault},
     machine::{Checkpoint, StateMachine},
     network::Network,
     propose::encode,
@@ -209,9 +210,24 @@ impl<M: StateMachine> Consensus<M> {
         self.member.term()
     }
 
-    /// A member without a response for longer counts as unresponsive.
+    /// A member without a response for longer counts as unresponsive. The timeout is longer after a recent stall.
     pub fn response_timeout(&self) -> Duration {
         self.member.response_timeout()
+    }
+
+    /// Whether this member has recently stalled, or has seen another member stall.
+    pub fn has_recent_stall(&self) -> bool {
+        self.member.has_recent_stall()
+    }
+
+    /// What each member has acknowledged. Save it outside the log's directory, and pass it to the next start in [`Storage`].
+    pub fn acknowledgments(&self) -> Acknowledgments {
+        self.member.acknowledgments()
+    }
+
+    /// The cause of a failure after which this member must not be started again.
+    pub fn log_fault(&self) -> Option<LogFault> {
+        self.member.status().fault()
     }
 
     /// Adds `peer` without a vote. Does not wait until it has caught up; see [`Self::progress`]. No effect if it is a

@@ -2,10 +2,12 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use tokio::sync::watch;
+
+use crate::log_guard::LogFault;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
@@ -23,33 +25,37 @@ pub enum Health {
 
 /// Publishes the health. Clones publish to the same channel.
 #[derive(Clone)]
-pub(crate) struct HealthStatus(Arc<watch::Sender<Health>>, Arc<Mutex<Option<String>>>);
+pub(crate) struct HealthStatus {
+    health: Arc<watch::Sender<Health>>,
+    snapshot_error: Arc<Mutex<Option<String>>>,
+    fault: Arc<OnceLock<LogFault>>,
+}
 
 impl HealthStatus {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(watch::Sender::new(Health::Working)), Arc::default())
+        Self { health: Arc::new(watch::Sender::new(Health::Working)), snapshot_error: Arc::default(), fault: Arc::default() }
     }
 
     /// Without a successful snapshot the log only grows.
     pub(crate) fn set_snapshot_error(&self, error: Option<String>) {
-        *self.1.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        *self.snapshot_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
     }
 
     pub(crate) fn snapshot_error(&self) -> Option<String> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.snapshot_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Health> {
-        self.0.subscribe()
+        self.health.subscribe()
     }
 
     pub(crate) fn get(&self) -> Health {
-        self.0.borrow().clone()
+        self.health.borrow().clone()
     }
 
     /// Final; the first reason stays.
     pub(crate) fn fail(&self, message: String) {
-        self.0.send_if_modified(|health| {
+        self.health.send_if_modified(|health| {
             let ended = matches!(health, Health::Failed { .. } | Health::Stopped);
             if !ended {
                 tracing::error!(reason = message, "consensus failed");
@@ -59,13 +65,28 @@ impl HealthStatus {
         });
     }
 
+    /// Fails the member with a fault that no restart repairs. Returns the error for the message that revealed the fault.
+    pub(crate) fn bar(&self, fault: LogFault) -> io::Error {
+        let message = format!("the log {}", self.fault.get_or_init(|| fault));
+        self.fail(message.clone());
+        io::Error::other(message)
+    }
+
+    pub(crate) fn fault(&self) -> Option<LogFault> {
+        self.fault.get().copied()
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(*self.health.borrow(), Health::Failed { .. } | Health::Stopped)
+    }
+
     /// Temporary; `Ok` resets it.
     pub(crate) fn report_space(&self, space: &io::Result<()>) {
         let now = match space {
             Ok(()) => Health::Working,
             Err(error) => Health::Refusing { message: error.to_string() },
         };
-        self.0.send_if_modified(|health| {
+        self.health.send_if_modified(|health| {
             let changes = matches!(health, Health::Working | Health::Refusing { .. }) && *health != now;
             if changes {
                 *health = now;
@@ -76,7 +97,7 @@ impl HealthStatus {
 
     /// No effect after a failure.
     pub(crate) fn stop(&self) {
-        self.0.send_if_modified(|health| {
+        self.health.send_if_modified(|health| {
             let stops = matches!(health, Health::Working | Health::Refusing { .. });
             if stops {
                 *health = Health::Stopped;
@@ -87,7 +108,7 @@ impl HealthStatus {
 
     /// An error after a failure.
     pub(crate) fn check(&self) -> io::Result<()> {
-        match &*self.0.borrow() {
+        match &*self.health.borrow() {
             Health::Failed { message } => Err(io::Error::other(message.clone())),
             Health::Working | Health::Refusing { .. } | Health::Stopped => Ok(()),
         }

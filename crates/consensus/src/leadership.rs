@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::{
     group::{Leadership, Membership, MembershipState, Peer},
     health::HealthStatus,
+    observations::Observations,
     raft::{AppliedState, RaftStoredMembership, Types},
 };
 
@@ -22,6 +23,7 @@ pub(crate) async fn publish_metrics<R: AsyncRuntime>(
     shared: Arc<AppliedState>,
     published: MetricsPublisher,
     status: HealthStatus,
+    observations: Arc<Observations<R>>,
 ) {
     loop {
         // The initial metrics are empty: openraft has not read its log yet.
@@ -33,7 +35,12 @@ pub(crate) async fn publish_metrics<R: AsyncRuntime>(
             let metrics = metrics.borrow_and_update();
             let term = *shared.term.lock().unwrap_or_else(PoisonError::into_inner);
             let ended = metrics.running_state.as_ref().err().map(ToString::to_string);
-            (leadership_of(&metrics, term), membership_of(&metrics.membership_config), ended)
+            let membership = membership_of(&metrics.membership_config);
+            if *published.membership.borrow() != membership {
+                observations.set_membership(&metrics.membership_config);
+            }
+            observations.observe(&metrics);
+            (leadership_of(&metrics, term), membership, ended)
         };
         if let Some(reason) = ended {
             status.fail(format!("consensus stopped: {reason}"));

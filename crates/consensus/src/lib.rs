@@ -22,17 +22,20 @@ mod compaction;
 mod disk_faults;
 mod entry;
 mod errors;
+mod failure_detector;
 mod flushes;
 mod group;
 mod handle;
 mod health;
 mod identity;
 mod leadership;
+mod log_guard;
 mod machine;
 mod member;
 mod membership_change;
 mod message;
 mod network;
+mod observations;
 mod parts;
 mod proposal_tracker;
 mod propose;
@@ -54,6 +57,7 @@ pub use crate::{
     handle::Consensus,
     health::Health,
     log::{Entry, LogBackend, LogId, Vote},
+    log_guard::{Acknowledgments, LogFault},
     machine::{Checkpoint, RestoreError, StateMachine},
     message::leader_of_message,
     network::{Network, NoNetwork, TrafficClass},

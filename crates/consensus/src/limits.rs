@@ -22,7 +22,7 @@ pub const PART_BYTES_PER_MS_MAX: u64 = 1_250;
 /// The smallest part, in the same unit: 16 kB on a local network, about the first window of TCP.
 pub const PART_BYTES_PER_MS_MIN: u64 = 160;
 
-/// Round trip of a part, in percent of the heartbeat interval. Heartbeats queue as long, and fail at 75 %; the round
+/// Round trip of a part, in percent of the heartbeat interval. Heartbeats and reads queue as long; the round
 /// trip of an idle link is at most a third.
 pub const PART_ROUND_TRIP_PERCENT: u64 = 40;
 
@@ -153,3 +153,16 @@ pub const DISK_FAULT_GRACE_MS: u64 = 1_000;
 
 /// Milliseconds for that transfer, and until the next attempt: an election, with a margin for a busy machine.
 pub const DISK_FAULT_TRANSFER_MS: u64 = 5_000;
+
+/// Milliseconds for which the process of any member may stall, again and again, without an election: four periods of a CPU quota.
+pub const PROCESS_STALL_MS: u64 = 400;
+
+/// Milliseconds for which timeouts stay longer after a stall. Stalls come in series, such as during a backup of the machine.
+pub const STALL_MEMORY_MS: u64 = 30_000;
+
+/// Milliseconds between two exchanges of the acknowledgment record with one member, while the record changes.
+pub const RECORD_EXCHANGE_MS: u64 = 250;
+
+/// Milliseconds for which a restarted member without a leader waits for the records of the remaining members before it votes. Members
+/// that start together become reachable within this time.
+pub const RECORD_WAIT_MS: u64 = 2_000;

@@ -15,20 +15,21 @@ use crate::{
     health::HealthStatus,
     limits::{CLOSE_MS_MAX, SHUTDOWN_MS_MAX},
     network::Network,
+    observations::Observations,
     proposal_tracker::ProposalTracker,
     raft::{AppliedState, LogStore, MessageHandler, RaftOf},
-    settings::{MemberIdentity, Tuning},
+    settings::MemberIdentity,
     thread::ConsensusThread,
 };
 
 /// Its operations are in a file per topic, and [`crate::Consensus`] documents them.
 pub(crate) struct Member<R: AsyncRuntime> {
     pub(crate) identity: MemberIdentity,
-    pub(crate) tuning: Tuning,
     pub(crate) raft: RaftOf<R>,
     pub(crate) log: LogStore<R>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) shared: Arc<AppliedState>,
+    pub(crate) observations: Arc<Observations<R>>,
     pub(crate) receiver: MessageHandler<R>,
     pub(crate) status: HealthStatus,
     pub(crate) leadership: watch::Receiver<Leadership>,

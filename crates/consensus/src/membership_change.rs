@@ -1,11 +1,7 @@
 //! Membership changes: add learner, promote, demote, remove. Rejects a change that would lose the quorum; one change at
 //! a time.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::{
     AsyncRuntime, ChangeMembers, Instant, RaftMetrics, ServerState,
@@ -53,11 +49,8 @@ impl<R: AsyncRuntime> Member<R> {
             if voters.all(|voter| voter == metrics.id) {
                 return Some(Duration::ZERO);
             }
-            if let Some(answered) = &metrics.last_quorum_acked {
-                return Some(answered.elapsed());
-            }
         }
-        self.receiver.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner).map(|at| at.elapsed())
+        self.observations.quorum_silence()
     }
 
     pub(crate) fn progress(&self) -> Vec<ReplicationProgress> {
@@ -86,7 +79,7 @@ impl<R: AsyncRuntime> Member<R> {
     }
 
     pub(crate) fn response_timeout(&self) -> Duration {
-        Duration::from_millis(2 * self.tuning.timing.election_max_ms)
+        self.observations.response_timeout()
     }
 
     pub(crate) async fn promote(&self, id: u64) -> Result<(), MembershipError> {
@@ -268,7 +261,11 @@ impl LeaderView {
         if behind > PROMOTE_LAG_MAX {
             return Err(MembershipError::Lagging { id, behind });
         }
-        if self.is_responsive(id) { Ok(()) } else { Err(MembershipError::Unresponsive { id }) }
+        if !self.is_responsive(id) {
+            return Err(MembershipError::Unresponsive { id });
+        }
+        // A member that does not know its group cannot vote.
+        if matched.is_some() { Ok(()) } else { Err(MembershipError::Lagging { id, behind }) }
     }
 
     /// Whether it responded lately. Its progress does not show this.

@@ -12,6 +12,7 @@ use crate::{
     frame::{self, Schema},
     group::{GroupId, Peer},
     log::{Entry, LogId, Vote},
+    log_guard::Acknowledgments,
 };
 
 /// A message with its recipient. Members reject messages for another member or group.
@@ -32,6 +33,7 @@ pub(crate) enum Message {
     ReadIndexV1,
     RoomV1,
     PartV1(Part),
+    AcknowledgmentsV1(Acknowledgments),
 }
 
 /// A part of an encoded [`Envelope`]. The reply to the last part is the reply to the whole.
@@ -71,6 +73,7 @@ pub(crate) enum MessageReply {
     RoomV1(bool),
     /// A part before the last one has arrived.
     PartV1,
+    AcknowledgmentsV1(Acknowledgments),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +123,12 @@ pub fn leader_of_message(message: &[u8]) -> io::Result<Option<(u64, u64)>> {
     let vote = match decode(message)?.message {
         Message::AppendV1 { vote, .. } | Message::TransferV1 { vote, .. } => vote,
         Message::SnapshotV1(chunk) => chunk.vote,
-        Message::VoteV1 { .. } | Message::PreVoteV1 { .. } | Message::ReadIndexV1 | Message::RoomV1 | Message::PartV1(_) => {
+        Message::VoteV1 { .. }
+        | Message::PreVoteV1 { .. }
+        | Message::ReadIndexV1
+        | Message::RoomV1
+        | Message::PartV1(_)
+        | Message::AcknowledgmentsV1(_) => {
             return Ok(None);
         }
     };
@@ -152,6 +160,12 @@ mod tests {
     const AT: LogId = LogId { term: 3, index: 300 };
     const VOTE: Vote = Vote { term: 3, committed: true, node: 2 };
 
+    fn record() -> Acknowledgments {
+        let mut guard = crate::log_guard::LogGuard::new(2, Acknowledgments::default());
+        guard.acknowledge(2, Some(AT), Some(AT));
+        guard.record().clone()
+    }
+
     fn messages() -> Vec<Message> {
         let entry = Entry { id: AT, payload: Bytes::from_static(b"payload") };
         let chunk = SnapshotChunk { vote: VOTE, transfer: 4, offset: 1 << 20, bytes: Bytes::from_static(b"piece"), end: true };
@@ -164,6 +178,7 @@ mod tests {
             Message::ReadIndexV1,
             Message::RoomV1,
             Message::PartV1(Part { of_snapshot: false, transfer: 4, offset: 300, bytes: Bytes::from_static(b"part"), end: true }),
+            Message::AcknowledgmentsV1(record()),
         ]
     }
 
@@ -185,6 +200,7 @@ mod tests {
             MessageReply::ReadIndexV1(ReadIndexReply::NoQuorum),
             MessageReply::RoomV1(true),
             MessageReply::PartV1,
+            MessageReply::AcknowledgmentsV1(record()),
         ]
     }
 
@@ -204,7 +220,8 @@ mod tests {
             06060606060606060606060606060606050403010204fc0000100005706965636501
             060606060606060606060606060606060505
             060606060606060606060606060606060506
-            0606060606060606060606060606060605070004fb2c01047061727401"#]]
+            0606060606060606060606060606060605070004fb2c01047061727401
+            060606060606060606060606060606060508010203fb2c01"#]]
         .assert_eq(&written.join("\n"));
         for message in messages() {
             assert_eq!(decode(&encode(&envelope(message.clone())).expect("encodes")).expect("decodes"), envelope(message));
@@ -229,7 +246,8 @@ mod tests {
             0401010703613a31
             0402
             0501
-            06"#]]
+            06
+            07010203fb2c01"#]]
         .assert_eq(&written.join("\n"));
         for reply in replies() {
             assert_eq!(decode_reply(&encode_reply(&reply).expect("encodes")).expect("decodes"), reply);
@@ -243,7 +261,7 @@ mod tests {
             .into_iter()
             .map(|message| leader_of_message(&encode(&envelope(message)).expect("encodes")).expect("a message"))
             .collect();
-        assert_eq!(leaders, [Some((3, 2)), None, None, Some((3, 2)), Some((3, 2)), None, None, None]);
+        assert_eq!(leaders, [Some((3, 2)), None, None, Some((3, 2)), Some((3, 2)), None, None, None, None]);
         let asks = Vote { committed: false, ..VOTE };
         let append = Message::AppendV1 { vote: asks, previous: None, entries: Vec::new(), committed: None };
         assert_eq!(leader_of_message(&encode(&envelope(append)).expect("encodes")).expect("a message"), None);

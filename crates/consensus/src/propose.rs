@@ -43,6 +43,10 @@ impl<R: AsyncRuntime> Member<R> {
         }
         let _flight = self.proposals.track().ok_or_else(|| self.closed_error())?;
         self.check(bytes)?;
+        // A rejection is better than an unknown outcome.
+        if self.leadership.borrow().is_leading() && !self.observations.detector().has_majority() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
         let count = commands.len();
         let outcomes = self.raft.client_write_many(commands, WriteOption::default()).await.map_err(|_| self.closed_error())?;
         let all = async move { R::timeout(Duration::from_millis(PROPOSE_MS_MAX), outcomes.collect::<Vec<_>>()).await.ok() };

@@ -177,7 +177,10 @@ pub fn last_log_index(dir: &Path) -> std::io::Result<Option<u64>> {
     if !dir.is_dir() {
         return Ok(None);
     }
-    Ok(DiskLog::open(dir)?.state().last.map(|id| id.index))
+    let log = DiskLog::open(dir)?;
+    // A crash can leave a received snapshot ahead of the log.
+    let snapshot = Snapshots::new(Arc::new(DiskSnapshotStore::open(&dir.join(SNAPSHOTS))?)).newest_index()?;
+    Ok(log.state().last.map(|id| id.index).max(snapshot))
 }
 
 /// Applies every entry after `last`.

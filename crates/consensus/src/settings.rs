@@ -54,17 +54,18 @@ impl From<Profile> for Tuning {
 
 impl Tuning {
     pub(crate) fn raft_config(&self) -> Result<RaftConfig, ConfigError> {
-        let Timing { heartbeat_ms, election_min_ms, election_max_ms } = self.timing;
+        let Timing { heartbeat_ms, election_min_ms, .. } = self.timing;
         let config = RaftConfig {
             cluster_name: "shoal".to_owned(),
             heartbeat_interval: heartbeat_ms,
             election_timeout_min: election_min_ms,
-            election_timeout_max: election_max_ms,
+            // This is also the lease, without which a leader rejects writes.
+            election_timeout_max: self.timing.late_response_max().as_millis() as u64,
+            // The failure detector decides when to campaign, and when a leader without a majority pauses its heartbeats.
+            enable_elect: false,
+            quorum_loss_probe_interval: None,
             // A member that was isolated asks first, and does not depose a leader that the others still follow.
             enable_pre_vote: Some(true),
-            // A leader without a majority pauses its heartbeats, so that the members which still receive them can elect
-            // another one.
-            quorum_loss_probe_interval: Some(2 * election_max_ms),
             // A restarted leader waits and asks like any member. Its campaign would depose the leader that replaced it.
             enable_leader_restore: Some(false),
             // A member that lost acknowledged entries must not be treated as a new one.
@@ -95,7 +96,7 @@ mod tests {
             // Correctness depends on these values; the reasons are in `raft_config`.
             assert_eq!(config.enable_pre_vote, Some(true), "{profile:?}");
             assert_eq!(config.enable_leader_restore, Some(false), "{profile:?}");
-            assert_eq!(config.quorum_loss_probe_interval, Some(2 * config.election_timeout_max), "{profile:?}");
+            assert_eq!((config.enable_elect, config.quorum_loss_probe_interval), (false, None), "{profile:?}");
             assert_eq!(config.allow_log_reversion, None, "{profile:?}");
         }
     }

@@ -25,16 +25,18 @@ use crate::{
     leadership::{MetricsPublisher, membership_of, publish_metrics},
     limits::{FREE_BYTES_MIN, LARGE_PROPOSALS_BYTES_MAX, SELF_ELECTION_MS_MAX},
     log::LogBackend,
+    log_guard::Acknowledgments,
     machine::StateMachine,
     member::{Member, close_raft},
     membership_change::finish_joint_changes,
     network::Network,
+    observations::Observations,
     proposal_tracker::ProposalTracker,
-    raft::{Applier, LogStore, MessageHandler, PeerClients, RaftOf},
+    raft::{Applier, LogChecker, LogStore, MessageHandler, PeerClients, RaftOf},
     settings::{MemberIdentity, Tuning},
     snapshot::{DiskSnapshotStore, SnapshotStore, Snapshots},
     thread::ConsensusThread,
-    ticks::pause_ticks_while_alone,
+    ticks,
 };
 
 /// Directory of the snapshots, inside the data directory.
@@ -53,6 +55,8 @@ pub struct Storage {
     /// Log entries and vote.
     pub log: Box<dyn LogBackend>,
     pub snapshots: Arc<dyn SnapshotStore>,
+    /// The last saved result of [`crate::Consensus::acknowledgments`].
+    pub acknowledgments: Acknowledgments,
 }
 
 /// Everything that a member starts from.
@@ -111,6 +115,10 @@ pub(crate) fn start_on_thread(parts: MemberParts) -> Result<Arc<dyn AnyMember>, 
 }
 
 impl Storage {
+    pub fn new(log: Box<dyn LogBackend>, snapshots: Arc<dyn SnapshotStore>) -> Self {
+        Self { log, snapshots, acknowledgments: Acknowledgments::default() }
+    }
+
     /// Opens log and snapshots in `directory`, which must belong to `identity` or be unused.
     pub fn open(directory: &Path, identity: MemberIdentity) -> Result<Self, OpenError> {
         Self::open_keeping_free(directory, identity, FREE_BYTES_MIN)
@@ -125,7 +133,7 @@ impl Storage {
         let store = store.keeping_free(free_bytes);
         let last = log.state().last.map(|id| id.index);
         tracing::info!(log.directory = %Path::display(directory), log.last = last, "log opened");
-        Ok(Self { log: Box::new(log), snapshots: Arc::new(store) })
+        Ok(Self::new(Box::new(log), Arc::new(store)))
     }
 }
 
@@ -139,21 +147,31 @@ impl<R: AsyncRuntime> Member<R> {
         let applier = Applier::<R>::open(identity.group, tuning, machine, snapshots.clone(), status.clone(), blocking)?;
         check_log_reaches_state(storage.log.as_ref(), &applier)?;
         let shared = applier.shared();
+        let saved = storage.acknowledgments;
+        let observations = Arc::new(Observations::new(identity.node_id, tuning.timing, saved.clone(), storage.log.state().vote));
         let log = LogStore::new(storage.log, status.clone());
         let settings = tuning.raft_config().map_err(|error| OpenError::Settings { reason: error.to_string() })?;
-        let senders = PeerClients::<R>::new(identity.group, tuning.timing, network.clone(), blocking);
+        let senders = PeerClients::<R>::new(identity.group, tuning.timing, network.clone(), observations.clone(), blocking);
         let raft = Raft::new(identity.node_id, Arc::new(settings), senders, log.clone(), applier).await;
         let raft: RaftOf<R> = raft.map_err(|error| replay_error(&status, &error.to_string()))?;
         let (leadership_out, leadership) = watch::channel(Default::default());
-        let known = raft.with_raft_state(|state| membership_of(state.membership_state.effective())).await;
+        let known = raft.with_raft_state(|state| state.membership_state.effective().clone()).await;
         let known = known.map_err(|error| replay_error(&status, &error.to_string()))?;
-        let (membership_out, membership) = watch::channel(known);
+        observations.set_membership(&known);
+        let checker = Arc::new(LogChecker {
+            identity,
+            raft: raft.clone(),
+            observations: observations.clone(),
+            applied: shared.clone(),
+            network: network.clone(),
+            status: status.clone(),
+        });
+        let (membership_out, membership) = watch::channel(membership_of(&known));
         let published = MetricsPublisher { leadership: Arc::new(leadership_out), membership: membership_out };
         let leadership_out = Arc::downgrade(&published.leadership);
         // Stops with openraft.
-        drop(R::spawn(publish_metrics::<R>(raft.metrics(), shared.clone(), published, status.clone())));
+        drop(R::spawn(publish_metrics::<R>(raft.metrics(), shared.clone(), published, status.clone(), observations.clone())));
         drop(R::spawn(compact_log::<R>(raft.clone(), shared.clone(), snapshots.clone(), status.clone(), tuning, blocking)));
-        drop(R::spawn(pause_ticks_while_alone::<R>(raft.clone())));
         let changing: Arc<tokio::sync::Mutex<()>> = Arc::default();
         drop(R::spawn(finish_joint_changes::<R>(raft.clone(), changing.clone(), leadership.clone(), membership.clone())));
         let receiver = MessageHandler {
@@ -166,16 +184,16 @@ impl<R: AsyncRuntime> Member<R> {
             restore,
             incoming_parts: Mutex::default(),
             incoming_snapshot: Mutex::default(),
-            last_leader_contact: Mutex::default(),
+            checker: checker.clone(),
             leadership: leadership_out,
         };
         let member = Self {
             identity,
-            tuning,
             raft,
             log,
             network,
             shared,
+            observations,
             receiver,
             status,
             leadership,
@@ -185,7 +203,11 @@ impl<R: AsyncRuntime> Member<R> {
             large_proposals: Arc::new(Semaphore::new(LARGE_PROPOSALS_BYTES_MAX)),
             thread: Mutex::default(),
         };
-        member.elect_single_voter().await;
+        // `health` shows errors.
+        if checker.check_record(&saved).await.is_ok() {
+            member.elect_single_voter().await;
+            drop(R::spawn(ticks::run(checker, tuning.timing)));
+        }
         Ok(member)
     }
 

@@ -15,20 +15,25 @@ const SOON: Duration = Duration::from_secs(5);
 
 /// Runs `steps` in a group of `members` voters.
 fn group(members: u64, steps: impl AsyncFnOnce(&mut World<Ledger>)) {
-    let mut world = World::<Ledger>::new(members, Scenario::of(members, 0), Arc::new(NoBugs));
-    SimRuntime::with_seed(members).block_on(async {
+    assert_eq!(violations(members, members, steps), Vec::<String>::new());
+}
+
+/// Like [`group`], and returns what the oracle has found.
+pub(crate) fn violations(seed: u64, members: u64, steps: impl AsyncFnOnce(&mut World<Ledger>)) -> Vec<String> {
+    let mut world = World::<Ledger>::new(seed, Scenario::of(members, 0), Arc::new(NoBugs));
+    SimRuntime::with_seed(seed).block_on(async {
         assert!(world.bootstrap().await, "{:?}", world.oracle.outcome(SOON));
         steps(&mut world).await;
-        assert_eq!(world.oracle.outcome(SOON).violations, Vec::<String>::new());
-    });
+        world.oracle.outcome(SOON).violations
+    })
 }
 
 impl World<Ledger> {
-    fn expect_leader(&self) -> (u64, Member<Ledger>) {
+    pub(crate) fn expect_leader(&self) -> (u64, Member<Ledger>) {
         self.leader().expect("a member leads")
     }
 
-    fn expect_follower(&self) -> (u64, Member<Ledger>) {
+    pub(crate) fn expect_follower(&self) -> (u64, Member<Ledger>) {
         let leader = self.expect_leader().0;
         self.network.running().into_iter().find(|(id, _)| *id != leader).expect("a member follows")
     }
@@ -43,7 +48,7 @@ impl World<Ledger> {
         }
     }
 
-    fn isolate_member(&self, id: u64) {
+    pub(crate) fn isolate_member(&self, id: u64) {
         for (other, _) in self.network.running() {
             self.network.cut(id, other);
             self.network.cut(other, id);
@@ -51,7 +56,7 @@ impl World<Ledger> {
     }
 }
 
-async fn write(member: &Member<Ledger>, unique: u64) -> Result<(u64, u64), ProposeError> {
+pub(crate) async fn write(member: &Member<Ledger>, unique: u64) -> Result<(u64, u64), ProposeError> {
     member.propose(Write { unique, key: unique % 8 }).await
 }
 

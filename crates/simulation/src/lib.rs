@@ -11,6 +11,8 @@ mod commands;
 #[cfg(test)]
 mod group_tests;
 mod ledger;
+#[cfg(test)]
+mod lost_log_tests;
 mod member_observer;
 mod membership_repair;
 mod nemesis;
@@ -24,6 +26,8 @@ mod scenario;
 pub mod scheduling;
 #[cfg(test)]
 mod slow_link_tests;
+#[cfg(test)]
+mod stall_tests;
 mod virtual_time;
 mod watch_history;
 mod watcher;

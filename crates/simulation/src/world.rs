@@ -10,7 +10,7 @@ use std::{
 };
 
 use consensus::{
-    GroupId, MemberIdentity, MembershipState, Peer, Profile, Storage, Tuning,
+    Acknowledgments, GroupId, MemberIdentity, MembershipState, Peer, Profile, Storage, Tuning,
     memory_log::{MemoryDisk, PendingFlush},
     snapshot::MemorySnapshotStore,
 };
@@ -57,6 +57,8 @@ pub(crate) const LOG_ENTRIES_KEPT: u64 = 20;
 pub(crate) struct MemberStorage {
     pub(crate) disk: MemoryDisk,
     pub(crate) snapshots: MemorySnapshotStore,
+    /// The record at the last crash. The newest possible record is the most likely to bar an intact member.
+    pub(crate) acknowledgments: Acknowledgments,
     /// Clock drift, in thousandths.
     drift_permille: i32,
     /// Maximum duration of a flush, in microseconds.
@@ -214,7 +216,13 @@ impl<S: Subject> World<S> {
         });
         let max = u64::from(self.scenario.drift_permille_max);
         let drift_permille = self.random.between(0, 2 * max) as i32 - max as i32;
-        MemberStorage { disk, snapshots: self.bugs.snapshot_store(), drift_permille, flush_us_max }
+        MemberStorage {
+            disk,
+            snapshots: self.bugs.snapshot_store(),
+            acknowledgments: Acknowledgments::default(),
+            drift_permille,
+            flush_us_max,
+        }
     }
 
     /// Starts the member `id` from its disk.
@@ -224,7 +232,7 @@ impl<S: Subject> World<S> {
             Ok(log) => log,
             Err(error) => return self.oracle.violation(format!("member {id} cannot read its log: {error}")),
         };
-        let storage = Storage { log, snapshots: Arc::new(member_storage.snapshots) };
+        let storage = Storage { log, snapshots: Arc::new(member_storage.snapshots), acknowledgments: member_storage.acknowledgments };
         let identity = MemberIdentity { group: GROUP, node_id: id };
         match Member::start(Process::new(member_storage.drift_permille), identity, tuning(), storage, self.network.for_member(id)).await {
             Ok(member) => {
@@ -242,6 +250,7 @@ impl<S: Subject> World<S> {
         self.network.disconnect(id);
         let kept = if self.random.chance(300) { 0 } else { self.random.below(2_000) as usize };
         if let Some((_, member)) = running {
+            self.member_storage.entry(id).and_modify(|storage| storage.acknowledgments = member.acknowledgments());
             // A crash also ends a paused process.
             member.process().resume();
             member.halt(POWER_CUT.to_owned());

@@ -1,7 +1,7 @@
-//! Detects members that lost acknowledged log entries.
+//! Rejects a reply that contradicts what its member has acknowledged in this term. openraft would panic on such a reply.
 //!
-//! Such a member may have voted, and may have been counted in a majority, for entries it no longer has. The leader
-//! sends it nothing more and treats it as unreachable.
+//! The leader treats the member as unreachable. Only the reply is rejected, not the member's ID: the reply may come from a copy of
+//! an intact member.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,6 @@ use crate::{
 struct Acknowledged {
     vote: Vote,
     upto: LogId,
-    log_lost: bool,
 }
 
 /// Acknowledged entries by member. Clones share them.
@@ -46,22 +45,14 @@ impl AckTracker {
                 let Some((ack, asked)) = known.zip(previous).filter(|(ack, asked)| ack.upto.index >= asked.index) else { return Ok(()) };
                 let missing = asked.index;
                 let acknowledged = ack.upto.index;
-                if !std::mem::replace(&mut ack.log_lost, true) {
-                    let message = "a member lost acknowledged log entries: replication to it stops, and it must join again as a new member";
-                    tracing::error!(member.id = id, entry.missing = missing, entry.acknowledged = acknowledged, "{message}");
-                }
                 let why = format!("member {id} lost entry {missing}, although it acknowledged entries up to {acknowledged}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
         };
         let Some(upto) = upto else { return Ok(()) };
         match known {
-            Some(ack) if ack.log_lost => {
-                let why = format!("member {id} lost entries before it acknowledged entry {}", upto.index);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-            }
             Some(ack) => ack.upto = ack.upto.max(upto),
-            None => drop(acks.insert(id, Acknowledged { vote, upto, log_lost: false })),
+            None => drop(acks.insert(id, Acknowledged { vote, upto })),
         }
         Ok(())
     }
@@ -86,7 +77,7 @@ mod tests {
         check(VOTE, 12, 14, AppendReply::Conflict).expect("entry 12 was not acknowledged");
         let error = check(VOTE, 9, 9, AppendReply::Conflict).expect_err("entry 9 was acknowledged");
         assert!(error.to_string().contains("lost entry 9") && error.to_string().contains("up to 9"), "{error}");
-        assert!(check(VOTE, 0, 1, AppendReply::Whole).is_err(), "later replies do not count");
+        check(VOTE, 9, 10, AppendReply::Whole).expect("the intact member is back");
         assert!(acks.check_append_reply(8, VOTE, (at(9), at(9)), &AppendReply::Conflict).is_ok(), "other members are unaffected");
         let next = Vote { term: 3, ..VOTE };
         check(next, 9, 9, AppendReply::Conflict).expect("another leader may have replaced the entries");

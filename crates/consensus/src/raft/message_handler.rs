@@ -3,7 +3,7 @@
 
 use std::{
     io,
-    sync::{Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError, Weak},
 };
 
 use bytes::Bytes;
@@ -12,14 +12,16 @@ use openraft::{
     alias::SnapshotOf,
     async_runtime::watch::WatchReceiver,
     errors::{LinearizableReadError, RaftError},
-    raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest},
 };
 use tokio::sync::watch;
 
 use super::{
     applier::{RaftOf, SnapshotContent, to_raft_snapshot_meta},
+    elections::{self, Ballot},
+    log_checker::LogChecker,
     log_store::LogStore,
-    types::{Types, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, to_raft_entry, to_raft_log_id, to_raft_vote},
+    types::{Types, forwarded_leader, from_raft_log_id, from_raft_vote, invalid, raft_error, to_raft_entry, to_raft_log_id, to_raft_vote},
 };
 use crate::{
     any_machine::Restore,
@@ -43,8 +45,7 @@ pub(crate) struct MessageHandler<R: AsyncRuntime> {
     pub(crate) restore: Restore,
     pub(crate) incoming_parts: Mutex<IncomingParts>,
     pub(crate) incoming_snapshot: Mutex<Option<IncomingSnapshot>>,
-    /// When the current leader last sent a message.
-    pub(crate) last_leader_contact: Mutex<Option<R::Instant>>,
+    pub(crate) checker: Arc<LogChecker<R>>,
     /// Weak, because the channel closes when openraft stops.
     pub(crate) leadership: Weak<watch::Sender<Leadership>>,
 }
@@ -93,15 +94,13 @@ impl<R: AsyncRuntime> MessageHandler<R> {
                 self.append(vote, previous, entries, committed).await.map(MessageReply::AppendV1)
             }
             Message::VoteV1 { vote, last, transfer } => {
-                let mut request = VoteRequest::new(authenticated(vote)?, last.map(to_raft_log_id));
-                if transfer {
-                    request.leadership_transfer_from = self.leader_before(vote.term).await?.map(to_raft_vote);
-                }
-                self.raft.vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
+                authenticated(vote)?;
+                let ballot = if transfer { Ballot::Transfer } else { Ballot::Vote };
+                elections::answer(&self.raft, &self.checker.observations, ballot, vote, last).await
             }
             Message::PreVoteV1 { vote, last, transfer: _ } => {
-                let request = VoteRequest::new(authenticated(vote)?, last.map(to_raft_log_id));
-                self.raft.pre_vote(request).await.map(vote_reply::<R>).map_err(|error| raft_error(&error))
+                authenticated(vote)?;
+                elections::answer(&self.raft, &self.checker.observations, Ballot::PreVote, vote, last).await
             }
             Message::TransferV1 { vote, to, last } => {
                 let request = TransferLeaderRequest::new(authenticated(vote)?, to, last.map(to_raft_log_id));
@@ -113,16 +112,12 @@ impl<R: AsyncRuntime> MessageHandler<R> {
             }
             Message::ReadIndexV1 => self.read_index().await.map(MessageReply::ReadIndexV1),
             Message::RoomV1 => Ok(MessageReply::RoomV1(self.log.check_writable(0).is_ok())),
+            Message::AcknowledgmentsV1(record) => {
+                self.checker.receive_record(from, &record).await?;
+                Ok(MessageReply::AcknowledgmentsV1(self.checker.observations.guard().record().clone()))
+            }
             Message::PartV1(_) => Err(invalid("the parts of a message contain a part")),
         }
-    }
-
-    /// The leader that handed over to the candidate of `term`, if this member follows it. The message need not name it: it
-    /// led the term before, and a term has one leader.
-    async fn leader_before(&self, term: u64) -> io::Result<Option<Vote>> {
-        let own = self.raft.with_raft_state(|state| from_raft_vote(state.vote_ref())).await;
-        let own = own.map_err(|error| io::Error::other(error.to_string()))?;
-        Ok((own.committed && own.term + 1 == term).then_some(own))
     }
 
     /// Publishes the sender of `vote` as the leader. openraft does so only after it has flushed the vote, so a replaced leader with a
@@ -143,6 +138,13 @@ impl<R: AsyncRuntime> MessageHandler<R> {
     }
 
     async fn append(&self, vote: Vote, previous: Option<LogId>, entries: Vec<Entry>, committed: Option<LogId>) -> io::Result<AppendReply> {
+        let ids: Vec<LogId> = entries.iter().map(|entry| entry.id).chain(previous).chain(committed).collect();
+        self.checker.check_leader(vote, ids).await?;
+        let observations = &self.checker.observations;
+        // On arrival, because this member's disk may delay the result.
+        if vote.term >= self.raft.metrics().borrow_watched().current_term {
+            observations.detector().support(vote.node);
+        }
         if self.log.flushes.check().is_err() {
             self.follow(vote);
         }
@@ -160,13 +162,16 @@ impl<R: AsyncRuntime> MessageHandler<R> {
             leader_commit: id(committed),
         };
         let last = request.last_log_id();
-        let appended = match self.raft.append_entries(request).await.map_err(|error| raft_error(&error))? {
+        let appended = match self.raft.append_entries(request).await.map_err(raft_error)? {
             Ok(matched) if matched == last => AppendReply::Whole,
             Ok(matched) => AppendReply::Upto(matched.as_ref().map(from_raft_log_id)),
             Err(AppendError::Conflict { log_id: _, hint: _ }) => AppendReply::Conflict,
             Err(AppendError::HigherVote(vote)) => return Ok(AppendReply::Higher(from_raft_vote(&vote))),
         };
-        *self.last_leader_contact.lock().unwrap_or_else(PoisonError::into_inner) = Some(R::Instant::now());
+        observations.record_quorum_contact(R::Instant::now());
+        if appended == AppendReply::Whole {
+            observations.guard().acknowledge(self.identity.node_id, last.as_ref().map(from_raft_log_id), committed);
+        }
         Ok(appended)
     }
 
@@ -209,6 +214,7 @@ impl<R: AsyncRuntime> MessageHandler<R> {
         if meta.group != self.identity.group {
             return Err(permission_denied(format!("the snapshot is of group {}, this is {}", meta.group, self.identity.group)));
         }
+        self.checker.check_leader(chunk.vote, [meta.last]).await?;
         let content = SnapshotContent::Received { meta: meta.clone(), machine, writer };
         let snapshot = SnapshotOf::<Types<R>, _> { meta: to_raft_snapshot_meta(&meta)?, snapshot: content };
         let installed = self.raft.install_full_snapshot(to_raft_vote(chunk.vote), snapshot).await;
@@ -246,15 +252,6 @@ impl IncomingSnapshot {
     fn matches(&self, from: u64, chunk: &SnapshotChunk) -> bool {
         (self.from, self.term, self.transfer) == (from, chunk.vote.term, chunk.transfer)
     }
-}
-
-fn vote_reply<R: AsyncRuntime>(response: VoteResponse<Types<R>>) -> MessageReply {
-    let last = response.last_log_id.as_ref().map(from_raft_log_id);
-    MessageReply::VoteV1 { vote: from_raft_vote(&response.vote), granted: response.vote_granted, last }
-}
-
-fn raft_error<C: openraft::RaftTypeConfig>(error: &RaftError<C>) -> io::Error {
-    io::Error::other(error.to_string())
 }
 
 fn permission_denied(reason: String) -> io::Error {

@@ -3,6 +3,8 @@
 mod acknowledgments;
 mod applier;
 mod commit_coalescing;
+mod elections;
+mod log_checker;
 mod log_store;
 mod message_handler;
 mod peer_client;
@@ -12,8 +14,10 @@ mod types;
 
 pub(crate) use self::{
     applier::{AppliedState, Applier, RaftOf},
+    elections::campaign,
+    log_checker::LogChecker,
     log_store::LogStore,
     message_handler::MessageHandler,
     peer_client::{PeerClients, PeerRpc},
-    types::{EncodedCommand, RaftLogId, RaftStoredMembership, Types, forwarded_leader, from_raft_log_id},
+    types::{EncodedCommand, RaftLogId, RaftStoredMembership, Types, forwarded_leader, from_raft_log_id, from_raft_vote},
 };

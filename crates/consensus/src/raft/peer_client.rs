@@ -3,7 +3,6 @@
 use std::{
     future::Future,
     io::{self, Read},
-    marker::PhantomData,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -13,8 +12,9 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{
-    Stream,
+    Stream, StreamExt,
     future::{Either, select},
+    stream::FuturesUnordered,
 };
 use openraft::{
     AsyncRuntime, Instant, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
@@ -41,25 +41,33 @@ use crate::{
         SNAPSHOT_SEND_MS_MAX,
     },
     log::{Entry, LogId, Vote},
+    log_guard::check_log_end,
     message::{self, AppendReply, Envelope, Message, MessageReply, Part, SnapshotChunk, SnapshotReply, TransferReply},
     network::{Network, TrafficClass},
+    observations::Observations,
     parts::PartSize,
     raft::acknowledgments::AckTracker,
 };
 
-pub(crate) struct PeerClients<R> {
+pub(crate) struct PeerClients<R: AsyncRuntime> {
     group: GroupId,
     timing: Timing,
     network: Arc<dyn Network>,
     transfers: Arc<AtomicU64>,
     acks: AckTracker,
     blocking: BlockingExecutor,
-    types: PhantomData<fn() -> R>,
+    observations: Arc<Observations<R>>,
 }
 
-impl<R> PeerClients<R> {
-    pub(crate) fn new(group: GroupId, timing: Timing, network: Arc<dyn Network>, blocking: BlockingExecutor) -> Self {
-        Self { group, timing, network, transfers: Arc::default(), acks: AckTracker::default(), blocking, types: PhantomData }
+impl<R: AsyncRuntime> PeerClients<R> {
+    pub(crate) fn new(
+        group: GroupId,
+        timing: Timing,
+        network: Arc<dyn Network>,
+        observations: Arc<Observations<R>>,
+        blocking: BlockingExecutor,
+    ) -> Self {
+        Self { group, timing, network, transfers: Arc::default(), acks: AckTracker::default(), blocking, observations }
     }
 
     fn sender(&self, to: Peer, class: TrafficClass) -> PeerClient<R> {
@@ -74,7 +82,7 @@ impl<R> PeerClients<R> {
             transfers: self.transfers.clone(),
             acks,
             blocking: self.blocking,
-            types: PhantomData,
+            observations: self.observations.clone(),
         }
     }
 }
@@ -120,7 +128,7 @@ impl PeerRpc {
     }
 }
 
-pub(crate) struct PeerClient<R> {
+pub(crate) struct PeerClient<R: AsyncRuntime> {
     rpc: PeerRpc,
     class: TrafficClass,
     timing: Timing,
@@ -130,22 +138,54 @@ pub(crate) struct PeerClient<R> {
     transfers: Arc<AtomicU64>,
     acks: AckTracker,
     blocking: BlockingExecutor,
-    types: PhantomData<fn() -> R>,
+    observations: Arc<Observations<R>>,
 }
 
 impl<R: AsyncRuntime> PeerClient<R> {
-    async fn ask(&self, class: TrafficClass, message: Message, option: &RPCOption) -> Result<MessageReply, RPCError<Types<R>>> {
-        self.rpc.call::<R>(class, message, option.soft_ttl()).await.map_err(|error| rpc_error(&error))
+    /// Sends a heartbeat or a probe, and repeats it at each heartbeat interval in case it was lost. The first reply counts, even if it is late.
+    async fn ask(&self, message: Message) -> io::Result<MessageReply> {
+        let is_probe = message == Message::RoomV1;
+        let bytes = self.rpc.encode(message)?;
+        let start = R::Instant::now();
+        let mut calls = FuturesUnordered::new();
+        let reply = loop {
+            calls.push(self.rpc.call_encoded::<R>(TrafficClass::Urgent, bytes.clone(), self.timing.late_response_max()));
+            if let Ok(Some(reply)) = R::timeout(self.timing.heartbeat(), calls.next()).await {
+                break reply?;
+            }
+            if !is_probe && !self.observations.detector().has_majority() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+        };
+        self.observations.detector().observe_delay(start.elapsed());
+        Ok(reply)
     }
 
-    async fn poll(&self, message: Message, option: &RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
-        match self.ask(TrafficClass::Urgent, message, option).await? {
-            MessageReply::VoteV1 { vote, granted, last } => {
-                let last = last.map(to_raft_log_id);
-                Ok(VoteResponse::new(to_raft_vote(vote), last, granted))
-            }
-            other => Err(unexpected_reply(&other)),
+    /// Requests a vote or a pre-vote for this member, whose log ends at `own_last`.
+    async fn poll(&self, message: Message, own_last: Option<LogId>) -> io::Result<VoteResponse<Types<R>>> {
+        if !self.observations.may_vote_for(own_last) {
+            return Err(io::Error::other("the log of this member may lack committed entries"));
         }
+        let acknowledged = self.observations.guard().record().of(self.rpc.to.id);
+        match self.rpc.call::<R>(TrafficClass::Urgent, message, self.timing.late_response_max()).await? {
+            MessageReply::VoteV1 { vote, granted, last } => {
+                check_log_end(last, acknowledged).map_err(|fault| io::Error::other(format!("the log of the voter {fault}")))?;
+                self.observations.detector().record_response(self.rpc.to.id);
+                Ok(VoteResponse::new(to_raft_vote(vote), last.map(to_raft_log_id), granted))
+            }
+            other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
+        }
+    }
+
+    /// A leader without a majority sends only probes. Unlike heartbeats, they let the members that still receive them elect another leader.
+    async fn require_majority(&self) -> io::Result<()> {
+        if self.observations.detector().has_majority() {
+            return Ok(());
+        }
+        self.ask(Message::RoomV1).await?;
+        let mut detector = self.observations.detector();
+        detector.record_response(self.rpc.to.id);
+        if detector.has_majority() { Ok(()) } else { Err(io::Error::other("no majority responds to this leader")) }
     }
 
     /// Sends `message`, in parts if it is large. Each part may take `within`.
@@ -184,27 +224,29 @@ impl<R: AsyncRuntime> PeerClient<R> {
 
     async fn send_timed(&mut self, bytes: Bytes, within: Duration) -> io::Result<MessageReply> {
         let (sent, start) = (bytes.len(), R::Instant::now());
+        let stalled_before = self.observations.detector().stalled_time();
         let reply = self.rpc.call_encoded::<R>(self.class, bytes, within).await;
-        if reply.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::TimedOut) {
+        if reply.is_ok() && self.observations.detector().stalled_time() > stalled_before {
+            // The stall has caused the delay, and smaller parts would only need more round trips.
+            self.part_size.record(sent, Duration::ZERO);
+        } else if reply.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::TimedOut) {
             self.part_size.record(sent, start.elapsed());
         }
         reply
     }
 
-    async fn append(&mut self, request: AppendEntriesRequest<Types<R>>, option: &RPCOption) -> io::Result<AppendReply> {
+    async fn append(&mut self, request: AppendEntriesRequest<Types<R>>) -> io::Result<AppendReply> {
+        self.require_majority().await?;
         let id = |id: Option<_>| id.as_ref().map(from_raft_log_id);
         let entries = request.entries.into_iter().map(from_raft_entry::<R>).collect::<io::Result<Vec<_>>>()?;
         let (vote, previous, committed) = (from_raft_vote(&request.vote), id(request.prev_log_id), id(request.leader_commit));
         let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         // openraft allows every request the time of a heartbeat, and sends the same entries again after a timeout.
-        let within = match self.class {
-            TrafficClass::Urgent => option.soft_ttl(),
-            _ => Duration::from_millis(self.timing.election_min_ms + bytes as u64 / LINK_BYTES_PER_MS_MIN),
-        };
+        let response_timeout = self.observations.response_timeout();
+        let within = response_timeout + Duration::from_millis(bytes as u64 / LINK_BYTES_PER_MS_MIN);
         // openraft searches the end of a member's log with full messages. An empty one finds a conflict as well.
         if self.matched.take() != previous && bytes > self.part_size.bytes() {
-            let within = Duration::from_millis(self.timing.election_min_ms);
-            match self.send_entries(vote, previous, Vec::new(), committed, within).await? {
+            match self.send_entries(vote, previous, Vec::new(), committed, response_timeout).await? {
                 AppendReply::Whole => {}
                 other => return Ok(other),
             }
@@ -224,10 +266,20 @@ impl<R: AsyncRuntime> PeerClient<R> {
         within: Duration,
     ) -> io::Result<AppendReply> {
         let last = entries.last().map(|entry| entry.id).or(previous);
-        match self.send(Message::AppendV1 { vote, previous, entries, committed }, within).await? {
-            MessageReply::AppendV1(reply) => self.acks.check_append_reply(self.rpc.to.id, vote, (previous, last), &reply).map(|()| reply),
-            other => Err(io::Error::other(format!("unexpected reply: {other:?}"))),
-        }
+        let id = self.rpc.to.id;
+        let acknowledged = self.observations.guard().record().of(id);
+        let message = Message::AppendV1 { vote, previous, entries, committed };
+        let reply = if self.class == TrafficClass::Urgent { self.ask(message).await } else { self.send(message, within).await }?;
+        let MessageReply::AppendV1(reply) = reply else { return Err(io::Error::other(format!("unexpected reply: {reply:?}"))) };
+        let checked = if reply == AppendReply::Conflict && previous <= acknowledged {
+            Err(io::Error::other(format!("member {id} has lost committed entries")))
+        } else {
+            self.acks.check_append_reply(id, vote, (previous, last), &reply)
+        };
+        // The record makes that member stop with an explanation.
+        checked.inspect_err(|_| self.observations.guard().repeat_exchanges())?;
+        self.observations.detector().record_response(id);
+        Ok(reply)
     }
 
     /// Sends a snapshot, and pauses if the member refuses it: its disk is probably full, and openraft starts over at once.
@@ -284,11 +336,11 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types<R>>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<Types<R>>, RPCError<Types<R>>> {
         let previous = request.prev_log_id;
         let last = request.last_log_id();
-        Ok(match self.append(request, &option).await.map_err(|error| rpc_error(&error))? {
+        Ok(match self.append(request).await.map_err(|error| rpc_error(&error))? {
             AppendReply::Whole => Ok(last),
             AppendReply::Upto(matched) => Ok(matched.map(to_raft_log_id)),
             AppendReply::Conflict => {
@@ -311,14 +363,17 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
         stream_append_sequential(self, coalesce_commits(requests), option)
     }
 
-    async fn vote(&mut self, request: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    async fn vote(&mut self, request: VoteRequest<Types<R>>, _: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let (vote, last, transfer) = vote_parts(&request);
-        self.poll(Message::VoteV1 { vote, last, transfer }, &option).await
+        self.observations.detector().start_campaign();
+        self.poll(Message::VoteV1 { vote, last, transfer }, last).await.map_err(|error| rpc_error(&error))
     }
 
-    async fn pre_vote(&mut self, request: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    async fn pre_vote(&mut self, request: VoteRequest<Types<R>>, _: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
         let (vote, last, transfer) = vote_parts(&request);
-        self.poll(Message::PreVoteV1 { vote, last, transfer }, &option).await
+        let mut response = self.poll(Message::PreVoteV1 { vote, last, transfer }, last).await.map_err(|error| rpc_error(&error))?;
+        response.vote_granted &= !self.observations.detector().has_yielded();
+        Ok(response)
     }
 
     async fn full_snapshot(
@@ -338,13 +393,13 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<Types<R>>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         let vote = from_raft_vote(request.from_leader());
         let last = request.last_log_id().map(from_raft_log_id);
         let message = Message::TransferV1 { vote, to: *request.to_node_id(), last };
         let id = |id: Option<_>| id.map(to_raft_log_id);
-        match self.ask(TrafficClass::Urgent, message, &option).await? {
+        match self.rpc.call::<R>(TrafficClass::Urgent, message, self.timing.late_response_max()).await.map_err(|error| rpc_error(&error))? {
             MessageReply::TransferV1(TransferReply::Accepted) => Ok(Ok(())),
             MessageReply::TransferV1(TransferReply::VoteChanged { expected, actual }) => {
                 let expected = to_raft_vote(expected);

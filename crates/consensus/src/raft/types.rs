@@ -173,3 +173,7 @@ pub(crate) fn to_raft_membership(at: Option<LogId>, members: &MembershipRecord) 
 pub(crate) fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
+
+pub(crate) fn raft_error(error: impl fmt::Display) -> io::Error {
+    io::Error::other(error.to_string())
+}

@@ -181,6 +181,11 @@ impl Snapshots {
         self.store.open(name)
     }
 
+    /// The last entry of the newest snapshot, by its name.
+    pub(crate) fn newest_index(&self) -> io::Result<Option<u64>> {
+        Ok(self.names()?.last().and_then(|name| index_of(name)))
+    }
+
     /// Published snapshots, oldest first.
     fn names(&self) -> io::Result<Vec<String>> {
         let mut names = self.store.names()?;

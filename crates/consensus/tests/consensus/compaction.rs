@@ -32,7 +32,7 @@ impl Member {
 
     async fn start(&self, node_id: u64, members: &Members) -> Consensus<Journal> {
         let log = DiskLog::open_with(self.directory.path(), FILE_BYTES).expect("opens");
-        let storage = Storage { log: Box::new(log), snapshots: Arc::new(self.store.clone()) };
+        let storage = Storage::new(Box::new(log), Arc::new(self.store.clone()));
         let many = 1_000_000;
         let tuning = Tuning { snapshot_entries: many, log_entries_kept: many, snapshot_bytes: BYTES as u64, ..Profile::Lan.into() };
         let network = Arc::new(MemberNetwork { from: node_id, members: members.clone() });

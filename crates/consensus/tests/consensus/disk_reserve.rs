@@ -26,7 +26,7 @@ impl Member {
     async fn start(node_id: u64, members: &Members, log_entries_kept: u64) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let store = MemorySnapshotStore::new();
-        let storage = Storage { log: Box::new(DiskLog::open(directory.path()).expect("opens")), snapshots: Arc::new(store.clone()) };
+        let storage = Storage::new(Box::new(DiskLog::open(directory.path()).expect("opens")), Arc::new(store.clone()));
         let tuning = Tuning { snapshot_bytes: HEADROOM_BYTES, log_entries_kept, ..Profile::Lan.into() };
         let network = Arc::new(MemberNetwork { from: node_id, members: members.clone() });
         let started = Consensus::start(MemberIdentity { node_id, ..IDENTITY }, tuning, storage, Journal::default(), network).await;

@@ -34,7 +34,7 @@ async fn gets_large_entries_whole() {
     let members = Members::default();
     let start = async |node_id| {
         let log = MemoryLog::open(&MemoryDisk::new()).expect("opens");
-        let storage = Storage { log: Box::new(log), snapshots: Arc::new(MemorySnapshotStore::new()) };
+        let storage = Storage::new(Box::new(log), Arc::new(MemorySnapshotStore::new()));
         let network = Arc::new(WithoutParts(MemberNetwork { from: node_id, members: members.clone() }));
         let identity = MemberIdentity { node_id, ..IDENTITY };
         let member = Consensus::start(identity, Profile::Lan.into(), storage, Journal::default(), network).await.expect("starts");

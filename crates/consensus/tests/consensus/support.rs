@@ -96,7 +96,7 @@ pub async fn start(disk: &MemoryDisk) -> Consensus<Journal> {
 
 pub async fn start_on(disk: &MemoryDisk, store: &MemorySnapshotStore, tuning: Tuning) -> Result<Consensus<Journal>, OpenError> {
     let log = MemoryLog::open(disk).expect("the disk is whole");
-    let storage = Storage { log: Box::new(log), snapshots: Arc::new(store.clone()) };
+    let storage = Storage::new(Box::new(log), Arc::new(store.clone()));
     Consensus::start(IDENTITY, tuning, storage, Journal::default(), Arc::new(NoNetwork)).await
 }
 

@@ -1,0 +1,242 @@
+//! Keeps a member that has lost acknowledged entries from voting. Pure.
+//!
+//! Such a member cannot see the loss in its own directory, which may be a complete older copy. All members therefore share a record of
+//! what each member has acknowledged, and a member compares its log with that record before its first vote.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    limits::{RECORD_EXCHANGE_MS, RECORD_WAIT_MS},
+    log::LogId,
+};
+
+/// The last committed entry that each member is known to have flushed. An intact log never ends before that entry, because only
+/// uncommitted entries are ever truncated.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Acknowledgments(BTreeMap<u64, LogId>);
+
+impl Acknowledgments {
+    pub fn of(&self, member: u64) -> Option<LogId> {
+        self.0.get(&member).copied()
+    }
+}
+
+/// Why a member must never take part in its group again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LogFault {
+    #[error("is older than what it had acknowledged: it lacks entry {acknowledged}")]
+    Outdated { acknowledged: u64 },
+    #[error("has diverged from the log of the leader, which lacks the committed entry {committed}")]
+    Diverged { committed: u64 },
+    #[error("has diverged from the log of the leader: term {term} had another leader")]
+    SecondLeader { term: u64 },
+}
+
+/// Times are running times of the failure detector.
+#[derive(Debug)]
+pub(crate) struct LogGuard {
+    own: u64,
+    record: Acknowledgments,
+    /// The other members.
+    peers: BTreeMap<u64, Exchange>,
+    first_contact_at: Option<Duration>,
+    /// The log has been up to date at some time since the start.
+    is_verified: bool,
+}
+
+/// The exchange of records with one member.
+#[derive(Debug, Default)]
+struct Exchange {
+    /// This member's log has been compared with the other member's record.
+    is_compared: bool,
+    /// The member runs release 0.4. After its upgrade it starts the next exchange.
+    is_unsupported: bool,
+    delivered: Option<Acknowledgments>,
+    is_running: bool,
+    next_at: Duration,
+}
+
+pub(crate) enum ExchangeOutcome {
+    Delivered(Acknowledgments),
+    Unsupported,
+    Failed,
+}
+
+impl LogGuard {
+    pub(crate) fn new(own: u64, record: Acknowledgments) -> Self {
+        Self { own, record, peers: BTreeMap::new(), first_contact_at: None, is_verified: false }
+    }
+
+    pub(crate) fn record(&self) -> &Acknowledgments {
+        &self.record
+    }
+
+    pub(crate) fn set_members(&mut self, members: &BTreeSet<u64>) {
+        self.record.0.retain(|id, _| *id == self.own || members.contains(id));
+        self.peers.retain(|id, _| members.contains(id));
+        for id in members.iter().filter(|id| **id != self.own) {
+            self.peers.entry(*id).or_default();
+        }
+    }
+
+    /// The flushed log of `member` matches the leader's log up to `matched`, and the leader has committed `committed`.
+    pub(crate) fn acknowledge(&mut self, member: u64, matched: Option<LogId>, committed: Option<LogId>) {
+        let Some(entry) = matched.min(committed) else { return };
+        self.is_verified |= member == self.own && matched >= committed;
+        self.raise(member, entry);
+    }
+
+    fn raise(&mut self, member: u64, entry: LogId) {
+        if member == self.own || self.peers.contains_key(&member) {
+            let known = self.record.0.entry(member).or_insert(entry);
+            *known = entry.max(*known);
+        }
+    }
+
+    /// Adds the `record` of the member `from`, after [`check_log_end`] has accepted it.
+    pub(crate) fn merge(&mut self, from: u64, record: &Acknowledgments, now: Duration) {
+        record.0.iter().for_each(|(member, entry)| self.raise(*member, *entry));
+        self.note_contact(now);
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.is_compared = true;
+            peer.is_unsupported = false;
+        }
+    }
+
+    /// Another member is reachable, so an election may be possible from now on.
+    pub(crate) fn note_contact(&mut self, now: Duration) {
+        self.first_contact_at.get_or_insert(now);
+    }
+
+    /// Whether this member may vote for a candidate whose log ends at `candidate_last`. The candidate can be this member.
+    pub(crate) fn may_vote_for(&self, candidate_last: Option<LogId>, now: Duration) -> bool {
+        let has_asked_all = self.peers.values().all(|peer| peer.is_compared || peer.is_unsupported);
+        let has_waited = self.first_contact_at.is_some_and(|at| now >= at + Duration::from_millis(RECORD_WAIT_MS));
+        // A voter has had entries before its promotion. A member that knows no other member has lost them, and cannot ask.
+        let is_checked = self.is_verified || !self.peers.is_empty() && (has_asked_all || has_waited);
+        is_checked && candidate_last >= self.record.0.values().max().copied()
+    }
+
+    /// The members that need the record now. Each exchange must end with [`Self::finish_exchange`].
+    pub(crate) fn start_exchanges(&mut self, now: Duration) -> Vec<u64> {
+        let mut due = Vec::new();
+        for (id, peer) in &mut self.peers {
+            if !peer.is_running && !peer.is_unsupported && now >= peer.next_at && peer.delivered.as_ref() != Some(&self.record) {
+                peer.is_running = true;
+                peer.next_at = now + Duration::from_millis(RECORD_EXCHANGE_MS);
+                due.push(*id);
+            }
+        }
+        due
+    }
+
+    pub(crate) fn finish_exchange(&mut self, id: u64, outcome: ExchangeOutcome, now: Duration) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        peer.is_running = false;
+        match outcome {
+            ExchangeOutcome::Delivered(record) => peer.delivered = Some(record),
+            ExchangeOutcome::Unsupported => {
+                peer.is_unsupported = true;
+                self.note_contact(now);
+            }
+            ExchangeOutcome::Failed => {}
+        }
+    }
+
+    /// Exchanges the record again although it is unchanged, because some member may have missed that it is outdated.
+    pub(crate) fn repeat_exchanges(&mut self) {
+        self.peers.values_mut().for_each(|peer| peer.delivered = None);
+    }
+}
+
+/// Checks a log that ends at `last`. Read `last` after `acknowledged`, because both grow.
+pub(crate) fn check_log_end(last: Option<LogId>, acknowledged: Option<LogId>) -> Result<(), LogFault> {
+    acknowledged.filter(|entry| last < Some(*entry)).map_or(Ok(()), |entry| Err(LogFault::Outdated { acknowledged: entry.index }))
+}
+
+/// Whether one log can contain both entries: terms never fall along a log.
+pub(crate) fn fit_one_log(one: LogId, other: LogId) -> bool {
+    one.term == other.term || one.term.cmp(&other.term) == one.index.cmp(&other.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Duration = Duration::ZERO;
+    const LATER: Duration = Duration::from_secs(60);
+
+    fn at(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId { term, index })
+    }
+
+    /// Member 1 of three, after its start.
+    fn guard() -> LogGuard {
+        let mut guard = LogGuard::new(1, Acknowledgments::default());
+        guard.set_members(&[1, 2, 3].into());
+        guard
+    }
+
+    #[test]
+    fn only_a_log_that_ends_before_its_acknowledgment_is_outdated() {
+        for (last, is_intact) in [(None, false), (at(2, 8), false), (at(1, 20), false), (at(2, 9), true), (at(3, 10), true)] {
+            assert_eq!(check_log_end(last, at(2, 9)).is_ok(), is_intact, "{last:?}");
+            assert_eq!(check_log_end(last, None), Ok(()));
+        }
+    }
+
+    #[test]
+    fn entries_of_one_log_have_ascending_terms() {
+        for (term, index, fits) in [(2, 1, true), (1, 8, true), (3, 10, true), (3, 9, false), (3, 8, false), (1, 9, false), (1, 10, false)]
+        {
+            assert_eq!(fit_one_log(LogId { term: 2, index: 9 }, LogId { term, index }), fits, "{term} {index}");
+        }
+    }
+
+    #[test]
+    fn records_only_committed_entries_of_members() {
+        let mut guard = guard();
+        for (member, matched) in [(2, 12), (3, 5), (3, 4), (7, 9)] {
+            guard.acknowledge(member, at(2, matched), at(2, 9));
+        }
+        assert_eq!([2, 3, 7].map(|id| guard.record().of(id)), [at(2, 9), at(2, 5), None]);
+    }
+
+    #[test]
+    fn votes_once_every_reachable_member_has_answered() {
+        let mut guard = guard();
+        assert!(!guard.may_vote_for(at(2, 9), LATER), "time without any contact does not count");
+        guard.merge(2, &Acknowledgments([(3, LogId { term: 2, index: 9 })].into()), LATER);
+        assert!(!guard.may_vote_for(at(2, 9), LATER));
+        assert!(guard.may_vote_for(at(2, 9), 2 * LATER), "member 3 is down");
+        guard.finish_exchange(3, ExchangeOutcome::Unsupported, LATER);
+        assert!(guard.may_vote_for(at(2, 9), LATER));
+        assert!(!guard.may_vote_for(at(2, 8), LATER), "the candidate lacks a committed entry");
+    }
+
+    #[test]
+    fn member_without_a_log_votes_only_after_it_has_caught_up() {
+        let mut guard = LogGuard::new(1, Acknowledgments::default());
+        guard.note_contact(START);
+        assert!(!guard.may_vote_for(at(2, 9), LATER));
+        guard.acknowledge(1, at(2, 9), at(2, 9));
+        assert!(guard.may_vote_for(at(2, 9), START));
+    }
+
+    #[test]
+    fn idle_group_exchanges_nothing() {
+        let mut guard = guard();
+        assert_eq!(guard.start_exchanges(START), [2, 3]);
+        guard.finish_exchange(2, ExchangeOutcome::Delivered(guard.record().clone()), START);
+        guard.finish_exchange(3, ExchangeOutcome::Failed, START);
+        assert!(guard.start_exchanges(START).is_empty());
+        assert_eq!(guard.start_exchanges(LATER), [3]);
+        guard.acknowledge(1, at(1, 1), at(1, 1));
+        assert_eq!(guard.start_exchanges(2 * LATER), [2]);
+    }
+}
