@@ -215,7 +215,7 @@ pub struct StandingRequest {
 }
 
 /// The status of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StandingAnswer {
     /// The Raft group of the answering server.
@@ -224,9 +224,24 @@ pub struct StandingAnswer {
     pub index: u64,
     /// Whether the cluster has this node with this key.
     pub listed: bool,
-    /// The last index that the node acknowledged. Only from the leader.
+    /// The last index that the node is known to have acknowledged in the control plane's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acknowledged: Option<u64>,
+    /// The same for the log of Stores and Queues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageStanding>,
+    /// A random number that distinguishes the answering process from a clone of its server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<u64>,
+}
+
+/// What a server has acknowledged in the storage group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageStanding {
+    /// The generation of the group.
+    pub generation: model::id::Index,
+    /// The index of the last acknowledged entry.
+    pub acknowledged: u64,
 }
 
 /// Requests a new certificate for the same key.

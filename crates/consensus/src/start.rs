@@ -19,7 +19,7 @@ use crate::{
     compaction::compact_log,
     disk_log::DiskLog,
     errors::{InitializeError, OpenError},
-    group::{Address, Peer},
+    group::{Address, Peer, Timing},
     health::{Health, HealthStatus},
     identity,
     leadership::{MetricsPublisher, membership_of, publish_metrics},
@@ -184,7 +184,7 @@ impl<R: AsyncRuntime> Member<R> {
             restore,
             incoming_parts: Mutex::default(),
             incoming_snapshot: Mutex::default(),
-            checker: checker.clone(),
+            checker,
             leadership: leadership_out,
         };
         let member = Self {
@@ -203,12 +203,16 @@ impl<R: AsyncRuntime> Member<R> {
             large_proposals: Arc::new(Semaphore::new(LARGE_PROPOSALS_BYTES_MAX)),
             thread: Mutex::default(),
         };
-        // `health` shows errors.
-        if checker.check_record(&saved).await.is_ok() {
-            member.elect_single_voter().await;
-            drop(R::spawn(ticks::run(checker, tuning.timing)));
-        }
+        member.start_elections(&saved, tuning.timing).await;
         Ok(member)
+    }
+
+    /// Does nothing if the log is older than the `saved` record. `health` then shows the fault.
+    async fn start_elections(&self, saved: &Acknowledgments, timing: Timing) {
+        if self.receiver.checker.check_record(saved).await.is_ok() {
+            self.elect_single_voter().await;
+            drop(R::spawn(ticks::run(self.receiver.checker.clone(), timing)));
+        }
     }
 
     pub(crate) async fn initialize(&self, first: Peer) -> Result<(), InitializeError> {

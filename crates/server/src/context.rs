@@ -26,7 +26,7 @@ use crate::{
     load::LoadForwarder,
     metrics::Metrics,
     peers::Peers,
-    raft::{divergence::DivergenceDetector, members::MembershipController, replica::Replica},
+    raft::{divergence::DivergenceDetector, log_watermark::WatermarkFile, members::MembershipController, replica::Replica},
     settings::Settings,
     stores::service::StoreService,
     workers::{
@@ -51,6 +51,9 @@ pub(crate) struct ServerContext {
     pub(crate) apps: Arc<AppCache>,
     pub(crate) artifacts: Arc<ArtifactReplicator>,
     pub(crate) membership: Arc<MembershipController>,
+    pub(crate) watermark: Arc<WatermarkFile>,
+    /// Random. Distinguishes this process from a clone of its server.
+    pub(crate) process_id: u64,
     pub(crate) divergence: Arc<DivergenceDetector>,
     pub(crate) stores: Arc<StoreService>,
     /// For the keys in the API.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use bootstrap::founding::first_entry::FirstEntryError;
+use bootstrap::founding::{first_entry::FirstEntryError, membership_check::MembershipProblem};
 use model::Code;
 use tokio::task::JoinError;
 
@@ -26,6 +26,9 @@ pub enum RunError {
         /// The difference, and what to do.
         message: String,
     },
+    /// This server must not continue under its ID.
+    #[error(transparent)]
+    Barred(MembershipProblem),
     /// A background task ended unexpectedly; a restart starts all of them again.
     #[error("a task of the control plane ended unexpectedly: {message}")]
     TaskEnded {
@@ -93,6 +96,7 @@ impl RunError {
             }
             Self::Io { source, .. } if is_disk_full(source) => Code::E0607,
             Self::Identity { .. } => Code::E0609,
+            Self::Barred(_) => Code::E0611,
             Self::Diverged { .. } => Code::E0618,
             Self::Log(_) | Self::LogFailed { .. } | Self::TaskEnded { .. } | Self::Io { .. } | Self::Join { .. } => Code::E0406,
         }

@@ -56,6 +56,7 @@ use bootstrap::founding::{
     cluster::FoundingAuthority,
     first_entry::{self, FirstServer},
     initial_join_token,
+    membership_check::Group,
     replicated_state::ReplicatedState,
 };
 use consensus::Consensus;
@@ -74,15 +75,13 @@ use crate::{
     context::{ServerContext, Sources},
     credentials::ServerCredentials,
     leader::LeaderLoop,
-    limits::{CONNECT_MAX, DRAIN_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WRITES_WAITING_MAX},
+    limits::{CONNECT_MAX, DRAIN_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WATERMARK_LAST_WRITE_MAX, WRITES_WAITING_MAX},
     listener::{allowed_hosts::AllowedHosts, token_slots::TokenSlots},
     load::LoadForwarder,
     metrics::Metrics,
     peers::Peers,
     raft::{
-        consensus_network::{Group, PeerNetwork},
-        divergence::DivergenceDetector,
-        members::MembershipController,
+        consensus_network::PeerNetwork, divergence::DivergenceDetector, log_watermark::WatermarkFile, members::MembershipController,
         replica::Replica,
     },
     stores::{databases::Databases, lifecycle::StorageSettings, member::StorageMember, service::StoreService},
@@ -159,7 +158,7 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> Result<()
             stop.cancel();
             gone.cancel();
             drain_requests(servers).await;
-            tokio::join!(context.replica.consensus.shutdown(), context.stores.member.close());
+            close_logs(&context).await;
             outcome
         }
         Err(error) => {
@@ -178,9 +177,21 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> Result<()
     outcome
 }
 
+async fn close_logs(context: &ServerContext) {
+    raft::log_watermark::refresh(context);
+    let saved = timeout(WATERMARK_LAST_WRITE_MAX, context.watermark.save());
+    let _ = tokio::join!(saved, context.replica.consensus.shutdown(), context.stores.member.close());
+}
+
 /// Returns the error once the log failed or this server halted.
 async fn wait_for_log_failure(context: &ServerContext) -> RunError {
-    let message = context.replica.consensus.wait_failed().await;
+    let message = context.watermark.wait_failed(&context.replica, Group::Control, &context.replica.consensus).await;
+    if let Some(problem) = context.watermark.barred() {
+        // The storage log must not vote while open requests finish.
+        context.stores.member.open_log().inspect(|log| log.halt(message));
+        let _ = timeout(WATERMARK_LAST_WRITE_MAX, context.watermark.save()).await;
+        return RunError::Barred(problem);
+    }
     match context.divergence.halted() {
         Some(_) => RunError::Diverged { message },
         None => RunError::LogFailed { message },
@@ -224,8 +235,14 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(cron::run(context.clone()));
     tasks.spawn(jobs::run(context.clone()));
     tasks.spawn(workers::recall::run(context.clone()));
-    tasks.spawn(raft::log_watermark::run(replica.clone(), data.clone()));
-    let storage = StorageSettings { data: data.clone(), control_group: context.settings.group, profile: context.settings.profile.into() };
+    tasks.spawn(raft::log_watermark::run(context.clone()));
+    tasks.spawn(raft::clones::run(context.clone()));
+    let storage = StorageSettings {
+        data: data.clone(),
+        control_group: context.settings.group,
+        profile: context.settings.profile.into(),
+        watermark: context.watermark.clone(),
+    };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
     tasks.spawn(stores::ledger::run(context.stores.member.clone()));
     tasks.spawn(stores::events::run(context.stores.member.clone()));
@@ -248,17 +265,13 @@ async fn start(
     started: clock::Started,
     stop: CancellationToken,
 ) -> Result<(Arc<ServerContext>, mpsc::Receiver<batch::QueuedWrite>), RunError> {
-    let directory = settings.data.join("control");
-    let io = |attempt: String| move |source| RunError::Io { attempt, source };
-    let store = ArtifactStore::open(&directory.join("artifacts"), artifacts::StoreLimits::with_bytes(settings.artifact_bytes_max))
-        .map_err(io(format!("use {}", directory.join("artifacts").display())))?;
+    let store = open_artifacts(&settings)?;
     let ServerCredentials { identity, known, key: cluster_key } = credentials;
     let dialer = Dialer { credentials: identity.clone(), members: known, clock: Arc::new(SystemClock), connect_max: CONNECT_MAX };
     let peers = Arc::new(Peers::new(dialer));
-    let (diverged_at, consensus) = open_log(&settings, peers.clone()).await?;
+    let watermark = Arc::new(WatermarkFile::open(&settings.data));
+    let (diverged_at, consensus) = open_log(&settings, peers.clone(), &watermark).await?;
     peers.update_members(&consensus.state().0);
-    let founding = FoundingAuthority::read(&directory.join("founding.json")).map_err(io("read control/founding.json".into()))?;
-    let keys = node_keys(&settings, &identity)?;
 
     let replica = Replica { node: settings.node_id, consensus, stop };
     let metrics = Metrics::default();
@@ -277,6 +290,8 @@ async fn start(
         cluster_key,
         write_queue: WriteQueue(writes),
         membership: Arc::new(membership),
+        watermark,
+        process_id: u64::from_le_bytes(transport::random()),
         divergence: Arc::new(DivergenceDetector::new(replica.clone(), peers.clone(), metrics.clone(), &settings, diverged_at)),
         worker_client: WorkerClient::new(settings.data.join("worker").join("mesh.sock"), settings.node_id, peers.clone(), live.clone()),
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),
@@ -304,26 +319,38 @@ async fn start(
     });
     // The other members may need this one to elect a leader.
     routes.install_peer_routes(&context);
-    if let Err(error) = write_first_entry(&context, founding, keys).await {
+    if let Err(error) = write_first_entry(&context).await {
         context.replica.consensus.shutdown().await;
         return Err(error);
     }
     Ok((context, waiting))
 }
 
+fn open_artifacts(settings: &Settings) -> Result<ArtifactStore, RunError> {
+    let directory = settings.data.join("control/artifacts");
+    ArtifactStore::open(&directory, artifacts::StoreLimits::with_bytes(settings.artifact_bytes_max))
+        .map_err(|source| RunError::Io { attempt: format!("use {}", directory.display()), source })
+}
+
 /// Opens the log. Also returns the checkpoint at which the state had diverged, if it had.
-async fn open_log(settings: &Settings, peers: Arc<Peers>) -> Result<(Option<Index>, Consensus<ReplicatedState>), RunError> {
-    let config = consensus::Config {
-        dir: settings.data.join("control/log"),
-        identity: consensus::MemberIdentity { group: consensus::GroupId(settings.group.to_bytes()), node_id: settings.node_id.0 },
-        profile: settings.profile.into(),
-    };
+async fn open_log(
+    settings: &Settings,
+    peers: Arc<Peers>,
+    watermark: &WatermarkFile,
+) -> Result<(Option<Index>, Consensus<ReplicatedState>), RunError> {
+    if let Some(problem) = watermark.barred() {
+        return Err(RunError::Barred(problem));
+    }
+    let acknowledgments = watermark.latest().acknowledgments;
+    let identity = consensus::MemberIdentity { group: consensus::GroupId(settings.group.to_bytes()), node_id: settings.node_id.0 };
+    let tuning = consensus::Profile::from(settings.profile).into();
     let network = Arc::new(PeerNetwork::new(Group::Control, peers));
     let settings = settings.clone();
     let opened = tokio::task::spawn_blocking(move || {
         let unreadable = |source| RunError::Io { attempt: "check for a diverged state".to_owned(), source };
         let diverged_at = raft::divergence::rewind_diverged_log(&settings).map_err(unreadable)?;
-        let consensus = Consensus::open(config, ReplicatedState::default(), network)?;
+        let storage = consensus::Storage { acknowledgments, ..consensus::Storage::open(&settings.data.join("control/log"), identity)? };
+        let consensus = Consensus::open_with(identity, tuning, storage, ReplicatedState::default(), network)?;
         let timeline = model::history::TimelineId(u64::from_le_bytes(transport::random()));
         Ok::<_, RunError>((diverged_at, consensus.with_rewrite(move |state, command| state.0.on_timeline(timeline, command))))
     });
@@ -331,7 +358,11 @@ async fn open_log(settings: &Settings, peers: Arc<Peers>) -> Result<(Option<Inde
 }
 
 /// Writes the first entry if this server creates the group.
-async fn write_first_entry(context: &ServerContext, founding: Option<FoundingAuthority>, keys: NodeKeys) -> Result<(), RunError> {
+async fn write_first_entry(context: &ServerContext) -> Result<(), RunError> {
+    let file = context.settings.data.join("control/founding.json");
+    let founding =
+        FoundingAuthority::read(&file).map_err(|source| RunError::Io { attempt: "read control/founding.json".to_owned(), source })?;
+    let keys = node_keys(&context.settings, &context.identity)?;
     let first = FirstServer {
         name: &context.settings.node,
         node: context.replica.node,
@@ -349,7 +380,6 @@ async fn write_first_entry(context: &ServerContext, founding: Option<FoundingAut
     } else {
         tracing::warn!("this node joined another cluster; the plan to create one here is dropped");
     }
-    let file = context.settings.data.join("control/founding.json");
     std::fs::remove_file(file).map_err(|source| RunError::Io { attempt: "remove control/founding.json".to_owned(), source })
 }
 

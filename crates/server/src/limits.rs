@@ -306,8 +306,23 @@ pub const MEMBERSHIP_CHECK_PAUSE: Duration = Duration::from_millis(20);
 /// The same as a multiple of the time that publishing the members took: it reads all nodes, and thousands may join.
 pub const MEMBERSHIP_PAUSE_FACTOR: u32 = 20;
 
-/// Shortest interval between two updates of the watermark while the log grows.
-pub const WATERMARK_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often the watermark is compared with the records of both groups.
+pub const WATERMARK_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// Pause after a write of the watermark, whose flush competes with the logs. A crash forgets the acknowledgments of this period.
+pub const WATERMARK_WRITE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long a stopping server waits for the last write of the watermark. Its disk may be stalled.
+pub const WATERMARK_LAST_WRITE_MAX: Duration = Duration::from_secs(2);
+
+/// How long a server may take to answer at its address before another machine may take its place: a handshake and a request, with stalls.
+pub const RESPONDER_QUERY_MAX: Duration = Duration::from_secs(3);
+
+/// How often a server without a leader checks whether it is a clone.
+pub const CLONE_CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// How long a status request waits for the leader of the storage group: a round trip with stalls, and less than a scrape may take.
+pub const STORAGE_TOLERANCE_QUERY_MAX: Duration = Duration::from_secs(2);
 
 /// Missing artifacts that a snapshot lists: its header must fit into 64 KiB.
 pub const SNAPSHOT_MISSING_MAX: usize = 500;

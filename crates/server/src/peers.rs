@@ -6,24 +6,32 @@ use std::{
     time::Duration,
 };
 
-use api::{peer::ServerAddress, v1::ErrorBody};
+use api::{
+    peer::{ServerAddress, StandingRequest},
+    v1::ErrorBody,
+};
 use arc_swap::ArcSwap;
 use axum::body::Body;
 use bootstrap::founding::discovery::Discovered;
+use control::membership::address_change::Responder;
 use http_body_util::{BodyExt, Limited};
 use hyper::{Request, Response, body::Incoming};
-use model::{Code, id::NodeId, problem::chain};
+use model::{
+    Code,
+    id::{Digest, NodeId},
+    problem::chain,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use state::{NodeRecord, State};
 use tokio::time::timeout;
 use transport::{
-    Channel, ChannelConfig, ChannelError, ClusterId, Delivery, Dialer, ExpectedPeer, KeyDigest, MemberList, NodeIdentity, Role,
+    Channel, ChannelConfig, ChannelError, ClusterId, Delivery, Dialer, ExpectedPeer, KeyDigest, MemberList, NodeIdentity, Protocol, Role,
     SharedMemberList, VerifiedPeer,
 };
 
 use crate::{
     api_error::ApiError,
-    limits::{ANSWER_GRACE, HANDLER_MAX, MESH_IDLE_MAX, PEER_ANSWER_BYTES_MAX, WORKERS_ASKED_MAX},
+    limits::{ANSWER_GRACE, HANDLER_MAX, MESH_IDLE_MAX, PEER_ANSWER_BYTES_MAX, RESPONDER_QUERY_MAX, WORKERS_ASKED_MAX},
 };
 
 /// Traffic classes with separate connections, so that none delays another.
@@ -85,15 +93,29 @@ impl Peers {
         self.known.publish(member_keys(state, self.cluster));
     }
 
-    /// Adds addresses from discovery. Wrong ones are harmless: every connection checks the certificate.
-    pub(crate) fn add_discovered(&self, servers: Vec<ServerAddress>) {
-        let addresses = self.addresses.load();
-        let mut discovered = self.discovered.lock().unwrap_or_else(PoisonError::into_inner);
-        for ServerAddress { node, peer } in servers {
-            if let Some(logged) = addresses.get(&node).filter(|logged| !logged.peer.is_empty()) {
-                discovered.note(node, &logged.peer, peer);
-            }
+    /// Adds an address from discovery, after `raft::clones` has allowed the change.
+    pub(crate) fn add_discovered(&self, ServerAddress { node, peer }: ServerAddress) {
+        if let Some(logged) = self.addresses.load().get(&node).filter(|logged| !logged.peer.is_empty()) {
+            self.discovered.lock().unwrap_or_else(PoisonError::into_inner).note(node, &logged.peer, peer);
         }
+    }
+
+    /// The peer address that this server uses for `node`.
+    pub(crate) fn server_address(&self, node: NodeId) -> Option<String> {
+        self.servers().into_iter().find(|server| server.node == node).map(|server| server.peer)
+    }
+
+    /// Who answers with the certificate of the server `node` at `address`, on a new connection.
+    pub(crate) async fn responder(&self, node: NodeId, address: &str) -> Responder {
+        let expected = ExpectedPeer::Node(NodeIdentity { cluster: self.cluster, node, role: Role::Server });
+        let mut responder = Responder::Nobody;
+        let query = async {
+            let (stream, peer) = self.dialer.dial(address, expected, Protocol::Http1).await.ok()?;
+            responder = Responder::Unidentified;
+            api::client::query_standing(stream, address, &StandingRequest { node, key: Digest(peer.key.to_bytes()) }).await.ok()?.process
+        };
+        let process = timeout(RESPONDER_QUERY_MAX, query).await.ok().flatten();
+        process.map_or(responder, Responder::Process)
     }
 
     /// The peer addresses of all servers.

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use api::peer::{CertificateRequest, Certified, Introduction, MEMBER_PATH, MemberRequest, NodeRole, RENEW_PATH, RenewRequest};
-use bootstrap::founding::node_facts::{self, updated_facts};
+use bootstrap::founding::{
+    log_watermark::BarReason,
+    node_facts::{self, updated_facts},
+};
 use consensus::Leadership;
 use model::{Code, id::NodeId, problem::chain};
 use serde_json::Value;
@@ -20,7 +23,7 @@ use crate::{
     clock::{self, ClockWatch},
     context::ServerContext,
     limits::{INTRODUCTION_RETRY, MEMBERS_FILE, RENEWAL_CHECK_EVERY, TICK},
-    raft::replica::Replica,
+    raft::{clones, replica::Replica},
     settings::Settings,
 };
 
@@ -50,6 +53,10 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
         }
         match introduce_node(&context, &machine.introduction).await {
             Ok(()) => last_refusal = None,
+            Err(error) if is_clone(&error) => {
+                let original = context.peers.server_address(context.replica.node).unwrap_or_default();
+                context.watermark.bar(&context.replica, BarReason::Clone { original });
+            }
             Err(error) => {
                 let is_transient = matches!(Code::parse(error.code()), Some(NO_LEADER | Code::E0407 | Code::E0431));
                 if is_transient || last_refusal.replace(error.message().to_owned()).as_deref() == Some(error.message()) {
@@ -112,6 +119,7 @@ async fn introduce_node(context: &ServerContext, own: &Introduction) -> Result<(
             for server in node_facts::server_addresses(&context.state()).into_iter().filter(|server| server.node != context.replica.node) {
                 match context.peers.post_json::<Value>(server.node.0, MEMBER_PATH, &request).await {
                     Ok(_) => return Ok(()),
+                    Err(error) if is_clone(&error) => return Err(error),
                     Err(error) => last = error,
                 }
             }
@@ -120,8 +128,20 @@ async fn introduce_node(context: &ServerContext, own: &Introduction) -> Result<(
     }
 }
 
+fn is_clone(refusal: &ApiError) -> bool {
+    Code::parse(refusal.code()) == Some(Code::E0611)
+}
+
+/// Writes the facts that another process has sent for the server `node`.
+pub(crate) async fn introduce_other(context: &ServerContext, node: NodeId, introduction: &Introduction) -> Result<(), ApiError> {
+    if let Some(address) = &introduction.peer {
+        clones::check_address_change(&context.peers, node, address).await?;
+    }
+    introduce(&context.replica, node, introduction).await
+}
+
 /// Writes the facts of a node if they changed.
-pub(crate) async fn introduce(replica: &Replica, node: NodeId, introduction: &Introduction) -> Result<(), ApiError> {
+async fn introduce(replica: &Replica, node: NodeId, introduction: &Introduction) -> Result<(), ApiError> {
     let state = replica.state();
     let record = state.node(node).ok_or_else(|| ApiError::not_found(&format!("{node}")))?;
     let facts = updated_facts(record, introduction);

@@ -409,6 +409,7 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, STORAGE_WATCH_PATH, "A forwarded watch of idle consumers", post(storage_protocol::watch_as_leader)),
         Endpoint::new(Method::POST, STORAGE_REMOVE_PATH, "Remove a server from the storage group", post(storage_protocol::remove)),
         Endpoint::new(Method::POST, STORAGE_TRANSFER_PATH, "Move the leader of the storage group", post(storage_protocol::transfer)),
+        Endpoint::new(Method::POST, crate::raft::tolerance::PATH, "The tolerance of the storage group", post(storage_protocol::tolerance)),
         Endpoint::new(Method::GET, CLUSTER_KEY_PATH, "The cluster key", get(peer::cluster_key)),
         Endpoint::new(Method::POST, api::key_export::PEER_PATH, "Share the record of a key export", post(snapshot::key_export::merge)),
         Endpoint::new(Method::POST, REPORT_PATH, "A forwarded worker report", post(peer::report)),

@@ -157,6 +157,9 @@ pub const DEPTH_MAX: usize = 1_100;
 /// Shortest interval between membership checks. Each check asks one server over a new connection.
 pub const MEMBERSHIP_CHECK_EVERY: Duration = Duration::from_secs(10);
 
+/// How often the supervisor looks whether the control plane has barred its server. The control plane has stopped voting by then.
+pub const BARRED_CHECK_EVERY: Duration = Duration::from_secs(1);
+
 /// The interval for each node of a larger cluster, so that all servers together have 17 of these handshakes a second.
 pub const MEMBERSHIP_CHECK_PER_NODE: Duration = Duration::from_millis(60);
 

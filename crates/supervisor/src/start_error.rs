@@ -229,7 +229,15 @@ fn remedy(name: &str, unfit: &MembershipProblem) -> String {
         MembershipProblem::Removed { .. } => format!(
             "delete its data directory, which has the secrets of the cluster if it was a server; or, to let it come back, {again} {name}"
         ),
-        MembershipProblem::LogTooOld { .. } | MembershipProblem::GroupReplaced { .. } => {
+        MembershipProblem::Clone { .. } => {
+            "to add this machine, delete its data directory and join under another name; to move the server, stop the original first"
+                .to_owned()
+        }
+        MembershipProblem::LogTooOld { .. } | MembershipProblem::Barred { .. } => format!(
+            "{again} {name}   (the old logs are kept in control/log.before and control/storage.before); \
+             if no majority of the servers is intact, run   shoal recover   on the server with the newest data"
+        ),
+        MembershipProblem::GroupReplaced { .. } => {
             format!("{again} {name}   (the old log is kept in control/log.before)")
         }
     }

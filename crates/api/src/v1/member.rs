@@ -27,8 +27,14 @@ pub struct ClusterView {
     pub index: Index,
     /// In order of id.
     pub members: Vec<MemberView>,
-    /// The number of members that may fail before the group loses its quorum.
+    /// The number of members that may fail before the control plane or the storage group loses its quorum.
     pub tolerates: usize,
+    /// The voters that do not respond or do not store new entries, in at least one of the two groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable: Vec<String>,
+    /// Whether the storage group has no leader although the control plane has a leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stores_lack_leader: bool,
     /// Whether `shoal node autoscale` runs, so that missing machines may come.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_node_autoscaler: bool,

@@ -5,10 +5,7 @@
 //! server, now and on every later connection, so a wrong address does no harm except for a connection attempt. Only
 //! servers may send or query addresses.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::peer::ServerAddress;
 use futures_util::future::join_all;
@@ -16,7 +13,7 @@ use http_body_util::{BodyExt, Limited};
 use model::{id::NodeId, problem::chain};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, LiveCredentials, SharedMemberList, SystemClock};
+use transport::{Channel, ChannelConfig, ExpectedPeer};
 
 use crate::founding::{
     limits::{DISCOVERY_ADDRESSES_MAX, DISCOVERY_BYTES_MAX, SERVER_QUERY_MAX},
@@ -80,10 +77,7 @@ pub async fn exchange(address: &str, requester: &Requester<'_>, query: &PeerAddr
 }
 
 async fn ask(address: &str, requester: &Requester<'_>, query: &PeerAddresses) -> Result<PeerAddresses, String> {
-    let identity = LiveCredentials::new(requester.credentials.clone());
-    let known = SharedMemberList::new(requester.known.clone());
-    let dialer = Dialer { credentials: identity, members: known, clock: Arc::new(SystemClock), connect_max: SERVER_QUERY_MAX };
-    let channel = Channel::new(ChannelConfig::new(dialer, address, ExpectedPeer::AnyServer));
+    let channel = Channel::new(ChannelConfig::new(requester.dialer(), address, ExpectedPeer::AnyServer));
     let body = transport::body(serde_json::to_vec(query).expect("addresses and numbers are JSON"));
     let request = http::Request::post(PATH).header(http::header::CONTENT_TYPE, "application/json").body(body);
     let request = request.expect("a constant path is one");

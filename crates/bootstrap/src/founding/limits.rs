@@ -11,9 +11,6 @@ pub const LEADERSHIP_WAIT_MAX: Duration = Duration::from_secs(30);
 /// As long as any other call.
 pub const KEY_WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// The last two seconds of a log can be lost in a restore without detection.
-pub const WATERMARK_INTERVAL: Duration = Duration::from_secs(2);
-
 /// A cluster has few servers, each with an old and a new address. Bounds the connections that a malicious list can
 /// cause.
 pub const DISCOVERY_ADDRESSES_MAX: usize = 32;

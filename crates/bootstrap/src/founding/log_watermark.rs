@@ -1,76 +1,128 @@
-//! Decides when to write the log watermark to disk. Counts only entries that are flushed.
+//! The file `control/reached.json`: what the servers have acknowledged in both Raft groups. It lies outside the directories of the logs,
+//! so it also reveals a log that was deleted or restored alone.
 
-use api::peer::ServerAddress;
-use tokio::time::Instant;
+use std::{fs, io, path::Path};
 
-use crate::founding::{limits::WATERMARK_INTERVAL, membership_check::LogWatermark};
+use api::peer::{ServerAddress, StandingAnswer};
+use consensus::Acknowledgments;
+use model::id::{Index, NodeId};
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Default)]
-pub struct WatermarkRecorder {
-    stored: LogWatermark,
-    /// An applied entry and its time. It can be applied before the local disk has it; after `WATERMARK_INTERVAL` it is
-    /// flushed.
-    applied: Option<(u64, Instant)>,
+use crate::founding::files::{read_json, write_atomic};
+
+const FILE: &str = "control/reached.json";
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogWatermark {
+    /// An entry of the control plane's log that this server has acknowledged.
+    pub index: u64,
+    /// The record of the control plane's group.
+    pub acknowledgments: Acknowledgments,
+    /// Only for an established group, because the log of an abandoned group is deleted.
+    pub storage: Option<StorageWatermark>,
+    /// The other servers.
+    pub servers: Vec<ServerAddress>,
+    /// The peer address under which the cluster knows this server.
+    pub address: Option<String>,
+    /// Why this server must not start again under its ID.
+    pub barred: Option<BarReason>,
 }
 
-impl WatermarkRecorder {
-    /// `kept` is the watermark on disk.
-    pub fn new(kept: LogWatermark) -> Self {
-        Self { stored: kept, applied: None }
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageWatermark {
+    pub generation: Index,
+    /// An entry of the storage log that this server has acknowledged.
+    pub index: u64,
+    pub acknowledgments: Acknowledgments,
+}
+
+/// What a running control plane has found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BarReason {
+    /// A log is outdated or has diverged.
+    Log {
+        message: String,
+    },
+    Clone {
+        original: String,
+    },
+}
+
+impl LogWatermark {
+    /// `None` without a file.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read(data: &Path) -> io::Result<Option<Self>> {
+        read_json(&data.join(FILE))
     }
 
-    /// The watermark to write now, if it has changed.
-    pub fn update(&mut self, index: u64, servers: Vec<ServerAddress>, now: Instant) -> Option<LogWatermark> {
-        let certain = self.applied.take_if(|(_, at)| now.duration_since(*at) >= WATERMARK_INTERVAL).map_or(0, |(index, _)| index);
-        let watermark = LogWatermark { index: certain.max(self.stored.index), servers };
-        if index > watermark.index {
-            self.applied.get_or_insert((index, now));
+    /// Writes the file atomically.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write(&self, data: &Path) -> io::Result<()> {
+        write_atomic(&data.join(FILE), self)
+    }
+
+    /// Takes over the current record of the control plane's group on the server `own`.
+    pub fn set_control(&mut self, own: NodeId, record: Acknowledgments) {
+        self.index = self.index.max(index_of(&record, own));
+        self.acknowledgments = record;
+    }
+
+    /// Takes over the current record of the storage group on the server `own`.
+    pub fn set_storage(&mut self, own: NodeId, generation: Index, record: Acknowledgments) {
+        let storage = self.raise_storage(generation, index_of(&record, own));
+        storage.acknowledgments = record;
+    }
+
+    /// Adds what another server of the same group reports about this server.
+    pub(super) fn add_answer(&mut self, answer: &StandingAnswer) {
+        self.index = self.index.max(answer.acknowledged.unwrap_or(0));
+        if let Some(storage) = answer.storage {
+            self.raise_storage(storage.generation, storage.acknowledged);
         }
-        (watermark != self.stored).then_some(watermark)
     }
 
-    /// The result of [`Self::update`] is on disk.
-    pub fn mark_stored(&mut self, watermark: LogWatermark) {
-        self.stored = watermark;
+    fn raise_storage(&mut self, generation: Index, index: u64) -> &mut StorageWatermark {
+        self.storage.take_if(|storage| storage.generation != generation);
+        let storage = self.storage.get_or_insert_with(|| StorageWatermark { generation, index, acknowledgments: Default::default() });
+        storage.index = storage.index.max(index);
+        storage
     }
+}
 
-    /// The result of [`Self::update`] could not be written.
-    pub fn retry_later(&mut self, watermark: &LogWatermark, now: Instant) {
-        self.applied.get_or_insert((watermark.index, now));
-    }
+fn index_of(record: &Acknowledgments, node: NodeId) -> u64 {
+    record.of(node.0).map_or(0, |entry| entry.index)
+}
 
-    /// Whether there is nothing to write until the log grows.
-    pub fn is_idle(&self) -> bool {
-        self.applied.is_none()
+/// For a recovered group, whose log starts again.
+///
+/// # Errors
+/// The file cannot be removed.
+pub fn remove_watermark(data: &Path) -> io::Result<()> {
+    match fs::remove_file(data.join(FILE)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use model::id::NodeId;
-
     use super::*;
 
     #[test]
-    fn records_servers_at_once_and_entries_after_flush() {
-        let begin = Instant::now();
-        let at = |ms: u64| begin + Duration::from_millis(ms);
-        let other = |node: u64| ServerAddress { node: NodeId(node), peer: format!("h{node}:7071") };
-        let mut recorder = WatermarkRecorder::default();
-        let mut update_at = |index: u64, others: &[u64], ms: u64| {
-            let watermark = recorder.update(index, others.iter().copied().map(other).collect(), at(ms));
-            watermark.iter().for_each(|watermark| recorder.mark_stored(watermark.clone()));
-            (watermark.map(|watermark| (watermark.index, watermark.servers.len())), recorder.is_idle())
-        };
-        let after = u64::try_from(WATERMARK_INTERVAL.as_millis()).unwrap();
-        assert_eq!(update_at(5, &[2], 0), (Some((0, 1)), false), "servers are recorded at once");
-        assert_eq!(update_at(7, &[2, 3], 100), (Some((0, 2)), false));
-        assert_eq!(update_at(9, &[2, 3], after - 1), (None, false));
-        assert_eq!(update_at(9, &[2, 3], after), (Some((5, 2)), false), "the entry that was seen, and not those that came since");
-        assert_eq!(update_at(9, &[2, 3], after * 2), (Some((9, 2)), true));
-        assert_eq!(update_at(9, &[2, 3], after * 3), (None, true));
-        assert_eq!(update_at(9, &[3], after * 3), (Some((9, 1)), true));
+    fn extends_the_file_of_older_releases_and_never_lowers_an_index() {
+        let mut watermark: LogWatermark = serde_json::from_str(r#"{"index": 7, "servers": []}"#).unwrap();
+        let record = |index: u64| serde_json::from_value(serde_json::json!({"5": {"term": 2, "index": index}})).unwrap();
+        for (reported, expected) in [(3, (7, 3)), (9, (9, 9)), (8, (9, 9))] {
+            watermark.set_control(NodeId(5), record(reported));
+            watermark.set_storage(NodeId(5), Index(4), record(reported));
+            assert_eq!((watermark.index, watermark.storage.as_ref().unwrap().index), expected);
+        }
+        assert_eq!(serde_json::from_str::<LogWatermark>(&serde_json::to_string(&watermark).unwrap()).unwrap(), watermark);
     }
 }

@@ -60,6 +60,10 @@ pub fn heard_text(ago: Duration) -> String {
 
 /// The fault tolerance, and how to restore it when it is 0.
 pub fn tolerance(cluster: &ClusterView) -> String {
+    let repair = match cluster.unavailable.join(", ") {
+        names if names.is_empty() => names,
+        names => format!("; not replicating: {names}. Check their disks and logs, restart them, or remove them with --lost"),
+    };
     match cluster.tolerates {
         0 if cluster.leader.is_none() => {
             "there is no leader, so nothing can be changed: start the missing servers; if their addresses changed, start one server \
@@ -70,12 +74,21 @@ pub fn tolerance(cluster: &ClusterView) -> String {
             "cannot tolerate the loss of any member: this server has no peer port, so no other server can join; use `shoal server`"
                 .to_owned()
         }
+        0 if cluster.stores_lack_leader => {
+            "Stores and Queues have no leader, so calls to them fail: start the missing servers, and check the logs and disks of the others"
+                .to_owned()
+        }
+        0 if !cluster.unavailable.is_empty() => format!("cannot tolerate the loss of another member{repair}"),
         0 if cluster.members.iter().filter(|member| member.role == MemberRole::Voter).count() > 2 => {
-            "cannot tolerate the loss of another member: restart the silent members, or remove them with --lost".to_owned()
+            "cannot tolerate the loss of another member: wait for new servers, and restart silent members or remove them with --lost"
+                .to_owned()
+        }
+        0 if cluster.members.len() > 2 => {
+            "cannot tolerate the loss of any member yet: wait until the learners have caught up and vote".to_owned()
         }
         0 => "cannot tolerate the loss of any member; next: shoal join-token create server".to_owned(),
-        1 => "tolerates the loss of 1 member".to_owned(),
-        more => format!("tolerates the loss of {more} members"),
+        1 => format!("tolerates the loss of 1 member{repair}"),
+        more => format!("tolerates the loss of {more} members{repair}"),
     }
 }
 

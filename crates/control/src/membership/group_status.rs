@@ -1,8 +1,11 @@
 //! The status of the Raft group for users and alerts: leader, members, replication lag, tolerated failures.
 
+use std::collections::BTreeSet;
+
 use api::v1::{MemberRole, MemberView, SurvivalView};
-use consensus::{Leadership, Peer, ReplicationProgress};
+use consensus::{Leadership, MembershipState, Peer, ReplicationProgress};
 use model::{id::NodeId, quantity::Millis};
+use serde::{Deserialize, Serialize};
 use state::State;
 
 use crate::membership::{vote_spread::survival_view, voters::ReplicationStatus};
@@ -14,10 +17,30 @@ pub struct GroupStatus {
     pub term: u64,
     /// In order of id. Only the leader knows the replication progress.
     pub members: Vec<MemberView>,
-    /// How many more members may fail without losing the quorum. 0 on followers, which do not track the others.
-    pub tolerates: usize,
+    /// The default on followers, which do not track the others.
+    pub tolerance: Tolerance,
     /// Only the leader knows it.
     pub survival: Option<SurvivalView>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Tolerance {
+    /// How many more members may fail without losing the quorum.
+    pub losses: usize,
+    /// The voters that do not count towards a majority now.
+    pub unavailable: BTreeSet<NodeId>,
+}
+
+impl Tolerance {
+    pub fn of(voters: &[NodeId], is_available: impl Fn(NodeId) -> bool) -> Self {
+        let unavailable: BTreeSet<NodeId> = voters.iter().copied().filter(|id| !is_available(*id)).collect();
+        Self { losses: tolerated_failures(voters.len(), voters.len() - unavailable.len()), unavailable }
+    }
+
+    /// The tolerance of a cluster that needs both groups.
+    pub fn weaker(self, other: Self) -> Self {
+        Self { losses: self.losses.min(other.losses), unavailable: &self.unavailable | &other.unavailable }
+    }
 }
 
 impl GroupStatus {
@@ -51,16 +74,18 @@ impl GroupStatus {
         };
         let is_heard = |id: u64| status.progress.iter().any(|known| known.id == id && counts(known));
         let voters = &status.membership.voters;
-        // Without a leader, this server has no contact times.
-        let answering = match leader {
-            Some(id) if id == me.0 => voters.iter().filter(|peer| peer.id == id || is_heard(peer.id)).count(),
-            _ => 0,
-        };
+        let ids: Vec<NodeId> = voters.iter().map(|peer| NodeId(peer.id)).collect();
+        let mut tolerance = if leader == Some(me.0) { Tolerance::of(&ids, |id| id == me || is_heard(id.0)) } else { Tolerance::default() };
+        if status.membership.state == MembershipState::Joint {
+            // Both sets of voters need a majority. They differ by one voter, who may be available.
+            let smaller = ids.len().saturating_sub(1);
+            tolerance.losses = tolerance.losses.min(tolerated_failures(smaller, smaller.saturating_sub(tolerance.unavailable.len())));
+        }
         let learners = status.membership.learners.iter().map(|peer| member(peer, MemberRole::Learner));
         let mut members: Vec<_> = voters.iter().map(|peer| member(peer, MemberRole::Voter)).chain(learners).collect();
         members.sort_by_key(|member| member.id);
         let survival = (leader == Some(me.0)).then(|| survival_view(&status.seats(state, me))).flatten();
-        Self { leader: leader.map(NodeId), term, members, tolerates: tolerated_failures(voters.len(), answering), survival }
+        Self { leader: leader.map(NodeId), term, members, tolerance, survival }
     }
 
     pub fn voter_count(&self) -> usize {
@@ -79,7 +104,7 @@ fn tolerated_failures(voters: usize, answering: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, time::Duration};
+    use std::time::Duration;
 
     use consensus::Membership;
 
@@ -90,6 +115,15 @@ mod tests {
         for (voters, answering, expected) in [(1, 1, 0), (3, 3, 1), (3, 2, 0), (3, 1, 0), (5, 5, 2), (5, 4, 1), (4, 4, 1), (3, 0, 0)] {
             assert_eq!(tolerated_failures(voters, answering), expected, "{answering} of {voters}");
         }
+    }
+
+    #[test]
+    fn the_weaker_group_decides() {
+        let voters = [1, 2, 3, 4, 5].map(NodeId);
+        let without = |lost: &[u64]| Tolerance::of(&voters, |id| !lost.contains(&id.0));
+        assert_eq!(without(&[]).weaker(without(&[])).losses, 2);
+        assert_eq!(without(&[]).weaker(Tolerance::of(&voters[..3], |_| true)).losses, 1);
+        assert_eq!(without(&[1]).weaker(without(&[2])), Tolerance { losses: 1, unavailable: [NodeId(1), NodeId(2)].into() });
     }
 
     #[test]
@@ -114,7 +148,7 @@ mod tests {
         };
 
         let leads = GroupStatus::of(&State::empty(), NodeId(1), &Leadership::Leading { term: 4, since: 2 }, &status);
-        assert_eq!((leads.leader, leads.term, leads.tolerates), (Some(NodeId(1)), 4, 0), "one of three is silent");
+        assert_eq!((leads.leader, leads.term, leads.tolerance.losses), (Some(NodeId(1)), 4, 0), "one of three is silent");
         let behind: Vec<_> = leads.members.iter().map(|member| (member.id.0, member.behind)).collect();
         assert_eq!(behind, [(1, Some(0)), (5, Some(2)), (7, Some(60)), (9, Some(40))]);
         assert_eq!(leads.voter_count(), 3);
@@ -128,14 +162,15 @@ mod tests {
                 &Leadership::Leading { term: 4, since: 2 },
                 &ReplicationStatus { progress: &progress, expected_index: due, ..status },
             )
-            .tolerates
+            .tolerance
+            .losses
         };
         assert_eq!(tolerates(heard(9, 60, 10), 60), 1, "all members lag by a few entries");
         assert_eq!(tolerates(heard(9, 60, 10), 61), 0, "one of three answers and takes no entries");
 
         let status = ReplicationStatus { progress: &[], ..status };
         let follows = GroupStatus::of(&State::empty(), NodeId(5), &Leadership::Following { leader: peer(1), term: 4 }, &status);
-        assert_eq!((follows.leader, follows.tolerates), (Some(NodeId(1)), 0));
+        assert_eq!((follows.leader, follows.tolerance.losses), (Some(NodeId(1)), 0));
         assert!(follows.members.iter().all(|member| member.behind.is_none() && member.leader == (member.id == NodeId(1))));
         assert_eq!(GroupStatus::of(&State::empty(), NodeId(5), &Leadership::Unknown, &status).leader, None);
     }

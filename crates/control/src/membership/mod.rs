@@ -3,6 +3,7 @@
 //! Computed from the state, consensus metrics and a given time. Does not change members. Start with [`voters`], then
 //! [`divergence`] and [`quorum_contact`].
 
+pub mod address_change;
 pub mod divergence;
 pub mod group_status;
 pub mod joining;

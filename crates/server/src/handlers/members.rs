@@ -31,6 +31,7 @@ use crate::{
     extract::{JsonResponse, Query},
     forward,
     limits::HANDLER_MAX,
+    raft::tolerance::{ClusterStatus, cluster_status},
     stores,
 };
 
@@ -46,7 +47,7 @@ pub(crate) struct Removal {
 pub(crate) async fn cluster(State(context): State<Arc<ServerContext>>) -> Result<JsonResponse<ClusterView>, ApiError> {
     let state = context.state();
     let record = state.cluster().ok_or_else(|| ApiError::no_leader("the cluster is not initialized yet"))?;
-    let group = context.membership.overview(&state);
+    let ClusterStatus { group, stores_lack_leader } = cluster_status(&context).await;
     Ok(JsonResponse(ClusterView {
         id: transport::ClusterId::from_bytes(record.id).to_string(),
         authority: authority::pinned_digest(&context).to_string(),
@@ -54,7 +55,9 @@ pub(crate) async fn cluster(State(context): State<Arc<ServerContext>>) -> Result
         term: group.term,
         index: state.index(),
         members: group.members,
-        tolerates: group.tolerates,
+        tolerates: group.tolerance.losses,
+        unavailable: group.tolerance.unavailable.iter().map(|id| context.peers.name(id.0)).collect(),
+        stores_lack_leader,
         survival: group.survival.map(|view| with_stores(&context, &state, view)),
         has_node_autoscaler: context
             .node_autoscaler_seen

@@ -11,7 +11,12 @@ use consensus::{Health, ReplicationProgress};
 use control::views::gauges::{NODE_STATES, failed_runs, instance_counts, node_state};
 use storage::{Contents as _, Summary};
 
-use crate::{clock, context::ServerContext, raft::quorum_contact, stores::databases::Surveyed};
+use crate::{
+    clock,
+    context::ServerContext,
+    raft::{quorum_contact, tolerance},
+    stores::databases::Surveyed,
+};
 
 pub(crate) async fn read(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> Response {
     api::metrics_format::negotiate(&headers, page(&context).await).into_response()
@@ -21,7 +26,7 @@ pub(crate) async fn read(State(context): State<Arc<ServerContext>>, headers: Hea
 async fn page(context: &ServerContext) -> String {
     let mut page = context.metrics.counters();
     gauges(context, &mut page);
-    group_gauges(context, &mut page);
+    group_gauges(context, &mut page).await;
     capacity_gauges(context, &mut page);
     outage_gauges(context, &mut page);
     store_gauges(context, &mut page);
@@ -65,8 +70,8 @@ fn gauges(context: &ServerContext, page: &mut String) {
 }
 
 /// Metrics for alerts: whether the group can write, and how many losses it tolerates.
-fn group_gauges(context: &ServerContext, page: &mut String) {
-    let group = context.membership.overview(&context.state());
+async fn group_gauges(context: &ServerContext, page: &mut String) {
+    let group = tolerance::cluster_status(context).await.group;
     let leads = group.leader == Some(context.replica.node);
     // A disconnected server keeps its last leader.
     let has_leader = group.leader.is_some() && quorum_contact::require_contact(context).is_ok();
@@ -75,8 +80,10 @@ fn group_gauges(context: &ServerContext, page: &mut String) {
     gauge(page, "member_votes", "Whether this server votes", u64::from(group.is_voter(context.replica.node)));
     gauge(page, "members_voting", "Servers that vote", group.voter_count() as u64);
     gauge(page, "member_term", "Current Raft term of this server", context.replica.consensus.term());
+    let has_stalled = context.replica.consensus.has_recent_stall();
+    gauge(page, "member_recent_stall", "Whether this server uses longer Raft timeouts because of a recent stall", u64::from(has_stalled));
     if leads {
-        gauge(page, "members_tolerated_losses", "Members that can be lost before writes stop", group.tolerates as u64);
+        gauge(page, "members_tolerated_losses", "Members that can be lost before writes stop", group.tolerance.losses as u64);
         let behind = group.members.iter().filter_map(|member| Some((member.name.clone(), member.behind?)));
         member_gauges(page, "members_behind", "Log entries that each member lacks", behind);
     }

@@ -8,7 +8,7 @@ use api::{
     node::Report,
     peer::{
         AttestRequest, Certified, FORM_PATH, JOIN_PATH, MEMBER_PATH, MemberRequest, RENEW_PATH, RenewRequest, STANDING_PATH,
-        StandingAnswer, StandingRequest,
+        StandingAnswer, StandingRequest, StorageStanding,
     },
     v1::{ApiRole, Principal},
 };
@@ -27,7 +27,7 @@ use crate::{
     context::ServerContext,
     extract::{Json, JsonResponse},
     limits::{ANONYMOUS_JSON_BYTES_MAX, CONSENSUS_BYTES_MAX},
-    raft::{divergence, replica::Replica},
+    raft::{clones, divergence, log_watermark, replica::Replica},
     renewal,
 };
 
@@ -99,9 +99,17 @@ pub(crate) async fn standing(
 ) -> JsonResponse<StandingAnswer> {
     let state = context.state();
     let listed = state.node(request.node).is_some_and(|node| node.keys.roles().any(|(_, key)| key == request.key.0));
-    let progress = context.replica.consensus.progress();
-    let acknowledged = progress.iter().find(|known| known.id == request.node.0).and_then(|known| known.matched);
-    let answer = StandingAnswer { group: context.settings.group.to_string(), index: state.index().0, listed, acknowledged };
+    let watermark = log_watermark::refresh(&context);
+    let answer = StandingAnswer {
+        group: context.settings.group.to_string(),
+        index: state.index().0,
+        listed,
+        acknowledged: watermark.acknowledgments.of(request.node.0).map(|entry| entry.index),
+        storage: watermark.storage.and_then(|storage| {
+            Some(StorageStanding { generation: storage.generation, acknowledged: storage.acknowledgments.of(request.node.0)?.index })
+        }),
+        process: Some(context.process_id),
+    };
     JsonResponse(if from.is_anonymous() { redact_for_unauthenticated(answer, request.node) } else { answer })
 }
 
@@ -205,7 +213,7 @@ pub(crate) async fn member(
         return Ok(StatusCode::OK);
     }
     tracing::debug!(by = caller.node.0, node.id = node.0, "a node sends changed facts");
-    renewal::introduce(&context.replica, *node, introduction).await.map(|()| StatusCode::OK)
+    renewal::introduce_other(&context, *node, introduction).await.map(|()| StatusCode::OK)
 }
 
 /// Records in the audit log that the local owner exports the cluster key. The key is not sent to the leader.
@@ -263,7 +271,8 @@ pub(crate) async fn addresses(
     Json(request): Json<PeerAddresses>,
 ) -> Result<JsonResponse<PeerAddresses>, ApiError> {
     from.server()?;
-    context.peers.add_discovered(request.servers);
+    // The check of an outdated address can take longer than the caller waits.
+    tokio::spawn(clones::add_discovered(context.peers.clone(), request.servers));
     let hears_leader = !matches!(context.membership.contacted_leadership(), Leadership::Unknown);
     Ok(JsonResponse(PeerAddresses { node: context.replica.node, hears_leader, servers: context.peers.servers() }))
 }

@@ -7,7 +7,7 @@ use axum::{
     body::{Body, Bytes},
     extract::State,
 };
-use control::admission::store_access::StoreCaller;
+use control::{admission::store_access::StoreCaller, membership::group_status::Tolerance};
 use model::{Code, id::NodeId};
 use serde::de::DeserializeOwned;
 use storage::{limits::MESSAGE_BYTES_MAX, wire};
@@ -18,6 +18,7 @@ use crate::{
     context::ServerContext,
     extract::{Json, JsonResponse},
     limits::CONSENSUS_BYTES_MAX,
+    raft::tolerance,
     stores::{maintenance, service},
 };
 
@@ -97,6 +98,10 @@ pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node)
 
 pub(crate) async fn transfer(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {
     maintenance::transfer_as_leader(&context.stores.member, node).await.map(JsonResponse)
+}
+
+pub(crate) async fn tolerance(State(context): State<Arc<ServerContext>>) -> JsonResponse<Option<Tolerance>> {
+    JsonResponse(tolerance::of_storage_leader(&context.stores.member))
 }
 
 async fn message<T: DeserializeOwned>(body: Body) -> Result<T, ApiError> {

@@ -11,6 +11,7 @@ use api::{
     peer::{CONSENSUS_PATH, STORAGE_CONSENSUS_PATH},
     v1::ErrorBody,
 };
+use bootstrap::founding::membership_check::Group;
 use bytes::Bytes;
 use consensus::Network;
 use futures_util::future::BoxFuture;
@@ -24,13 +25,6 @@ use crate::{
     limits::{CONSENSUS_BYTES_MAX, UNREACHABLE_WARNING_EVERY},
     peers::{Lane, Peers},
 };
-
-/// The Raft groups of a server.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Group {
-    Control,
-    Storage,
-}
 
 #[derive(Debug)]
 pub(crate) struct PeerNetwork {

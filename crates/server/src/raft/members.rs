@@ -3,8 +3,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use bootstrap::founding::latency_check::Profile;
-use consensus::{Health, Leadership, Peer};
+use bootstrap::founding::{latency_check::Profile, replicated_state::ReplicatedState};
+use consensus::Leadership;
 use control::membership::{
     group_status::GroupStatus,
     joining::{LastSeen, LeaderTenure},
@@ -27,7 +27,7 @@ use crate::{
     limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PAUSE, MEMBERSHIP_PAUSE_FACTOR},
     metrics::Metrics,
     peers::Peers,
-    raft::replica::Replica,
+    raft::{group_view::GroupView, replica::Replica},
 };
 
 pub(crate) struct MembershipController {
@@ -159,19 +159,13 @@ impl MembershipController {
         })
     }
 
-    /// The group as users see it.
+    /// The group of the control plane alone. [`super::tolerance`] adds the storage group.
     pub(crate) fn overview(&self, state: &State) -> GroupStatus {
-        let group = self.with_group_view(|status| GroupStatus::of(state, self.replica.node, &self.contacted_leadership(), status));
-        // A leader with a full disk cannot write, even if all members answer.
-        let refuses = matches!(*self.replica.consensus.health().borrow(), Health::Refusing { .. });
-        GroupStatus { tolerates: if refuses { 0 } else { group.tolerates }, ..group }
+        self.view().status(state, || self.pending_removals.nodes())
     }
 
-    /// The current leader; unknown if this server lost contact. A disconnected server would keep its last leader, which may be itself.
     pub(crate) fn contacted_leadership(&self) -> Leadership {
-        let consensus = &self.replica.consensus;
-        let is_silent = consensus.last_quorum_contact().is_none_or(|silence| silence > consensus.response_timeout());
-        if is_silent { Leadership::Unknown } else { consensus.leadership().borrow().clone() }
+        self.view().contacted_leadership()
     }
 
     /// When this server, which leads, last heard from `node`.
@@ -185,38 +179,23 @@ impl MembershipController {
     }
 
     fn with_group_view<T>(&self, conclude: impl FnOnce(&ReplicationStatus<'_>) -> T) -> T {
-        let consensus = &self.replica.consensus;
-        // The order matters: a removed member is still listed as leaving, or already gone from a state that is read later.
-        let membership = consensus.membership().borrow().clone();
-        let pending_removals = self.pending_removals.nodes();
-        let progress = consensus.progress();
-        let silence_max = consensus.response_timeout();
-        let applied = *consensus.applied_index().borrow();
-        let last = progress.iter().find(|known| known.id == self.replica.node.0).and_then(|known| known.matched);
-        let expected_index = self.replication_deadline.expected_index(last, Instant::now(), silence_max);
-        conclude(&ReplicationStatus {
-            membership: &membership,
-            progress: &progress,
-            applied,
-            silence_max,
-            expected_index,
-            pending_removals: &pending_removals,
-        })
+        self.view().replication(|| self.pending_removals.nodes(), conclude)
+    }
+
+    fn view(&self) -> GroupView<'_, ReplicatedState> {
+        GroupView { consensus: &self.replica.consensus, deadline: &self.replication_deadline }
     }
 
     /// Returns whether the step succeeded.
     async fn apply_step(&self, state: &State, step: MembershipStep) -> bool {
-        let consensus = &self.replica.consensus;
         let name = |id: NodeId| state.node(id).map_or_else(|| id.to_string(), |node| node.name.clone());
-        let (what, id, outcome) = match step {
-            MembershipStep::AddLearner(id) => {
-                let address = state.node(id).map(|node| node.addresses.peer.clone()).unwrap_or_default();
-                ("added a server as a non-voter", id, consensus.add_learner(Peer { id: id.0, address }).await)
-            }
-            MembershipStep::Promote(id) => ("promoted a server to voter", id, consensus.promote(id.0).await),
-            MembershipStep::Demote(id) => ("demoted a server to non-voter", id, consensus.demote(id.0).await),
-            MembershipStep::Remove(id) => ("removed a member", id, consensus.remove(id.0).await),
+        let (what, id) = match step {
+            MembershipStep::AddLearner(id) => ("added a server as a non-voter", id),
+            MembershipStep::Promote(id) => ("promoted a server to voter", id),
+            MembershipStep::Demote(id) => ("demoted a server to non-voter", id),
+            MembershipStep::Remove(id) => ("removed a member", id),
         };
+        let outcome = self.view().apply(state, step).await;
         match &outcome {
             Ok(()) => tracing::info!(node.id = id.0, node.name = name(id), "{what}"),
             Err(error) => {

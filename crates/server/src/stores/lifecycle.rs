@@ -1,8 +1,12 @@
-//! Creates the storage group when the first Store or Queue exists, and keeps its log open. A failure of this log does not stop the control plane.
+//! Creates the storage group when the first Store or Queue exists, and keeps its log open. A failure of this log stops the control plane
+//! only if the log is outdated or has diverged.
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
-use bootstrap::founding::storage_group::{self, ReplicatedStorage};
+use bootstrap::founding::{
+    membership_check::Group,
+    storage_group::{self, ReplicatedStorage},
+};
 use consensus::{Consensus, InitializeError, Peer, Profile, Storage, Tuning};
 use control::membership::storage_group::{FoundingProgress, next_founding_step};
 use model::{
@@ -19,7 +23,7 @@ use super::{
 };
 use crate::{
     limits::{STORAGE_FOUNDING_CHECK_EVERY, STORAGE_FREE_BYTES_MIN, STORAGE_REOPEN_PAUSE, STORAGE_SNAPSHOT_ENTRIES},
-    raft::consensus_network::{Group, PeerNetwork},
+    raft::{consensus_network::PeerNetwork, log_watermark::WatermarkFile},
 };
 
 #[derive(Debug, Clone)]
@@ -27,6 +31,7 @@ pub(crate) struct StorageSettings {
     pub(crate) data: PathBuf,
     pub(crate) control_group: ClusterId,
     pub(crate) profile: Profile,
+    pub(crate) watermark: Arc<WatermarkFile>,
 }
 
 /// Runs until the process stops.
@@ -82,7 +87,7 @@ async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
                 member.set_open(group.generation, consensus.clone());
                 tokio::select! {
                     () = member.wait_until(|state| state.storage_group().is_some_and(|now| now.generation != group.generation)) => None,
-                    message = consensus.wait_failed() => Some(message),
+                    message = settings.watermark.wait_failed(&member.replica, Group::Storage, &consensus) => Some(message),
                     () = maintenance::run(member, &consensus) => None,
                     () = local_reads::confirm_copy(member, &consensus) => None,
                     () = consensus.clone().monitor_disk() => None,
@@ -91,11 +96,12 @@ async fn keep_open(member: &StorageMember, settings: &StorageSettings) {
             Err(message) => Some(message),
         };
         member.close().await;
-        if let Some(error) = failure.filter(|_| !member.replica.stop.is_cancelled()) {
+        let is_over = member.replica.stop.is_cancelled() || settings.watermark.barred().is_some();
+        if let Some(error) = failure.filter(|_| !is_over) {
             tracing::error!(error, "the log of the stores failed and is opened again; if it is damaged, replace this server");
             sleep(STORAGE_REOPEN_PAUSE).await;
         }
-        if member.replica.stop.is_cancelled() {
+        if is_over || member.replica.stop.is_cancelled() {
             return;
         }
     }
@@ -125,7 +131,10 @@ fn open_log(settings: &StorageSettings, generation: Index, node: NodeId, network
     storage_group::remove_abandoned(&settings.data, generation).map_err(|error| format!("preparing control/storage: {error}"))?;
     let identity = storage_group::identity(settings.control_group, generation, node);
     let directory = storage_group::directory(&settings.data, generation);
-    let storage = Storage::open_keeping_free(&directory, identity, STORAGE_FREE_BYTES_MIN).map_err(|error| chain(&error))?;
+    let mut storage = Storage::open_keeping_free(&directory, identity, STORAGE_FREE_BYTES_MIN).map_err(|error| chain(&error))?;
+    if let Some(saved) = settings.watermark.latest().storage.filter(|saved| saved.generation == generation) {
+        storage.acknowledgments = saved.acknowledgments;
+    }
     let tuning =
         Tuning { snapshot_entries: STORAGE_SNAPSHOT_ENTRIES, log_entries_kept: 2 * STORAGE_SNAPSHOT_ENTRIES, ..settings.profile.into() };
     Consensus::open_with(identity, tuning, storage, ReplicatedStorage::default(), network).map_err(|error| chain(&error))

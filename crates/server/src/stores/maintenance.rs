@@ -7,12 +7,9 @@ use std::{
 };
 
 use api::peer::{STORAGE_REMOVE_PATH, STORAGE_TRANSFER_PATH};
-use consensus::{MembershipError, Peer, TransferError};
+use consensus::{MembershipError, TransferError};
 use control::data::claims::part_claim;
-use control::membership::{
-    storage_group::next_step,
-    voters::{MemberGroup, MembershipStep, ReplicationStatus},
-};
+use control::membership::{storage_group::next_step, voters::MemberGroup};
 use model::{Code, id::NodeId, problem::chain};
 use storage::{TopicConfiguration, command::Command};
 use tokio::time::{Instant, sleep};
@@ -48,33 +45,20 @@ async fn while_leading<F: Future<Output = Duration>>(consensus: &StorageConsensu
 
 async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
     let idle = if member.is_established() { STORAGE_MAINTENANCE_EVERY } else { STORAGE_FOUNDING_CHECK_EVERY };
-    let membership = consensus.membership().borrow().clone();
-    let pending_removals = member.leaving();
-    let state = member.replica.state();
+    let view = member.group_view(consensus);
+    let (group, state) = view.replication(
+        || member.leaving(),
+        |status| {
+            let state = member.replica.state();
+            (MemberGroup::of(&state, status, &BTreeSet::new()), state)
+        },
+    );
     // The id of a node is the index of its join: this server's state may be older than a member.
-    if membership.voters.iter().chain(&membership.learners).any(|peer| peer.id > state.index().0) {
+    if group.voters.iter().chain(group.learners.iter().map(|(id, _)| id)).any(|id| id.0 > state.index().0) {
         return idle;
     }
-    let applied = *consensus.applied_index().borrow();
-    let status = ReplicationStatus {
-        membership: &membership,
-        progress: &consensus.progress(),
-        applied,
-        silence_max: consensus.response_timeout(),
-        expected_index: 0,
-        pending_removals: &pending_removals,
-    };
-    let Some(step) = next_step(&MemberGroup::of(&state, &status, &BTreeSet::new()), &member.control_voters()) else { return idle };
-    let outcome = match step {
-        MembershipStep::AddLearner(id) => {
-            let address = state.node(id).map(|node| node.addresses.peer.clone()).unwrap_or_default();
-            consensus.add_learner(Peer { id: id.0, address }).await
-        }
-        MembershipStep::Promote(id) => consensus.promote(id.0).await,
-        MembershipStep::Demote(id) => consensus.demote(id.0).await,
-        MembershipStep::Remove(id) => consensus.remove(id.0).await,
-    };
-    match outcome {
+    let Some(step) = next_step(&group, &member.control_voters()) else { return idle };
+    match view.apply(&state, step).await {
         Ok(()) => tracing::info!(?step, "changed the members of the storage group"),
         Err(error) => {
             tracing::warn!(?step, error = %chain(&error), "cannot change the members of the storage group yet");

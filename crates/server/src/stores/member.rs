@@ -12,6 +12,7 @@ use bootstrap::founding::storage_group::ReplicatedStorage;
 use consensus::{Consensus, Leadership, Peer};
 use control::admission::store_access::linked_parts;
 use control::data::claims::{Claims, Inventory};
+use control::membership::replication_deadline::ReplicationDeadline;
 use control::views::{
     app_cache::AppCache,
     subscriptions::{self, Subscriptions},
@@ -34,7 +35,7 @@ use crate::{
     clock,
     limits::{STORAGE_BARRIER_MAX, STORAGE_FOUNDING_CHECK_EVERY, STORAGE_REMOVAL_HOLD},
     peers::Peers,
-    raft::replica::Replica,
+    raft::{group_view::GroupView, replica::Replica},
 };
 
 pub(crate) type StorageConsensus = Consensus<ReplicatedStorage>;
@@ -56,6 +57,7 @@ pub(crate) struct StorageMember {
     pub(super) confirmed_at: ArcSwapOption<Instant>,
     /// Servers that left this group ahead of their removal from the control plane, and when.
     leaving: Mutex<BTreeMap<NodeId, Instant>>,
+    replication_deadline: ReplicationDeadline,
 }
 
 /// What one state of the control plane says about stored data.
@@ -87,6 +89,7 @@ impl StorageMember {
             open: ArcSwapOption::empty(),
             confirmed_at: ArcSwapOption::empty(),
             leaving: Mutex::default(),
+            replication_deadline: ReplicationDeadline::default(),
         }
     }
 
@@ -241,6 +244,10 @@ impl StorageMember {
         Ok(summary)
     }
 
+    pub(crate) fn group_view<'a>(&'a self, consensus: &'a StorageConsensus) -> GroupView<'a, ReplicatedStorage> {
+        GroupView { consensus, deadline: &self.replication_deadline }
+    }
+
     pub(crate) fn status(&self, consensus: &StorageConsensus) -> StorageStatus {
         let names = |peers: &[Peer]| peers.iter().map(|peer| self.peers.name(peer.id)).collect();
         let membership = consensus.membership().borrow().clone();
@@ -265,7 +272,7 @@ impl StorageMember {
         self.leaving.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
     }
 
-    pub(super) fn leaving(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn leaving(&self) -> BTreeSet<NodeId> {
         let mut leaving = self.leaving.lock().unwrap_or_else(PoisonError::into_inner);
         leaving.retain(|_, since| since.elapsed() < STORAGE_REMOVAL_HOLD);
         leaving.keys().copied().collect()

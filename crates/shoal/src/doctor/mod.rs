@@ -5,6 +5,7 @@ mod measure;
 
 use std::path::PathBuf;
 
+use api::v1::ClusterView;
 use clap::Args;
 use cli::{
     discovery::SYSTEM_DATA_DIRECTORY,
@@ -46,14 +47,16 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
     // Without a named server the addresses are guesses, and a missing one is no problem.
     let guessed = !resolved.is_one_cluster && resolved.addresses.len() > 1;
     let servers = measure::servers(&resolved, guessed).await;
-    let (members, leads) = match measure::cluster(&resolved).await {
-        Some((cluster, leads)) => (measure::members(&cluster).await, leads),
+    let cluster = measure::cluster(&resolved).await;
+    let (members, leads) = match &cluster {
+        Some((cluster, leads)) => (measure::members(cluster).await, *leads),
         None => (Vec::new(), true),
     };
     let layout = directory.as_deref().map(measure::layout);
     let nodes = measure::nodes(&resolved).await;
     let measured = Measurements { nodes, worker, disk, layout, system: measure::system(), servers, members, leaderless: !leads };
     let mut lines = checks::evaluate(&measured, args.profile, env!("CARGO_PKG_VERSION"));
+    lines.extend(cluster.filter(|_| leads).and_then(|(cluster, _)| check_tolerance(&cluster)));
     if measured.servers.iter().any(|server| server.answer.is_ok()) {
         lines.extend(measure::key_status(&resolved).await.as_ref().map(check_key_export));
     }
@@ -70,6 +73,19 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
         }
     }
     Ok(if lines.iter().any(|line| line.status == Status::Broken) { Exit::Error } else { Exit::Done })
+}
+
+/// A single server has no line while it works.
+fn check_tolerance(cluster: &ClusterView) -> Option<CheckResult> {
+    let status = match (cluster.tolerates, cluster.unavailable.is_empty()) {
+        _ if cluster.stores_lack_leader => Status::Broken,
+        (0, false) => Status::Broken,
+        _ if cluster.members.len() == 1 => return None,
+        (0, true) | (_, false) => Status::Warning,
+        (_, true) => Status::Ok,
+    };
+    let found = cli::output::cluster::tolerance(cluster);
+    Some(CheckResult { status, check: "fault tolerance".to_owned(), found, remedy: String::new() })
 }
 
 fn check_key_export(key: &api::key_export::KeyStatus) -> CheckResult {

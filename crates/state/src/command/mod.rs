@@ -156,6 +156,9 @@ pub const TIMELINE_SCHEMA: u32 = 17;
 /// The first schema in which the leader corrects running durations after a step of its clock.
 pub const CLOCK_STEP_SCHEMA: u32 = 17;
 
+/// The first schema whose servers report the fault tolerance of the storage group.
+pub const GROUP_TOLERANCE_SCHEMA: u32 = 18;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

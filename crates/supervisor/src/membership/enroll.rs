@@ -124,12 +124,14 @@ async fn check_existing(node: &Node, enrolled: &Enrollment) -> Result<Option<Mem
         });
     }
     let configured = join.map(|join| with_port(&join.address));
+    let address = crate::addresses::introduction(node, &crate::addresses::of_member(enrolled)).peer;
     let own = StartupContext {
         data,
         node: enrolled.node,
         group: enrolled.group(),
         servers: &enrolled.servers,
         configured_server: configured.as_deref(),
+        address: address.as_deref(),
     };
     let problem = match membership_check::check_before_start(&own).await {
         Ok(problem) => problem,
@@ -144,7 +146,8 @@ async fn check_existing(node: &Node, enrolled: &Enrollment) -> Result<Option<Mem
         }
     };
     match problem {
-        Some(problem) if join.is_none_or(|join| join.replaces.is_none()) => {
+        // A clone has the flags of its original, so its `--replace` expresses no intent.
+        Some(problem) if matches!(problem, MembershipProblem::Clone { .. }) || join.is_none_or(|join| join.replaces.is_none()) => {
             Err(StartError::Unfit { name: enrolled.name.clone(), unfit: problem })
         }
         problem => Ok(problem),

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use transport::{Credentials, Role};
 
 use crate::{
-    limits::{MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PER_NODE, NODES_COUNTED_MAX, SERVER_LIST_BYTES_MAX},
+    limits::{BARRED_CHECK_EVERY, MEMBERSHIP_CHECK_EVERY, MEMBERSHIP_CHECK_PER_NODE, NODES_COUNTED_MAX, SERVER_LIST_BYTES_MAX},
     membership::enrollment::Enrollment,
     node::Node,
     openat,
@@ -27,8 +27,26 @@ use crate::{
 /// The file in which a worker without a control plane saves the known servers, below the data directory.
 const SERVER_LIST_FILE: &str = "worker/identity/servers.json";
 
-/// Returns once the node is no member any more. Asks all known servers first, then one at a time.
+/// Returns once the node is no member any more.
 pub async fn wait_until_removed(node: &Node) -> MembershipProblem {
+    tokio::select! {
+        problem = wait_until_barred(&node.directory.path), if node.options.kind.has_control_plane() => problem,
+        problem = wait_until_reported(node) => problem,
+    }
+}
+
+/// Returns once the control plane has recorded that it must not continue.
+async fn wait_until_barred(data: &Path) -> MembershipProblem {
+    loop {
+        sleep(BARRED_CHECK_EVERY).await;
+        if let Ok(Some(LogWatermark { barred: Some(problem), .. })) = LogWatermark::read(data) {
+            return problem.into();
+        }
+    }
+}
+
+/// Asks all known servers first, then one at a time.
+async fn wait_until_reported(node: &Node) -> MembershipProblem {
     let part = node.options.kind;
     let own_server = match (part.has_control_plane(), node.sockets.peer_address()) {
         (true, None) => return pending().await,

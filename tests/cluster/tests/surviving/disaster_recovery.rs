@@ -25,7 +25,7 @@ fn run(mut command: Command) -> CommandOutput {
 }
 
 /// Runs `shoal ARGS` without a server.
-fn run_offline(args: &[&str]) -> CommandOutput {
+pub fn run_offline(args: &[&str]) -> CommandOutput {
     let mut command = Command::new(cluster_tests::binary());
     command.args(args).env("SHOAL_CONFIG", "/nonexistent");
     run(command)
@@ -35,7 +35,7 @@ fn run_offline(args: &[&str]) -> CommandOutput {
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a server that must refuse to start.
-async fn run_refused(directory: &Path, flags: &[&str]) -> CommandOutput {
+pub async fn run_refused(directory: &Path, flags: &[&str]) -> CommandOutput {
     let mut command = node::server_command(&directory.join("data"), &directory.join("ready.json"));
     command.args(flags);
     let mut command = tokio::process::Command::from(command);
@@ -211,7 +211,6 @@ async fn rejects_lost_servers_that_join_the_recovered_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_a_server_without_its_log_until_it_is_replaced() {
-    // A new leader does not know what the server had acknowledged.
     let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
     let leader = cluster.leader().await;
@@ -226,7 +225,7 @@ async fn rejects_a_server_without_its_log_until_it_is_replaced() {
     // Without its own position file, the leader's record still rejects it.
     fs::remove_file(control.join("reached.json")).expect("removed");
     let output = run_refused(directory.path(), &["--name", &name]).await;
-    assert!(output.err.contains("E0611") && output.err.contains("as the leader at") || output.err.contains("it is empty"), "{output:?}");
+    assert!(output.err.contains("E0611") && output.err.contains("as the server at") || output.err.contains("it is empty"), "{output:?}");
     for node in &cluster.nodes {
         until_served(node).await;
     }

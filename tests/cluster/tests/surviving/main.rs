@@ -15,5 +15,6 @@ mod recovery;
 mod released_data;
 mod restored_copy;
 mod s3_backups;
+mod server_copies;
 mod stores;
 mod watch;

@@ -189,7 +189,15 @@ mod tests {
     #[test]
     fn describes_fault_tolerance() {
         let tolerance = |tolerates| views::tolerance(&ClusterView { tolerates, ..cluster() });
-        assert_eq!(tolerance(0), "cannot tolerate the loss of another member: restart the silent members, or remove them with --lost");
+        assert_eq!(
+            tolerance(0),
+            "cannot tolerate the loss of another member: wait for new servers, and restart silent members or remove them with --lost"
+        );
+        let degraded = views::tolerance(&ClusterView { unavailable: vec!["two".to_owned()], ..cluster() });
+        assert!(degraded.starts_with("tolerates the loss of 1 member; not replicating: two."), "{degraded}");
+        let mut growing = ClusterView { tolerates: 0, ..cluster() };
+        growing.members[1..].iter_mut().for_each(|member| member.role = MemberRole::Learner);
+        assert!(views::tolerance(&growing).ends_with("wait until the learners have caught up and vote"));
         let mut alone = ClusterView { tolerates: 0, ..cluster() };
         alone.members.truncate(1);
         assert_eq!(views::tolerance(&alone), "cannot tolerate the loss of any member; next: shoal join-token create server");
