@@ -23,8 +23,12 @@ use transport::{
     SharedMemberList, SystemClock, VerifiedPeer,
 };
 
-pub use crate::founding::log_watermark::{LogWatermark, remove_watermark};
-use crate::founding::{files::identity_dir, limits::SERVER_QUERY_MAX, log_watermark::BarReason, storage_group};
+use crate::founding::{
+    files::identity_dir,
+    limits::SERVER_QUERY_MAX,
+    log_watermark::{BarReason, LogWatermark},
+    storage_group,
+};
 
 /// The Raft groups of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -154,7 +158,7 @@ async fn last_index(log: PathBuf) -> io::Result<Option<u64>> {
 }
 
 /// Checks the log of `group`, which ends at `found`.
-fn check_log(group: Group, found: Option<u64>, known: &LogWatermark, by: &str) -> Option<MembershipProblem> {
+pub(super) fn check_log(group: Group, found: Option<u64>, known: &LogWatermark, by: &str) -> Option<MembershipProblem> {
     let acknowledged = match group {
         Group::Control => known.index,
         Group::Storage => known.storage.as_ref()?.index,

@@ -15,7 +15,8 @@ use transport::{ClusterId, Credentials, Role};
 
 use crate::founding::{
     files::{FoundingAuthority, identity_dir, read_json, write_atomic},
-    membership_check::{self, Requester},
+    log_watermark::{LogWatermark, remove_watermark},
+    membership_check::{self, Group, Requester, check_log},
     node_facts::server_addresses,
     replicated_state::ReplicatedState,
     storage_group::{self, ReplicatedStorage},
@@ -97,6 +98,8 @@ pub struct SurvivingServer {
     data: PathBuf,
     node: NodeId,
     cluster: ClusterId,
+    /// False if the server may not start, and thus is no part of a quorum.
+    is_intact: bool,
     pub name: String,
     /// The other voters.
     pub others: Vec<OtherServer>,
@@ -138,7 +141,10 @@ impl SurvivingServer {
             let name = state.node(id).map_or_else(|| id.to_string(), |record| record.name.clone());
             others.push(OtherServer { name, address: peer, index });
         }
-        Ok(Self { recovered, stored, data: data.to_owned(), node, cluster, name, others })
+        let watermark = LogWatermark::read(data).ok().flatten().unwrap_or_default();
+        let logs = [(Group::Control, Some(recovered.last())), (Group::Storage, stored.as_ref().map(RecoveredState::last))];
+        let is_intact = watermark.barred.is_none() && logs.iter().all(|(group, found)| check_log(*group, *found, &watermark, "").is_none());
+        Ok(Self { recovered, stored, data: data.to_owned(), node, cluster, is_intact, name, others })
     }
 
     /// The last index in the log.
@@ -167,11 +173,11 @@ impl SurvivingServer {
 
     /// Whether the servers that answer form a quorum, also of the storage group, whose voters follow later. Then no recovery is needed.
     pub fn has_quorum(&self) -> bool {
-        let there = 1 + self.others.iter().filter(|other| other.index.is_some()).count();
+        let there = usize::from(self.is_intact) + self.others.iter().filter(|other| other.index.is_some()).count();
         let state = &self.recovered.machine().0;
         let answers = |id: u64| {
             let name = state.node(NodeId(id)).map(|node| &node.name);
-            id == self.node.0 || self.others.iter().any(|other| other.index.is_some() && Some(&other.name) == name)
+            id == self.node.0 && self.is_intact || self.others.iter().any(|other| other.index.is_some() && Some(&other.name) == name)
         };
         let has_storage_quorum = match &self.stored {
             _ if !state.storage_group().is_some_and(|group| group.is_established) => true,
@@ -189,7 +195,7 @@ impl SurvivingServer {
         let group = ClusterId::random();
         let recovery = Recovery { cluster: self.cluster, group, node: self.node, restored: None };
         recovery.write(&self.data)?;
-        membership_check::remove_watermark(&self.data)?;
+        remove_watermark(&self.data)?;
         begin(self.recovered, self.stored, &self.data, &recovery)?;
         Ok(recovery)
     }

@@ -10,7 +10,7 @@ use api::{
 use bootstrap::formation::with_port;
 use bootstrap::founding::{
     cluster::{self, FoundingError, identity_dir},
-    membership_check,
+    log_watermark,
 };
 use model::problem::chain;
 use tokio_util::task::AbortOnDropHandle;
@@ -109,7 +109,7 @@ pub async fn join_cluster(node: &Node, joining: &JoinParameters<'_>) -> Result<E
     }
     remove_founding_files(data)?;
     // The old value belongs to the log of a former server, not to the new one.
-    membership_check::remove_watermark(data).map_err(|source| StartError::File {
+    log_watermark::remove_watermark(data).map_err(|source| StartError::File {
         attempt: "remove",
         path: data.join("control/reached.json"),
         source,

@@ -12,7 +12,8 @@ use std::{
 use api::peer::ServerList;
 use bootstrap::founding::{
     cluster::identity_dir,
-    membership_check::{self, LogWatermark, MembershipProblem, Requester, RunningNode},
+    log_watermark::LogWatermark,
+    membership_check::{self, MembershipProblem, Requester, RunningNode},
 };
 use tokio::time::sleep;
 use transport::{Credentials, Role};
