@@ -15,8 +15,8 @@ use consensus::{
 };
 use model::id::Timestamp;
 use simulation::{
-    BugInjection, Fault, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, SimRuntime, Subject,
-    run,
+    BugInjection, Fault, Ledger, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, SimRuntime,
+    Subject, run,
 };
 use state::{
     Command,
@@ -370,8 +370,9 @@ fn detects_acknowledgment_before_flush() {
 
 #[test]
 fn detects_vote_before_flush() {
-    let scenario = Scenario { faults: vec![Fault::CrashAll], ..Scenario::of(3, 10) };
-    assert!(is_detected("both lead in term", |seed| run::<Replica>(seed, &scenario, Arc::new(LateVotes))));
+    // The second leader must lack the first leader's entries, which is more likely with five members.
+    let scenario = Scenario { faults: vec![Fault::CrashAll], ..Scenario::of(5, 3) };
+    assert!(is_detected("both lead in term", |seed| run::<Ledger>(seed, &scenario, Arc::new(LateVotes))));
 }
 
 #[test]
