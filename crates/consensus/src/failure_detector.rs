@@ -127,9 +127,9 @@ impl FailureDetector {
         self.stop_campaign();
     }
 
-    /// Whether this member refuses `candidate`, because it has recently heard from another leader.
-    pub(crate) fn supports_other_than(&self, candidate: u64) -> bool {
-        self.supported != Some(candidate) && self.age(self.heard_at) < self.timing.election_max() + self.stall_allowance()
+    /// Whether this member refuses candidates. That includes a candidate with the leader's ID, which may be a clone.
+    pub(crate) fn supports_leader(&self) -> bool {
+        self.age(self.heard_at) < self.timing.election_max() + self.stall_allowance()
     }
 
     /// The group has a leader. The next campaign starts only after the other members have stopped supporting that leader.
@@ -213,7 +213,7 @@ mod tests {
     fn own_stall_is_no_silence_of_the_leader() {
         let mut detector = follower();
         detector.stall(60_000);
-        assert!(detector.supports_other_than(1) && !detector.supports_other_than(3));
+        assert!(detector.supports_leader());
         assert_eq!(detector.wait_ms(), 900);
     }
 

@@ -18,13 +18,18 @@ impl World<Ledger> {
     async fn copy_third(&mut self) -> MemberStorage {
         SimRuntime::sleep(SOON).await;
         self.crash(3);
+        let copy = self.copy_disk(3);
+        self.start(3).await;
+        copy
+    }
+
+    fn copy_disk(&mut self, id: u64) -> MemberStorage {
         let copy = self.new_storage();
-        let from = MemoryLog::open(&self.member_storage[&3].disk).expect("opens");
+        let from = MemoryLog::open(&self.member_storage[&id].disk).expect("opens");
         let mut to = MemoryLog::open(&copy.disk).expect("opens");
         to.save_vote(from.state().vote.expect("a vote"), FlushCallback::new(drop)).expect("written");
         to.append(from.read(0..1_000, usize::MAX).expect("read"), FlushCallback::new(drop)).expect("written");
         copy.disk.flush();
-        self.start(3).await;
         copy
     }
 
@@ -129,4 +134,27 @@ fn member_with_a_lost_history_stops_and_keeps_its_data() {
             assert!(world.network.running()[0].1.state().has_applied(0) && world.wait_for_write(SOON).await);
         });
     }
+}
+
+#[test]
+fn frozen_leader_does_not_share_the_term_that_its_clone_has_won() {
+    violations(1, 3, async |world| {
+        SimRuntime::sleep(SOON).await;
+        let (_, original) = world.expect_leader();
+        original.process().pause();
+        // A follower has the same log.
+        let image = world.copy_third().await;
+        world.member_storage.insert(1, image);
+        world.start(1).await;
+        SimRuntime::sleep(SOON).await;
+        let (id, leader) = world.expect_leader();
+        if id != 1 {
+            leader.transfer_leadership(Some(1), SOON).await.expect("the clone takes over");
+        }
+        assert!(world.wait_for_write(SOON).await);
+        original.process().resume();
+        SimRuntime::sleep(SOON).await;
+        assert!(matches!(original.log_fault(), Some(LogFault::Outdated { .. })) && write(&original, 1).await.is_err());
+        assert!(world.faults().is_empty() && world.wait_for_write(SOON).await);
+    });
 }

@@ -53,7 +53,7 @@ pub(super) async fn answer<R: AsyncRuntime>(
     let own = position(raft).await?;
     // The message need not name the former leader: it led the previous term, and a term has one leader.
     let is_successor = ballot == Ballot::Transfer && own.vote.committed && own.vote.term + 1 == vote.term;
-    let has_leader = !is_successor && observations.detector().supports_other_than(vote.node);
+    let has_leader = !is_successor && own.vote != vote && observations.detector().supports_leader();
     if has_leader || !observations.may_vote_for(last) {
         return Ok(MessageReply::VoteV1 { vote: own.vote, granted: false, last: own.last });
     }

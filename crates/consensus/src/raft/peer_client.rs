@@ -321,7 +321,9 @@ impl<R: AsyncRuntime> PeerClient<R> {
                     offset = from;
                     sending.get_or_insert_with(|| snapshots.mark_sending());
                 }
-                MessageReply::SnapshotV1(SnapshotReply::Done { vote }) => return Ok(SnapshotResponse::new(to_raft_vote(vote))),
+                MessageReply::SnapshotV1(SnapshotReply::Done { vote: reported }) => {
+                    return Ok(SnapshotResponse::new(adoptable(reported, from_raft_vote(vote))));
+                }
                 other => return Err(io::Error::other(format!("unexpected reply: {other:?}"))),
             }
         }
@@ -338,6 +340,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
         request: AppendEntriesRequest<Types<R>>,
         _: RPCOption,
     ) -> Result<AppendResult<Types<R>>, RPCError<Types<R>>> {
+        let own = from_raft_vote(&request.vote);
         let previous = request.prev_log_id;
         let last = request.last_log_id();
         Ok(match self.append(request).await.map_err(|error| rpc_error(&error))? {
@@ -348,7 +351,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
                 let log_id = previous.ok_or_else(|| unexpected_reply(&MessageReply::AppendV1(AppendReply::Conflict)))?;
                 Err(AppendError::Conflict { log_id, hint: None })
             }
-            AppendReply::Higher(vote) => Err(AppendError::HigherVote(to_raft_vote(vote))),
+            AppendReply::Higher(vote) => Err(AppendError::HigherVote(adoptable(vote, own))),
         })
     }
 
@@ -412,6 +415,13 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for PeerClient<R> {
             other => Err(unexpected_reply(&other)),
         }
     }
+}
+
+/// The `reported` vote of a follower, as the leader with the vote `own` may adopt it. If a clone has won a later term under this member's
+/// ID, openraft would take that victory for its own, and the term would have two leaders.
+fn adoptable(reported: Vote, own: Vote) -> RaftVote {
+    let is_of_clone = reported.node == own.node && reported.term > own.term;
+    to_raft_vote(Vote { committed: reported.committed && !is_of_clone, ..reported })
 }
 
 fn vote_parts<R: AsyncRuntime>(request: &VoteRequest<Types<R>>) -> (Vote, Option<LogId>, bool) {
