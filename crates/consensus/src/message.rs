@@ -13,6 +13,7 @@ use crate::{
     group::{GroupId, Peer},
     log::{Entry, LogId, Vote},
     log_guard::Acknowledgments,
+    settings::MemberIdentity,
 };
 
 /// A message with its recipient. Members reject messages for another member or group.
@@ -133,6 +134,19 @@ pub fn leader_of_message(message: &[u8]) -> io::Result<Option<(u64, u64)>> {
         }
     };
     Ok(vote.committed.then_some((vote.term, vote.node)))
+}
+
+/// Whether `message` asks for a vote or a pre-vote.
+pub fn is_vote_request(message: &[u8]) -> bool {
+    decode(message).is_ok_and(|envelope| matches!(envelope.message, Message::VoteV1 { .. } | Message::PreVoteV1 { .. }))
+}
+
+/// The reply of the member `identity` while its log is closed, if `message` needs only the `saved` record. That record may be the only
+/// evidence against an outdated member.
+pub fn reply_without_log(message: &[u8], identity: MemberIdentity, saved: Acknowledgments) -> Option<Bytes> {
+    let envelope = decode(message).ok().filter(|envelope| (envelope.group, envelope.to) == (identity.group, identity.node_id))?;
+    let Message::AcknowledgmentsV1(_) = envelope.message else { return None };
+    encode_reply(&MessageReply::AcknowledgmentsV1(saved)).ok()
 }
 
 pub(crate) fn encode_reply(reply: &MessageReply) -> io::Result<Bytes> {

@@ -26,7 +26,9 @@ use crate::{
     load::LoadForwarder,
     metrics::Metrics,
     peers::Peers,
-    raft::{divergence::DivergenceDetector, log_watermark::WatermarkFile, members::MembershipController, replica::Replica},
+    raft::{
+        clones::SenderChecks, divergence::DivergenceDetector, log_watermark::WatermarkFile, members::MembershipController, replica::Replica,
+    },
     settings::Settings,
     stores::service::StoreService,
     workers::{
@@ -52,8 +54,7 @@ pub(crate) struct ServerContext {
     pub(crate) artifacts: Arc<ArtifactReplicator>,
     pub(crate) membership: Arc<MembershipController>,
     pub(crate) watermark: Arc<WatermarkFile>,
-    /// Random. Distinguishes this process from a clone of its server.
-    pub(crate) process_id: u64,
+    pub(crate) senders: SenderChecks,
     pub(crate) divergence: Arc<DivergenceDetector>,
     pub(crate) stores: Arc<StoreService>,
     /// For the keys in the API.

@@ -291,7 +291,7 @@ async fn start(
         write_queue: WriteQueue(writes),
         membership: Arc::new(membership),
         watermark,
-        process_id: u64::from_le_bytes(transport::random()),
+        senders: Default::default(),
         divergence: Arc::new(DivergenceDetector::new(replica.clone(), peers.clone(), metrics.clone(), &settings, diverged_at)),
         worker_client: WorkerClient::new(settings.data.join("worker").join("mesh.sock"), settings.node_id, peers.clone(), live.clone()),
         endpoints: Arc::new(EndpointStreams::new(replica.clone(), live.clone(), apps.clone(), metrics.clone())),

@@ -318,7 +318,7 @@ pub const WATERMARK_LAST_WRITE_MAX: Duration = Duration::from_secs(2);
 /// How long a server may take to answer at its address before another machine may take its place: a handshake and a request, with stalls.
 pub const RESPONDER_QUERY_MAX: Duration = Duration::from_secs(3);
 
-/// How often a server without a leader checks whether it is a clone.
+/// How often a server looks whether the other servers have refused it as a clone. They give it no vote meanwhile.
 pub const CLONE_CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// How long a status request waits for the leader of the storage group: a round trip with stalls, and less than a scrape may take.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -56,6 +56,10 @@ pub(crate) enum Lane {
 
 #[derive(Debug)]
 pub(crate) struct Peers {
+    /// Random. Distinguishes this process from a clone of its server.
+    pub(crate) process_id: u64,
+    /// Another server has refused a message of this process, because it takes this process for a clone.
+    pub(crate) is_refused_as_clone: AtomicBool,
     dialer: Dialer,
     cluster: ClusterId,
     known: SharedMemberList,
@@ -78,7 +82,16 @@ impl Peers {
     pub(crate) fn new(dialer: Dialer) -> Self {
         let cluster = dialer.credentials.current().identity().cluster;
         let known = dialer.members.clone();
-        Self { dialer, cluster, known, addresses: ArcSwap::default(), discovered: Mutex::default(), channels: Mutex::default() }
+        Self {
+            process_id: u64::from_le_bytes(transport::random()),
+            is_refused_as_clone: AtomicBool::default(),
+            dialer,
+            cluster,
+            known,
+            addresses: ArcSwap::default(),
+            discovered: Mutex::default(),
+            channels: Mutex::default(),
+        }
     }
 
     /// Takes over the nodes and addresses of `state`, and closes connections to removed nodes.

@@ -31,8 +31,8 @@ use crate::{
     forward,
     handlers::{
         apply, apps, artifacts, authority, capacity, cluster, events, health, history, jobs, join, login, logs, members, metrics, node,
-        nodes, peer, queues, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes, watch,
-        why,
+        nodes, peer, queues, raft, rate, snapshot, storage_protocol, stores, tokens, top, traffic, triggers, unknown_data, values, votes,
+        watch, why,
     },
     listener::limits::ANONYMOUS_BODY_BYTES_MAX,
 };
@@ -400,9 +400,8 @@ fn peer_endpoints() -> Vec<Endpoint> {
         Endpoint::new(Method::POST, api::rate::PEER_RATE_PATH, "Rate limit usage at a gateway", post(rate::charge)),
         Endpoint::new(Method::POST, STANDING_PATH, "The status of a node in the state", post(peer::standing)),
         // No deadline: the last part of a snapshot is answered after it was restored, and the sender has its own deadline.
-        Endpoint::new(Method::POST, CONSENSUS_PATH, "A consensus message", post(peer::consensus)).request(Content::Bytes),
-        Endpoint::new(Method::POST, STORAGE_CONSENSUS_PATH, "A message of the storage group", post(storage_protocol::consensus))
-            .request(Content::Bytes),
+        Endpoint::new(Method::POST, CONSENSUS_PATH, "A consensus message", post(raft::control)).request(Content::Bytes),
+        Endpoint::new(Method::POST, STORAGE_CONSENSUS_PATH, "A message of the storage group", post(raft::storage)).request(Content::Bytes),
         Endpoint::new(Method::POST, STORAGE_PROPOSE_PATH, "A forwarded batch of writes", post(storage_protocol::propose)),
         Endpoint::new(Method::POST, crate::stores::forwarded_reads::PATH, "Forwarded reads", post(storage_protocol::read_as_leader)),
         Endpoint::new(Method::POST, STORAGE_PULL_PATH, "A forwarded pull of messages", post(storage_protocol::pull_as_leader)),

@@ -20,6 +20,7 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod peer;
 pub(crate) mod queues;
+pub(crate) mod raft;
 pub(crate) mod rate;
 pub(crate) mod snapshot;
 mod stale_streams;

@@ -26,7 +26,7 @@ use crate::{
     audit, authority, certificates, clock,
     context::ServerContext,
     extract::{Json, JsonResponse},
-    limits::{ANONYMOUS_JSON_BYTES_MAX, CONSENSUS_BYTES_MAX},
+    limits::ANONYMOUS_JSON_BYTES_MAX,
     raft::{clones, divergence, log_watermark, replica::Replica},
     renewal,
 };
@@ -108,7 +108,7 @@ pub(crate) async fn standing(
         storage: watermark.storage.and_then(|storage| {
             Some(StorageStanding { generation: storage.generation, acknowledged: storage.acknowledgments.of(request.node.0)?.index })
         }),
-        process: Some(context.process_id),
+        process: Some(context.peers.process_id),
     };
     JsonResponse(if from.is_anonymous() { redact_for_unauthenticated(answer, request.node) } else { answer })
 }
@@ -126,18 +126,6 @@ pub(crate) async fn renew(
         return Err(ApiError::new(Code::E0421, "a worker renews its own certificate only", "").status(StatusCode::FORBIDDEN));
     }
     certificates::renew_certificate(&context, RenewRequest { node: Some(node), ..request }).await.map(JsonResponse)
-}
-
-pub(crate) async fn consensus(
-    State(context): State<Arc<ServerContext>>,
-    Extension(from): Extension<PeerCaller>,
-    body: axum::body::Body,
-) -> Result<Bytes, ApiError> {
-    let caller = from.server()?;
-    let message = axum::body::to_bytes(body, CONSENSUS_BYTES_MAX).await;
-    let message = message.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message was interrupted: {error}"), ""))?;
-    let answer = context.replica.consensus.handle_message(caller.node.0, message).await;
-    answer.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message of {} was rejected: {error}", caller.node), ""))
 }
 
 pub(crate) async fn cluster_key(

@@ -1,4 +1,4 @@
-//! The protocol of the stores between nodes: batches of workers, and the messages of the storage group. Errors of a batch are part of its answer.
+//! The protocol of the stores between nodes: batches of workers, and requests to the storage leader. Errors of a batch are part of its answer.
 
 use std::sync::Arc;
 
@@ -12,12 +12,11 @@ use model::{Code, id::NodeId};
 use serde::de::DeserializeOwned;
 use storage::{limits::MESSAGE_BYTES_MAX, wire};
 
-use super::{node::Worker, peer::PeerCaller};
+use super::node::Worker;
 use crate::{
     api_error::ApiError,
     context::ServerContext,
     extract::{Json, JsonResponse},
-    limits::CONSENSUS_BYTES_MAX,
     raft::tolerance,
     stores::{maintenance, service},
 };
@@ -78,18 +77,6 @@ pub(crate) async fn pull_as_leader(State(context): State<Arc<ServerContext>>, bo
 pub(crate) async fn propose(State(context): State<Arc<ServerContext>>, body: Body) -> Result<Bytes, ApiError> {
     let batch = message(body).await?;
     Ok(wire::encode(&service::propose_as_leader(&context.stores.member, batch).await))
-}
-
-pub(crate) async fn consensus(
-    State(context): State<Arc<ServerContext>>,
-    Extension(from): Extension<PeerCaller>,
-    body: Body,
-) -> Result<Bytes, ApiError> {
-    let caller = from.server()?;
-    let message = read_body(body, CONSENSUS_BYTES_MAX).await?;
-    let log = context.stores.member.open_log().ok_or_else(|| ApiError::new(Code::E0407, "the log of the stores is not open yet", ""))?;
-    let answer = log.handle_message(caller.node.0, message).await;
-    answer.map_err(|error| ApiError::new(Code::E0408, format!("a consensus message of {} was rejected: {error}", caller.node), ""))
 }
 
 pub(crate) async fn remove(State(context): State<Arc<ServerContext>>, Json(node): Json<NodeId>) -> Result<JsonResponse<()>, ApiError> {

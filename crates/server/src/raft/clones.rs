@@ -1,6 +1,10 @@
-//! Keeps a clone of a server from taking the place of the original. Every change of a peer address passes [`check_address_change`].
+//! Keeps a clone of a server from taking the place of the original. The member is the process that answers at the
+//! server's current address: no other process changes that address or gets a vote.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+};
 
 use api::peer::ServerAddress;
 use bootstrap::founding::{log_watermark::BarReason, membership_check::MembershipProblem};
@@ -8,9 +12,56 @@ use consensus::Leadership;
 use control::membership::address_change::{AddressChange, Responder, judge};
 use futures_util::future::join_all;
 use model::{Code, id::NodeId};
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
-use crate::{api_error::ApiError, context::ServerContext, limits::CLONE_CHECK_EVERY, peers::Peers};
+use crate::{api_error::ApiError, context::ServerContext, limits::CLONE_CHECK_EVERY, peers::Peers, raft::consensus_network::CLONE_STATUS};
+
+/// The last process that has sent a consensus message in the name of each server.
+#[derive(Default)]
+pub(crate) struct SenderChecks(Mutex<BTreeMap<NodeId, Sender>>);
+
+struct Sender {
+    process: u64,
+    /// `None` during the check.
+    is_clone: watch::Receiver<Option<bool>>,
+}
+
+impl SenderChecks {
+    /// Refuses the `message` of a clone of `node`. The first message of a process starts its check, and only vote requests wait for the result.
+    pub(crate) async fn check(&self, peers: &Arc<Peers>, node: NodeId, process: u64, message: &[u8]) -> Result<(), ApiError> {
+        let mut is_clone = self.result_for(peers, node, process);
+        if is_clone.borrow().is_none() && consensus::is_vote_request(message) {
+            // Fails only while the process stops.
+            let _ = is_clone.wait_for(Option::is_some).await;
+        }
+        if *is_clone.borrow() != Some(true) {
+            return Ok(());
+        }
+        // The next message is checked again, because the address may change or the original may stop.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        Err(ApiError::new(Code::E0611, format!("another process answers at the address of {node}"), "").status(CLONE_STATUS))
+    }
+
+    fn result_for(&self, peers: &Arc<Peers>, node: NodeId, process: u64) -> watch::Receiver<Option<bool>> {
+        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(sender) = senders.get(&node).filter(|sender| sender.process == process) {
+            return sender.is_clone.clone();
+        }
+        let (result, is_clone) = watch::channel(None);
+        senders.insert(node, Sender { process, is_clone: is_clone.clone() });
+        let peers = peers.clone();
+        tokio::spawn(async move {
+            let address = peers.server_address(node).unwrap_or_default();
+            result.send_replace(Some(answers_instead(&peers, node, &address, process).await));
+        });
+        is_clone
+    }
+}
+
+/// Whether another process than `process` answers as `node` at `address`.
+async fn answers_instead(peers: &Peers, node: NodeId, address: &str, process: u64) -> bool {
+    judge(peers.responder(node, address).await, Responder::Process(process)) == AddressChange::Clone
+}
 
 /// # Errors
 /// `E0611` if a clone of `node` asks for the address `new`, and `E0609` if that cannot be excluded.
@@ -41,20 +92,20 @@ pub(crate) async fn add_discovered(peers: Arc<Peers>, servers: Vec<ServerAddress
     join_all(checks).await;
 }
 
-/// Stops this server if another process answers at the address that it advertises. This finds a clone with the `--advertise` of its
-/// original, which asks for no change and never hears from a leader. Never returns.
+/// Stops this server if it is a clone with the `--advertise` of its original, which asks for no change of the address. Never returns.
 pub(crate) async fn run(context: Arc<ServerContext>) {
-    let Some(address) = &context.settings.introduction.peer else { return std::future::pending().await };
+    let ServerContext { peers, replica, .. } = &*context;
+    // The only server of a cluster has nobody to refuse it.
+    if let Some(address) = &context.settings.introduction.peer
+        && answers_instead(peers, replica.node, address, peers.process_id).await
+    {
+        context.watermark.bar(replica, BarReason::Clone { original: address.clone() });
+    }
     loop {
-        let at_address = context.peers.responder(context.replica.node, address).await;
-        if judge(at_address, Responder::Process(context.process_id)) == AddressChange::Clone {
-            context.watermark.bar(&context.replica, BarReason::Clone { original: address.clone() });
-        }
-        loop {
-            sleep(CLONE_CHECK_EVERY).await;
-            if context.membership.contacted_leadership() == Leadership::Unknown {
-                break;
-            }
+        sleep(CLONE_CHECK_EVERY).await;
+        // A leader contacts only the original. A lagging server may refuse the original because of an outdated address.
+        if peers.is_refused_as_clone.swap(false, Ordering::Relaxed) && context.membership.contacted_leadership() == Leadership::Unknown {
+            context.watermark.bar(replica, BarReason::Clone { original: peers.server_address(replica.node).unwrap_or_default() });
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -25,6 +25,12 @@ use crate::{
     limits::{CONSENSUS_BYTES_MAX, UNREACHABLE_WARNING_EVERY},
     peers::{Lane, Peers},
 };
+
+/// The process ID of the sender. Release 0.4 does not send it.
+pub(crate) const PROCESS_HEADER: &str = "x-shoal-process";
+
+/// The status of the response to a clone.
+pub(crate) const CLONE_STATUS: StatusCode = StatusCode::CONFLICT;
 
 #[derive(Debug)]
 pub(crate) struct PeerNetwork {
@@ -111,7 +117,7 @@ impl Network for PeerNetwork {
         let id = to.id;
         let channel = self.peers.channel(NodeId(to.id), lane, Some(&to.address));
         Box::pin(async move {
-            let answered = timeout(within, exchange(&channel, path, message, within)).await;
+            let answered = timeout(within, exchange(&self.peers, &channel, path, message, within)).await;
             let answered = answered.map_err(|_| io::Error::from(io::ErrorKind::TimedOut)).flatten();
             self.log_outcome(id, lane, answered.as_ref().map(|_| ()));
             answered
@@ -119,14 +125,15 @@ impl Network for PeerNetwork {
     }
 }
 
-async fn exchange(channel: &Channel, path: &str, message: Bytes, within: Duration) -> io::Result<Bytes> {
-    let request = Request::post(path).body(transport::body(message)).map_err(io::Error::other)?;
+async fn exchange(peers: &Peers, channel: &Channel, path: &str, message: Bytes, within: Duration) -> io::Result<Bytes> {
+    let request = Request::post(path).header(PROCESS_HEADER, peers.process_id).body(transport::body(message)).map_err(io::Error::other)?;
     let answer = channel.request(request, within).await.map_err(io::Error::other)?;
     let (head, body) = answer.into_parts();
     let bytes = Limited::new(body, CONSENSUS_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
     if head.status.is_success() {
         return Ok(bytes);
     }
+    peers.is_refused_as_clone.fetch_or(head.status == CLONE_STATUS, Ordering::Relaxed);
     let why = serde_json::from_slice::<ErrorBody>(&bytes).map_or_else(|_| String::new(), |body| format!(": {}", body.error.message));
     let kind = if head.status == StatusCode::BAD_REQUEST { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
     Err(io::Error::new(kind, format!("status {}{why}", head.status)))

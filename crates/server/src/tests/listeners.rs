@@ -154,6 +154,31 @@ async fn worker_certificate_cannot_call_server_endpoints() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn consensus_messages_of_a_second_process_of_a_server_are_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let plane = ControlPlane::start(directory.path()).await;
+    let server = dial(plane.peer, directory.path(), Role::Server);
+    let introduce = async |peer: String| {
+        let introduction = api::peer::Introduction { peer: Some(peer), ..fixture::settings(directory.path()).introduction };
+        let body = serde_json::to_vec(&api::peer::MemberRequest::Introduce { node: FOUNDER, introduction }).expect("JSON");
+        status_and_code(&server, Method::POST, MEMBER_PATH, body).await
+    };
+    assert_eq!(introduce(plane.peer.to_string()).await.0, 200);
+    let process = std::sync::atomic::AtomicU64::new(0);
+    let is_refused = async |_: &ControlPlane| {
+        // A new process from time to time, because the first check may precede the new address.
+        let process = process.fetch_add(1, std::sync::atomic::Ordering::Relaxed) / 50;
+        let request = Request::post(CONSENSUS_PATH).header("x-shoal-process", process).body(transport::body(Vec::new()));
+        server.request(request.expect("a request"), ANSWER_MAX).await.expect("an answer").status() == 409
+    };
+    plane.until("the refusal of a clone", is_refused).await;
+    // Something else listens at the first address, and the same process at the second.
+    assert_eq!(introduce(plane.metrics.to_string()).await.1, "E0609");
+    assert_eq!(introduce(format!("localhost:{}", plane.peer.port())).await.0, 200);
+    plane.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn log_index_is_hidden_from_anonymous_callers() {
     let directory = tempfile::tempdir().expect("a directory");
     let plane = ControlPlane::start(directory.path()).await;

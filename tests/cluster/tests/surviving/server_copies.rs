@@ -35,6 +35,16 @@ impl Stopped {
         fs::rename(storage(older), storage(self)).unwrap();
     }
 
+    /// Afterwards the storage log cannot be opened, while the control plane works.
+    fn damage_storage(&self) {
+        let log = fs::read_dir(self.directory.path().join("data/control/storage")).unwrap().next().unwrap().unwrap().path();
+        fs::write(log.join("identity"), "damaged").unwrap();
+    }
+
+    fn forget_watermark(&self) {
+        fs::remove_file(self.directory.path().join("data/control/reached.json")).unwrap();
+    }
+
     async fn start(self, flags: &[&str]) -> Node {
         Node::start_in(self.directory, &[&["--name", &self.name, "--peer", &self.peer, "--profile", "wan"], flags].concat()).await
     }
@@ -84,7 +94,7 @@ async fn outdated_storage_log_stays_refused_and_the_server_is_replaced() {
     // Only the other servers know about the loss, and only the storage log shows it.
     let third = Stopped::of(cluster.nodes.remove(1));
     third.restore_storage(&older);
-    fs::remove_file(third.directory.path().join("data/control/reached.json")).unwrap();
+    third.forget_watermark();
     third.check_refused(&["--peer", &third.peer], &format!("log of Stores and Queues {OUTDATED}")).await;
 
     let first = Stopped::of(cluster.nodes.remove(0));
@@ -100,17 +110,20 @@ async fn outdated_storage_log_stays_refused_and_the_server_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outdated_server_that_started_alone_stops_when_another_server_returns() {
+async fn outdated_server_that_started_alone_stops_when_a_server_with_only_the_record_returns() {
     let mut cluster = three_servers().await;
     let older = copy_last(&mut cluster).await;
     drop(cluster.nodes.remove(1).cut_power());
     set(&cluster.nodes[0], "key").await;
-    drop(cluster.nodes.remove(1).cut_power());
+    let third = Stopped::of(cluster.nodes.remove(1));
+    third.restore_storage(&older);
+    third.forget_watermark();
     cluster.nodes[0].terminate();
     cluster.nodes[0].wait_for_exit().await;
     let first = Stopped::of(cluster.nodes.remove(0));
+    first.damage_storage();
 
-    let mut outdated = older.start(&[]).await;
+    let mut outdated = third.start(&[]).await;
     let _first = first.start(&[]).await;
     assert_eq!(outdated.wait_for_exit().await, 1);
     assert!(outdated.log().contains("error[E0611]") && outdated.log().contains(OUTDATED), "{}", outdated.log());
@@ -142,7 +155,7 @@ async fn clone_is_refused_and_the_original_stays_a_copy() {
     image.copy().check_refused(&replace, &format!("the original server runs at {}", image.peer)).await;
 
     // Without its former address, the clone is found only after its start. It may have become outdated before that.
-    fs::remove_file(image.directory.path().join("data/control/reached.json")).unwrap();
+    image.forget_watermark();
     image.copy().check_refused(&[], "").await;
     image.copy().check_refused(&["--advertise-peer", &image.peer], "").await;
 
@@ -155,10 +168,8 @@ async fn clone_is_refused_and_the_original_stays_a_copy() {
 async fn tolerance_is_that_of_the_weaker_group() {
     let mut cluster = three_servers().await;
     cluster.nodes[0].until_says("doctor", "tolerates the loss of 1 member").await;
-    // This storage log cannot be opened, while the control plane works.
     let third = Stopped::of(cluster.nodes.remove(2));
-    let log = fs::read_dir(third.directory.path().join("data/control/storage")).unwrap().next().unwrap().unwrap().path();
-    fs::write(log.join("identity"), "damaged").unwrap();
+    third.damage_storage();
     cluster.nodes.push(third.start(&[]).await);
     cluster.until_all_answer().await;
 
