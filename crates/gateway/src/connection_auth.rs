@@ -1,5 +1,5 @@
 //! NTLM and Negotiate authenticate a connection instead of a request (RFC 4559). This module identifies the client connection to the
-//! proxy of an upstream, and keeps its requests on one node. The proxy decides who may reuse a connection to a target.
+//! proxy of an upstream, and keeps its handshakes on one node. The proxy decides who may reuse a connection to a target.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -28,7 +28,7 @@ pub fn authenticates_connection(headers: &HeaderMap) -> bool {
 pub(crate) fn identify_client(mut routed: RoutedRequest) -> RoutedRequest {
     let connection = &routed.exchange.connection;
     let headers = routed.request.headers_mut();
-    if !routed.route.rule.is_upstream || (connection.id.get().is_none() && !authenticates_connection(headers)) {
+    if !routed.route.rule.is_upstream || !authenticates_connection(headers) {
         return routed;
     }
     // By address, because a load balancer may send the steps of one handshake over different connections.

@@ -134,7 +134,7 @@ impl Proxy {
         let (mut reserved_lease, mut reserved) = call.reuse.claim.as_ref().and_then(|claim| self.servers.take_reserved(claim)).unzip();
         // An HTTP/1.1 server may close a kept connection at any time, and the client cannot tell whether it has read the request.
         let may_share = !call.is_tunnel && (is_repeatable || call.protocol == Protocol::Http2);
-        let is_single_use = call.is_single_use(is_repeatable, reserved.is_some());
+        let is_single_use = call.is_single_use(is_repeatable);
         if is_single_use {
             headers::ask_to_close(&mut request);
         }
@@ -234,9 +234,9 @@ impl Drop for Proxy {
 
 impl Call {
     /// Whether the server should close the connection after its response.
-    fn is_single_use(&self, is_repeatable: bool, has_reserved: bool) -> bool {
+    fn is_single_use(&self, is_repeatable: bool) -> bool {
         let is_last = match self.reuse.unreserved {
-            Reuse::Shared => !is_repeatable && !has_reserved,
+            Reuse::Shared => !is_repeatable,
             Reuse::Client(_) | Reuse::Handshake(_) => false,
             Reuse::Never => true,
         };

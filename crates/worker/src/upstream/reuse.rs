@@ -1,5 +1,5 @@
 //! Decides who may reuse a connection. NTLM and Negotiate authenticate the connection, so a connection that has carried such
-//! credentials never returns to the shared pool.
+//! credentials is kept only until its handshake is complete. Even one client connection may carry the requests of several users.
 
 use gateway::{CLIENT_CONNECTION_HEADER, authenticates_connection};
 use http::{
@@ -16,10 +16,10 @@ const NTLM_AUTHENTICATE: &[u8] = b"TlRMTVNTUAAD";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reuse {
     Shared,
-    /// The requests of the client connection with this ID.
+    /// The next step of a handshake, from the client connection with this ID.
     Client(HeaderValue),
-    /// The answer to an NTLM challenge, with this `X-Forwarded-For`. The connection is not authenticated yet. This lets a client
-    /// without a connection ID authenticate one request at a time: behind a proxy, over a link, or through a gateway of 0.4.
+    /// The answer to an NTLM challenge, with this `X-Forwarded-For`. The connection is not authenticated yet. This is for a client
+    /// without a connection ID: behind a proxy, over a link, or through a gateway of 0.4.
     Handshake(Option<HeaderValue>),
     Never,
 }
@@ -37,7 +37,7 @@ impl ReusePolicy {
     pub fn take_from(request: &mut HeaderMap) -> Self {
         let client = request.remove(CLIENT_CONNECTION_HEADER).map(Reuse::Client);
         if !authenticates_connection(request) {
-            return Self { claim: client, unreserved: Reuse::Shared };
+            return Self { claim: None, unreserved: Reuse::Shared };
         }
         let reservation = |message| {
             let handshake = || Reuse::Handshake(request.get("x-forwarded-for").cloned());
@@ -48,15 +48,20 @@ impl ReusePolicy {
 
     /// Who may use a connection that was available to `before`, and has now carried the request and `response`.
     pub fn after<B>(&self, before: &Reuse, response: &Response<B>) -> Reuse {
-        let is_challenge =
-            response.status() == StatusCode::UNAUTHORIZED && has_message(response.headers(), WWW_AUTHENTICATE, NTLM_CHALLENGE);
-        match (before, &self.unreserved) {
-            (Reuse::Shared, Reuse::Handshake(_)) if !is_challenge => Reuse::Never,
-            (Reuse::Shared, next) => next.clone(),
-            (Reuse::Client(_), _) => before.clone(),
-            (Reuse::Handshake(_) | Reuse::Never, _) => Reuse::Never,
-        }
+        let continues = match &self.unreserved {
+            Reuse::Shared => return Reuse::Shared,
+            Reuse::Client(_) => response.headers().get_all(WWW_AUTHENTICATE).iter().any(continues_handshake),
+            Reuse::Handshake(_) => *before == Reuse::Shared && has_message(response.headers(), WWW_AUTHENTICATE, NTLM_CHALLENGE),
+            Reuse::Never => false,
+        };
+        if continues && response.status() == StatusCode::UNAUTHORIZED { self.unreserved.clone() } else { Reuse::Never }
     }
+}
+
+/// Whether `challenge` has a token for the client. A scheme without a token starts a new handshake.
+fn continues_handshake(challenge: &HeaderValue) -> bool {
+    let mut schemes = challenge.to_str().unwrap_or_default().split(',').filter_map(|one| one.trim().split_once(' '));
+    schemes.any(|(scheme, _)| ["NTLM", "Negotiate", "Nego2"].iter().any(|name| scheme.eq_ignore_ascii_case(name)))
 }
 
 fn has_message(headers: &HeaderMap, name: HeaderName, message: &[u8]) -> bool {
