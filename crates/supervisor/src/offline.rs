@@ -117,6 +117,10 @@ impl OfflineServer {
         let survivor = SurvivingServer::read(&directory.path, enrolled.node, enrolled.cluster).await;
         let survivor = survivor.map_err(|error| refused(chain(&error), remedy_of_log(&error)))?;
         let begun = Recovery::read(&directory.path).map_err(|error| refused(error.to_string(), NO_SERVER))?;
+        if begun.is_some() && survivor.others_have_quorum() {
+            let why = "a majority of the servers is running again, and completing the recovery would discard their writes".to_owned();
+            return Err(refused(why, "start this server in an empty directory with   --join HOST --token-file FILE --replace NAME"));
+        }
         // An interrupted recovery has already written its own group, which has a quorum: it is completed.
         if survivor.has_quorum() && begun.is_none() {
             let there: Vec<&str> = survivor.others.iter().filter(|other| other.index.is_some()).map(|other| other.name.as_str()).collect();

@@ -94,7 +94,7 @@ impl Operation {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Restore => "run `shoal snapshot restore` again; to abandon the restore, empty the directory",
-            Self::Recovery => "run `shoal recover` again",
+            Self::Recovery => "run `shoal recover` again; if the other servers have returned, join with --replace in an empty directory",
             Self::Join => "start the node again with --join and the same options as before; to abandon the join, use an empty directory",
         }
     }

@@ -133,9 +133,11 @@ impl SurvivingServer {
         let credentials = Credentials::read(&identity_dir(data, Role::Server))?;
         let requester = Requester { node, credentials: &credentials, known: membership_check::known_members(data, Role::Server) };
         let voters: Vec<u64> = recovered.voters().iter().map(|peer| peer.id).collect();
+        // An interrupted recovery may have replaced the voters, while the state still lists the servers.
+        let is_replaced = voters == [node.0] && Recovery::read(data)?.is_some();
         let mut others = Vec::new();
         for ServerAddress { node: id, peer } in
-            server_addresses(state).into_iter().filter(|server| server.node != node && voters.contains(&server.node.0))
+            server_addresses(state).into_iter().filter(|server| server.node != node && (is_replaced || voters.contains(&server.node.0)))
         {
             let index = membership_check::query_server(&peer, &requester).await.map(|answer| answer.index);
             let name = state.node(id).map_or_else(|| id.to_string(), |record| record.name.clone());
@@ -185,6 +187,11 @@ impl SurvivingServer {
             None => false,
         };
         there * 2 > self.others.len() + 1 && has_storage_quorum
+    }
+
+    /// Whether the other servers can continue without this server.
+    pub fn others_have_quorum(&self) -> bool {
+        self.others.iter().filter(|other| other.index.is_some()).count() * 2 > self.others.len() + 1
     }
 
     /// Makes this server the only one of a new group. Can be repeated.

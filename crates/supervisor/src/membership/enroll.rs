@@ -25,7 +25,7 @@ use crate::{
     node::Node,
     options::JoinOptions,
     start_error::StartError,
-    unfinished::Marker,
+    unfinished::{Marker, Operation},
 };
 
 /// The membership of this node, existing or new. Retries while no server answers.
@@ -62,6 +62,9 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
         (Some(recovery), ..) => founder::resume_recovery(node, &recovery)?,
         (None, Some(join), _) => join_cluster(node, join).await?,
         (None, None, Some(options)) => form::form(node, options).await?,
+        (None, None, None) if join::has_pending_keys(node) => {
+            return Err(StartError::Unfinished { path: data.clone(), operation: Operation::Join });
+        }
         (None, None, None) if node.options.kind.has_control_plane() => founder::found_cluster(node)?,
         (None, None, None) => {
             let why = "a worker needs a cluster to join".to_owned();
@@ -78,11 +81,21 @@ pub async fn enroll(node: &Node) -> Result<Enrollment, StartError> {
 async fn join_cluster(node: &Node, options: &JoinOptions) -> Result<Enrollment, StartError> {
     let data = &node.directory.path;
     reject_bound(data)?;
+    // The log of an earlier membership, whose `node.json` was lost.
+    if data.join("control/log").exists() {
+        if options.replaces.is_none() {
+            let why = "the data directory contains the log of a former server".to_owned();
+            let remedy = "use an empty directory, or replace that server with   --replace NAME".to_owned();
+            return Err(StartError::Join { address: options.address.clone(), why, remedy });
+        }
+        archive_state(data)?;
+    }
     Marker::Join.set(data)?;
     let joined = join::join_from_options(node, options).await;
     // The refused first attempt of a new node leaves nothing to finish.
     let is_new = !node.directory.resumes_join && options.replaces.is_none();
     if is_new && matches!(joined, Err(StartError::Join { .. })) && !join::has_credentials(node) {
+        join::remove_pending_keys(node);
         Marker::Join.clear(data)?;
     }
     joined

@@ -240,6 +240,11 @@ pub fn has_credentials(node: &Node) -> bool {
     roles(node).any(|role| Credentials::read(&identity_dir(&node.directory.path, role)).is_ok())
 }
 
+/// Whether a join has begun in this directory. Releases before 0.5 left no other sign of it.
+pub fn has_pending_keys(node: &Node) -> bool {
+    roles(node).any(|role| identity_dir(&node.directory.path, role).join("joining.pem").exists())
+}
+
 /// Removes the saved keys of the join, which is complete.
 pub fn remove_pending_keys(node: &Node) {
     for role in roles(node) {

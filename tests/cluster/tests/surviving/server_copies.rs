@@ -179,3 +179,32 @@ async fn tolerance_is_that_of_the_weaker_group() {
     drop(cluster.nodes.remove(1).cut_power());
     cluster.nodes[0].until_says("doctor", "Stores and Queues have no leader").await.expect(1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_is_not_repeated_against_a_majority_that_has_returned() {
+    let mut cluster = three_servers().await;
+    let mut stopped: Vec<Stopped> = cluster.nodes.drain(..).map(Stopped::of).collect();
+    let third = stopped.pop().unwrap();
+    let data = third.directory.path().join("data");
+    let recover = || run_offline(&["recover", "--yes", "node-c", "--data-dir", data.to_str().unwrap()]);
+    // The last step of a recovery writes this file.
+    let membership = fs::read(data.join("node.json")).unwrap();
+    recover().expect(0);
+    fs::write(data.join("node.json"), membership).unwrap();
+    for server in stopped {
+        cluster.nodes.push(server.start(&[]).await);
+    }
+    set(&cluster.nodes[0], "key").await;
+    assert!(recover().expect(1).err.contains("a majority of the servers is running again"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn server_without_its_membership_file_rejoins_only_as_a_replacement() {
+    let mut cluster = Cluster::start(2, 0).await;
+    let second = Stopped::of(cluster.nodes.remove(1));
+    fs::remove_file(second.directory.path().join("data/node.json")).unwrap();
+    let token = cluster.token("server");
+    let flags = ["--join", &cluster.peer, "--token-file", token.to_str().unwrap(), "--replace", "node-b"];
+    assert!(run_refused(second.directory.path(), &flags[..4]).await.err.contains("the log of a former server"));
+    assert!(second.start(&flags).await.data().join("control/log.before").exists());
+}
