@@ -59,7 +59,7 @@ pub use crate::{
     log::{Entry, LogBackend, LogId, Vote},
     log_guard::{Acknowledgments, LogFault},
     machine::{Checkpoint, RestoreError, StateMachine},
-    message::{is_vote_request, leader_of_message, reply_without_log},
+    message::{is_optional, is_vote_request, leader_of_message, reply_without_log},
     network::{Network, NoNetwork, TrafficClass},
     recovery::{RecoverError, RecoveredState, StateExport, last_log_index},
     settings::{Config, MemberIdentity, Tuning},

@@ -11,6 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    group::Timing,
     limits::{RECORD_EXCHANGE_MS, RECORD_WAIT_MS},
     log::LogId,
 };
@@ -24,6 +25,14 @@ impl Acknowledgments {
     pub fn of(&self, member: u64) -> Option<LogId> {
         self.0.get(&member).copied()
     }
+}
+
+/// What two members exchange. Fields never change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogReport {
+    pub(crate) record: Acknowledgments,
+    /// The last entry of the sender, which may be uncommitted.
+    pub(crate) last: Option<LogId>,
 }
 
 /// Why a member must never take part in its group again.
@@ -45,6 +54,10 @@ pub(crate) struct LogGuard {
     /// The other members.
     peers: BTreeMap<u64, Exchange>,
     first_contact_at: Option<Duration>,
+    /// The end of the longest reported log, and the time of that report. A crash may have kept its entries out of the record.
+    longest: Option<(LogId, Duration)>,
+    /// How long that log has precedence. Its member may be unable to win.
+    precedence: Duration,
     /// The log has been up to date at some time since the start.
     is_verified: bool,
 }
@@ -68,8 +81,9 @@ pub(crate) enum ExchangeOutcome {
 }
 
 impl LogGuard {
-    pub(crate) fn new(own: u64, record: Acknowledgments) -> Self {
-        Self { own, record, peers: BTreeMap::new(), first_contact_at: None, is_verified: false }
+    pub(crate) fn new(own: u64, timing: Timing, record: Acknowledgments) -> Self {
+        let precedence = Duration::from_millis(RECORD_WAIT_MS) + 3 * timing.election_max();
+        Self { own, record, peers: BTreeMap::new(), first_contact_at: None, longest: None, precedence, is_verified: false }
     }
 
     pub(crate) fn record(&self) -> &Acknowledgments {
@@ -98,9 +112,12 @@ impl LogGuard {
         }
     }
 
-    /// Adds the `record` of the member `from`, after [`check_log_end`] has accepted it.
-    pub(crate) fn merge(&mut self, from: u64, record: &Acknowledgments, now: Duration) {
-        record.0.iter().for_each(|(member, entry)| self.raise(*member, *entry));
+    /// Adds the `report` of the member `from`, after [`check_log_end`] has accepted it.
+    pub(crate) fn merge(&mut self, from: u64, report: &LogReport, now: Duration) {
+        if report.last > self.longest.map(|(last, _)| last) {
+            self.longest = report.last.map(|last| (last, now));
+        }
+        report.record.0.iter().for_each(|(member, entry)| self.raise(*member, *entry));
         self.note_contact(now);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.is_compared = true;
@@ -117,8 +134,9 @@ impl LogGuard {
     pub(crate) fn may_vote_for(&self, candidate_last: Option<LogId>, now: Duration) -> bool {
         let has_asked_all = self.peers.values().all(|peer| peer.is_compared || peer.is_unsupported);
         let has_waited = self.first_contact_at.is_some_and(|at| now >= at + Duration::from_millis(RECORD_WAIT_MS));
+        let awaits_longer = self.longest.is_some_and(|(last, at)| candidate_last < Some(last) && now < at + self.precedence);
         // A voter has had entries before its promotion. A member that knows no other member has lost them, and cannot ask.
-        let is_checked = self.is_verified || !self.peers.is_empty() && (has_asked_all || has_waited);
+        let is_checked = self.is_verified || !self.peers.is_empty() && (has_asked_all || has_waited) && !awaits_longer;
         is_checked && candidate_last >= self.record.0.values().max().copied()
     }
 
@@ -177,7 +195,7 @@ mod tests {
 
     /// Member 1 of three, after its start.
     fn guard() -> LogGuard {
-        let mut guard = LogGuard::new(1, Acknowledgments::default());
+        let mut guard = LogGuard::new(1, crate::Profile::Lan.timing(), Acknowledgments::default());
         guard.set_members(&[1, 2, 3].into());
         guard
     }
@@ -211,7 +229,7 @@ mod tests {
     fn votes_once_every_reachable_member_has_answered() {
         let mut guard = guard();
         assert!(!guard.may_vote_for(at(2, 9), LATER), "time without any contact does not count");
-        guard.merge(2, &Acknowledgments([(3, LogId { term: 2, index: 9 })].into()), LATER);
+        guard.merge(2, &LogReport { record: Acknowledgments([(3, LogId { term: 2, index: 9 })].into()), last: None }, LATER);
         assert!(!guard.may_vote_for(at(2, 9), LATER));
         assert!(guard.may_vote_for(at(2, 9), 2 * LATER), "member 3 is down");
         guard.finish_exchange(3, ExchangeOutcome::Unsupported, LATER);
@@ -220,8 +238,18 @@ mod tests {
     }
 
     #[test]
+    fn longest_log_has_precedence_for_a_limited_time() {
+        let mut guard = guard();
+        for (from, index) in [(2, 9), (3, 5)] {
+            guard.merge(from, &LogReport { record: Acknowledgments::default(), last: at(2, index) }, START);
+        }
+        assert!(guard.may_vote_for(at(2, 9), START) && !guard.may_vote_for(at(2, 5), START));
+        assert!(guard.may_vote_for(at(2, 5), LATER));
+    }
+
+    #[test]
     fn member_without_a_log_votes_only_after_it_has_caught_up() {
-        let mut guard = LogGuard::new(1, Acknowledgments::default());
+        let mut guard = LogGuard::new(1, crate::Profile::Lan.timing(), Acknowledgments::default());
         guard.note_contact(START);
         assert!(!guard.may_vote_for(at(2, 9), LATER));
         guard.acknowledge(1, at(2, 9), at(2, 9));

@@ -12,7 +12,7 @@ use crate::{
     frame::{self, Schema},
     group::{GroupId, Peer},
     log::{Entry, LogId, Vote},
-    log_guard::Acknowledgments,
+    log_guard::{Acknowledgments, LogReport},
     settings::MemberIdentity,
 };
 
@@ -34,7 +34,7 @@ pub(crate) enum Message {
     ReadIndexV1,
     RoomV1,
     PartV1(Part),
-    AcknowledgmentsV1(Acknowledgments),
+    LogReportV1(LogReport),
 }
 
 /// A part of an encoded [`Envelope`]. The reply to the last part is the reply to the whole.
@@ -74,7 +74,7 @@ pub(crate) enum MessageReply {
     RoomV1(bool),
     /// A part before the last one has arrived.
     PartV1,
-    AcknowledgmentsV1(Acknowledgments),
+    LogReportV1(LogReport),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +129,7 @@ pub fn leader_of_message(message: &[u8]) -> io::Result<Option<(u64, u64)>> {
         | Message::ReadIndexV1
         | Message::RoomV1
         | Message::PartV1(_)
-        | Message::AcknowledgmentsV1(_) => {
+        | Message::LogReportV1(_) => {
             return Ok(None);
         }
     };
@@ -141,12 +141,17 @@ pub fn is_vote_request(message: &[u8]) -> bool {
     decode(message).is_ok_and(|envelope| matches!(envelope.message, Message::VoteV1 { .. } | Message::PreVoteV1 { .. }))
 }
 
+/// Whether a healthy member of release 0.4 rejects `message`.
+pub fn is_optional(message: &[u8]) -> bool {
+    decode(message).is_ok_and(|envelope| matches!(envelope.message, Message::LogReportV1(_)))
+}
+
 /// The reply of the member `identity` while its log is closed, if `message` needs only the `saved` record. That record may be the only
 /// evidence against an outdated member.
 pub fn reply_without_log(message: &[u8], identity: MemberIdentity, saved: Acknowledgments) -> Option<Bytes> {
     let envelope = decode(message).ok().filter(|envelope| (envelope.group, envelope.to) == (identity.group, identity.node_id))?;
-    let Message::AcknowledgmentsV1(_) = envelope.message else { return None };
-    encode_reply(&MessageReply::AcknowledgmentsV1(saved)).ok()
+    let Message::LogReportV1(_) = envelope.message else { return None };
+    encode_reply(&MessageReply::LogReportV1(LogReport { record: saved, last: None })).ok()
 }
 
 pub(crate) fn encode_reply(reply: &MessageReply) -> io::Result<Bytes> {
@@ -174,10 +179,10 @@ mod tests {
     const AT: LogId = LogId { term: 3, index: 300 };
     const VOTE: Vote = Vote { term: 3, committed: true, node: 2 };
 
-    fn record() -> Acknowledgments {
-        let mut guard = crate::log_guard::LogGuard::new(2, Acknowledgments::default());
+    fn report() -> LogReport {
+        let mut guard = crate::log_guard::LogGuard::new(2, crate::Profile::Lan.timing(), Acknowledgments::default());
         guard.acknowledge(2, Some(AT), Some(AT));
-        guard.record().clone()
+        LogReport { record: guard.record().clone(), last: Some(AT) }
     }
 
     fn messages() -> Vec<Message> {
@@ -192,7 +197,7 @@ mod tests {
             Message::ReadIndexV1,
             Message::RoomV1,
             Message::PartV1(Part { of_snapshot: false, transfer: 4, offset: 300, bytes: Bytes::from_static(b"part"), end: true }),
-            Message::AcknowledgmentsV1(record()),
+            Message::LogReportV1(report()),
         ]
     }
 
@@ -214,7 +219,7 @@ mod tests {
             MessageReply::ReadIndexV1(ReadIndexReply::NoQuorum),
             MessageReply::RoomV1(true),
             MessageReply::PartV1,
-            MessageReply::AcknowledgmentsV1(record()),
+            MessageReply::LogReportV1(report()),
         ]
     }
 
@@ -235,7 +240,7 @@ mod tests {
             060606060606060606060606060606060505
             060606060606060606060606060606060506
             0606060606060606060606060606060605070004fb2c01047061727401
-            060606060606060606060606060606060508010203fb2c01"#]]
+            060606060606060606060606060606060508010203fb2c010103fb2c01"#]]
         .assert_eq(&written.join("\n"));
         for message in messages() {
             assert_eq!(decode(&encode(&envelope(message.clone())).expect("encodes")).expect("decodes"), envelope(message));
@@ -261,7 +266,7 @@ mod tests {
             0402
             0501
             06
-            07010203fb2c01"#]]
+            07010203fb2c010103fb2c01"#]]
         .assert_eq(&written.join("\n"));
         for reply in replies() {
             assert_eq!(decode_reply(&encode_reply(&reply).expect("encodes")).expect("decodes"), reply);

@@ -29,7 +29,7 @@ impl<R: AsyncRuntime> Observations<R> {
         Self {
             started: R::Instant::now(),
             detector: Mutex::new(FailureDetector::new(own, timing)),
-            guard: Mutex::new(LogGuard::new(own, record)),
+            guard: Mutex::new(LogGuard::new(own, timing, record)),
             quorum_contact: Mutex::default(),
             leader_vote: Mutex::new(stored_vote.filter(|vote| vote.committed)),
         }

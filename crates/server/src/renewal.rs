@@ -29,6 +29,8 @@ use crate::{
 
 /// Runs until the process stops: after a change of the leader, of the resources or of the clock, and periodically.
 pub(crate) async fn run(context: Arc<ServerContext>) {
+    // A clone must not overwrite the facts of its original.
+    clones::check_own_address(&context).await;
     let mut leadership = context.replica.consensus.leadership();
     let mut authorities = context.identity.changes();
     let mut ticks = interval(RENEWAL_CHECK_EVERY);

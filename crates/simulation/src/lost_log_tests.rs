@@ -75,6 +75,21 @@ fn outdated_or_empty_member_does_not_elect_a_member_that_is_behind() {
 }
 
 #[test]
+fn writes_survive_a_crash_before_the_record_was_saved() {
+    for (seed, order) in (0..).zip([[1, 2, 3], [3, 2, 1], [2, 3, 1]]) {
+        violations(seed, 3, async |world| {
+            let older = world.copy_third().await;
+            world.crash(2);
+            world.write_five().await;
+            world.crash(1);
+            world.member_storage.entry(1).and_modify(|storage| storage.acknowledgments = Default::default());
+            world.restart(Some(older), &order).await;
+            assert!((0..5).all(|unique| world.expect_leader().1.state().has_applied(unique)), "{order:?}");
+        });
+    }
+}
+
+#[test]
 fn follower_detects_an_outdated_member_without_the_leader() {
     violations(1, 3, async |world| {
         let older = world.copy_third().await;

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     health::HealthStatus,
     log::{LogId, Vote},
-    log_guard::{Acknowledgments, ExchangeOutcome, LogFault, check_log_end, fit_one_log},
+    log_guard::{Acknowledgments, ExchangeOutcome, LogFault, LogReport, check_log_end, fit_one_log},
     message::{Message, MessageReply},
     network::{Network, TrafficClass},
     observations::Observations,
@@ -44,11 +44,16 @@ pub(super) async fn position<R: AsyncRuntime>(raft: &RaftOf<R>) -> io::Result<Po
 }
 
 impl<R: AsyncRuntime> LogChecker<R> {
-    /// Checks the log against the `record` of the member `from`, and adds that record to this member's record.
-    pub(crate) async fn receive_record(&self, from: u64, record: &Acknowledgments) -> io::Result<()> {
-        self.check_record(record).await?;
+    pub(super) async fn report(&self) -> io::Result<LogReport> {
+        let last = position(&self.raft).await?.last;
+        Ok(LogReport { record: self.observations.guard().record().clone(), last })
+    }
+
+    /// Checks the log against the `report` of the member `from`, and adds the reported record to this member's record.
+    pub(super) async fn receive_report(&self, from: u64, report: &LogReport) -> io::Result<()> {
+        self.check_record(&report.record).await?;
         let now = self.observations.running_time();
-        self.observations.guard().merge(from, record, now);
+        self.observations.guard().merge(from, report, now);
         Ok(())
     }
 
@@ -94,10 +99,10 @@ impl<R: AsyncRuntime> LogChecker<R> {
         let peer = self.raft.metrics().borrow_watched().membership_config.get_node(&id).map(|address| address.peer(id));
         let Some(to) = peer else { return ExchangeOutcome::Failed };
         let rpc = PeerRpc { group: self.identity.group, network: self.network.clone(), to };
-        let sent = self.observations.guard().record().clone();
-        match rpc.call::<R>(TrafficClass::Urgent, Message::AcknowledgmentsV1(sent.clone()), self.observations.response_timeout()).await {
-            Ok(MessageReply::AcknowledgmentsV1(record)) if self.receive_record(id, &record).await.is_ok() => {
-                ExchangeOutcome::Delivered(sent)
+        let Ok(sent) = self.report().await else { return ExchangeOutcome::Failed };
+        match rpc.call::<R>(TrafficClass::Urgent, Message::LogReportV1(sent.clone()), self.observations.response_timeout()).await {
+            Ok(MessageReply::LogReportV1(report)) if self.receive_report(id, &report).await.is_ok() => {
+                ExchangeOutcome::Delivered(sent.record)
             }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => ExchangeOutcome::Unsupported,
             _ => ExchangeOutcome::Failed,

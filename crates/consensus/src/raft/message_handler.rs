@@ -112,9 +112,9 @@ impl<R: AsyncRuntime> MessageHandler<R> {
             }
             Message::ReadIndexV1 => self.read_index().await.map(MessageReply::ReadIndexV1),
             Message::RoomV1 => Ok(MessageReply::RoomV1(self.log.check_writable(0).is_ok())),
-            Message::AcknowledgmentsV1(record) => {
-                self.checker.receive_record(from, &record).await?;
-                Ok(MessageReply::AcknowledgmentsV1(self.checker.observations.guard().record().clone()))
+            Message::LogReportV1(report) => {
+                self.checker.receive_report(from, &report).await?;
+                self.checker.report().await.map(MessageReply::LogReportV1)
             }
             Message::PartV1(_) => Err(invalid("the parts of a message contain a part")),
         }

@@ -92,15 +92,20 @@ pub(crate) async fn add_discovered(peers: Arc<Peers>, servers: Vec<ServerAddress
     join_all(checks).await;
 }
 
-/// Stops this server if it is a clone with the `--advertise` of its original, which asks for no change of the address. Never returns.
+/// Stops this server if it is a clone with the `--advertise` of its original, which asks for no change of the address. Returns only if the
+/// server may continue.
+pub(crate) async fn check_own_address(context: &ServerContext) {
+    if let Some(address) = &context.settings.introduction.peer
+        && answers_instead(&context.peers, context.replica.node, address, context.peers.process_id).await
+    {
+        context.watermark.bar(&context.replica, BarReason::Clone { original: address.clone() });
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Stops this server once the other servers refuse it as a clone. Never returns.
 pub(crate) async fn run(context: Arc<ServerContext>) {
     let ServerContext { peers, replica, .. } = &*context;
-    // The only server of a cluster has nobody to refuse it.
-    if let Some(address) = &context.settings.introduction.peer
-        && answers_instead(peers, replica.node, address, peers.process_id).await
-    {
-        context.watermark.bar(replica, BarReason::Clone { original: address.clone() });
-    }
     loop {
         sleep(CLONE_CHECK_EVERY).await;
         // A leader contacts only the original. A lagging server may refuse the original because of an outdated address.
