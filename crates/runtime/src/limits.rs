@@ -59,9 +59,13 @@ pub(crate) const DEEP_STACK_BYTES: usize = 2 << 20;
 /// Memory maps of the process without slots: binaries, thread stacks, heap arenas.
 pub(crate) const MAPS_BASE: u64 = 2_000;
 
-/// Maps per slot: two for the stack with WASI 0.2, four for the two stacks with WASI 0.3, four more while it is warm or
-/// in use.
-pub(crate) const MAPS_PER_SLOT: u64 = 10;
+/// Maps per slot: two for the stack with WASI 0.2, four for the two stacks with WASI 0.3, and four more in each of the
+/// two engines once the slot has been used.
+pub(crate) const MAPS_PER_SLOT: u64 = 14;
+
+/// Writable memory that must be available per slot before a large machine gets more slots. The pools map half of it for stacks and
+/// tables, which counts under `vm.overcommit_memory=2` and `RLIMIT_DATA`.
+pub(crate) const SLOT_WRITABLE_BYTES: u64 = 20 << 20;
 
 /// Stacks per slot for concurrent calls: waiting calls usually keep none, and even two in one sandbox are rare.
 pub(crate) const STACKS_PER_CONCURRENT_SLOT: u32 = 2;

@@ -151,7 +151,10 @@ impl Machine {
         };
         // The threads and heaps of a large machine need more maps too.
         let with_reserve = Self { maps_max: self.maps_max.saturating_sub(limits::MAPS_BASE * u64::from(size_factor)), ..self };
-        while settings.slots > limits::SLOTS_DEFAULT && !with_reserve.satisfies(settings.system_requirements()) {
+        let can_commit = |slots: u32| can_map(limits::SLOT_WRITABLE_BYTES * u64::from(slots), mm::ProtFlags::READ | mm::ProtFlags::WRITE);
+        while settings.slots > limits::SLOTS_DEFAULT
+            && !(with_reserve.satisfies(settings.system_requirements()) && can_commit(settings.slots))
+        {
             settings.slots -= limits::SLOTS_DEFAULT;
         }
         while !self.satisfies(settings.system_requirements()) && settings.slots > limits::SLOTS_MIN {
@@ -183,14 +186,18 @@ fn kernel_version(release: &str) -> (u32, u32) {
 /// Whether one range of `bytes` can be reserved, as the pool does. Some CPUs have 39-bit addresses, and RLIMIT_AS may
 /// be set.
 fn can_reserve_address_space(bytes: u64) -> bool {
+    can_map(bytes, mm::ProtFlags::empty())
+}
+
+fn can_map(bytes: u64, protection: mm::ProtFlags) -> bool {
     let Ok(length) = usize::try_from(bytes) else { return false };
     if length == 0 {
         return true;
     }
-    // SAFETY: the mapping is new, private and inaccessible, its address is not shared, and it is unmapped with the same
+    // SAFETY: the mapping is new, private and never accessed, its address is not shared, and it is unmapped with the same
     // length.
     unsafe {
-        match mm::mmap_anonymous(std::ptr::null_mut(), length, mm::ProtFlags::empty(), mm::MapFlags::PRIVATE | mm::MapFlags::NORESERVE) {
+        match mm::mmap_anonymous(std::ptr::null_mut(), length, protection, mm::MapFlags::PRIVATE | mm::MapFlags::NORESERVE) {
             Ok(address) => mm::munmap(address, length).is_ok(),
             Err(_) => false,
         }
@@ -232,8 +239,8 @@ mod tests {
             blocked_ports: Vec::new(),
         };
         let needs = settings.system_requirements();
-        assert_eq!((needs.maps, needs.files, needs.address_bytes >> 30), (5_100, 1_276, 80));
-        assert!(needs.to_string().contains("memory maps 5100 = 2000 + 10 x 10 slots + 3 x 1000 components"), "{needs}");
+        assert_eq!((needs.maps, needs.files, needs.address_bytes >> 30), (5_140, 1_276, 80));
+        assert!(needs.to_string().contains("memory maps 5140 = 2000 + 14 x 10 slots + 3 x 1000 components"), "{needs}");
         assert_eq!(Settings { allocator: Allocator::OnDemand, ..settings }.system_requirements().address_bytes, 0);
     }
 
@@ -250,7 +257,9 @@ mod tests {
 
     #[test]
     fn adds_slots_on_large_machines_as_far_as_memory_maps_allow() {
-        for (size_factor, maps_max, slots) in [(1, 1 << 20, 1_000), (2, 65_530, 2_000), (8, 45_000, 2_000), (8, 15_000, 1_000)] {
+        for (size_factor, maps_max, slots) in
+            [(1, 1 << 20, 1_000), (2, 65_530, 2_000), (5, 65_530, 3_000), (8, 50_000, 2_000), (8, 19_000, 1_000)]
+        {
             let settings = Machine { maps_max, files_max: 1 << 20, kernel: (6, 18), pagemap: true }.settings(size_factor);
             assert_eq!((settings.slots, settings.codes), (slots, limits::CODES_DEFAULT), "{size_factor}, {maps_max} maps");
         }
