@@ -182,11 +182,11 @@ pub(crate) const LOAD_REFRESH_ONE_IN: usize = 32;
 /// For each other node, the time after which a reported load is forgotten. More nodes take longer to refresh.
 pub(crate) const LOAD_FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 
-/// The successes that make up for one failed request: a node that fails more than a fifth of its requests is failing.
-pub(crate) const FAILURE_WEIGHT: u32 = 4;
+/// The number of recent results over which the failure rate of an endpoint is averaged.
+pub(crate) const FAILURE_RATE_WINDOW: u32 = 16;
 
-/// The failure score from which a node is failing: three failures in a row.
-pub(crate) const FAILING_SCORE: u32 = 3 * FAILURE_WEIGHT;
+/// A node is avoided if its failure rate exceeds twice the rate of the alternative by this much: three failures in a row.
+pub(crate) const FAILING_MARGIN_PERMILLE: u32 = 170;
 
 /// How long other nodes are preferred after a node refused a request for lack of room: a slot becomes free within the
 /// time of one request.

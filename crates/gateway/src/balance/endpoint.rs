@@ -64,7 +64,7 @@ pub(crate) struct EndpointState {
     node: Option<Arc<NodeHealth>>,
     /// `None` in this region.
     region: Option<Arc<FarRegion>>,
-    /// Empty for an instance of this process.
+    /// An instance of this process has only a failure rate.
     load: RemoteLoad,
     /// The node is not preferred until then, because it refused a request.
     refused_until: AtomicU64,
@@ -281,9 +281,16 @@ impl EndpointState {
     /// Prefers an endpoint that is not failing, and then fewer requests per unit of capacity.
     fn is_better_than(&self, other: &Self, now: u64) -> bool {
         let rank = |one: &Self, other: &Self| {
-            (one.load.is_failing(LOAD_REFRESH_AFTER, now), u64::from(one.in_flight()) * u64::from(other.capacity()))
+            (
+                one.load.fails_more_than(other.load.failure_permille(), LOAD_REFRESH_AFTER, now),
+                u64::from(one.in_flight()) * u64::from(other.capacity()),
+            )
         };
         rank(self, other) <= rank(other, self)
+    }
+
+    pub(crate) fn record_local_result(&self, has_failed: bool) {
+        self.load.count_result(has_failed);
     }
 
     /// Records the result of a request at another node, and the load that came with it. The request still counts as in flight.

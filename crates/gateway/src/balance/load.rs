@@ -9,7 +9,7 @@ use std::{
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::limits::{FAILING_SCORE, FAILURE_WEIGHT, FORWARD_ABOVE_PERCENT, LOAD_REFRESH_AFTER};
+use crate::limits::{FAILING_MARGIN_PERMILLE, FAILURE_RATE_WINDOW, FORWARD_ABOVE_PERCENT, LOAD_REFRESH_AFTER, LOCAL_FIRST_PER_PROCESSOR};
 
 /// Response header of a hop: `REQUESTS CORES`. Later versions may append fields; 0.4 and earlier do not send it.
 const LOAD_HEADER: HeaderName = HeaderName::from_static("x-shoal-load");
@@ -29,6 +29,12 @@ impl NodeLoad {
         let here = (u64::from(self.requests) + 1) * u64::from(other.cores);
         let there = (u64::from(other.requests) + 1) * u64::from(self.cores);
         here.saturating_mul(100) > there.saturating_mul(FORWARD_ABOVE_PERCENT)
+    }
+
+    /// Whether each core has several more requests here than on `other`. Unlike a ratio, this ignores idle streams that both nodes have.
+    pub(crate) fn has_backlog_over(self, other: Self) -> bool {
+        let per_core = |load: Self| load.requests / load.cores.max(1);
+        per_core(self).saturating_sub(per_core(other)) > LOCAL_FIRST_PER_PROCESSOR
     }
 
     pub(crate) fn write(self, headers: &mut HeaderMap) {
@@ -55,7 +61,8 @@ pub(crate) struct RemoteLoad {
     foreign_requests: AtomicU32,
     /// Zero if the node has not reported its load.
     cores: AtomicU32,
-    failure_score: AtomicU32,
+    /// Also kept for a local instance, for comparison.
+    failure_permille: AtomicU32,
     answered_at: AtomicU64,
     refreshed_at: AtomicU64,
 }
@@ -72,10 +79,25 @@ impl RemoteLoad {
 
     /// Records that an instance has answered or failed a request.
     pub(crate) fn record_result(&self, has_failed: bool, now: u64) {
-        let score = self.failure_score.load(Relaxed);
-        let score = if has_failed { score.min(FAILING_SCORE) + FAILURE_WEIGHT } else { score.saturating_sub(1) };
-        self.failure_score.store(score, Relaxed);
+        // An avoided node gets few requests, so each success must count for more.
+        if !has_failed && self.is_older_than(LOAD_REFRESH_AFTER / 2, now) {
+            self.failure_permille.store(self.failure_permille() / 2, Relaxed);
+        }
+        self.count_result(has_failed);
         self.answered_at.store(now, Relaxed);
+    }
+
+    /// Updates the failure rate. Writes nothing while no request fails.
+    pub(crate) fn count_result(&self, has_failed: bool) {
+        let before = self.failure_permille();
+        if has_failed || before > 0 {
+            let sum = before * (FAILURE_RATE_WINDOW - 1) + if has_failed { 1_000 } else { 0 };
+            self.failure_permille.store(sum / FAILURE_RATE_WINDOW, Relaxed);
+        }
+    }
+
+    pub(crate) fn failure_permille(&self) -> u32 {
+        self.failure_permille.load(Relaxed)
     }
 
     /// The load of the node now, if it has reported its load within `age_max`.
@@ -84,9 +106,10 @@ impl RemoteLoad {
         (load.cores > 0 && !self.is_older_than(age_max, now)).then_some(load)
     }
 
-    /// Whether many requests have failed within `age_max`. A node that fails quickly has few requests in flight, and would attract more.
-    pub(crate) fn is_failing(&self, age_max: Duration, now: u64) -> bool {
-        self.failure_score.load(Relaxed) >= FAILING_SCORE && !self.is_older_than(age_max, now)
+    /// Whether clearly more requests have failed within `age_max` than at an endpoint with `other_permille`. A node that fails quickly has
+    /// few requests in flight, and would attract more.
+    pub(crate) fn fails_more_than(&self, other_permille: u32, age_max: Duration, now: u64) -> bool {
+        self.failure_permille() >= 2 * other_permille + FAILING_MARGIN_PERMILLE && !self.is_older_than(age_max, now)
     }
 
     /// Whether the caller should send a request to refresh the figures. True at most once in [`LOAD_REFRESH_AFTER`].
@@ -103,6 +126,14 @@ impl RemoteLoad {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn idle_streams_on_both_nodes_do_not_hide_a_backlog() {
+        for (here, there, expected) in [((66, 2), (50, 2), true), ((58, 2), (50, 2), false), ((66, 16), (8, 2), false)] {
+            let [here, there] = [here, there].map(|(requests, cores)| NodeLoad { requests, cores });
+            assert_eq!((here.is_clearly_above(there), here.has_backlog_over(there)), (false, expected), "{here:?} {there:?}");
+        }
+    }
 
     #[test]
     fn reads_valid_headers_and_removes_all() {

@@ -213,16 +213,19 @@ fn has_buffer_space(routed: &RoutedRequest) -> bool {
     gateway.replay_bytes.load(Ordering::Relaxed) < gateway.limits.replay_bytes_max() / 2
 }
 
-/// Records what the result of a hop shows about the instances of the other node.
-fn record_hop<B>(endpoint: &EndpointState, result: &mut Result<Response<B>, Refusal>) {
-    match result {
-        Ok(response) => endpoint.record_response(NodeLoad::take(response.headers_mut()), response.status().is_server_error(), clock::now()),
+/// Records what a result shows about the instances behind `endpoint`.
+fn record_outcome<B>(endpoint: &EndpointState, result: &mut Result<Response<B>, Refusal>) {
+    let has_failed = match result {
+        Ok(response) => response.status().is_server_error(),
         // Refusals and unreachable nodes have their own backoff.
-        Err(Refusal::Failed(error)) if error.retry != Retry::Unread && error.kind != CallErrorKind::Unreachable => {
-            endpoint.record_response(None, true, clock::now());
-        }
-        Err(_) => {}
+        Err(Refusal::Failed(error)) if error.retry != Retry::Unread && error.kind != CallErrorKind::Unreachable => true,
+        Err(_) => return,
+    };
+    if endpoint.is_local() {
+        return endpoint.record_local_result(has_failed);
     }
+    let load = result.as_mut().ok().and_then(|response| NodeLoad::take(response.headers_mut()));
+    endpoint.record_response(load, has_failed, clock::now());
 }
 
 fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: &CallError, is_client_fault: bool) {
@@ -371,9 +374,7 @@ where
                 let mut result = ready!(call.poll(cx));
                 let mut permit = permit.take().expect("polled after completion");
                 permit.record_result();
-                if !permit.endpoint().is_local() {
-                    record_hop(permit.endpoint(), &mut result);
-                }
+                record_outcome(permit.endpoint(), &mut result);
                 let mut response = result?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);

@@ -1,5 +1,5 @@
 //! Decides whether a request leaves a node whose own instances have room. It does so only if this node is busy, and another
-//! node of the region is clearly less busy and not failing.
+//! node of the region is clearly less busy and does not fail more often.
 
 use std::sync::Arc;
 
@@ -20,15 +20,15 @@ impl EndpointSet {
     }
 
     /// The load of this node, if its requests may be delaying each other.
-    fn load_if_busy(&self) -> Option<NodeLoad> {
-        let is_cpu_heavy = self.locals.first()?.room.load().as_ref().is_some_and(|room| room.is_cpu_heavy());
+    fn load_if_busy(&self, is_cpu_heavy: bool) -> Option<NodeLoad> {
         let per_core = if is_cpu_heavy { 1 } else { LOCAL_FIRST_PER_PROCESSOR };
         Some(self.local_load()).filter(|load| load.requests >= load.cores.saturating_mul(per_core))
     }
 
     /// Admits the request at one of two random nodes, if that helps or the node's load needs a refresh.
     pub(super) fn pick_less_busy_node(&self, now: u64) -> Option<Arc<EndpointState>> {
-        let here = self.load_if_busy()?;
+        let is_cpu_heavy = self.locals.first()?.room.load().as_ref().is_some_and(|room| room.is_cpu_heavy());
+        let here = self.load_if_busy(is_cpu_heavy)?;
         let remotes = self.remotes.load();
         let (near, _) = near_and_far(&remotes.endpoints);
         if near.is_empty() {
@@ -40,9 +40,11 @@ impl EndpointSet {
         // If other gateways have traffic too, each probably sends as much as this gateway to a node whose load is unknown.
         let has_foreign_requests = |node: &EndpointState| reported(node).is_some_and(|load| load.requests > node.in_flight());
         let senders = || if has_foreign_requests(first) || has_foreign_requests(second) { near.len() as u32 } else { 1 };
+        let failing_here = self.locals.iter().map(|local| local.load.failure_permille()).sum::<u32>() / self.locals.len() as u32;
         let helps = |node: &EndpointState| {
             let there = reported(node).unwrap_or_else(|| NodeLoad { requests: node.in_flight().saturating_mul(senders()), ..here });
-            here.is_clearly_above(there) && !node.load.is_failing(age_max, now)
+            let is_less_busy = here.is_clearly_above(there) || is_cpu_heavy && here.has_backlog_over(there);
+            is_less_busy && !node.load.fails_more_than(failing_here, age_max, now)
         };
         let enter = |node: &Arc<EndpointState>| (node.preference(now) == Preference::Normal && node.try_enter(now)).then(|| node.clone());
         let takes_first = helps(first) || (random::below(LOAD_REFRESH_ONE_IN) == 0 && first.load.claim_refresh(now));

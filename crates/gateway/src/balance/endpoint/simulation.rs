@@ -129,6 +129,7 @@ impl Cluster {
             Event::Finish(call) => {
                 let node = &mut self.nodes[call.node];
                 let load = (!node.machine.is_old).then(|| node.set.local_load());
+                node.set.locals()[0].record_local_result(call.has_failed);
                 node.set.locals()[0].leave();
                 node.running -= 1;
                 self.start_next(call.node);
@@ -246,6 +247,14 @@ fn a_node_that_fails_quickly_attracts_no_requests_until_it_recovers() {
 fn occasional_errors_do_not_stop_the_balancing() {
     let cluster = Cluster::run(&[(1, BUSY), (2, Machine { failing_percent: 2, ..IDLE })]);
     check("forwarded with errors", cluster.forwarded_percent(), 50.0..);
+}
+
+#[test]
+fn errors_on_all_nodes_do_not_stop_the_balancing() {
+    for failing_percent in [5, 10, 15, 30, 60] {
+        let cluster = Cluster::run(&[(1, Machine { failing_percent, ..BUSY }), (2, Machine { failing_percent, ..IDLE })]);
+        check(&format!("forwarded with {failing_percent} % errors"), cluster.forwarded_percent(), 50.0..);
+    }
 }
 
 #[test]
