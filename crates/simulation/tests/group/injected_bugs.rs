@@ -15,8 +15,8 @@ use consensus::{
 };
 use model::id::Timestamp;
 use simulation::{
-    BugInjection, Fault, Ledger, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, SimRuntime,
-    Subject, run,
+    BugInjection, Fault, NoBugs, Numbered, ObjectVersion, Outcome, Random, ReadMode, Replacement, Replica, Scenario, SimRuntime, Subject,
+    run,
 };
 use state::{
     Command,
@@ -85,6 +85,7 @@ impl BugInjection for EarlyAcks {
 struct LateVoteLog(Arc<Mutex<VoteState>>);
 
 struct VoteState {
+    disk: MemoryDisk,
     log: MemoryLog,
     /// The last vote, written or not.
     vote: Option<Vote>,
@@ -111,11 +112,15 @@ impl LogBackend for LateVoteLog {
 
     fn save_vote(&mut self, vote: Vote, flushed: FlushCallback) -> io::Result<()> {
         self.vote_state().vote = Some(vote);
+        // Later entries reach the disk after the vote.
+        let disk = self.vote_state().disk.clone();
+        disk.hold_flushes();
         let vote_state = self.0.clone();
         drop(SimRuntime::spawn(async move {
             SimRuntime::sleep(VOTE_DELAY).await;
             // Another log may own the disk by then.
             let _ = vote_state.lock().expect("not poisoned").log.save_vote(vote, FlushCallback::new(drop));
+            disk.release_flushes();
         }));
         flushed.complete(Ok(()));
         Ok(())
@@ -150,9 +155,14 @@ struct LateVotes;
 
 impl BugInjection for LateVotes {
     fn log(&self, disk: &MemoryDisk) -> io::Result<Box<dyn LogBackend>> {
-        let log = MemoryLog::open(disk)?;
+        let mut log = MemoryLog::open(disk)?;
         let vote = log.state().vote;
-        Ok(Box::new(LateVoteLog(Arc::new(Mutex::new(VoteState { log, vote })))))
+        // The entries behind a lost vote are lost too. With them, openraft would refuse a second leader before the oracle sees it.
+        let entries = log.read(0..log.state().last.map_or(0, |last| last.index + 1), usize::MAX)?;
+        if let Some(kept) = entries.iter().rfind(|entry| vote.is_some_and(|vote| entry.id.term <= vote.term)) {
+            log.truncate_after(Some(kept.id), FlushCallback::new(drop))?;
+        }
+        Ok(Box::new(LateVoteLog(Arc::new(Mutex::new(VoteState { disk: disk.clone(), log, vote })))))
     }
 }
 
@@ -370,9 +380,8 @@ fn detects_acknowledgment_before_flush() {
 
 #[test]
 fn detects_vote_before_flush() {
-    // The second leader must lack the first leader's entries, which is more likely with five members.
-    let scenario = Scenario { faults: vec![Fault::CrashAll], ..Scenario::of(5, 3) };
-    assert!(is_detected("both lead in term", |seed| run::<Ledger>(seed, &scenario, Arc::new(LateVotes))));
+    let scenario = Scenario { faults: vec![Fault::CrashAll], ..Scenario::of(3, 10) };
+    assert!(is_detected("both lead in term", |seed| run::<Replica>(seed, &scenario, Arc::new(LateVotes))));
 }
 
 #[test]
