@@ -37,9 +37,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
 
   demo             build, start three nodes, deploy the drone tracker and fly drones until Ctrl-C; `demo --help` has details
   fleet --url URL  fly drones against the tracker and check that no report is lost; `fleet --help` has details
-  test [ARGS]      check the toolchain, build guests and binary, run every test; ARGS go to cargo-nextest, or to cargo test without it
-                   `test --test PROGRAM [FILTER]` builds and runs one test program, `test --lib CRATE [FILTER]` the unit tests of one crate
-                   `test --native-packages` builds and tests native Python packages, which takes long the first time
+  test [--all]     build guests and binary, and run the quick tier or every test; `test --help` has details
   guests [NAME…]   build sample-apps/ for wasm32-wasip2, also where rustup cannot install the target
   package          build an archive that runs a node on a machine without Rust; `package --help` has details
   release          check, build, record and publish a release; `release --help` has details

@@ -41,9 +41,7 @@ pub use crate::{
 
 /// Path of a built sample guest, whose code the nodes of this test then [share](shared_code). Panics with the command that builds it.
 pub fn guest(name: &str) -> PathBuf {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let path = root.join(format!("sample-apps/target/wasm32-wasip2/release/{name}.wasm"));
-    assert!(path.is_file(), "{} is missing: run `cargo xtask guests`", path.display());
+    let path = test_support::guests::path(name);
     shared_code::add_guest(&path);
-    path.canonicalize().expect("the file exists")
+    path
 }

@@ -1,6 +1,7 @@
 //! What the tests of all crates share. Must never depend on another crate.
 
 pub mod control_group;
+pub mod guests;
 pub mod recorded_log;
 
 use std::{

@@ -176,12 +176,7 @@ pub async fn next<B: Body<Data = Bytes> + Unpin>(body: &mut B) -> Option<Result<
 
 /// The WebAssembly file of a sample app.
 pub fn sample(name: &str) -> Vec<u8> {
-    let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../sample-apps/target/wasm32-wasip2/release");
-    let directory = std::env::var_os("SHOAL_GUESTS").map_or_else(|| PathBuf::from(beside), PathBuf::from);
-    // Library files have underscores where their package has hyphens.
-    let named = [name.to_owned(), name.replace('-', "_")].map(|name| directory.join(format!("{name}.wasm")));
-    let path = named.iter().find(|path| path.is_file()).unwrap_or(&named[0]);
-    fs::read(path).unwrap_or_else(|error| panic!("reading the guest {}: {error}; run `cargo xtask guests` first", path.display()))
+    fs::read(test_support::guests::path(name)).unwrap()
 }
 
 /// The code file of a component. Each is compiled once per build of these tests, however many processes run them.

@@ -1,6 +1,7 @@
 //! Groups of three and five members under all faults lose no acknowledged write and converge. Each seed can be rerun
 //! alone.
 
+mod few_seeds;
 mod history;
 mod injected_bugs;
 mod scheduling;

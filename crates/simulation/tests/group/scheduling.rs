@@ -6,7 +6,7 @@ use simulation::scheduling::{
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
-const WORLDS: u64 = 60;
+pub const WORLDS: u64 = 60;
 
 /// Worlds in which a planted bug must be noticed. Most are noticed in the first few.
 const PLANTED_WORLDS_MAX: u64 = 300;

@@ -109,11 +109,15 @@ fn build(root: &Path, names: &[String], origin: Option<Origin>) -> Result<Vec<Pa
     let apps = root.join("sample-apps");
     let guests = select(&apps, names)?;
     let outputs: Vec<PathBuf> = guests.iter().map(|(name, directory)| output(&apps, name, directory)).collect();
-    if origin.is_some() || !are_fresh(&apps, &outputs)? {
+    // Cargo would compile a current guest again if the other selected packages enable more features of its dependencies.
+    let sources_changed = newest_source(&apps)?;
+    let is_outdated = |output: &Path| origin.is_some() || !is_fresh(output, sources_changed);
+    let outdated: Vec<_> = guests.into_iter().map(|(name, _)| name).zip(&outputs).filter(|(_, output)| is_outdated(output)).collect();
+    if !outdated.is_empty() {
         let toolchain = Toolchain::find(origin)?;
         let start = SystemTime::now();
-        compile(&apps, &guests.into_iter().map(|(name, _)| name).collect::<Vec<_>>(), &toolchain)?;
-        for output in &outputs {
+        compile(&apps, &outdated.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>(), &toolchain)?;
+        for (_, output) in outdated {
             ensure!(output.is_file(), "the build went through, but {} is missing", output.display());
             // A source that changes during the build is newer than this time.
             fs::File::create(stamp(output))?.set_modified(start)?;
@@ -198,16 +202,10 @@ fn stamp(output: &Path) -> PathBuf {
     output.with_extension("built")
 }
 
-/// True if every output exists and is newer than all sources.
-fn are_fresh(apps: &Path, outputs: &[PathBuf]) -> Result<bool> {
-    let mut oldest = SystemTime::now();
-    for output in outputs {
-        match fs::metadata(stamp(output)).and_then(|metadata| metadata.modified()) {
-            Ok(built) if output.is_file() => oldest = oldest.min(built),
-            _ => return Ok(false),
-        }
-    }
-    Ok(newest_source(apps)? <= oldest)
+/// True if `output` exists and its build started after the last change to the sources.
+fn is_fresh(output: &Path, sources_changed: SystemTime) -> bool {
+    let built = fs::metadata(stamp(output)).and_then(|metadata| metadata.modified());
+    output.is_file() && built.is_ok_and(|built| sources_changed <= built)
 }
 
 fn newest_source(directory: &Path) -> Result<SystemTime> {
@@ -237,14 +235,15 @@ mod tests {
         fs::create_dir_all(source.parent().unwrap()).unwrap();
         fs::write(&source, "fn main() {}").unwrap();
         let output = apps.path().join("hello.wasm");
-        assert!(!are_fresh(apps.path(), std::slice::from_ref(&output)).unwrap(), "a missing output is stale");
+        let is_current = || is_fresh(&output, newest_source(apps.path()).unwrap());
+        assert!(!is_current(), "a missing output is stale");
         fs::write(stamp(&output), "").unwrap();
-        assert!(!are_fresh(apps.path(), std::slice::from_ref(&output)).unwrap(), "a stamp alone is no output");
+        assert!(!is_current(), "a stamp alone is no output");
         fs::write(&output, "").unwrap();
-        assert!(are_fresh(apps.path(), std::slice::from_ref(&output)).unwrap());
+        assert!(is_current());
         let later = SystemTime::now() + Duration::from_secs(5);
         fs::File::options().write(true).open(&source).unwrap().set_modified(later).unwrap();
-        assert!(!are_fresh(apps.path(), &[output]).unwrap());
+        assert!(!is_current());
     }
 
     #[test]

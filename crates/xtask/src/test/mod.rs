@@ -1,6 +1,12 @@
-//! `cargo xtask test`: checks tools, builds guests and binaries, and runs all tests or one test program. Must never hide a line of cargo's report.
+//! `cargo xtask test`: checks tools, builds guests and binaries, and runs a tier or a selection of the tests.
+//! Must never hide a line of cargo's report.
 
+#[cfg(all(test, target_os = "linux"))]
+mod deferral_tests;
+mod programs;
 mod report;
+mod selection;
+mod tiers;
 
 use std::{
     env, fs,
@@ -10,9 +16,13 @@ use std::{
     time::Instant,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
-use self::report::Report;
+use self::{
+    report::Report,
+    selection::{Guests, Selection},
+    tiers::{QUICK_GUESTS, Tier, Tiers},
+};
 use crate::{engines, guests, process};
 
 /// Minimum version of the compiler, as `rust-version` in Cargo.toml.
@@ -21,12 +31,26 @@ const RUST_MIN: (u32, u32) = (1, 95);
 /// As `nextest-version` in .config/nextest.toml.
 const NEXTEST_MIN: [u32; 3] = [0, 9, 116];
 
+const USAGE: &str = "usage: cargo xtask test [SELECTION]
+                           the quick tier: the tests of the crates, a few simulation seeds, and the main cluster tests
+  --all                    every test
+  --remaining              the tests that the quick tier leaves out
+  FILTER                   the tests of both tiers whose names contain FILTER
+  --test PROGRAM [FILTER]  builds and runs one test program
+  --lib CRATE [FILTER]     builds and runs the unit tests of one crate
+  --native-packages        builds and tests native Python packages, which takes long the first time
+Other arguments go to cargo-nextest, or to `cargo test` without it.";
+
 /// Checks the tools, builds guests and binaries, and runs the tests that `arguments` select.
 ///
 /// # Errors
 /// A tool is missing, something does not compile, or a test fails.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["--help" | "-h"] => {
+            println!("{USAGE}");
+            Ok(())
+        }
         ["--native-packages"] => native_packages(root),
         arguments => run_selection(root, arguments).map(drop),
     }
@@ -42,54 +66,52 @@ pub fn native_packages(root: &Path) -> Result<()> {
 }
 
 fn run_selection(root: &Path, arguments: &[&str]) -> Result<Report> {
-    let selection = select(root, arguments)?;
+    let selection = Selection::parse(root, arguments)?;
     check_tools()?;
-    guests::run(root)?;
-    if let Some(build) = &selection.build {
-        process::run(process::cargo().arg("build").args(build).current_dir(root))?;
-    }
-    let start = Instant::now();
     let mut command = runner(arguments);
     command.args(&selection.test).current_dir(root);
+    build_guests(root, selection.guests, &mut command)?;
+    let programs = selection.build.map(|build| programs::build(root, &build)).transpose()?.unwrap_or_default();
+    let Some(tier) = selection.tier else {
+        let report = run_and_report(root, command, None)?;
+        ensure!(report.passed > 0 || arguments.contains(&"--no-run") || arguments.contains(&"--list"), "no test has this name");
+        return Ok(report);
+    };
+
+    let tests = programs::list_tests(&programs)?;
+    let tiers = Tiers::of(&tests)?;
+    command.args(tiers.filter(tier));
+    let left_out = (tier == Tier::Quick).then(|| tiers.count(Tier::Remaining));
+    let report = run_and_report(root, command, left_out)?;
+    ensure!(report.passed as usize == tiers.count(tier), "this tier has {} tests, but {} ran", tiers.count(tier), report.passed);
+    Ok(report)
+}
+
+/// Builds the guests, and keeps the tests of `runner` from using other guests, which may be outdated or missing.
+fn build_guests(root: &Path, needed: Guests, runner: &mut Command) -> Result<()> {
+    let names = match needed {
+        Guests::All => return guests::run(root).map(drop),
+        Guests::QuickTier => guests::build_named(root, QUICK_GUESTS).map(|_| QUICK_GUESTS)?,
+        Guests::None => &[],
+    };
+    runner.env(test_support::guests::BUILT_VARIABLE, names.join(","));
+    Ok(())
+}
+
+/// `left_out` is the number of tests that the quick tier does not run.
+fn run_and_report(root: &Path, command: Command, left_out: Option<usize>) -> Result<Report> {
+    let start = Instant::now();
     let (status, report) = run_tests(command)?;
-    println!("\nthe tests took {:.0} s\n{}", start.elapsed().as_secs_f64(), report.summary());
+    println!("\n{}the tests took {:.0} s\n{}", report.slowest(), start.elapsed().as_secs_f64(), report.summary());
+    if let Some(count) = left_out {
+        println!("this was the quick tier: it left {count} tests to `cargo xtask test --all`");
+    }
     ensure!(status.success(), "the tests ended with {status}");
-    ensure!(report.passed > 0 || arguments.contains(&"--no-run") || arguments.contains(&"--list"), "no test has this name");
     if let Ok(list) = env::var("SHOAL_ALLOWED_SKIPS") {
         let unlisted = report.unlisted_skips(&fs::read_to_string(root.join(&list)).with_context(|| format!("reading {list}"))?);
         ensure!(unlisted.is_empty(), "{list} does not allow these skips; install what they need:\n  {}", unlisted.join("\n  "));
     }
     Ok(report)
-}
-
-/// The arguments of cargo. Every selection has the features of the whole workspace, so all share one build.
-#[derive(Debug, PartialEq, Eq)]
-struct Selection<'a> {
-    /// Builds the real binary, for tests that start it.
-    build: Option<Vec<&'a str>>,
-    test: Vec<&'a str>,
-}
-
-fn select<'a>(root: &Path, arguments: &[&'a str]) -> Result<Selection<'a>> {
-    let (build, targets, rest) = match *arguments {
-        ["--test", program, ref rest @ ..] => {
-            let has_it = |package: &str| {
-                let path = root.join("tests").join(package).join("tests").join(program);
-                path.is_dir() || path.with_extension("rs").is_file()
-            };
-            let build = (has_it("cluster") || has_it("cli")).then(|| vec!["--workspace", "--bin", "shoal", "--test", program]);
-            (build, vec!["--workspace", "--test", program], rest)
-        }
-        ["--lib", name, ref rest @ ..] if root.join("crates").join(name).join("src/lib.rs").is_file() => {
-            // `shoal` has no library, and its dependencies have all features.
-            (None, vec!["--package", name, "--package", "shoal", "--lib"], rest)
-        }
-        ["--lib", name, ref rest @ ..] if root.join("crates").join(name).is_dir() => (None, vec!["--workspace", "--bin", name], rest),
-        ["--lib", name, ..] if !name.starts_with('-') => bail!("there is no crate `{name}`: name a directory of crates/"),
-        // Without `--bins` and `--lib`, which would also build test programs for those that have no tests.
-        ref rest => (Some(vec!["--workspace", "--bins", "--tests"]), vec!["--workspace", "--tests"], rest),
-    };
-    Ok(Selection { build, test: [&targets, rest].concat() })
 }
 
 /// Reports all missing tools together.
@@ -161,21 +183,6 @@ fn run_tests(mut command: Command) -> Result<(ExitStatus, Report)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn builds_only_what_the_selection_needs() {
-        let check = |arguments: &str, build: Option<&str>, test: &str| {
-            let arguments: Vec<&str> = arguments.split_whitespace().collect();
-            let selection = select(&process::root(), &arguments).expect("a selection");
-            assert_eq!((selection.build.map(|build| build.join(" ")).as_deref(), selection.test.join(" ").as_str()), (build, test));
-        };
-        check("walk", Some("--workspace --bins --tests"), "--workspace --tests walk");
-        check("--test serving walk", Some("--workspace --bin shoal --test serving"), "--workspace --test serving walk");
-        check("--test scheduler", None, "--workspace --test scheduler");
-        check("--lib gateway table", None, "--package gateway --package shoal --lib table");
-        check("--lib xtask", None, "--workspace --bin xtask");
-        assert!(select(&process::root(), &["--lib", "gatway"]).is_err());
-    }
 
     #[test]
     fn parses_compiler_versions() {

@@ -1,6 +1,9 @@
-//! What a run of the tests comes to: the counts of either runner, flaky tests, and skipped ones.
+//! What a run of the tests comes to: the counts of either runner, and the slowest, flaky and skipped tests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many of the slowest tests are listed.
+const SLOWEST_COUNT: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct Report {
@@ -8,6 +11,8 @@ pub struct Report {
     pub passed: u32,
     failed: u32,
     flaky: BTreeSet<String>,
+    /// The duration of each test that passed. Only nextest reports durations.
+    seconds: BTreeMap<String, f64>,
     /// Test and reason.
     skips: BTreeSet<(String, String)>,
 }
@@ -20,6 +25,7 @@ impl Report {
             let words: Vec<&str> = line.split_whitespace().collect();
             self.flaky.insert(words[words.len().saturating_sub(2)..].join(" "));
         }
+        self.seconds.extend(parse_duration(line));
         let Some(rest) = line.strip_prefix("test result: ").or_else(|| line.strip_prefix("     Summary [")) else { return };
         let counts = rest.split(['.', ';', ',', ':', '(']).filter_map(|part| part.trim().split_once(' '));
         for (number, what) in counts.filter_map(|(number, what)| Some((number.parse::<u32>().ok()?, what))) {
@@ -42,6 +48,17 @@ impl Report {
         self.skips.iter().filter(|(_, why)| !listed().any(|part| why.contains(part))).map(|(test, why)| format!("{test}: {why}")).collect()
     }
 
+    /// A paragraph that lists the slowest tests. It is empty if it would list every test.
+    pub fn slowest(&self) -> String {
+        if self.seconds.len() <= SLOWEST_COUNT {
+            return String::new();
+        }
+        let mut tests: Vec<_> = self.seconds.iter().collect();
+        tests.sort_by(|first, second| second.1.total_cmp(first.1));
+        let lines: String = tests[..SLOWEST_COUNT].iter().map(|(test, seconds)| format!("{seconds:>7.1} s  {test}\n")).collect();
+        format!("the {SLOWEST_COUNT} slowest tests:\n{lines}\n")
+    }
+
     pub fn summary(&self) -> String {
         let mut lines: Vec<String> = self.skips.iter().map(|(test, why)| format!("skipped {test}: {why}")).collect();
         lines.extend(self.flaky.iter().map(|test| format!("flaky {test}: it passed only when it was repeated")));
@@ -50,6 +67,14 @@ impl Report {
         lines.push(format!("{passed} passed, {} failed, {skipped} skipped, {} flaky", self.failed, self.flaky.len()));
         lines.join("\n")
     }
+}
+
+/// Reads a line of nextest such as `PASS [   0.304s] (4/9) gateway table::finds`. `LEAK` is a pass with a lingering child process.
+fn parse_duration(line: &str) -> Option<(String, f64)> {
+    let (_, rest) = line.split_once(" [").filter(|(status, _)| status.ends_with(" PASS") || status.ends_with(" LEAK"))?;
+    let (seconds, rest) = rest.split_once("s] ")?;
+    let test = rest.split_once(") ").map_or(rest, |(_counter, test)| test);
+    Some((test.to_owned(), seconds.trim().parse().ok()?))
 }
 
 #[cfg(test)]
@@ -82,6 +107,29 @@ mod tests {
         ];
         let expected = "flaky gateway table::finds: it passed only when it was repeated\n6 passed, 3 failed, 0 skipped, 1 flaky";
         assert_eq!(report(&output, "").summary(), expected);
+    }
+
+    #[test]
+    fn lists_the_twenty_slowest_tests_once_each() {
+        let mut output: Vec<String> =
+            (1..=20).map(|number| format!("        PASS [{number:>4}.000s] ({number:>2}/22) api t{number}")).collect();
+        let slowest = |output: &[String]| report(&output.iter().map(String::as_str).collect::<Vec<_>>(), "").slowest();
+        assert_eq!(slowest(&output), "");
+        output.extend(
+            [
+                "        SLOW [> 60.000s] (─────) cluster-tests::nodes joins",
+                "        PASS [  61.250s] (21/22) cluster-tests::nodes joins",
+                "  TRY 2 PASS [  30.000s] (22/22) gateway finds",
+                "        SLOW [  61.250s] (21/22) cluster-tests::nodes joins",
+            ]
+            .map(str::to_owned),
+        );
+        let list = slowest(&output);
+        assert!(
+            list.starts_with("the 20 slowest tests:\n   61.2 s  cluster-tests::nodes joins\n   30.0 s  gateway finds\n   20.0 s"),
+            "{list}"
+        );
+        assert!(list.ends_with("    3.0 s  api t3\n\n"), "{list}");
     }
 
     #[test]
