@@ -1,20 +1,22 @@
 //! `cargo xtask demo`: from a clean checkout to the drone tracker on a cluster of three nodes. Uses the binary as a user does and must never access
 //! its internals.
 
+mod options;
 mod scenes;
 mod tour;
 
-use std::{fs, path::Path, time::Instant};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
+};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result};
 use harness::cluster::Cluster;
 
+use self::options::{DemoOptions, USAGE};
 use crate::{fleet::Options, guests, process};
-
-const USAGE: &str = "usage: cargo xtask demo [--once] [--release]
-  --release   build with all optimizations, which takes much longer, and fly the full fleet
-  --once      play a rush hour, a broken release and the loss of a machine in the terminal, check the result, and stop
-SHOAL_BINARY names a program that is built already";
 
 /// The directory of the app in `sample-apps`; building the other guests would take minutes.
 const APP: &str = "drones";
@@ -24,20 +26,15 @@ const APP: &str = "drones";
 /// # Errors
 /// A build fails, the cluster does not start or exits, a report is lost, a broken release stays, or the number of instances does not follow the load.
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
-    ensure!(arguments.iter().all(|flag| flag == "--once" || flag == "--release"), USAGE);
-    let once = arguments.iter().any(|flag| flag == "--once");
-    let release = arguments.iter().any(|flag| flag == "--release");
+    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
+        println!("{USAGE}");
+        return Ok(());
+    }
+    let DemoOptions { once, release, binary } = DemoOptions::parse(arguments, std::env::var_os("SHOAL_BINARY"))?;
+    binary.as_deref().map(check_binary).transpose()?;
     guests::build_named(root, &[APP])?;
-    let target = process::target_directory(root);
-    let shoal = match std::env::var_os("SHOAL_BINARY") {
-        Some(built) => built.into(),
-        None if release => {
-            process::run(process::cargo().args(["build", "--release", "--package", "shoal"]).current_dir(root))?;
-            target.join("release/shoal")
-        }
-        None => process::build_debug(root, "shoal")?,
-    };
-    let directory = target.join("demo");
+    let shoal = binary.map_or_else(|| build(root, release), Ok)?;
+    let directory = process::target_directory(root).join("demo");
     let _ = fs::remove_dir_all(&directory);
     let start = Instant::now();
     let mut cluster = Cluster::start(&shoal, &directory, once)?;
@@ -57,4 +54,38 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     cluster.stop()?;
     println!("stopped");
     Ok(())
+}
+
+fn build(root: &Path, release: bool) -> Result<PathBuf> {
+    if !release {
+        return process::build_debug(root, "shoal");
+    }
+    process::run(process::cargo().args(["build", "--release", "--package", "shoal"]).current_dir(root))?;
+    Ok(process::target_directory(root).join("release/shoal"))
+}
+
+/// Fails before anything is built if `shoal` cannot run a node.
+fn check_binary(shoal: &Path) -> Result<()> {
+    let name = shoal.display();
+    let version = process::output(Command::new(shoal).arg("--version"))
+        .with_context(|| format!("cannot run `{name}`: install Shoal, or omit --binary and SHOAL_BINARY to build it"))?;
+    process::output(Command::new(shoal).args(["server", "--help"]))
+        .with_context(|| format!("`{name}` has no command `server`: install the full program, not only the client"))?;
+    let expected = env!("CARGO_PKG_VERSION");
+    if !version.split_whitespace().any(|word| word == expected) {
+        eprintln!("warning: `{name}` is {}, but this demo is made for {expected}; if it fails, check out the matching tag", version.trim());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_binary_is_reported_before_any_build() {
+        let arguments = ["--once", "--binary", "/missing/shoal"].map(str::to_owned);
+        let error = run(Path::new("/missing/repository"), &arguments).unwrap_err();
+        assert_eq!(error.to_string(), "cannot run `/missing/shoal`: install Shoal, or omit --binary and SHOAL_BINARY to build it");
+    }
 }
