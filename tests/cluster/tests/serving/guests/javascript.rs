@@ -80,11 +80,13 @@ async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
     let _native = Server(script("server.ts").envs(settings).spawn().unwrap());
     eventually("Node.js to listen", || async { raw::get(&peer, "localhost", "/settings").await.ok() }).await;
 
+    // This node compiles the engine in every run. The other tests reuse compiled code.
     let node = Node::start().await;
     let variables =
         [("peer", port(&peer)), ("postgres", port(&postgres.address)), ("redis", port(&cache)), ("authority", &postgres.certificate)];
     let variables = variables.map(|(name, value)| format!("--var={name}={value}"));
     run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml")).args(variables)).expect(0);
+    parity::keep_code(&node, "javascript");
     // First, while the program has no open socket.
     check_overdue_timer(&node, "localhost", Duration::from_millis(500), || ()).await;
     let compared = run(script("compare.ts").args([format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))]));
@@ -103,7 +105,7 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         fs::read(project.join("job.wasm")).unwrap()
     });
     assert!(first == second && !first.windows(BUILD_SECRET.len()).any(|part| part == BUILD_SECRET.as_bytes()), "the build has left traces");
-    let node = Node::start().await;
+    let node = parity::node_with_code("javascript").await;
     let spec = format!("{{source: {}, suspend: true, retries: 0, resources: {{cpuTime: 5s}}}}", project.join("job.wasm").display());
     node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: tasks}}, spec: {spec}}}")).expect(0);
     for (task, succeeds, said) in [
@@ -130,6 +132,7 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
     let words = runs.iter().flat_map(|ran| ran.out.split_whitespace());
     let layouts: BTreeSet<_> = words.filter(|word| word.starts_with("layout:")).collect();
     assert_eq!(layouts.len(), 8, "{runs:?}");
+    parity::keep_code(&node, "javascript");
 }
 
 /// Answers a GET with `ok`, except for `/limited` and `/cut`. Returns its address.
@@ -227,7 +230,7 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
     let Some(project) = project_with(&[("package.json", r#"{"scripts": {"start": "node bin/www"}}"#), ("bin/www", server)]) else { return };
     shoal(project.path(), "init --name old").expect(0);
     assert!(shoal(project.path(), "init").expect(1).err.contains("app.yaml exists"));
-    let node = Node::start().await;
+    let node = parity::node_with_code("javascript").await;
     let manifest = project.path().join("app.yaml");
     for is_serial in [false, true] {
         let applied = run(node.command(&["apply", "--build", "--accept-permissions", "--no-gate", "-f"]).arg(&manifest)).expect(0);
@@ -240,6 +243,7 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
         )
         .unwrap();
     }
+    parity::keep_code(&node, "javascript");
     crate::guests::lifecycle::check_javascript(&node).await;
 }
 
@@ -279,13 +283,15 @@ fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
 async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
     let Some((project, _turn)) = copy_of("sample-apps/helpdesk") else { return };
     let (Some(postgres), Some(browser)) = (Postgres::start().await, Browser::start().await) else { return };
-    let (node, url) = (Node::start().await, format!("postgres://postgres:{PASSWORD}@{}/postgres", postgres.address));
+    let node = parity::node_with_code("javascript").await;
+    let url = format!("postgres://postgres:{PASSWORD}@{}/postgres", postgres.address);
     node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Secret, metadata: {{name: helpdesk}}, spec: {{data: {{url: '{url}'}}}}}}"))
         .expect(0);
     for file in ["migrate.yaml", "app.yaml"] {
         let words = ["apply", "--build", "--accept-permissions", &format!("--var=database={}", postgres.address), "-f"];
         run(node.command(&words).arg(project.join(file))).expect(0);
     }
+    parity::keep_code(&node, "javascript");
     let home = format!("http://helpdesk.localhost:{}/", port(&node.http));
     browser.open(&home).await;
     let fill =
@@ -318,8 +324,9 @@ async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
 async fn sveltekit_renders_a_page_and_takes_its_form() {
     let Some((project, _turn)) = copy_of("tests/parity/sveltekit") else { return };
     shoal(&project, "init --name guestbook").expect(0);
-    let node = Node::start().await;
+    let node = parity::node_with_code("javascript").await;
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.join("app.yaml"))).expect(0);
+    parity::keep_code(&node, "javascript");
     let page = raw::get(&node.http, "guestbook.localhost", "/?guest=Ada").await.unwrap();
     assert!(page.status == 200 && page.body.contains("Welcome, Ada"), "{}{}", page.body, node.run("logs guestbook").out);
 
