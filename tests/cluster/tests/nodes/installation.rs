@@ -47,7 +47,7 @@ async fn service_runs_components_from_noexec_under_another_user() {
     let (disk, directory) = Disk::with_bytes(1 << 30);
     let succeeds = |command: &mut Command| command.status().is_ok_and(|status| status.success());
     if !disk.is_mounted() || !succeeds(&mut as_service(&Command::new("true"))) {
-        test_support::skip("only root can mount and become another user");
+        test_support::skip("needs the right to mount and to become another user");
         return;
     }
     let data = directory.path().join("data");
