@@ -231,7 +231,7 @@ async fn run_round(node: &Node, cases: &'static [Case]) {
         if case.expected == Expected::Any {
             continue;
         }
-        let logged_code = logged_code(node, &request).await;
+        let logged_code = logged_code(node, case.app, &request).await;
         if logged_code != code {
             wrong.push(format!("{} {}: `{logged_code}` in the log instead of `{code}`", case.app, case.how));
         }
@@ -272,10 +272,10 @@ async fn run_attack(address: &str, case: &Case) -> (Answer, String) {
     (answer, header("x-request-id").unwrap_or_default().to_owned())
 }
 
-/// The error code of a request in the access log.
-async fn logged_code(node: &Node, request: &str) -> String {
+/// The error code of a request in the access log of `app`. A search of all apps would read the large logs of the other apps each time.
+async fn logged_code(node: &Node, app: &str, request: &str) -> String {
     eventually(&format!("request {request} in the access log"), || async {
-        let log = node.shoal(&["logs", "--access", "--request", request, "-o", "json"]).expect(0).out;
+        let log = node.shoal(&["logs", app, "--access", "--request", request, "-o", "json"]).expect(0).out;
         let entries = log.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
         let access = entries.into_iter().find(|entry| entry["status"].is_u64())?;
         Some(access["code"].as_str().unwrap_or_default().to_owned())
