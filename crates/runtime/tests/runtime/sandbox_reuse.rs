@@ -104,14 +104,17 @@ async fn runs_requests_concurrently_in_one_sandbox() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn busy_sandbox_gets_no_second_request() {
     let bench = TestRuntime::with_background_pool();
-    let program = bench.sample("keeper");
+    let metrics = Arc::new(ComponentMetrics::default());
+    let program = bench.sample_with("keeper", ProgramConfig { metrics: Arc::clone(&metrics), ..config() });
     assert_eq!(fetch_number(&program, "/count").await, 1);
+    // The first request may already have moved to the background pool, so only CPU time shows that the next request computes.
+    let computing_nanos = metrics.read().cpu_nanos + 50_000_000;
     let busy = tokio::spawn({
         let program = Arc::clone(&program);
         async move { fetch(&program, "/burn?ms=600000").await }
     });
     // A request that is already in the sandbox must wait; later ones must not get there.
-    while bench.runtime.metrics().moved_to_background == 0 {
+    while bench.runtime.metrics().moved_to_background == 0 || metrics.read().cpu_nanos < computing_nanos {
         tokio::task::yield_now().await;
     }
     wait_for_number(&program, "/count", 1).await;
