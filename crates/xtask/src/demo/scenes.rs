@@ -1,6 +1,9 @@
 //! `demo --once`: a rush hour, a broken release and the loss of a machine, checked by what the page's event stream shows. Must never scale anything itself.
 
-use std::time::{Duration, Instant};
+use std::{
+    process::{Command, Output},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use harness::cluster::Cluster;
@@ -26,9 +29,10 @@ const LINE_INTERVAL: Duration = Duration::from_secs(1);
 const SCALED: [(&str, u64); 2] = [("api", 2), ("processor", 1)];
 
 /// Reports that a gateway gives to a revision that fails them all. It cannot send a `POST` to the old revision instead.
+/// After the switch, the report that each drone has in flight can fail too.
 const FAULTS_PER_GATEWAY_MAX: u64 = 3;
 
-/// The exit code of `shoal apply` after a rollback.
+/// The exit code of `shoal apply` and `shoal wait` after a rollback.
 const ROLLED_BACK: i32 = 3;
 
 /// `broken_release` has the arguments of `shoal` that release a broken `api`.
@@ -57,7 +61,6 @@ pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) ->
         Progress { is_done: instances < peak, steps: peak_lag - view.lag }
     })?;
 
-    stage.fleet.set_load(DRONES, 1.0);
     release_broken_api(&mut stage, cluster, broken_release)?;
 
     let killed = cluster.kill_storage_leader("fleet")?;
@@ -74,19 +77,23 @@ pub fn play(cluster: &mut Cluster, options: Options, broken_release: &[&str]) ->
 
 fn release_broken_api(stage: &mut Stage, cluster: &Cluster, arguments: &[&str]) -> Result<()> {
     let faults_before = stage.fleet.faults();
-    let mut apply = cluster.nodes[0].shoal(arguments);
-    let applying = std::thread::spawn(move || apply.output());
-    // `apply` has its own timeout.
-    stage.until("a broken api is released", |fleet, _| Progress { is_done: applying.is_finished(), steps: fleet.accepted() })?;
-    let output = applying.join().expect("the thread only waits for a process").context("starting `shoal apply`")?;
+    let mut faults_max = FAULTS_PER_GATEWAY_MAX * cluster.nodes.len() as u64;
+    let mut output = stage.run("a broken api is released", cluster.nodes[0].shoal(arguments))?;
+    // On a busy machine, the trial can end before any failure is reported. The watch then rolls the release back.
+    if output.status.success() {
+        faults_max += CALM_DRONES as u64;
+        let wait = cluster.nodes[0].shoal(&["wait", "app/drones", "--for", "stable"]);
+        output = stage.run("it has passed the trial, and is watched", wait)?;
+    }
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.code() == Some(ROLLED_BACK), "the broken release ended with {}:\n{err}{out}", output.status);
-    let logged = err.lines().find(|line| line.contains("cannot publish")).with_context(|| format!("`apply` showed no log line:\n{err}"))?;
+    let logged = err.lines().find(|line| line.contains("cannot publish")).with_context(|| format!("`shoal` showed no log line:\n{err}"))?;
     print!("{logged}\n{out}");
 
     let rolled_back_at = now_ms();
+    stage.fleet.set_load(DRONES, 1.0);
     stage.until("the old api serves: every drone moves on", |_, view| Progress::of_reports_after(rolled_back_at, view))?;
-    let (faults, faults_max) = (stage.fleet.faults() - faults_before, FAULTS_PER_GATEWAY_MAX * cluster.nodes.len() as u64);
+    let faults = stage.fleet.faults() - faults_before;
     println!("the release failed {faults} requests, and their drones sent them again");
     ensure!((1..=faults_max).contains(&faults), "a broken release may fail 1 to {faults_max} requests, and failed {faults}");
     Ok(())
@@ -133,6 +140,13 @@ struct Stage {
 }
 
 impl Stage {
+    /// Plays a scene until `command` ends. The command has its own timeout.
+    fn run(&mut self, title: &str, mut command: Command) -> Result<Output> {
+        let running = std::thread::spawn(move || command.output());
+        self.until(title, |fleet, _| Progress { is_done: running.is_finished(), steps: fleet.accepted() })?;
+        running.join().expect("the thread only waits for a process").context("starting `shoal`")
+    }
+
     /// Prints a line each second until the scene is done. Fails as soon as the drones have failed.
     fn until(&mut self, title: &str, mut observe: impl FnMut(&Fleet, &View) -> Progress) -> Result<()> {
         println!("{title}");
