@@ -52,6 +52,8 @@ pub struct Operation {
     pub path: &'static str,
     /// A one-line summary.
     pub summary: &'static str,
+    /// The lowest role that may call it. `None` if it needs no authentication.
+    pub role: Option<v1::ApiRole>,
     /// The query parameters.
     pub query: Option<Shape>,
     /// The request body.
@@ -60,11 +62,8 @@ pub struct Operation {
     pub answer: Content,
 }
 
-/// Paths without authentication.
-pub const OPEN_PATHS: [&str; 5] = ["/healthz", "/readyz", "/openapi.json", "/v1/version", v1::LOGIN_PATH];
-
 /// The OpenAPI document.
-pub fn document<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Value {
+pub fn document(operations: &[Operation]) -> Value {
     let mut schemas = Map::new();
     let error = Content::Json(shape::<v1::ErrorBody>());
     let mut paths = Map::new();
@@ -88,9 +87,7 @@ pub fn document<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Valu
         }
         let refused = json!({"description": "The error.", "content": content(&error, &mut schemas)});
         described["responses"] = json!({"2XX": answer, "default": refused});
-        if OPEN_PATHS.contains(&asked.path) {
-            described["security"] = json!([]);
-        }
+        described["security"] = asked.role.iter().map(|role| json!({"token": [role]})).collect();
         let path = paths.entry(asked.path.replace("{*", "{")).or_insert_with(|| json!({}));
         path[asked.method.as_str().to_lowercase()] = described;
     }

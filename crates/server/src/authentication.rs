@@ -11,13 +11,14 @@ use api::{
     v1::{ApiRole, NAME_HEADER, Principal},
 };
 use axum::{
-    extract::{MatchedPath, Request},
+    extract::Request,
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use control::admission::{
     caller::Caller,
-    principal::{self, RequiredAccess},
+    endpoint_policy::{Data, EndpointPolicy},
+    principal,
 };
 use model::{
     Code,
@@ -31,15 +32,13 @@ use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
-    forward,
+    current_state::{NEW_TOKEN_HELP, confirm_token, token_revoked},
     limits::{IDEMPOTENCY_KEY_BYTES_MAX, READ_BARRIER_MAX, TOKEN_CHECK_EVERY},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
 };
 
 /// Name in the history for the local owner when the client sends none.
 pub(crate) const LOCAL_OWNER: &str = "local owner";
-
-const NEW_TOKEN_HELP: &str = "log in again with `shoal login`, or ask an admin for a new token";
 
 /// Authenticates a request.
 ///
@@ -157,48 +156,38 @@ pub(crate) fn api_role(role: state::command::ApiRole) -> ApiRole {
     }
 }
 
-/// E0423 for a token that was valid when the request arrived.
-pub(crate) fn token_revoked() -> ApiError {
-    unauthorized("this token was revoked", NEW_TOKEN_HELP)
-}
-
 fn unauthorized(why: &str, help: &str) -> ApiError {
     ApiError::new(Code::E0423, why, help).status(StatusCode::UNAUTHORIZED)
 }
 
 /// Authenticates and authorizes a request, runs `next`, and ends a streamed response together with its token.
-pub(crate) async fn authorize<F>(context: Arc<ServerContext>, mut request: Request, next: impl FnOnce(Request) -> F) -> Response
-where
-    F: Future<Output = Response>,
-{
+pub(crate) async fn authorize<F: Future<Output = Response>>(
+    context: &Arc<ServerContext>,
+    policy: EndpointPolicy,
+    mut request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let Some(role) = policy.role else { return next(request).await };
     let source = request.extensions().get::<RequestSource>().copied().unwrap_or(RequestSource::OtherUser(None));
-    let route = request.extensions().get::<MatchedPath>().map_or_else(String::new, |path| path.as_str().to_owned());
-    let required = principal::required_access(request.method(), &route);
-    if required == RequiredAccess::Public {
-        return next(request).await;
-    }
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
-    let known = authenticate_current(&context, source, request.headers()).await;
-    let authorized = known.as_ref().map_err(Clone::clone);
-    let authorized = authorized.and_then(|caller| {
-        Ok(principal::authorize(&caller.principal, required, &format!("send `{method} {path}`")).map(|()| caller.clone())?)
-    });
-    let response = match authorized {
-        Ok(caller) => {
-            request.extensions_mut().insert(caller);
-            record_connection_owner(&request);
-            next(request).await
-        }
-        Err(error) => error.into_response(),
+    let known = authenticate_current(context, source, request.headers()).await;
+    let response = async {
+        let caller = known.clone()?;
+        principal::authorize(&caller.principal, role, &format!("send `{method} {path}`"))?;
+        request.extensions_mut().insert(caller.clone());
+        record_connection_owner(&request);
+        confirm_token(context, policy.data, &caller).await?;
+        Ok::<_, ApiError>(next(request).await)
     };
+    let response = response.await.into_response();
     if let Some(error) = response.extensions().get::<ApiError>().filter(|error| is_authorization_error(error)) {
         let who = known.as_ref().map_or("unknown", |caller| &caller.principal.name);
         let code = error.code();
         tracing::warn!(by = who, from = %source, http.method = %method, url.path = path, error.code = code, "rejected an unauthorized caller");
     }
     match known {
-        Ok(caller) => context.stream_slots.limit_stream(caller.token.clone(), response, token_ended(context.clone(), route, caller)),
+        Ok(caller) => context.stream_slots.limit_stream(caller.token.clone(), response, token_ended(context.clone(), policy.data, caller)),
         Err(_) => response,
     }
 }
@@ -244,9 +233,9 @@ fn record_connection_owner(request: &Request) {
     }
 }
 
-/// Returns when this server would no longer accept the token of `caller` for a new request to `route`.
-async fn token_ended(context: Arc<ServerContext>, route: String, caller: Caller) {
-    while forward::confirm_token(&context, &route, &caller).await.is_ok() && caller.has_valid_token(&context.state(), clock::now()) {
+/// Returns when this server would no longer accept the token of `caller` for a new request for `data`.
+async fn token_ended(context: Arc<ServerContext>, data: Data, caller: Caller) {
+    while confirm_token(&context, data, &caller).await.is_ok() && caller.has_valid_token(&context.state(), clock::now()) {
         tokio::time::sleep(TOKEN_CHECK_EVERY).await;
     }
 }

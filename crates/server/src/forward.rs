@@ -9,15 +9,14 @@ use api::{
 };
 use axum::{
     body::Body,
-    extract::{MatchedPath, Request},
+    extract::Request,
     http::{HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
-use consensus::{Health, Leadership};
+use consensus::Leadership;
 use control::admission::{
     caller::Caller,
-    principal,
-    request_target::{Consistency, RUN_OUTPUT_PATH, RequestTarget, is_write, request_target, strip_consistency},
+    endpoint_policy::{Consistency, ReadMode, RequestTarget, strip_consistency},
 };
 use model::{Code, problem::chain};
 use tokio::time::{Instant, timeout_at};
@@ -25,72 +24,45 @@ use transport::Delivery;
 
 use crate::{
     api_error::{ApiError, NO_LEADER},
-    audit, authentication, clock,
+    audit, authentication,
     context::ServerContext,
+    current_state,
     deadline::{Handler, remaining_time},
-    limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX, READ_BARRIER_MAX},
+    limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX},
     listener::request_source::RequestSource,
     raft::{quorum_contact, replica::Replica},
 };
 
 /// Runs `next` here or forwards the request to the leader.
-pub(crate) async fn route(context: Arc<ServerContext>, mut request: Request, next: Handler) -> Response {
-    let path = request.extensions().get::<MatchedPath>().map_or_else(String::new, |path| path.as_str().to_owned());
+pub(crate) async fn route(context: &Arc<ServerContext>, consistency: Consistency, mut request: Request, next: Handler) -> Response {
     let forwarded = request.extensions().get::<RequestSource>() == Some(&RequestSource::Server);
     let query = request.uri().query().unwrap_or_default();
-    let target = request_target(request.method(), &path, query);
-    let consistency = Consistency::from_query(query);
-    let until = Instant::now() + remaining_time(&request);
+    let target = consistency.target(query);
+    let mode = ReadMode::from_query(query);
     if let Some(uri) = strip_consistency(request.uri()) {
         *request.uri_mut() = uri;
     }
-    if let Some(caller) = request.extensions().get::<Caller>()
-        && let Err(error) = confirm_token(&context, &path, caller).await
-    {
-        return error.into_response();
-    }
-    match target {
-        _ if consistency == Consistency::Known && request.method() == Method::GET && target != RequestTarget::Local && !forwarded => {
-            serve_known(&context, (target, &path), request, next).await
+    let answer = match target {
+        RequestTarget::Local if mode == ReadMode::Stale => Ok(serve_stale(context, request, next).await),
+        RequestTarget::Local => Ok(next.run(request).await),
+        _ if mode == ReadMode::Known && request.method() == Method::GET && !forwarded => {
+            Ok(serve_known(context, target, request, next).await)
         }
-        RequestTarget::Local if consistency == Consistency::Stale => serve_stale(&context, request, next).await,
-        RequestTarget::Local => next.run(request).await,
-        RequestTarget::LocalLinearizable => match wait_for_current_state(&context.replica, request.extensions().get().cloned()).await {
-            Ok(()) => next.run(request).await,
-            Err(error) => error.into_response(),
+        RequestTarget::LocalLinearizable => match current_state::wait(&context.replica, request.extensions().get()).await {
+            Ok(()) => Ok(next.run(request).await),
+            Err(error) => Err(error),
         },
-        RequestTarget::Leader => {
+        RequestTarget::Leader | RequestTarget::LeaderLinearizable => {
             let hop = leader_route(&context.replica.consensus.leadership().borrow(), forwarded);
+            let until = Instant::now() + remaining_time(&request);
             match hop {
-                LeaderRoute::Local => serve_as_leader(&context, &path, request, next).await,
-                LeaderRoute::Forward(leader) => match forward_to_leader(&context, leader, &path, request, until).await {
-                    Ok(response) => response,
-                    Err(error) => error.into_response(),
-                },
-                LeaderRoute::Unavailable(why) => ApiError::no_leader(why).into_response(),
+                LeaderRoute::Local => serve_as_leader(context, target, request, next).await,
+                LeaderRoute::Forward(leader) => forward_to_leader(context, leader, consistency, request, until).await,
+                LeaderRoute::Unavailable(why) => Err(ApiError::no_leader(why)),
             }
         }
-    }
-}
-
-/// Other nodes and databases rely on this server to check a token. A server that may have missed a revocation must therefore catch up
-/// before it serves their data at `route`.
-pub(crate) async fn confirm_token(context: &ServerContext, route: &str, caller: &Caller) -> Result<(), ApiError> {
-    let is_in_doubt = match route {
-        _ if caller.token.is_none() => false,
-        // Operators need these while no majority exists, and no token can be revoked then.
-        "/v1/logs" | "/v1/why" | "/v1/top" | "/v1/traffic" | RUN_OUTPUT_PATH => {
-            is_stuck_follower(&context.replica) || quorum_contact::is_left_behind(context).await
-        }
-        _ => principal::is_data_path(route) && quorum_contact::require_contact(context).is_err(),
     };
-    if is_in_doubt { wait_for_current_state(&context.replica, Some(caller.clone())).await } else { Ok(()) }
-}
-
-/// A follower that cannot write its log falls behind for as long as the fault lasts, while it still reaches the other nodes.
-fn is_stuck_follower(replica: &Replica) -> bool {
-    let is_refusing = matches!(*replica.consensus.health().borrow(), Health::Refusing { .. });
-    is_refusing && !replica.consensus.leadership().borrow().is_leading()
+    answer.into_response()
 }
 
 /// How a request reaches the leader.
@@ -115,17 +87,14 @@ pub(crate) fn leader_route(leadership: &Leadership, forwarded: bool) -> LeaderRo
 }
 
 /// Handles a request as the leader. Counts rejected writes here, because the forwarding server only returns the response.
-async fn serve_as_leader(context: &ServerContext, path: &str, request: Request, next: Handler) -> Response {
+async fn serve_as_leader(context: &ServerContext, target: RequestTarget, request: Request, next: Handler) -> Result<Response, ApiError> {
     let caller = request.extensions().get::<Caller>().expect("the middleware has authenticated the request").clone();
-    // Decisions about members need the acknowledged state.
-    let known = if needs_current_members(path) { wait_for_current_state(&context.replica, Some(caller.clone())).await } else { Ok(()) };
-    let answer = match known {
-        Ok(()) if is_write(request.method(), path) => write_unless_stalled(&context.replica, request, next).await,
-        Ok(()) => next.run(request).await,
-        Err(error) => return error.into_response(),
-    };
+    if target == RequestTarget::LeaderLinearizable {
+        current_state::wait(&context.replica, Some(&caller)).await?;
+    }
+    let answer = if next.is_write { write_unless_stalled(&context.replica, request, next).await } else { next.run(request).await };
     audit::count_rejected_write(&context.metrics, &context.rejected_writes, &caller, &answer);
-    answer
+    Ok(answer)
 }
 
 /// Ends a write when the disk stalls, so that the client learns the cause and can retry at the next leader.
@@ -141,7 +110,7 @@ async fn write_unless_stalled(replica: &Replica, request: Request, next: Handler
 }
 
 /// Answers with current data if a leader responds in time, else with local data.
-async fn serve_known(context: &Arc<ServerContext>, (target, path): (RequestTarget, &str), request: Request, next: Handler) -> Response {
+async fn serve_known(context: &Arc<ServerContext>, target: RequestTarget, request: Request, next: Handler) -> Response {
     let mut leadership = context.replica.consensus.leadership();
     let begin = Instant::now();
     let mut until = begin + KNOWN_MAX;
@@ -157,11 +126,10 @@ async fn serve_known(context: &Arc<ServerContext>, (target, path): (RequestTarge
             until = new_leader_deadline(begin, Instant::now());
         }
         let leader = match found {
-            Ok(Ok(Leadership::Following { leader, .. })) if target == RequestTarget::Leader => leader.id,
+            Ok(Ok(Leadership::Following { leader, .. })) if target != RequestTarget::LocalLinearizable => leader.id,
             Ok(Ok(_)) => {
-                let caller = parts.extensions.get().cloned();
-                return match wait_for_current_state_within(&context.replica, caller, until.saturating_duration_since(Instant::now())).await
-                {
+                let left = until.saturating_duration_since(Instant::now());
+                return match current_state::wait_within(&context.replica, parts.extensions.get(), left).await {
                     Ok(()) => next.run(copy()).await,
                     Err(error) if error.code() == NO_LEADER => serve_stale(context, copy(), next).await,
                     // For example a revoked token.
@@ -170,7 +138,7 @@ async fn serve_known(context: &Arc<ServerContext>, (target, path): (RequestTarge
             }
             Ok(Err(_)) | Err(_) => return serve_stale(context, copy(), next).await,
         };
-        match timeout_at(until, forward_to_leader(context, leader, path, copy(), until)).await {
+        match timeout_at(until, forward_to_leader(context, leader, Consistency::LeaderRead, copy(), until)).await {
             Ok(Ok(answer)) if answer.status() != StatusCode::SERVICE_UNAVAILABLE => return answer,
             _ => failed_leader = Some(leader),
         }
@@ -192,29 +160,6 @@ async fn serve_stale(context: &ServerContext, request: Request, next: Handler) -
     let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);
     response.headers_mut().insert(SILENCE_HEADER, HeaderValue::from(millis));
     response
-}
-
-fn needs_current_members(path: &str) -> bool {
-    ["/v1/cluster", "/v1/leader", "/v1/members/", "/v1/nodes/"].iter().any(|part| path.starts_with(part))
-}
-
-/// Waits until this server has applied everything that was acknowledged, including a revocation of the caller's token.
-pub(crate) async fn wait_for_current_state(replica: &Replica, caller: Option<Caller>) -> Result<(), ApiError> {
-    wait_for_current_state_within(replica, caller, READ_BARRIER_MAX).await
-}
-
-async fn wait_for_current_state_within(replica: &Replica, caller: Option<Caller>, within: Duration) -> Result<(), ApiError> {
-    replica.consensus.read_barrier(within).await.map_err(|error| {
-        let health = replica.consensus.health().borrow().clone();
-        match health {
-            Health::Refusing { message } => replica.retry_after_fault(format!("{message}; {}", chain(&error))),
-            _ => ApiError::no_leader(&chain(&error)),
-        }
-    })?;
-    match caller {
-        Some(caller) if !caller.has_valid_token(&replica.state(), clock::now()) => Err(authentication::token_revoked()),
-        _ => Ok(()),
-    }
 }
 
 /// A request without a body that this server sends to the leader for `caller`.
@@ -248,11 +193,10 @@ pub(crate) fn forwarded_request(request: Request, left: Duration) -> Result<Requ
 pub(crate) async fn forward_to_leader(
     context: &Arc<ServerContext>,
     leader: u64,
-    path: &str,
+    consistency: Consistency,
     request: Request,
     until: Instant,
 ) -> Result<Response, ApiError> {
-    let changes = is_write(request.method(), path);
     let left = until.saturating_duration_since(Instant::now());
     let request = forwarded_request(request, left)?;
     let mut leadership = context.replica.consensus.leadership();
@@ -266,7 +210,7 @@ pub(crate) async fn forward_to_leader(
     let answer = context.peers.request_unless(leader, request, left, moved).await;
     let mut answer = answer.map_err(|error| {
         let why = format!("{} does not answer: {}", context.peers.name(leader), chain(&error));
-        if changes { forward_error(error.delivery(), &why) } else { ApiError::no_leader(&why) }
+        if consistency.is_write() { forward_error(error.delivery(), &why) } else { ApiError::no_leader(&why) }
     })?;
     answer.headers_mut().remove(header::CONNECTION);
     Ok(answer.map(Body::new))

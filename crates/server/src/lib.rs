@@ -18,6 +18,7 @@ mod clock;
 mod context;
 mod credentials;
 mod cron;
+mod current_state;
 mod dashboard;
 mod deadline;
 mod error;

@@ -25,7 +25,6 @@ use super::{
 };
 use crate::{
     limits::CALL_MAX,
-    openapi::OPEN_PATHS,
     peer::IDEMPOTENCY_HEADER,
     v1::{ErrorBody, ErrorDetail, NAME_HEADER},
 };
@@ -175,7 +174,7 @@ impl Servers {
         let patient_until = Instant::now() + self.patience;
         // Servers return the first result for a repeated key.
         let key = (!method.is_safe()).then(|| HeaderValue::from_str(&uuid::Uuid::now_v7().to_string()).expect("a UUID is a header"));
-        let is_open = OPEN_PATHS.contains(&path);
+        let is_open = crate::v1::OPEN_PATHS.contains(&path);
         let known = self.stale_reads.as_ref().filter(|_| method == Method::GET);
         let path = known.map_or_else(|| path.to_owned(), |known| known.path(path));
         let path = path.as_str();

@@ -75,6 +75,9 @@ pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};
 
 /// The `apiVersion` of all documents.
 pub const API_VERSION: &str = "shoal.dev/v1";
+/// The paths to which a client sends no token. The server's endpoints declare their own roles.
+pub const OPEN_PATHS: [&str; 5] = ["/healthz", "/readyz", "/openapi.json", "/v1/version", LOGIN_PATH];
+
 /// On a response that may be stale: the name of the server. Only with `consistency=stale`, or with `known` if no leader
 /// answers.
 pub const STALE_HEADER: &str = "shoal-stale";

@@ -1,7 +1,7 @@
 //! The changes of a request against the state. Namespaces, Configs, Secrets, Stores and Queues come before apps, so that an app can
 //! reference an object from the same request. Seals Secrets and skips unchanged ones.
 
-use api::v1::{Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
+use api::v1::{ApiRole, Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
 use inspect::Inspection;
 use model::{
     Code,
@@ -27,9 +27,7 @@ use transport::ClusterKey;
 use crate::admission::{
     compatibility,
     documents::{ValidatedApp, ValidatedRequest},
-    jobs, links, objects,
-    principal::{self, RequiredAccess},
-    providers, route_policies, scaling,
+    jobs, links, objects, principal, providers, route_policies, scaling,
     secret_values::{self, SecretValues},
     stores, version_gates,
 };
@@ -62,16 +60,16 @@ pub fn authorize(principal: &Principal, request: &ValidatedRequest) -> Result<()
     request.apps.iter().try_for_each(|one| principal::check_namespace(principal, &one.app.metadata.namespace))?;
     request.values.iter().try_for_each(|(_, document)| match document {
         Document::Namespace(namespace) => {
-            principal::authorize(principal, RequiredAccess::Admin, "change a Namespace")?;
+            principal::authorize(principal, ApiRole::Admin, "change a Namespace")?;
             principal::check_namespace(principal, &namespace.metadata.name)
         }
         Document::Cluster(_) if principal.namespace.is_some() => {
             Err(principal::cluster_scope_denied(principal, "the Cluster", "use a token that is not bound to a namespace"))
         }
-        Document::Cluster(_) => principal::authorize(principal, RequiredAccess::Admin, "change the Cluster"),
+        Document::Cluster(_) => principal::authorize(principal, ApiRole::Admin, "change the Cluster"),
         // A plan shows whether a guessed value is right, so comparing needs the same role as writing.
         Document::Secret(secret) => {
-            principal::authorize(principal, RequiredAccess::Deploy, "compare the values of a Secret")?;
+            principal::authorize(principal, ApiRole::Deployer, "compare the values of a Secret")?;
             principal::check_namespace(principal, &secret.metadata.namespace)
         }
         other => principal::check_namespace(principal, &other.metadata().namespace),

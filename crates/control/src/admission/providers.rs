@@ -1,6 +1,6 @@
 //! Admission of the `provider` of a Store or a Queue: who sets it, its Secret, and the data that a change would leave behind.
 
-use api::v1::{ErrorDetail, Principal};
+use api::v1::{ApiRole, ErrorDetail, Principal};
 use model::{
     Code,
     data_parts::{DataKind, Part},
@@ -11,13 +11,7 @@ use model::{
 };
 use state::{State, command::ProviderV1};
 
-use crate::admission::{
-    compatibility,
-    data_changes::Cause,
-    documents::ValidatedRequest,
-    principal::{self, RequiredAccess},
-    stores,
-};
+use crate::admission::{compatibility, data_changes::Cause, documents::ValidatedRequest, principal, stores};
 
 /// A Store or a Queue of a request.
 struct Requested<'a> {
@@ -58,7 +52,7 @@ pub fn authorize(principal: &Principal, state: &State, request: &ValidatedReques
     if requested(state, request).iter().all(|one| one.provider == one.before.as_ref()) {
         return Ok(());
     }
-    principal::authorize(principal, RequiredAccess::Admin, "change a `provider`")?;
+    principal::authorize(principal, ApiRole::Admin, "change a `provider`")?;
     match principal.namespace {
         Some(_) => Err(principal::cluster_scope_denied(principal, "a database", "use a token that is not bound to a namespace")),
         None => Ok(()),

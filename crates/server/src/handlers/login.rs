@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use control::{
-    admission::{caller::Caller, proposal::ChangeRequest},
+    admission::{caller::Caller, endpoint_policy::Consistency, proposal::ChangeRequest},
     login::{self, LoginRefusal},
 };
 use model::{Code, login::LoginRule};
@@ -163,7 +163,7 @@ async fn forward_login(context: &Arc<ServerContext>, leader: u64, caller: Caller
     let body = Body::from(serde_json::to_vec(request).expect("wire types have string keys only"));
     let request = Request::post(LOGIN_PATH).header(header::CONTENT_TYPE, "application/json").extension(caller).body(body);
     let request = request.expect("path and header are constants");
-    forward::forward_to_leader(context, leader, LOGIN_PATH, request, Instant::now() + HANDLER_MAX).await
+    forward::forward_to_leader(context, leader, Consistency::Write, request, Instant::now() + HANDLER_MAX).await
 }
 
 fn refused(refusal: LoginRefusal) -> ApiError {

@@ -83,7 +83,7 @@ pub(crate) async fn peek(
     Query(query): Query<MessageQuery>,
 ) -> Result<JsonResponse<MessageList>, ApiError> {
     let topic = topic_id(&caller, path)?;
-    crate::forward::wait_for_current_state(&context.replica, Some(caller)).await?;
+    crate::current_state::wait(&context.replica, Some(&caller)).await?;
     let state = context.state();
     let settings = store_access::topic_settings(&state, &topic)?;
     let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| PAGE_ITEMS_MAX.min(limit as usize));

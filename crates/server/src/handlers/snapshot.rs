@@ -35,8 +35,8 @@ use crate::{
     api_error::{ApiError, NO_LEADER},
     clock,
     context::ServerContext,
+    current_state,
     extract::Query,
-    forward::wait_for_current_state,
     handlers::peer,
     limits::{READ_BARRIER_MAX, SNAPSHOT_MISSING_MAX, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_MAX, SNAPSHOT_STALL_MAX, SNAPSHOTS_SENT_MAX},
     listener::request_source::RequestSource,
@@ -64,14 +64,14 @@ pub(crate) async fn save(
     }
     if context.state().has_stores_or_queues() {
         // Also if the caller accepts a stale state, which could lack a bucket that holds data.
-        wait_for_current_state(&context.replica, Some(caller)).await.map_err(|error| {
+        current_state::wait(&context.replica, Some(&caller)).await.map_err(|error| {
             let help =
                 "a snapshot with Stores or Queues needs a majority of the servers; without one, stop a server and copy its data directory";
             ApiError::new(NO_LEADER, error.message(), help).status(StatusCode::SERVICE_UNAVAILABLE)
         })?;
     } else if *context.replica.consensus.health().borrow() != consensus::Health::Working {
         // This server falls behind while the cluster continues, so its state must not replace a backup.
-        wait_for_current_state(&context.replica, Some(caller)).await?;
+        current_state::wait(&context.replica, Some(&caller)).await?;
     }
     let permit =
         SENDING.try_acquire().map_err(|_| ApiError::new(Code::E0407, "other snapshots are being sent", "try again in a moment"))?;

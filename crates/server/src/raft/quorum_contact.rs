@@ -4,7 +4,11 @@
 use std::{sync::Arc, time::Duration};
 
 use api::mesh::CONTACT_PATH;
-use control::membership::quorum_contact::{self, ContactStatus};
+use consensus::Health;
+use control::{
+    admission::endpoint_policy::Freshness,
+    membership::quorum_contact::{self, ContactStatus},
+};
 use futures_util::{StreamExt, future, stream::FuturesUnordered};
 use model::quantity::Millis;
 use tokio::time::timeout;
@@ -44,8 +48,24 @@ pub(crate) fn require_contact(context: &ServerContext) -> Result<(), ApiError> {
     }
 }
 
+/// Whether this server is at least as fresh as `least`. It is evaluated on demand, because a published value would be outdated after a
+/// pause of the process.
+pub(crate) async fn is_at_least(context: &ServerContext, least: Freshness) -> bool {
+    match least {
+        Freshness::Current => remaining_contact(context).is_some(),
+        Freshness::NoMajority => !is_stuck_follower(context) && !is_left_behind(context).await,
+        Freshness::Behind => true,
+    }
+}
+
+/// A follower that cannot write its log falls behind for as long as the fault lasts, while it still reaches the other nodes.
+fn is_stuck_follower(context: &ServerContext) -> bool {
+    let is_refusing = matches!(*context.replica.consensus.health().borrow(), Health::Refusing { .. });
+    is_refusing && !context.replica.consensus.leadership().borrow().is_leading()
+}
+
 /// Whether a worker shows that a majority has continued without this server. The server alone cannot tell that from an outage of the others.
-pub(crate) async fn is_left_behind(context: &ServerContext) -> bool {
+async fn is_left_behind(context: &ServerContext) -> bool {
     let (silence, contact_timeout) = (silence(context), quorum_contact::contact_timeout(context.settings.profile.into()));
     let proves_majority = |age: Duration| quorum_contact::proves_majority(silence, age, contact_timeout);
     if !proves_majority(Duration::ZERO) {

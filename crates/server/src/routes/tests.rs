@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use control::admission::request_target;
+use api::{
+    openapi::{self, Operation},
+    v1::OPEN_PATHS,
+};
+use control::admission::endpoint_policy::{Consistency, RequestTarget};
 
-use super::*;
+use super::public::{Endpoint, endpoints};
 
 /// The audit entry of an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,14 +73,14 @@ const AUDITED: [(&str, &str, AuditTrail); 45] = [
 #[test]
 fn every_write_endpoint_declares_its_audit_entry() {
     let known: BTreeMap<_, _> = AUDITED.into_iter().map(|(method, path, leaves)| ((method, path), leaves)).collect();
-    let endpoints = public_endpoints();
-    for Endpoint { operation: Operation { method, path, .. }, .. } in &endpoints {
+    let endpoints: Vec<_> = endpoints().collect();
+    for Endpoint { operation: Operation { method, path, .. }, policy, .. } in &endpoints {
         let leaves = known.get(&(method.as_str(), *path));
         assert!(method.is_safe() || leaves.is_some(), "{method} {path} needs an audit entry, or a reason for none in this table");
         let unwritten = matches!(leaves, Some(AuditTrail::Nothing(_))) && !method.is_safe();
         // The leader writes changes of the state; a local action has no entry.
         assert!(
-            !unwritten || request_target::request_target(method, path, "") != request_target::RequestTarget::Leader,
+            !unwritten || !matches!(policy.consistency.target(""), RequestTarget::Leader | RequestTarget::LeaderLinearizable),
             "{method} {path} is forwarded like a change"
         );
     }
@@ -87,13 +91,25 @@ fn every_write_endpoint_declares_its_audit_entry() {
 }
 
 #[test]
-fn openapi_contains_every_endpoint_and_resolves_references() {
-    let endpoints = public_endpoints();
-    let document = openapi::document(endpoints.iter().map(|endpoint| &endpoint.operation));
-    for Endpoint { operation: asked, .. } in &endpoints {
-        let operation = &document["paths"][asked.path.replace("{*", "{")][asked.method.as_str().to_lowercase()];
-        assert_eq!(operation["summary"], asked.summary, "{} {}", asked.method, asked.path);
+fn policies_agree_with_methods_and_with_the_client() {
+    for Endpoint { operation: Operation { method, path, .. }, policy, .. } in endpoints() {
+        assert_eq!(policy.role.is_none(), OPEN_PATHS.contains(&path), "{method} {path}: the client decides whether to send a token");
+        assert!(!method.is_safe() || !policy.consistency.is_write(), "{method} {path}: a browser may repeat it");
+        let is_local = matches!(policy.consistency, Consistency::LocalRead | Consistency::LocalWrite);
+        assert!(is_local || policy.role.is_some(), "{method} {path}: forwarding needs a caller");
     }
+}
+
+#[test]
+fn openapi_contains_every_endpoint_and_resolves_references() {
+    let operations: Vec<_> = endpoints().map(|endpoint| endpoint.operation).collect();
+    let document = openapi::document(&operations);
+    for asked in &operations {
+        let operation = &document["paths"][asked.path.replace("{*", "{")][asked.method.as_str().to_lowercase()];
+        assert!(operation["summary"] == asked.summary && !asked.summary.is_empty(), "{} {}", asked.method, asked.path);
+    }
+    assert_eq!(document["paths"]["/v1/apply"]["post"]["security"], serde_json::json!([{"token": ["deployer"]}]));
+    assert_eq!(document["paths"]["/healthz"]["get"]["security"], serde_json::json!([]));
     let text = document.to_string();
     for (at, _) in text.match_indices("\"#/") {
         let pointer = text[at + 2..].split('"').next().expect("a reference ends");

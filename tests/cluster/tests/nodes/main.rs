@@ -6,6 +6,7 @@ mod clocks;
 mod clones;
 mod deletion;
 mod draining;
+mod endpoint_access;
 mod failing_disks;
 mod failover;
 mod faults;
