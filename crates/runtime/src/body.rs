@@ -60,13 +60,15 @@ pub(crate) struct ResponseContext {
     pub(crate) program: Arc<Program>,
     request_id: Arc<str>,
     has_body: bool,
+    /// The instance whose memory the sandbox uses.
+    ordinal: u32,
     /// Set when the request may finish without its client.
     pub(crate) continuation: Option<Box<Continuation>>,
 }
 
 impl ResponseContext {
-    pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>) -> Self {
-        Self { program, request_id, has_body: method != Method::HEAD, continuation: None }
+    pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>, ordinal: u32) -> Self {
+        Self { program, request_id, has_body: method != Method::HEAD, ordinal, continuation: None }
     }
 
     /// The log of this request; the sandbox may serve another one by now. Created on demand, because most bodies log
@@ -100,7 +102,7 @@ impl ResponseContext {
         let Some(permit) = self.program.acquire_after_response_permit(&log) else { return };
         let program = Arc::clone(&self.program);
         let limit = self.program.shared.after_response;
-        let displaced = program.lingering.add(guest.ordinal());
+        let displaced = program.lingering.add(self.ordinal);
         let lingering = program.metrics.begin_lingering();
         let rest = async move {
             match select(pin!(tokio::time::timeout(limit, finish(guest, body))), displaced).await {

@@ -132,7 +132,7 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let response_context = ResponseContext::new(request.method(), Arc::clone(self), context.request_id);
+        let response_context = ResponseContext::new(request.method(), Arc::clone(self), context.request_id, context.ordinal);
         let mut sandbox = self.create_sandbox(reservation, log.clone())?;
         if let Some(own) = request.extensions().get::<OwnSandbox>() {
             own.started.get_or_init(|| ());

@@ -180,10 +180,6 @@ impl GuestTask {
         Self { location: GuestLocation::Inline(Box::pin(work)), ordinal, meter, share: Arc::clone(share) }
     }
 
-    pub(crate) fn ordinal(&self) -> u32 {
-        self.ordinal
-    }
-
     pub(crate) fn meter(&self) -> &CpuMeter {
         &self.meter
     }

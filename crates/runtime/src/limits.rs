@@ -366,8 +366,14 @@ pub(crate) const REUSE_BACKLOG_MAX: usize = 8;
 /// Idle sandboxes searched for one that this thread used last: the thread count of most machines.
 pub(crate) const REUSE_IDLE_SEARCH_MAX: usize = 16;
 
-/// Wait before the first check whether sandboxes are busy: two ticks.
+/// How long a shared sandbox may ignore the queue before it counts as busy: two ticks.
 pub(crate) const REUSE_STALL_TIMEOUT: Duration = Duration::from_millis(2);
+
+/// How long a request is blocked at least before it is refused, even with `queue.wait: 0s`: a guest returns a moment after its response.
+pub(crate) const REUSE_BLOCKED_MIN: Duration = Duration::from_millis(4);
+
+/// The longest time between two checks of a queue. A request whose client has left keeps its place for up to this long.
+pub(crate) const REUSE_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Time window in which a shared sandbox may use the processor time of one request between requests: enough to refresh
 /// a cache, and an endless loop is detected.
@@ -417,8 +423,11 @@ pub(crate) const START_GRACE_MAX: Duration = Duration::from_millis(50);
 /// The longest time that one guest delays starts, however little CPU time it gets: a third of the default timeout.
 pub(crate) const CPU_CLAIM_MAX: Duration = Duration::from_secs(10);
 
-/// How often the first waiter checks whether it may start a sandbox. Short compared to the starts that are limited.
+/// How often a queue checks whether a CPU is free for a start. Short compared to the starts that are limited.
 pub(crate) const START_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The pause after a start has failed for lack of memory or slots. An immediate retry would fail for the same reason.
+pub(crate) const START_PAUSE: Duration = Duration::from_millis(50);
 
 /// Time in which a request may finish after its client has left: enough for a start, and for a slow query.
 pub(crate) const ABANDONED_TIME_MAX: Duration = Duration::from_secs(5);

@@ -53,21 +53,20 @@ impl LingeringSandboxes {
         displaced
     }
 
-    /// Runs `wait`, and ends lingering sandboxes for it one by one while the request `is_waiting`.
-    pub(crate) async fn displace_during<T>(&self, wanted: PlaceWanted, is_waiting: impl Fn() -> bool, wait: impl Future<Output = T>) -> T {
+    /// Runs `wait`, and ends lingering sandboxes for it one by one.
+    pub(crate) async fn displace_during<T>(&self, wanted: PlaceWanted, wait: impl Future<Output = T>) -> T {
         let mut wait = pin!(wait);
         let mut pause = (wanted.wait_max / 2).saturating_sub(wanted.waited);
         loop {
             match tokio::time::timeout(pause, &mut wait).await {
                 Ok(outcome) => return outcome,
-                Err(_) if is_waiting() => self.displace_first(wanted.ordinal, limits::LINGER_MIN.min(wanted.wait_max / 2)),
-                Err(_) => return wait.await,
+                Err(_) => self.displace_first(wanted.ordinal, limits::LINGER_MIN.min(wanted.wait_max / 2)),
             }
             pause = limits::DISPLACE_INTERVAL;
         }
     }
 
-    fn displace_first(&self, ordinal: u32, age_min: Duration) {
+    pub(crate) fn displace_first(&self, ordinal: u32, age_min: Duration) {
         let mut all = self.all();
         let first =
             all.iter().position(|other| other.ordinal == ordinal && other.since.elapsed() >= age_min && !other.displace.is_closed());
@@ -95,7 +94,7 @@ mod tests {
         for (wait, is_displaced) in [(limits::LINGER_MIN / 2, false), (limits::LINGER_MIN * 2, true)] {
             let sandboxes = LingeringSandboxes::default();
             let mut displaced = sandboxes.add(0);
-            sandboxes.displace_during(wanted, || true, tokio::time::sleep(wait)).await;
+            sandboxes.displace_during(wanted, tokio::time::sleep(wait)).await;
             assert_eq!(displaced.try_recv().is_ok(), is_displaced);
         }
     }

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use crate::{
     component_metrics::ComponentMetrics,
     error::SandboxError,
-    instance_memory::{InstanceMemory, MemoryReservation},
+    instance_memory::InstanceMemory,
+    limits::MEMORY_UNIT_BYTES,
     logs::SandboxLog,
     memory_limit::Reserved,
     metrics::{Counters, NodeMemoryMetrics},
@@ -40,6 +41,21 @@ pub(crate) struct MemoryBudget {
     pub(crate) wait_max: Duration,
     /// Maximum number of requests that wait, per instance.
     pub(crate) waiters_max: u32,
+}
+
+/// Why a sandbox got no memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    /// The instance stayed full for this long.
+    Instance {
+        waited: Duration,
+        held_bytes: u64,
+    },
+    /// The maximum number of requests already waits for the instance.
+    Queue {
+        held_bytes: u64,
+    },
+    Node,
 }
 
 impl InstanceMemories {
@@ -111,69 +127,63 @@ impl MemoryBudget {
         Ok(Reserved { of_instance, of_node })
     }
 
-    /// Waits in the queue, as far as a request that has `waited` still may. Returns the memory with the remaining part of `limit`.
-    pub(crate) async fn reserve(
-        &self,
-        ordinal: u32,
-        limit: Duration,
-        waited: Duration,
-        metrics: &ComponentMetrics,
-        counters: &Counters,
-        log: &SandboxLog,
-    ) -> Result<(Reserved, Duration), SandboxError> {
-        let begin = Instant::now();
+    /// Waits in the queue of the instance, and then for the node. The node may take a moment longer than `until` to take memory back.
+    pub(crate) async fn wait(&self, ordinal: u32, until: Instant, metrics: &ComponentMetrics) -> Result<Reserved, Shortage> {
+        let waited = until - Instant::now();
         let instance = self.instances.instance(ordinal, self.bytes);
-        let wait_max = self.wait_max.saturating_sub(waited).min(limit);
-        let taken = tokio::time::timeout(wait_max, instance.reserve(metrics.estimate_bytes(), self.waiters_max)).await;
-        if let Ok(Some(reservation)) = taken {
-            let reserved =
-                self.add_node_memory(reservation, metrics.estimate_bytes(), wait_max.saturating_sub(begin.elapsed()), log).await?;
-            // A task that has waited for its neighbors must not run out of time for that.
-            return Ok((reserved, if log.is_task() { limit } else { limit.saturating_sub(begin.elapsed()) }));
+        let reservation = match tokio::time::timeout_at(until, instance.reserve(metrics.estimate_bytes(), self.waiters_max)).await {
+            Ok(Some(reservation)) => reservation,
+            Ok(None) => return Err(Shortage::Queue { held_bytes: instance.held_bytes() }),
+            Err(_) => return Err(Shortage::Instance { waited, held_bytes: instance.held_bytes() }),
+        };
+        let bytes = metrics.estimate_bytes();
+        let mut lease = self.tenant.try_start(bytes);
+        if lease.is_none() {
+            let _starved = instance.starve();
+            lease = Box::pin(self.tenant.start(bytes, until - Instant::now())).await;
         }
+        lease.map(|of_node| Reserved { of_instance: Some(reservation), of_node }).ok_or(Shortage::Node)
+    }
+
+    /// What a sandbox of the instance lacks now, for a request that has `waited` for it.
+    pub(crate) fn shortage(&self, ordinal: u32, waited: Duration) -> Shortage {
+        if self.is_starved(ordinal) { Shortage::Node } else { Shortage::Instance { waited, held_bytes: self.held_bytes(ordinal) } }
+    }
+
+    /// Counts and logs a request or a task that got no memory.
+    pub(crate) fn refuse(&self, shortage: Shortage, metrics: &ComponentMetrics, counters: &Counters, log: &SandboxLog) -> SandboxError {
+        let (what, held_bytes) = match shortage {
+            Shortage::Instance { waited, held_bytes } => {
+                (format!("a request got no memory within {:.0} ms", waited.as_secs_f64() * 1e3), held_bytes)
+            }
+            Shortage::Queue { held_bytes } => {
+                (format!("{} requests already wait for memory, which is the maximum", self.waiters_max), held_bytes)
+            }
+            Shortage::Node => {
+                let NodeMemoryMetrics { held_bytes, capacity_bytes, .. } = self.tenant.node.read();
+                log.log_failure(&format!("node memory is full: no sandbox could start, the sandboxes of all components hold {held_bytes} of {capacity_bytes} bytes; set `resources.reserve` of the component, or add a worker"), "");
+                return SandboxError::NodeMemory { has_begun: false };
+            }
+        };
         counters.count(&counters.instance_memory_refusals);
         metrics.count(&metrics.memory_denials);
-        let held_bytes = instance.held_bytes();
-        let limit_bytes = instance.total_bytes();
+        let limit_bytes = self.bytes / MEMORY_UNIT_BYTES * MEMORY_UNIT_BYTES;
+        let error = SandboxError::InstanceMemory { limit_bytes, held_bytes };
         if log.is_task() {
-            let error = SandboxError::InstanceMemory { limit_bytes, held_bytes };
             log.write_host_line(error.task_message());
-            return Err(error);
+            return error;
         }
-        let what = match taken {
-            Err(_) => format!("a request got no memory within {} ms", wait_max.as_millis()),
-            Ok(_) => format!("{} requests already wait for memory, which is the maximum", self.waiters_max),
-        };
         log.log_failure(
             &format!(
                 "instance memory is full: {what}, {held_bytes} of {limit_bytes} bytes are reserved for its sandboxes, based on the recent memory use of the component; raise `resources.instanceMemory` of the component or lower `resources.maxInFlight`"
             ),
             "",
         );
-        Err(SandboxError::InstanceMemory { limit_bytes, held_bytes })
-    }
-
-    async fn add_node_memory(
-        &self,
-        reservation: MemoryReservation,
-        bytes: u64,
-        wait_max: Duration,
-        log: &SandboxLog,
-    ) -> Result<Reserved, SandboxError> {
-        let mut lease = self.tenant.try_start(bytes);
-        if lease.is_none() {
-            let _starved = reservation.instance().starve();
-            lease = Box::pin(self.tenant.start(bytes, wait_max)).await;
-        }
-        lease.map(|of_node| Reserved { of_instance: Some(reservation), of_node }).ok_or_else(|| {
-            let NodeMemoryMetrics { held_bytes, capacity_bytes, .. } = self.tenant.node.read();
-            log.log_failure(&format!("node memory is full: no sandbox could start, the sandboxes of all components hold {held_bytes} of {capacity_bytes} bytes; set `resources.reserve` of the component, or add a worker"), "");
-            SandboxError::NodeMemory { has_begun: false }
-        })
+        error
     }
 
     /// Whether a sandbox of the instance waits for memory of the node.
-    pub(crate) fn is_starved(&self, ordinal: u32) -> bool {
+    fn is_starved(&self, ordinal: u32) -> bool {
         self.instances.by_ordinal.load().get(&ordinal).is_some_and(|instance| instance.is_starved())
     }
 

@@ -191,7 +191,7 @@ impl Counters {
 }
 
 impl Slot {
-    pub(crate) fn counters(&self) -> &Counters {
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
         &self.0
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use wasmtime::component::InstancePre;
 
 use crate::{
@@ -16,14 +19,14 @@ use crate::{
     limits,
     lingering::{LingeringSandboxes, PlaceWanted},
     logs::{LogSink, ProgramLog, SandboxLog},
-    memory_budget::MemoryBudget,
+    memory_budget::{MemoryBudget, Shortage},
     memory_limit::{MemoryLimit, Reserved},
     meter::CpuMeter,
     metrics::Slot,
     node_memory::lease::Tenant,
     preload::{image::Preloadable, state::Preload},
     program_config::ProgramConfig,
-    reuse::{policy::ReusePolicy, pool::ReusePools},
+    reuse::{policy::ReusePolicy, pool::SandboxPool},
     sandbox::Sandbox,
     shared_state::SharedState,
 };
@@ -51,7 +54,7 @@ pub struct Program {
     pub(crate) timeout: Duration,
     cpu_time: Duration,
     /// The reusable sandboxes.
-    pub(crate) reuse: Arc<ReusePools>,
+    pub(crate) reuse: Arc<SandboxPool>,
     pub(crate) memory_budget: MemoryBudget,
     /// Permits for work after a response.
     after_response: Arc<Semaphore>,
@@ -72,8 +75,8 @@ impl Program {
         shared: SharedState,
     ) -> Result<Self, OpenError> {
         let handler = Handler::from_linked(&linked, config.is_task)?;
-        let reuse = Arc::new(ReusePools::new(ReusePolicy::from_config(&config, &handler)));
-        config.instances.set_limits(reuse.policy.instance_limits(&config));
+        let policy = ReusePolicy::from_config(&config, &handler);
+        config.instances.set_limits(policy.instance_limits(&config));
         let grants = Grants::from_config(&config, &shared.host_context)?;
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),
@@ -96,6 +99,7 @@ impl Program {
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
         let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
+        let reuse = Arc::new(SandboxPool::new(policy, shared.reuse_idle_timeout, preload.clone(), Arc::clone(&metrics)));
         let lingering = LingeringSandboxes::default();
         Ok(Self {
             handler,
@@ -195,13 +199,16 @@ impl Program {
         if let Some(reservation) = self.memory_budget.try_reserve(ordinal, &self.metrics) {
             return Ok((reservation, limit));
         }
-        let reserve = self.memory_budget.reserve(ordinal, limit, waited, &self.metrics, &self.shared.counters, log);
-        Box::pin(self.lingering.displace_during(self.place_wanted(ordinal, limit, waited), || true, reserve)).await
+        let begin = Instant::now();
+        let wanted = PlaceWanted { ordinal, wait_max: self.memory_budget.wait_max.min(limit + waited), waited };
+        let wait = self.memory_budget.wait(ordinal, begin + wanted.wait_max.saturating_sub(waited), &self.metrics);
+        let reserved = Box::pin(self.lingering.displace_during(wanted, wait)).await.map_err(|shortage| self.memory_error(shortage, log))?;
+        // A task that has waited for its neighbors must not run out of time for that.
+        Ok((reserved, if log.is_task() { limit } else { limit.saturating_sub(begin.elapsed()) }))
     }
 
-    /// A request that has `waited` before, and has `limit` left.
-    pub(crate) fn place_wanted(&self, ordinal: u32, limit: Duration, waited: Duration) -> PlaceWanted {
-        PlaceWanted { ordinal, wait_max: self.memory_budget.wait_max.min(limit + waited), waited }
+    pub(crate) fn memory_error(&self, shortage: Shortage, log: &SandboxLog) -> SandboxError {
+        self.memory_budget.refuse(shortage, &self.metrics, &self.shared.counters, log)
     }
 
     pub(crate) fn share(&self) -> &Arc<GuestShare> {
@@ -270,6 +277,14 @@ impl Program {
         let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
         log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
         error
+    }
+
+    /// Counts and logs a request that timed out before it had a sandbox.
+    pub(crate) fn queue_timeout_error(&self, after: Duration, log: &SandboxLog) -> SandboxError {
+        self.shared.counters.count(&self.shared.counters.timeouts);
+        self.metrics.count(&self.metrics.timeouts);
+        log.log_failure("a request timed out while it waited for a sandbox to start; raise its timeout, or shorten the start", "");
+        SandboxError::Timeout { after }
     }
 
     pub(crate) fn invalid_response_error(&self, answer: Option<GuestResponse>, log: &SandboxLog) -> SandboxError {

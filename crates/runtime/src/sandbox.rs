@@ -1,8 +1,7 @@
 //! A sandbox: a wasmtime store with its limits and its slot. Classifies failures of the guest.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
-use tokio::sync::OwnedSemaphorePermit;
 use wasmtime::{
     Engine, PoolConcurrencyLimitError, Store, Trap, WasmBacktrace,
     component::{Instance, InstancePre},
@@ -14,7 +13,7 @@ use crate::{
     error::SandboxError,
     handler::{Handler, HandlerInstance},
     host_limit, limits,
-    metrics::Slot,
+    metrics::{Counters, Slot},
     preload::state::Origin,
 };
 
@@ -25,9 +24,9 @@ pub(crate) struct Sandbox {
     slot: Slot,
     /// None unless its program asks to be preloaded.
     origin: Option<Origin>,
-    /// Its place among the `reuse.sandboxes` of a serial instance, while it handles a request. Dropped after the store, so that its
-    /// connections are closed before a successor opens its own.
-    pub(crate) permit: Option<OwnedSemaphorePermit>,
+    /// Its place among the `reuse.sandboxes` of an instance. Dropped after the store, so that its connections are closed before a
+    /// successor opens its own.
+    pub(crate) place: Option<Box<dyn Send + Sync>>,
 }
 
 impl Sandbox {
@@ -40,7 +39,7 @@ impl Sandbox {
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_async_yield_and_update(1);
-        Self { store, slot, origin, permit: None }
+        Self { store, slot, origin, place: None }
     }
 
     /// Instantiates the component, from the image of its program if there is one.
@@ -72,6 +71,10 @@ impl Sandbox {
             }
             Err(error) => Err(self.start_failure(&error)),
         }
+    }
+
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
+        self.slot.counters()
     }
 
     /// Counts a reusable sandbox that was replaced.

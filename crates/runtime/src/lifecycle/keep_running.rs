@@ -2,17 +2,24 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, PoisonError},
 };
 
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     limits::{RECHECK_INTERVAL, RESTART_DELAY_MAX, STANDBY_GRACE, WAKE_INTERVAL_MAX, WAKE_INTERVAL_MIN},
     wake::wake,
 };
-use crate::{error::SandboxError, program::Program, reuse::pool::BACKGROUND_REQUEST_ID};
+use crate::{
+    error::SandboxError,
+    program::Program,
+    reuse::{shared_sandbox::BACKGROUND_REQUEST_ID, standby::Duty},
+};
 
 impl Program {
     /// Whether the program has `reuse.keepRunning`.
@@ -40,6 +47,7 @@ impl Program {
 
 async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<u32>>) {
     let mut tasks = BTreeMap::new();
+    let lifecycle = program.lifecycle.as_ref().expect("the program keeps running");
     loop {
         let ordinals = running.borrow_and_update().clone();
         tasks.retain(|ordinal, _| ordinals.contains(ordinal));
@@ -47,7 +55,14 @@ async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<
             let spawn = || AbortOnDropHandle::new(program.shared.tasks.spawn(keep_awake(Arc::clone(&program), ordinal)));
             tasks.entry(ordinal).or_insert_with(spawn);
         }
-        program.reuse.end_unused(&ordinals, STANDBY_GRACE, program.timeout);
+        let is_checked = {
+            let mut until = lifecycle.checked_until.lock().unwrap_or_else(PoisonError::into_inner);
+            *until = until.filter(|until| ordinals.is_empty() && Instant::now() < *until);
+            until.is_some()
+        };
+        let others = if is_checked { Duty::Checked } else { Duty::Standby };
+        let duty = |ordinal| if ordinals.contains(&ordinal) { Duty::Serves } else { others };
+        program.reuse.end_unused(duty, STANDBY_GRACE, program.timeout);
         tokio::select! {
             () = program.shared.ending.cancelled() => break,
             _ = running.changed() => {}
@@ -56,9 +71,8 @@ async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<
     }
     drop(tasks);
     program.reuse.end_all();
-    while program.reuse.has_shared_sandboxes() {
+    while program.reuse.end_unused(|_| Duty::Standby, STANDBY_GRACE, program.timeout) {
         sleep(RECHECK_INTERVAL).await;
-        program.reuse.end_unused(&BTreeSet::new(), STANDBY_GRACE, program.timeout);
     }
 }
 

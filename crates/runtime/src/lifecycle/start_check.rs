@@ -1,6 +1,8 @@
 //! Checks that a program starts, before it gets requests.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
+
+use tokio::time::Instant;
 
 use super::{
     limits::SWITCH_GRACE,
@@ -52,13 +54,17 @@ impl Program {
     pub async fn check_start(self: &Arc<Self>, ordinal: u32) -> Result<(), Box<StartFailure>> {
         let Some(lifecycle) = &self.lifecycle else { return Ok(()) };
         lifecycle.begin_check();
-        let result = wake(self, ordinal, START_REQUEST_ID).await;
+        // Preloading runs the whole top level, whereas the wake request is answered as soon as the program listens.
+        let result = match self.check_top_level(ordinal).await {
+            Ok(()) => wake(self, ordinal, START_REQUEST_ID).await,
+            Err(error) => Err(error),
+        };
         let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();
         // The sandbox finishes its startup work and serves, unless it would forever keep the answer of a link that did not serve yet.
         if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {
             self.reuse.end_all();
         }
-        self.reuse.spare(ordinal, SWITCH_GRACE);
+        *lifecycle.checked_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + SWITCH_GRACE);
         let Err(error) = result else { return Ok(()) };
         let (unreachable, is_certain) = match cause(&error, &record, lifecycle.has_links) {
             Cause::Rollout => return Ok(()),

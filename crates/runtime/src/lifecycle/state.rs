@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::logs::SandboxLog;
 
@@ -21,6 +21,8 @@ pub(crate) struct Lifecycle {
     pub(super) has_links: bool,
     /// The ordinals of the instances that keep running.
     pub(super) running: OnceLock<watch::Sender<BTreeSet<u32>>>,
+    /// Until then the sandbox of the start check stays, so that it can serve without another start.
+    pub(super) checked_until: Mutex<Option<Instant>>,
     is_checking: AtomicBool,
     /// The log of the newest sandbox of the start check.
     checked: Mutex<Option<SandboxLog>>,

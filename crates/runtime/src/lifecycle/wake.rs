@@ -25,9 +25,8 @@ pub(crate) fn request() -> http::Request<Empty<Bytes>> {
     request.expect("its parts are valid constants")
 }
 
-/// Returns when the guest wants to be woken again.
-pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str) -> Result<Option<Duration>, SandboxError> {
-    let context = RequestContext {
+pub(crate) fn context(ordinal: u32, request_id: &str) -> RequestContext {
+    RequestContext {
         request_id: request_id.into(),
         scheme: Scheme::Http,
         timeout: None,
@@ -36,8 +35,12 @@ pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str)
         trace: None,
         usage: None,
         is_check: true,
-    };
-    Ok(read_response(program.handle(request(), context).await?, program.timeout).await)
+    }
+}
+
+/// Returns when the guest wants to be woken again.
+pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str) -> Result<Option<Duration>, SandboxError> {
+    Ok(read_response(program.handle(request(), context(ordinal, request_id)).await?, program.timeout).await)
 }
 
 /// Returns when the guest wants to be woken again.

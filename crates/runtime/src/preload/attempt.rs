@@ -79,7 +79,7 @@ async fn make_image(program: &Arc<Program>, preload: &Arc<Preload>, ordinal: u32
         if image.is_err() && prepared.can_serve {
             // It serves, so that the side effects of the top level are not repeated.
             meter.begin_request();
-            reuse::adopt(&program, ordinal, prepared.sandbox, prepared.instance, meter, log);
+            reuse::adopt(&program, ordinal, prepared.sandbox, prepared.instance, meter);
         }
         image
     };

@@ -12,7 +12,7 @@ pub(crate) mod state;
 use std::sync::Arc;
 
 use self::state::Attempt;
-use crate::{program::Program, reuse::policy::SandboxMode};
+use crate::{error::SandboxError, program::Program, reuse::policy::SandboxMode};
 
 impl Program {
     /// Begins to preload in the instance `ordinal`, if the component asks for it and an attempt is due. Otherwise a request does that.
@@ -41,7 +41,15 @@ impl Program {
 
     /// Whether the top level has crashed or reached a limit in the last attempt, so that a plain start would probably fail too.
     pub fn has_failed_top_level(&self) -> bool {
-        self.preload.as_ref().is_some_and(|preload| preload.has_failed())
+        self.preload.as_ref().is_some_and(|preload| preload.failure().is_some())
+    }
+
+    /// Preloads now if an attempt is due. Fails if the top level has crashed or reached a limit.
+    pub(crate) async fn check_top_level(self: &Arc<Self>, ordinal: u32) -> Result<(), SandboxError> {
+        if let Some(attempt) = self.attempt_to_await(ordinal) {
+            attempt.ended().await?;
+        }
+        self.preload.as_ref().and_then(|preload| preload.failure()).map_or(Ok(()), Err)
     }
 
     /// Why the program is not preloaded although it asks for it, as `REASON; FIX`.
@@ -56,7 +64,7 @@ impl Program {
 
     /// Whether new sandboxes start from an image.
     pub(crate) fn has_image(&self) -> bool {
-        self.preload.as_ref().is_some_and(|preload| preload.image_used().is_some())
+        self.preload.as_ref().is_some_and(|preload| preload.has_image())
     }
 
     /// The attempt that a new request must wait for.

@@ -206,12 +206,16 @@ impl Preload {
         self.state().kept.as_ref().map(|kept| kept.used)
     }
 
+    pub(crate) fn has_image(&self) -> bool {
+        self.state().kept.is_some()
+    }
+
     pub(super) fn obstacle(&self) -> Option<String> {
         self.state().obstacle.as_ref().map(ToString::to_string)
     }
 
-    pub(super) fn has_failed(&self) -> bool {
-        matches!(self.state().obstacle, Some(Obstacle::Failed(_)))
+    pub(super) fn failure(&self) -> Option<SandboxError> {
+        if let Some(Obstacle::Failed(error)) = &self.state().obstacle { Some(error.clone()) } else { None }
     }
 
     pub(super) fn was_tried(&self) -> bool {

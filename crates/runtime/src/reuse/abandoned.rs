@@ -20,12 +20,12 @@ use http_body_util::BodyExt;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 use wasmtime_wasi_http::WasiBody;
 
-use super::pool::SandboxPool;
 use crate::{guest_task::GuestTask, handler::GuestResponse, limits, logs::SandboxLog, program::Program};
 
 /// What a request needs to continue without its client.
 pub(crate) struct Continuation {
-    pub(super) pool: Arc<SandboxPool>,
+    /// The instance whose memory the sandbox uses.
+    pub(super) ordinal: u32,
     /// When the request times out, unless its response has started.
     pub(super) deadline: Instant,
     /// When its sandbox was created, if it is the first request of that sandbox.
@@ -67,7 +67,7 @@ impl Continuation {
         let is_valuable = keeps_running || (self.started.is_some() && program.starts_slowly());
         let latest = Instant::now() + if is_valuable { program.timeout } else { limits::ABANDONED_TIME_MAX };
         let deadline = if matches!(unread, Unread::Head(_)) && !keeps_running { self.deadline.min(latest) } else { latest };
-        let displaced = OptionFuture::from((!keeps_running).then(|| program.lingering.add_first(self.pool.ordinal)));
+        let displaced = OptionFuture::from((!keeps_running).then(|| program.lingering.add_first(self.ordinal)));
         let lingering = program.metrics.begin_lingering();
         program.metrics.count(&program.metrics.abandoned);
         let tasks = &program.shared.tasks;
@@ -106,8 +106,8 @@ impl Continuation {
             let computes = Duration::from_nanos(total - before) >= limits::ABANDONED_IDLE_CPU;
             let may_wait = |started: Instant| started.elapsed() / limits::START_TIME_VARIATION < start_time;
             let is_starting = self.started.is_some_and(|started| may_wait(started) || (computes && total < gate.start_nanos_max()));
-            let lacks_sandbox = self.pool.permits.available_permits() == 0 && program.metrics.waiting() > 0;
-            let is_wanted = lacks_sandbox || program.memory_budget.has_waiters(self.pool.ordinal);
+            let lacks_sandbox = program.reuse.apply(|machine| machine.is_place_wanted(self.ordinal));
+            let is_wanted = lacks_sandbox || program.memory_budget.has_waiters(self.ordinal);
             if is_wanted && !is_starting && !program.keeps_running() && Instant::now() >= yields_at {
                 return Some(IN_THE_WAY);
             }

@@ -2,15 +2,15 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use super::pool::ReusePools;
+use super::pool::SandboxPool;
 use crate::node_memory::account::Account;
 
 /// The sandboxes of all programs that reuse them.
 #[derive(Default)]
-pub(crate) struct IdleSandboxes(Mutex<Vec<(Weak<ReusePools>, Arc<Account>)>>);
+pub(crate) struct IdleSandboxes(Mutex<Vec<(Weak<SandboxPool>, Arc<Account>)>>);
 
 impl IdleSandboxes {
-    pub(crate) fn add(&self, pools: Weak<ReusePools>, account: Arc<Account>) {
+    pub(crate) fn add(&self, pools: Weak<SandboxPool>, account: Arc<Account>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|(pools, _)| pools.strong_count() > 0);
         all.push((pools, account));

@@ -1,84 +1,238 @@
-//! Reuses sandboxes for several requests, serially or concurrently.
+//! Reuses sandboxes for several requests, serially or concurrently. [`machine`] decides, and this file carries out its actions.
 
 pub(crate) mod abandoned;
 mod concurrent;
 pub(crate) mod eviction;
-mod expiry;
 mod idle_cpu;
+mod machine;
 pub(crate) mod policy;
 pub(crate) mod pool;
-mod request_params;
 mod serial;
 mod shared_driver;
 pub(crate) mod shared_sandbox;
-mod spare;
+pub(crate) mod standby;
 mod start_gate;
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    error::Error,
+    future::poll_fn,
+    pin::pin,
+    sync::{Arc, Weak},
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http_body::Body;
-use http_body_util::BodyExt;
-use tokio::time::Instant;
-use wasmtime_wasi_http::WasiBody;
+use tokio::{runtime::Handle, time::Instant};
+use tokio_util::sync::CancellationToken;
 
 use self::{
+    machine::{Action, Deadlines, Host, Machine, Phase, Refusal, SandboxId},
     policy::SandboxMode,
-    pool::{KeptSandboxGauge, WarmSandbox},
-    request_params::RequestParams,
+    pool::{Request, Reusable, SandboxPool, Start},
+    start_gate::CpuClaim,
 };
 use crate::{
-    error::SandboxError, handler::HandlerInstance, logs::SandboxLog, meter::CpuMeter, pending_response::StartedRequest, program::Program,
-    request::RequestContext, sandbox::Sandbox,
+    error::SandboxError, handler::HandlerInstance, logs::SandboxLog, memory_limit::Reserved, meter::CpuMeter,
+    pending_response::StartedRequest, program::Program, request::RequestContext, sandbox::Sandbox,
 };
 
-/// Handles a request in a sandbox that may have handled others.
+type Actions = Vec<Action<SandboxPool>>;
+
+/// Where a shared sandbox has its first turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstTurn {
+    /// Most requests are answered in the first turn, which saves a task switch and a timer.
+    InRequest,
+    InOwnTask,
+}
+
+/// Handles a request in a sandbox that may have handled others. Its response must start within `limit`.
 pub(crate) fn handle<B>(
     program: &Arc<Program>,
     request: http::Request<B>,
-    call: RequestContext,
+    context: RequestContext,
     limit: Duration,
 ) -> Result<StartedRequest, SandboxError>
 where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let RequestContext { request_id, scheme, ordinal, trace, waited, is_check, .. } = call;
-    let params = RequestParams { request_id, scheme, ordinal, limit, waited, is_check, trace };
-    match program.reuse.policy.mode {
-        SandboxMode::Concurrent => {
-            Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), box_body(request), params))))
-        }
-        SandboxMode::Fresh | SandboxMode::Serial => serial::handle(program, request, params),
+    if program.reuse.policy.mode == SandboxMode::Concurrent {
+        let request = shared_driver::box_body(request);
+        return Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), request, context, limit))));
     }
+    serial::handle(program, request, context, limit)
 }
 
 /// Keeps a started sandbox that holds memory of the instance `ordinal` for the next request, if there is room for it.
-pub(crate) fn adopt(
-    program: &Arc<Program>,
-    ordinal: u32,
-    sandbox: Sandbox,
-    instance: HandlerInstance,
-    meter: Arc<CpuMeter>,
-    log: SandboxLog,
-) {
-    let pool = program.reuse.pool(ordinal);
-    if pool.policy.mode == SandboxMode::Fresh || pool.members() >= pool.policy.sandboxes_max as usize {
+pub(crate) fn adopt(program: &Arc<Program>, ordinal: u32, sandbox: Sandbox, instance: HandlerInstance, meter: Arc<CpuMeter>) {
+    let pool = &program.reuse;
+    if pool.policy.mode == SandboxMode::Fresh {
         return;
     }
-    let counted = KeptSandboxGauge::increment(&program.shared.counters);
-    let warm = WarmSandbox { sandbox, instance, meter, log, born: Instant::now(), requests: 0, counted, member: pool.join() };
-    if pool.policy.mode == SandboxMode::Concurrent {
-        pool.resume(program, warm);
-    } else {
-        pool.park(program, warm);
+    let id = pool.apply(|machine| machine.next_id(ordinal));
+    let mut sandbox = pool.register(id, sandbox, meter);
+    sandbox.instance = Some(instance);
+    let shared = pool.share(&sandbox, Instant::now());
+    if pool.apply(|machine| machine.adopt(id, shared.clone().map_or(Phase::Spare(None), Phase::Shared))) {
+        match shared {
+            // Its tasks may be in the middle of a login, for example.
+            Some(shared) => drop(program.shared.tasks.spawn(shared_driver::drive(program, shared, sandbox, false))),
+            None => free(program, sandbox),
+        }
     }
 }
 
-fn box_body<B>(request: http::Request<B>) -> http::Request<WasiBody>
-where
-    B: Body<Data = Bytes> + Send + 'static,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
-    request.map(|body| body.map_err(|error| wasmtime_wasi_http::Error::InternalError(Some(error.into().to_string()))).boxed_unsync())
+fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, limit: Duration, now: Instant) {
+    let pool = &*program.reuse;
+    let mut deadlines = Deadlines::new(now, limit, pool.policy.queue_timeout, context.waited);
+    // The timeout of a health check does not apply to a start.
+    if context.is_check {
+        deadlines.spare_timeout = now + program.timeout;
+    }
+    let actions = decide(pool, |machine, _| machine.enqueue(pool, request, context.ordinal, deadlines));
+    execute(program, actions, FirstTurn::InRequest);
+}
+
+/// Returns a sandbox that has finished its work.
+fn free(program: &Arc<Program>, sandbox: Box<Reusable>) {
+    execute(program, decide_free(program, sandbox), FirstTurn::InOwnTask);
+}
+
+fn decide_free(program: &Program, sandbox: Box<Reusable>) -> Actions {
+    let pool = &*program.reuse;
+    let mut sandbox = Some(sandbox).filter(|sandbox| sandbox.instance.is_some());
+    decide(pool, |machine, now| {
+        // A program that ends evicts its idle sandboxes, so this check must be under the lock.
+        if let Some(sandbox) = sandbox.take_if(|_| !program.shared.ending.is_cancelled()) {
+            machine.free(pool, sandbox.id, sandbox, now);
+        }
+    })
+}
+
+/// Reports an event, and carries out what follows from it.
+fn report(program: &Arc<Program>, event: impl FnOnce(&mut Machine<SandboxPool>, Instant)) {
+    execute(program, decide(&program.reuse, event), FirstTurn::InOwnTask);
+}
+
+fn decide(pool: &SandboxPool, event: impl FnOnce(&mut Machine<SandboxPool>, Instant)) -> Actions {
+    pool.apply(|machine| {
+        let now = Instant::now();
+        event(machine, now);
+        machine.settle(pool, now)
+    })
+}
+
+fn execute(program: &Arc<Program>, actions: Actions, first_turn: FirstTurn) {
+    let mut actions = VecDeque::from(actions);
+    while let Some(action) = actions.pop_front() {
+        match action {
+            Action::Grant(Request::Serial(sender, _), mut sandbox) => {
+                serial::claim_cpu(program, &mut sandbox);
+                if let Err(Ok(mut sandbox)) = sender.send(Ok(sandbox)) {
+                    sandbox.claim = None;
+                    actions.extend(decide_free(program, sandbox));
+                }
+            }
+            Action::Grant(Request::Shared(_), _) => unreachable!("a program has one mode"),
+            Action::Resume(shared, sandbox) => {
+                let mut driver = shared_driver::drive(program, shared, sandbox, false);
+                // The new task polls first, so no wakeup is lost.
+                if first_turn == FirstTurn::InOwnTask || driver.poll_unpin(&mut Context::from_waker(Waker::noop())).is_pending() {
+                    program.shared.tasks.spawn(driver);
+                }
+            }
+            Action::Summon(shared) => shared.summon(),
+            Action::Start { id, start, until, has_alternative } => match program.memory_budget.try_reserve(id.home, &program.metrics) {
+                Some(memory) => actions.extend(create(program, id, memory, start.claim, has_alternative)),
+                None => drop(program.shared.tasks.spawn(create_with_delay(Arc::clone(program), id, start, until, has_alternative))),
+            },
+            Action::End { sandbox, is_recycled } => sandbox.end(is_recycled),
+            Action::Refuse(request, refusal) => refuse(program, request, refusal),
+            Action::Displace { ordinal, age_min } => program.lingering.displace_first(ordinal, age_min),
+            Action::CountStartWait => program.metrics.count(&program.metrics.start_waits),
+            Action::SetTimer => {
+                // Without a tokio runtime the process is shutting down.
+                if Handle::try_current().is_ok() && program.reuse.set_timer() {
+                    program.shared.tasks.spawn(run_timer(Arc::downgrade(program), program.shared.ending.clone()));
+                }
+            }
+        }
+    }
+}
+
+/// Waits for memory, and then creates the sandbox `id`.
+async fn create_with_delay(program: Arc<Program>, id: SandboxId, start: Start, until: Instant, has_alternative: bool) {
+    // The wait needs no CPU.
+    drop(start.claim);
+    let memory = tokio::select! {
+        biased;
+        _ = start.cancelled => return,
+        memory = program.memory_budget.wait(id.home, until, &program.metrics) => memory,
+    };
+    let actions = match memory {
+        Ok(memory) => create(&program, id, memory, program.reuse.gate.claim_for_start(), has_alternative),
+        Err(shortage) => decide(&program.reuse, |machine, now| machine.failed(id, Refusal::Memory(shortage), now)),
+    };
+    execute(&program, actions, FirstTurn::InOwnTask);
+}
+
+/// Creates the sandbox `id`. It becomes a spare if its top level is slow and another sandbox may be free sooner.
+fn create(program: &Arc<Program>, id: SandboxId, memory: Reserved, claim: Option<CpuClaim>, has_alternative: bool) -> Actions {
+    let pool = &program.reuse;
+    let log = SandboxLog::new(program.log(), None);
+    let mut sandbox = match program.create_sandbox(memory, log.clone()) {
+        Ok(sandbox) => pool.register(id, sandbox, program.meter(&log)),
+        Err(error) => return decide(pool, |machine, now| machine.failed(id, Refusal::Start(error), now)),
+    };
+    sandbox.claim = claim;
+    if !has_alternative || !program.may_start_spare() {
+        return decide(pool, |machine, now| machine.created(pool, id, sandbox, now));
+    }
+    let shared = pool.share(&sandbox, Instant::now());
+    if pool.apply(|machine| machine.adopt(id, Phase::Spare(shared.clone()))) {
+        match shared {
+            Some(shared) => program.shared.tasks.spawn(shared_driver::drive(program, shared, sandbox, true)),
+            None => program.shared.tasks.spawn(serial::run_spare(Arc::clone(program), sandbox)),
+        };
+    }
+    decide(pool, |_, _| ())
+}
+
+fn refuse(program: &Program, request: Request, refusal: Refusal) {
+    let log = || match &request {
+        Request::Serial(_, log) => log.clone(),
+        Request::Shared(shared) => SandboxLog::for_request(program.log(), &shared.pending.request_id, shared.pending.trace.as_ref()),
+    };
+    let error = match refusal {
+        Refusal::Left => return,
+        Refusal::Busy => SandboxError::Busy { sandboxes: program.reuse.policy.sandboxes_max },
+        Refusal::Timeout { after } => program.queue_timeout_error(after, &log()),
+        Refusal::Memory(shortage) => program.memory_error(shortage, &log()),
+        Refusal::AwaitsMemory { ordinal, after } => program.memory_error(program.memory_budget.shortage(ordinal, after), &log()),
+        Refusal::Start(error) => error,
+    };
+    match request {
+        Request::Serial(sender, _) => drop(sender.send(Err(error))),
+        Request::Shared(shared) => shared.pending.fail(error),
+    }
+}
+
+/// Settles the pool at its deadlines, and after a sandbox or a CPU claim was dropped. Runs while requests wait or sandboxes are idle.
+async fn run_timer(program: Weak<Program>, ending: CancellationToken) {
+    let mut ended = pin!(ending.cancelled().fuse());
+    poll_fn(|context| {
+        let Some(program) = program.upgrade() else { return Poll::Ready(()) };
+        program.reuse.gate.timer_task.register(context.waker());
+        if ended.poll_unpin(context).is_ready() {
+            while program.reuse.evict_oldest() {}
+        }
+        report(&program, Machine::expire);
+        program.reuse.poll_timer(context)
+    })
+    .await;
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::app::{Reuse, ReuseMode};
 use tokio::time::Instant;
 
+use super::machine::Limits;
 use crate::{handler::Handler, program_config::ProgramConfig, room::InstanceLimits};
 
 /// How many requests a sandbox handles.
@@ -33,7 +34,7 @@ pub(crate) struct ReusePolicy {
     /// `reuse.keepRunning`.
     pub(crate) keeps_running: bool,
     /// Maximum number of queued requests per instance.
-    pub(crate) queue_max: usize,
+    queue_max: usize,
     /// Longest time in the queue.
     pub(crate) queue_timeout: Duration,
 }
@@ -60,6 +61,18 @@ impl ReusePolicy {
             keeps_running: keep_running == Some(true),
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
+        }
+    }
+
+    pub(super) fn limits(&self, idle_timeout: Duration) -> Limits {
+        let is_shared = self.mode == SandboxMode::Concurrent;
+        Limits {
+            sandboxes: self.sandboxes_max as usize,
+            capacity: if is_shared { self.concurrent_max as usize } else { 1 },
+            queue: if is_shared { self.queue_max } else { usize::MAX },
+            queue_wait: self.queue_timeout,
+            idle_timeout,
+            lends: self.lends_sandboxes(),
         }
     }
 

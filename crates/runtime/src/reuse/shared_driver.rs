@@ -1,21 +1,21 @@
-//! Drives sandboxes that handle several requests at once, with one task per sandbox. Decides which sandbox takes a
-//! request and when another one starts: a busy guest gets no further requests.
+//! Drives a sandbox that handles several requests at once, in its own task. The sandbox takes requests from the queue only while its guest
+//! waits, so no request is bound to a guest that computes.
 
 use std::{
-    collections::VecDeque,
+    error::Error,
     future::poll_fn,
     pin::Pin,
     sync::{
-        Arc, MutexGuard,
-        atomic::{
-            AtomicBool, AtomicU32,
-            Ordering::{Relaxed, SeqCst},
-        },
+        Arc,
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     task::{Context, Poll},
 };
 
+use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, Stream};
+use http_body::Body;
+use http_body_util::BodyExt;
 use tokio::{
     sync::oneshot,
     time::{Instant, Sleep},
@@ -24,13 +24,15 @@ use wasmtime::{
     AsContextMut,
     component::{Accessor, Func},
 };
-use wasmtime_wasi_http::p3::bindings::Service;
+use wasmtime_wasi_http::{WasiBody, p3::bindings::Service};
 
 use super::{
-    box_body, expiry,
+    free,
     idle_cpu::IdleCpuBudget,
+    machine::{Phase, Refusal, SandboxId},
     policy::ReusePolicy,
-    pool::{KeptSandboxGauge, PoolState, QueuedRequest, SandboxPool, WarmSandbox},
+    pool::{Reusable, SharedRequest},
+    report,
     shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
     start_gate::CpuClaim,
 };
@@ -47,184 +49,57 @@ use crate::{
     request::Scheme,
 };
 
-impl SandboxPool {
-    /// Queues a request. Returns the driver of a new sandbox if one was started for it.
-    pub(super) fn enqueue(self: &Arc<Self>, program: &Arc<Program>, job: QueuedRequest) -> Option<DriverFuture> {
-        let mut state = self.state();
-        if state.queue.len() >= self.policy.queue_max {
-            // Cancelled requests stay in the queue until a sandbox takes them, but do not count towards its limit.
-            state.queue.retain(|job| job.pending.is_waiting());
-        }
-        if state.queue.len() >= self.policy.queue_max {
-            drop(state);
-            job.pending.fail(SandboxError::Busy { sandboxes: self.policy.sandboxes_max });
-            return None;
-        }
-        state.queue.push_back(job);
-        self.queued.store(state.queue.len(), SeqCst);
-        self.wake_or_start(state, program)
-    }
-
-    /// Marks running sandboxes as busy, because none has polled the queue, and dispatches the queued requests.
-    pub(super) fn dispatch_past_busy(self: &Arc<Self>, program: &Arc<Program>) {
-        let state = self.state();
-        state.sandboxes.iter().filter(|sandbox| sandbox.has_started()).for_each(|sandbox| sandbox.set_computing(true));
-        self.dispatch(state, program);
-    }
-
-    /// Dispatches queued requests, if there are any.
-    fn dispatch_queued(self: &Arc<Self>, program: &Arc<Program>) {
-        if self.queued.load(SeqCst) > 0 {
-            self.dispatch(self.state(), program);
-        }
-    }
-
-    /// Dispatches queued requests. A new sandbox gets its own task.
-    fn dispatch(self: &Arc<Self>, state: MutexGuard<'_, PoolState>, program: &Arc<Program>) {
-        if let Some(driver) = self.wake_or_start(state, program) {
-            program.shared.tasks.spawn(driver);
-        }
-    }
-
-    /// Wakes the fullest sandbox with free capacity. Starts another one when none has capacity, or when the queue grows
-    /// too long.
-    fn wake_or_start(self: &Arc<Self>, mut state: MutexGuard<'_, PoolState>, program: &Arc<Program>) -> Option<DriverFuture> {
-        let waiting = state.queue.len();
-        if waiting == 0 {
-            return None;
-        }
-        let open = || state.sandboxes.iter().filter(|sandbox| sandbox.can_accept(&self.policy));
-        let (count, capacity) =
-            open().fold((0, 0), |(count, capacity), sandbox| (count + 1, capacity + sandbox.free_capacity(&self.policy)));
-        let fullest = open().max_by_key(|sandbox| sandbox.in_flight()).cloned();
-        let is_behind = |waiting: usize| waiting > capacity || waiting > limits::REUSE_BACKLOG_MAX * count;
-        let may_grow =
-            || state.sandbox_count() < self.policy.sandboxes_max as usize && !state.sandboxes.iter().any(|sandbox| sandbox.awaits_cpu());
-        if is_behind(waiting) && (!state.idle.is_empty() || (may_grow() && is_behind(state.requests_without_spare()))) {
-            let (warm, expired) = state.pop_idle(&self.policy);
-            let meter = warm.as_ref().map(|warm| Arc::clone(&warm.meter));
-            let meter = meter.unwrap_or_else(|| program.meter(&SandboxLog::new(program.log(), None)));
-            let sandbox = SharedSandbox::new(meter, &self.policy);
-            state.sandboxes.push(Arc::clone(&sandbox));
-            drop(state);
-            // Releases their memory before the next sandbox needs it.
-            expired.into_iter().for_each(|warm| warm.sandbox.count_recycled());
-            let (program, pool) = (Arc::clone(program), Arc::clone(self));
-            return Some(if warm.is_some() {
-                start_driver(program, pool, sandbox, warm, None)
-            } else {
-                start_when_cpu_is_free(program, pool, sandbox)
-            });
-        }
-        drop(state);
-        if let Some(sandbox) = fullest {
-            sandbox.wake();
-        }
-        None
-    }
-
-    /// Drives a sandbox that was started elsewhere until it is idle. Its tasks may be in the middle of a login, for example.
-    pub(super) fn resume(self: &Arc<Self>, program: &Arc<Program>, warm: WarmSandbox) {
-        let sandbox = SharedSandbox::new(Arc::clone(&warm.meter), &self.policy);
-        self.state().sandboxes.push(Arc::clone(&sandbox));
-        program.shared.tasks.spawn(start_driver(Arc::clone(program), Arc::clone(self), sandbox, Some(warm), None));
-    }
-
-    /// Keeps a shared sandbox that became idle, unless it has expired.
-    fn park_shared(self: &Arc<Self>, program: &Arc<Program>, sandbox: &Arc<SharedSandbox>, mut rest: Option<WarmSandbox>) {
-        let mut state = self.state();
-        state.sandboxes.retain(|other| !Arc::ptr_eq(other, sandbox));
-        let ends = sandbox.is_draining() || program.shared.ending.is_cancelled();
-        // Drops the sandbox after the lock is released.
-        let idle = if ends { None } else { rest.take() };
-        let is_idle = idle.is_some();
-        idle.into_iter().for_each(|warm| state.push_idle(warm));
-        self.dispatch(state, program);
-        if is_idle {
-            expiry::start(program);
-        }
-    }
-}
-
-/// Drives one sandbox until it is idle or ends.
-pub(super) type DriverFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// Drives a new sandbox once the start gate allows it, unless no request waits any more.
-fn start_when_cpu_is_free(program: Arc<Program>, pool: Arc<SandboxPool>, sandbox: Arc<SharedSandbox>) -> DriverFuture {
-    let gate = Arc::clone(&program.reuse.gate);
-    gate.set_has_image(program.has_image());
-    if let Some(claim) = gate.try_pass(|| gate.is_open().then(|| gate.claim_for_start())) {
-        return start_driver(program, pool, sandbox, None, claim);
-    }
-    sandbox.set_awaits_cpu(true);
-    program.metrics.count(&program.metrics.start_waits);
-    Box::pin(async move {
-        pool.dispatch_queued(&program);
-        let attempt = || {
-            gate.set_has_image(program.has_image());
-            let mut state = pool.state();
-            let (waiting, cancelled): (VecDeque<_>, VecDeque<_>) = state.queue.drain(..).partition(|job| job.pending.is_waiting());
-            state.queue = waiting;
-            pool.queued.store(state.queue.len(), SeqCst);
-            // Drops the requests after the lock is released.
-            drop((state, cancelled));
-            if pool.has_queued_requests() { gate.is_open().then(|| Some(gate.claim_for_start())) } else { Some(None) }
-        };
-        let Some(claim) = gate.pass(attempt).await else {
-            pool.remove(&sandbox);
-            return pool.dispatch_queued(&program);
-        };
-        sandbox.set_awaits_cpu(false);
-        pool.dispatch_queued(&program);
-        start_driver(program, pool, sandbox, None, claim).await;
-    })
-}
-
-/// Drives `warm` or a new sandbox.
-fn start_driver(
-    program: Arc<Program>,
-    pool: Arc<SandboxPool>,
+/// Drives `sandbox` until it is idle or ends. A spare first runs its top level.
+pub(super) fn drive(
+    program: &Arc<Program>,
     shared_sandbox: Arc<SharedSandbox>,
-    warm: Option<WarmSandbox>,
-    claim: Option<CpuClaim>,
-) -> DriverFuture {
-    if warm.is_some() {
-        // Processor time of earlier requests does not count for the next one.
-        shared_sandbox.meter.begin_request();
+    mut sandbox: Box<Reusable>,
+    is_spare: bool,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    let meter = Arc::clone(&sandbox.meter);
+    if sandbox.instance.is_some() {
+        // CPU time of earlier requests does not count for the next request.
+        meter.begin_request();
     }
-    let driver_run = Arc::new(DriverRun::new(program, pool, shared_sandbox, claim));
-    let work = Box::pin(Arc::clone(&driver_run).execute(warm));
-    let work = GuestDriver {
-        work,
-        driver_run: Arc::clone(&driver_run),
-        idle_cpu: IdleCpuBudget::default(),
-        abandon_timer: None,
-        displaced: None,
-        finished: false,
-    };
-    let guest = GuestTask::new(work, Arc::clone(&driver_run.shared_sandbox.meter), driver_run.program.share(), driver_run.pool.ordinal);
-    Box::pin(async move {
-        // The failure was logged and reported to all requests.
-        let _ = guest.await;
-        if !driver_run.deferred.load(Relaxed) {
-            driver_run.pool.dispatch_queued(&driver_run.program);
-        }
-    })
+    shared_sandbox.set_starting(sandbox.instance.is_none());
+    let id = sandbox.id;
+    let driver_run = Arc::new(DriverRun {
+        program: Arc::clone(program),
+        id,
+        shared_sandbox,
+        claim: sandbox.claim.take(),
+        is_spare: AtomicBool::new(is_spare),
+        metered: AtomicBool::new(false),
+        polled_queue: AtomicBool::new(false),
+        guest_waited: AtomicBool::new(true),
+        received_request: AtomicBool::new(false),
+    });
+    let work = Box::pin(Arc::clone(&driver_run).execute(sandbox));
+    let work = GuestDriver { work, driver_run, idle_cpu: IdleCpuBudget::default(), abandon_timer: None, displaced: None, finished: false };
+    let guest = GuestTask::new(work, meter, program.share(), id.home);
+    // A failure was logged and reported to all requests.
+    Box::pin(async move { drop(guest.await) })
+}
+
+pub(super) fn box_body<B>(request: http::Request<B>) -> http::Request<WasiBody>
+where
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    request.map(|body| body.map_err(|error| wasmtime_wasi_http::Error::InternalError(Some(error.into().to_string()))).boxed_unsync())
 }
 
 /// One run of a sandbox, from its first request until it is idle.
 struct DriverRun {
     program: Arc<Program>,
-    pool: Arc<SandboxPool>,
+    id: SandboxId,
     shared_sandbox: Arc<SharedSandbox>,
     /// Set in the first run of a sandbox.
     claim: Option<CpuClaim>,
-    /// The sandbox could not start for lack of resources; other sandboxes take the queued requests.
-    deferred: AtomicBool,
+    /// It runs its top level for the wake request.
+    is_spare: AtomicBool,
     /// The meter starts with the run, so the first request does not reset it.
     metered: AtomicBool,
-    /// The sandbox was started and polled.
-    is_started: AtomicBool,
     /// The driver polled the queue in this turn.
     polled_queue: AtomicBool,
     /// The guest has waited since it got its last request.
@@ -234,51 +109,28 @@ struct DriverRun {
 }
 
 impl DriverRun {
-    fn new(program: Arc<Program>, pool: Arc<SandboxPool>, shared_sandbox: Arc<SharedSandbox>, claim: Option<CpuClaim>) -> Self {
-        let flag = AtomicBool::new;
-        Self {
-            program,
-            pool,
-            shared_sandbox,
-            claim,
-            deferred: flag(false),
-            metered: flag(false),
-            is_started: flag(false),
-            polled_queue: flag(false),
-            guest_waited: flag(true),
-            received_request: flag(false),
-        }
-    }
-
-    async fn execute(self: Arc<Self>, warm: Option<WarmSandbox>) -> GuestExit {
-        let pool = &self.pool;
+    async fn execute(self: Arc<Self>, mut warm: Box<Reusable>) -> GuestExit {
         let shared_sandbox = &self.shared_sandbox;
-        let mut warm = match warm {
-            Some(warm) => warm,
-            None => match self.start_sandbox().await {
-                Ok(warm) => warm,
-                Err(error) => {
-                    self.deferred.store(pool.start_failed(shared_sandbox, &error), Relaxed);
-                    return GuestExit::from(Err(error));
-                }
-            },
-        };
-        let HandlerInstance::Wasi03(service) = &warm.instance else { unreachable!("handlers of WASI 0.2 never share a sandbox") };
+        if let Err(error) = warm.instantiate(&self.program.handler).await {
+            self.report_failed_start(&error);
+            return GuestExit { result: Err(error), sandbox: Some(warm.sandbox), on_exit: None };
+        }
+        let Some(HandlerInstance::Wasi03(service)) = &warm.instance else { unreachable!("handlers of WASI 0.2 never share a sandbox") };
         let host = warm.sandbox.store.data_mut();
         host.memory.clear_denial();
         let holding = host.memory.holding();
         host.set_trace_lookup(Arc::clone(shared_sandbox) as _);
         let requests = AtomicU32::new(warm.requests);
-        let driven = DrivenSandbox { requests: &requests, born: warm.born, log: &warm.log };
+        let driven = DrivenSandbox { requests: &requests, born: warm.born, log: shared_sandbox.meter.log() };
         let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, driven).await;
         let ran = holding.unless_revoked(std::pin::pin!(warm.sandbox.store.run_concurrent(run))).await;
         let ran = ran.map_err(wasmtime::Error::from).flatten().flatten();
         warm.requests = requests.into_inner();
         let Err(error) = ran else {
-            warm.log.set_request(None, None);
-            let rest = pool.recycle_if_expired(warm);
-            let driver_run = Arc::clone(&self);
-            let on_exit = move || driver_run.pool.park_shared(&driver_run.program, &driver_run.shared_sandbox, rest);
+            let reusable = warm.recycle_if_expired(&self.program.reuse);
+            let on_exit = move || {
+                reusable.filter(|_| !self.shared_sandbox.is_draining()).into_iter().for_each(|reusable| free(&self.program, reusable));
+            };
             return GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) };
         };
         let failed_request = match warm.sandbox.store.as_context_mut().async_call_stack() {
@@ -286,64 +138,35 @@ impl DriverRun {
             Err(_) => shared_sandbox.find_failed_request(std::iter::empty()),
         };
         if let Some(failed_request) = &failed_request {
-            warm.log.set_request(Some(Arc::clone(&failed_request.request_id)), failed_request.trace.as_ref());
+            warm.meter.log().set_request(Some(Arc::clone(&failed_request.request_id)), failed_request.trace.as_ref());
         }
         let error = warm.sandbox.failure(&error);
         let _ = shared_sandbox.failure.set(SandboxFailure { failed_request, error: error.clone(), reason: "another request in it failed" });
-        self.report_failed_spare(&error);
-        pool.remove(shared_sandbox);
+        if self.is_spare.load(Relaxed) {
+            self.report_failed_start(&error);
+        }
         GuestExit { result: Err(error), sandbox: Some(warm.sandbox), on_exit: None }
     }
 
-    /// A start that fails costs a queued request, like any other start. Otherwise it would be repeated without end.
-    fn report_failed_spare(&self, error: &SandboxError) {
-        if self.shared_sandbox.is_spare() {
-            self.pool.fail_oldest(error);
-        }
-    }
-
-    /// Creates a sandbox with memory of its instance.
-    async fn start_sandbox(&self) -> Result<WarmSandbox, SandboxError> {
-        let program = &self.program;
-        let log = self.shared_sandbox.meter.log().clone();
-        self.shared_sandbox.set_starting(true);
-        // Queued requests wait while the sandbox waits for memory.
-        self.shared_sandbox.set_blocked(true);
-        let (reservation, _) =
-            program.reserve_memory(self.pool.ordinal, self.pool.policy.queue_timeout, std::time::Duration::ZERO, &log).await?;
-        self.shared_sandbox.set_blocked(false);
-        let mut sandbox = program.create_sandbox(reservation, log.clone())?;
-        sandbox.store.data_mut().memory.set_starting(true);
-        let instance = sandbox.instantiate(&program.handler).await?;
-        let counted = KeptSandboxGauge::increment(&program.shared.counters);
-        self.shared_sandbox.set_spare(program.may_start_spare() && self.pool.has_alternative_to(&self.shared_sandbox));
-        Ok(WarmSandbox {
-            sandbox,
-            instance,
-            meter: Arc::clone(&self.shared_sandbox.meter),
-            log,
-            born: Instant::now(),
-            requests: 0,
-            counted,
-            member: self.pool.join(),
-        })
+    fn report_failed_start(&self, error: &SandboxError) {
+        self.shared_sandbox.close();
+        report(&self.program, |machine, now| machine.failed(self.id, Refusal::Start(error.clone()), now));
     }
 
     /// Polls the guest and gives it requests until it has nothing to do.
     async fn drive(&self, service: &Service, accessor: &Accessor<HostState>, warm: DrivenSandbox<'_>) -> wasmtime::Result<()> {
         let handle: Func = *service.wasi_http_handler().func_handle().func();
-        let pool = &self.pool;
+        let pool = &self.program.reuse;
         let shared_sandbox = &self.shared_sandbox;
-        if shared_sandbox.is_spare() {
+        if self.is_spare.load(Relaxed) {
             Box::pin(self.run_top_level(service, accessor, &warm)).await?;
-            shared_sandbox.set_spare(false);
+            self.is_spare.store(false, Relaxed);
+            report(&self.program, |machine, _| machine.enters(self.id, Phase::Shared(Arc::clone(shared_sandbox))));
         }
         let mut running = FuturesUnordered::new();
-        self.is_started.store(true, Relaxed);
         poll_fn(|context| {
             self.polled_queue.store(true, Relaxed);
             shared_sandbox.mark_polled();
-            pool.count_queue_poll();
             loop {
                 match Pin::new(&mut running).poll_next(context) {
                     Poll::Ready(Some(Ok(()))) => continue,
@@ -351,12 +174,14 @@ impl DriverRun {
                     Poll::Ready(None) | Poll::Pending => {}
                 }
                 let is_ready = accessor.poll_ready_for_concurrent_call(handle, context).is_ready();
-                shared_sandbox.set_blocked(!is_ready);
+                if is_ready {
+                    shared_sandbox.answer_summons();
+                }
                 let may_take = is_ready
                     && !shared_sandbox.is_closed()
-                    && shared_sandbox.free_capacity(&pool.policy) > 0
+                    && shared_sandbox.free_capacity() > 0
                     && (running.is_empty() || self.guest_waited.load(Relaxed));
-                if may_take && let Some(job) = pool.dequeue(shared_sandbox) {
+                if may_take && let Some(job) = pool.take_request(self.id.home, shared_sandbox) {
                     // A guest may still work for an answered request; its log lines must not get the id of this one.
                     let is_alone = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
                     warm.log.set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
@@ -366,15 +191,13 @@ impl DriverRun {
                     }
                     continue;
                 }
-                if !running.is_empty() || accessor.poll_no_interesting_tasks(context).is_pending() {
+                let is_idle = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
+                if !is_idle || !(may_take || shared_sandbox.is_closed()) {
                     return Poll::Pending;
                 }
-                if shared_sandbox.is_closed() || (may_take && pool.close_if_queue_is_empty(shared_sandbox)) {
-                    return Poll::Ready(Ok(()));
-                }
-                if !may_take {
-                    return Poll::Pending;
-                }
+                // A request that arrives from now on resumes the sandbox once it is free.
+                shared_sandbox.close();
+                return Poll::Ready(Ok(()));
             }
         })
         .await
@@ -382,11 +205,10 @@ impl DriverRun {
 
     /// Starts the program of a spare sandbox with the wake request, so that no client is bound to this start.
     async fn run_top_level(&self, service: &Service, accessor: &Accessor<HostState>, warm: &DrivenSandbox<'_>) -> wasmtime::Result<()> {
-        self.pool.dispatch_queued(&self.program);
         let (answer, answered) = oneshot::channel();
         let pending = PendingRequest::new(wake::START_REQUEST_ID.into(), None);
         warm.log.set_request(Some(Arc::clone(&pending.request_id)), None);
-        let job = QueuedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
+        let job = SharedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
         let Some(request) = self.begin_request(service, accessor, job)? else { return Ok(()) };
         let answered = futures_util::future::try_join(request, async { Ok(answered.await.is_ok()) });
         // `drain` wakes the driver.
@@ -407,9 +229,9 @@ impl DriverRun {
         &'a self,
         service: &'a Service,
         accessor: &'a Accessor<HostState>,
-        job: QueuedRequest,
+        job: SharedRequest,
     ) -> wasmtime::Result<Option<impl Future<Output = wasmtime::Result<()>> + use<'a>>> {
-        let QueuedRequest { request, scheme, answer, pending } = job;
+        let SharedRequest { request, scheme, answer, pending } = job;
         let shared_sandbox = &self.shared_sandbox;
         let request = request.map(|body| metered(body, &shared_sandbox.meter));
         let (taken, is_nearly_full, is_cleared) = accessor.with(|mut access| {
@@ -474,7 +296,7 @@ impl DrivenSandbox<'_> {
 struct GuestDriver {
     work: Pin<Box<dyn Future<Output = GuestExit> + Send>>,
     driver_run: Arc<DriverRun>,
-    /// Processor time between requests.
+    /// CPU time between requests.
     idle_cpu: IdleCpuBudget,
     /// Time limit for work without clients.
     abandon_timer: Option<Pin<Box<Sleep>>>,
@@ -489,7 +311,7 @@ impl Future for GuestDriver {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<GuestExit> {
         let this = &mut *self;
-        let DriverRun { program, pool, shared_sandbox, is_started, polled_queue, guest_waited, received_request, .. } = &*this.driver_run;
+        let DriverRun { program, shared_sandbox, polled_queue, guest_waited, received_request, .. } = &*this.driver_run;
         shared_sandbox.waker.register(context.waker());
         let limit = shared_sandbox.meter.limit();
         if this.idle_cpu.is_exceeded(shared_sandbox.meter.total_nanos(), limit) {
@@ -507,17 +329,19 @@ impl Future for GuestDriver {
                 this.finished = true;
                 return Poll::Ready(ended);
             }
-            if !is_started.load(Relaxed) {
+            if !shared_sandbox.has_started() {
                 return Poll::Pending;
             }
             let computes = !polled_queue.load(Relaxed);
             shared_sandbox.set_computing(computes);
-            if computes || shared_sandbox.is_closed() || shared_sandbox.free_capacity(&pool.policy) == 0 {
+            if computes || shared_sandbox.is_closed() || shared_sandbox.free_capacity() == 0 {
                 // This sandbox cannot take the queued requests.
-                pool.dispatch_queued(program);
+                if program.reuse.has_queued_requests() {
+                    report(program, |_, _| ());
+                }
                 break;
             }
-            if guest_waited.swap(true, Relaxed) || !pool.has_queued_requests() {
+            if guest_waited.swap(true, Relaxed) || !program.reuse.has_queued_requests() {
                 break;
             }
             if turn == limits::REUSE_TURNS_MAX {
@@ -533,17 +357,17 @@ impl Future for GuestDriver {
 impl GuestDriver {
     /// Ends a sandbox that still works when all clients are gone.
     fn poll_abandoned(&mut self, context: &mut Context<'_>) -> Poll<GuestExit> {
-        let DriverRun { program, pool, shared_sandbox, .. } = &*self.driver_run;
+        let DriverRun { program, id, shared_sandbox, .. } = &*self.driver_run;
         if shared_sandbox.has_waiters() {
             (self.abandon_timer, self.displaced) = (None, None);
             return Poll::Pending;
         }
-        let is_full = shared_sandbox.free_capacity(&pool.policy) == 0 && !program.keeps_running();
+        let is_full = shared_sandbox.free_capacity() == 0 && !program.keeps_running();
         if !is_full && !shared_sandbox.is_closed() {
             self.displaced = None;
         }
         if (is_full || shared_sandbox.is_closed())
-            && Pin::new(self.displaced.get_or_insert_with(|| program.lingering.add(pool.ordinal))).poll(context).is_ready()
+            && Pin::new(self.displaced.get_or_insert_with(|| program.lingering.add(id.home))).poll(context).is_ready()
         {
             program.report_displaced(shared_sandbox.meter.log());
         } else if !shared_sandbox.is_draining() {
@@ -563,7 +387,7 @@ const NO_CLIENT: &str = "all its clients disconnected";
 impl Drop for GuestDriver {
     /// Reports the failure before the sandbox drops the response bodies.
     fn drop(&mut self) {
-        let DriverRun { pool, shared_sandbox, .. } = &*self.driver_run;
+        let DriverRun { shared_sandbox, is_spare, .. } = &*self.driver_run;
         if !self.finished {
             let failed_request = shared_sandbox.find_failed_request(std::iter::empty());
             let (error, reason) = if shared_sandbox.meter.is_exhausted() {
@@ -571,11 +395,12 @@ impl Drop for GuestDriver {
             } else {
                 (SandboxError::Ended { reason: ENDED_BY_NODE }, ENDED_BY_NODE)
             };
-            self.driver_run.report_failed_spare(&error);
+            if is_spare.load(Relaxed) {
+                self.driver_run.report_failed_start(&error);
+            }
             let _ = shared_sandbox.failure.set(SandboxFailure { failed_request, error, reason });
         }
         shared_sandbox.close();
-        pool.remove(shared_sandbox);
     }
 }
 

@@ -2,8 +2,8 @@
 //! failure.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-    atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst},
 };
 
 use bytes::Bytes;
@@ -12,15 +12,20 @@ use http_body::Frame;
 use tokio::{sync::SetOnce, time::Instant};
 use wasmtime::component::GuestTaskId;
 
-use super::policy::ReusePolicy;
+use super::{machine::Room, policy::ReusePolicy};
 use crate::{
-    component_metrics::{ComponentMetrics, Waiting},
     error::SandboxError,
+    limits,
     meter::CpuMeter,
     request::{Trace, TraceLookup},
 };
 
-/// A starting or running sandbox.
+/// The ID of the requests that wake a sandbox for `reuse.keepRunning`.
+pub(crate) const BACKGROUND_REQUEST_ID: &str = "background";
+
+const NOT_SUMMONED: u64 = u64::MAX;
+
+/// A running sandbox.
 pub(super) struct SharedSandbox {
     pub(super) meter: Arc<CpuMeter>,
     /// Why it failed.
@@ -30,30 +35,37 @@ pub(super) struct SharedSandbox {
     in_flight: AtomicU32,
     /// Requests whose client still waits for or reads the response.
     waiters: AtomicU32,
-    /// How many abandoned requests leave their place to another request. A sandbox with `reuse.keepRunning` cannot be replaced instead.
-    uncounted_max: u32,
+    /// `reuse.maxConcurrent`.
+    capacity: u32,
+    /// Set with `reuse.keepRunning`.
+    last_use: Option<Mutex<LastUse>>,
     /// Takes no more requests.
     closed: AtomicBool,
-    /// When it was first seen closed. Only for `reuse.keepRunning`.
-    pub(super) closed_since: OnceLock<Instant>,
     /// A request timed out: the sandbox ends when no client waits any more.
     draining: AtomicBool,
     /// It drains without waiting for its clients.
     aborted: AtomicBool,
     /// The guest did not let the driver poll the queue for a whole turn.
     computing: AtomicBool,
-    /// Takes no requests at the moment: it waits for memory, or the guest applies back pressure.
-    blocked: AtomicBool,
-    /// Its start waits for a CPU, and is cancelled if other sandboxes empty the queue.
-    awaits_cpu: AtomicBool,
+    created: Instant,
+    /// Microseconds from `created` to the oldest summons that the driver has not answered.
+    summoned_micros: AtomicU64,
     /// It was started and its driver has polled the queue.
     started: AtomicBool,
     /// It is new, and has not responded to any request yet.
     is_starting: AtomicBool,
-    /// It runs its top level for the wake request, and leaves the queue to other sandboxes until then.
-    is_spare: AtomicBool,
     /// Guest tasks and their requests.
     tasks: Mutex<Vec<(GuestTaskId, Arc<PendingRequest>)>>,
+}
+
+/// When a sandbox with `reuse.keepRunning` was last seen in each state.
+#[derive(Default)]
+pub(super) struct LastUse {
+    pub(super) client: Option<Instant>,
+    /// Its instance served, or it took a request.
+    pub(super) needed: Option<Instant>,
+    /// Set once it is closed.
+    pub(super) open: Option<Instant>,
 }
 
 /// Why a sandbox failed, and which request caused it.
@@ -76,35 +88,74 @@ impl SandboxFailure {
 }
 
 impl SharedSandbox {
-    pub(super) fn new(meter: Arc<CpuMeter>, policy: &ReusePolicy) -> Arc<Self> {
+    pub(super) fn new(meter: Arc<CpuMeter>, policy: &ReusePolicy, now: Instant) -> Arc<Self> {
         Arc::new(Self {
             meter,
             failure: SetOnce::new(),
             waker: AtomicWaker::new(),
             in_flight: AtomicU32::new(0),
             waiters: AtomicU32::new(0),
-            uncounted_max: if policy.keeps_running { policy.concurrent_max - 1 } else { 0 },
+            capacity: policy.concurrent_max,
+            last_use: policy.keeps_running.then(Mutex::default),
             closed: AtomicBool::new(false),
-            closed_since: OnceLock::new(),
             draining: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
             computing: AtomicBool::new(false),
-            blocked: AtomicBool::new(false),
-            awaits_cpu: AtomicBool::new(false),
+            created: now,
+            summoned_micros: AtomicU64::new(NOT_SUMMONED),
             started: AtomicBool::new(false),
             is_starting: AtomicBool::new(false),
-            is_spare: AtomicBool::new(false),
             tasks: Mutex::default(),
         })
     }
 
-    /// Whether it can take another request soon.
-    pub(super) fn can_accept(&self, policy: &ReusePolicy) -> bool {
-        !self.is_closed() && !self.awaits_cpu() && !self.is_spare() && !self.computing.load(SeqCst) && self.free_capacity(policy) > 0
+    /// A guest in the background pool may get no CPU time to report that it computes, so an ignored summons also means that it has no room.
+    pub(super) fn room(&self, now: Instant) -> Room {
+        let ignored_micros = self.micros_at(now).saturating_sub(self.summoned_micros.load(SeqCst));
+        let is_stalled = u128::from(ignored_micros) >= limits::REUSE_STALL_TIMEOUT.as_micros();
+        let free = if self.is_closed() || is_stalled || self.computing.load(SeqCst) { 0 } else { self.free_capacity() };
+        Room { free, is_closed: self.is_closed() }
     }
 
-    pub(super) fn free_capacity(&self, policy: &ReusePolicy) -> usize {
-        policy.concurrent_max.saturating_add(self.abandoned().min(self.uncounted_max)).saturating_sub(self.in_flight()) as usize
+    /// Asks the driver to take requests from the queue.
+    pub(super) fn summon(&self) {
+        if self.has_started() {
+            self.summoned_micros.fetch_min(self.micros_at(Instant::now()), SeqCst);
+        }
+        self.wake();
+    }
+
+    fn micros_at(&self, now: Instant) -> u64 {
+        (now - self.created).as_micros() as u64
+    }
+
+    pub(super) fn free_capacity(&self) -> usize {
+        self.capacity.saturating_add(self.abandoned().min(self.abandoned_max())).saturating_sub(self.in_flight()) as usize
+    }
+
+    /// A sandbox with `reuse.keepRunning` holds the state of all clients. This many abandoned requests neither take its room nor end it.
+    fn abandoned_max(&self) -> u32 {
+        if self.last_use.is_some() { self.capacity - 1 } else { 0 }
+    }
+
+    /// Ends the sandbox once its other clients are served, unless it keeps running and can still take requests.
+    pub(super) fn request_timed_out(&self, is_background: bool) {
+        if self.last_use.is_none() {
+            return self.drain();
+        }
+        // The client of this request has not left yet.
+        let cause = match self.abandoned() + 1 {
+            _ if self.is_draining() => return,
+            _ if is_background => "the program does not respond".to_owned(),
+            abandoned if abandoned > self.abandoned_max() => format!("{abandoned} abandoned requests have not finished"),
+            _ => return,
+        };
+        self.meter.log().write_host_line(format!("{cause}; the sandbox is restarted, and loses its memory"));
+        self.drain();
+    }
+
+    pub(super) fn last_use(&self) -> MutexGuard<'_, LastUse> {
+        self.last_use.as_ref().expect("the program keeps running").lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn in_flight(&self) -> u32 {
@@ -112,11 +163,11 @@ impl SharedSandbox {
     }
 
     /// Requests that the guest still handles although their client is gone.
-    pub(super) fn abandoned(&self) -> u32 {
+    fn abandoned(&self) -> u32 {
         self.in_flight().saturating_sub(self.waiters.load(SeqCst))
     }
 
-    pub(super) fn wake(&self) {
+    fn wake(&self) {
         self.waker.wake();
     }
 
@@ -124,6 +175,11 @@ impl SharedSandbox {
     pub(super) fn begin(&self, task: GuestTaskId, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
         self.tasks().push((task, Arc::clone(request)));
+        if self.last_use.is_some() && !request.is_background() {
+            let mut last = self.last_use();
+            last.client = Some(Instant::now());
+            last.needed = last.client;
+        }
     }
 
     /// The guest has finished a request, and its response was read or dropped.
@@ -144,7 +200,7 @@ impl SharedSandbox {
     }
 
     pub(super) fn remove_waiter(&self) {
-        if self.waiters.fetch_sub(1, SeqCst) == 1 || self.uncounted_max > 0 {
+        if self.waiters.fetch_sub(1, SeqCst) == 1 || self.last_use.is_some() {
             self.wake();
         }
     }
@@ -194,32 +250,13 @@ impl SharedSandbox {
         self.is_starting.load(SeqCst)
     }
 
-    pub(super) fn set_spare(&self, is_spare: bool) {
-        self.is_spare.store(is_spare, SeqCst);
-    }
-
-    pub(super) fn is_spare(&self) -> bool {
-        self.is_spare.load(SeqCst)
-    }
-
     pub(super) fn set_computing(&self, computing: bool) {
         self.computing.store(computing, SeqCst);
     }
 
-    pub(super) fn set_blocked(&self, blocked: bool) {
-        self.blocked.store(blocked, SeqCst);
-    }
-
-    pub(super) fn is_blocked(&self) -> bool {
-        self.blocked.load(SeqCst)
-    }
-
-    pub(super) fn set_awaits_cpu(&self, awaits: bool) {
-        self.awaits_cpu.store(awaits, SeqCst);
-    }
-
-    pub(super) fn awaits_cpu(&self) -> bool {
-        self.awaits_cpu.load(SeqCst)
+    /// The guest is ready for a request. A guest that applies back pressure is not.
+    pub(super) fn answer_summons(&self) {
+        self.summoned_micros.store(NOT_SUMMONED, SeqCst);
     }
 
     fn tasks(&self) -> MutexGuard<'_, Vec<(GuestTaskId, Arc<PendingRequest>)>> {
@@ -243,8 +280,7 @@ pub(super) struct PendingRequest {
 }
 
 enum RequestState {
-    /// Counted once its pool is full.
-    Waiting(Option<Waiting>),
+    Waiting,
     Assigned(Arc<SharedSandbox>),
     /// No sandbox could start.
     Failed(SandboxError),
@@ -257,13 +293,13 @@ pub(crate) struct ResponseWaiter(Arc<PendingRequest>);
 
 impl PendingRequest {
     pub(super) fn new(request_id: Arc<str>, trace: Option<Trace>) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(RequestState::Waiting(None)), request_id, trace })
+        Arc::new(Self { state: Mutex::new(RequestState::Waiting), request_id, trace })
     }
 
     /// Assigns the request to a sandbox. False when the client is gone.
     pub(super) fn assign_to(&self, sandbox: &Arc<SharedSandbox>) -> bool {
         let mut state = self.state();
-        let is_waiting = matches!(*state, RequestState::Waiting(_));
+        let is_waiting = matches!(*state, RequestState::Waiting);
         if is_waiting {
             sandbox.add_waiter();
             *state = RequestState::Assigned(Arc::clone(sandbox));
@@ -271,9 +307,8 @@ impl PendingRequest {
         is_waiting
     }
 
-    /// Whether the request is still queued.
-    pub(super) fn is_waiting(&self) -> bool {
-        matches!(*self.state(), RequestState::Waiting(_))
+    pub(super) fn is_background(&self) -> bool {
+        &*self.request_id == BACKGROUND_REQUEST_ID
     }
 
     /// Fails a request that no sandbox took, or that is invalid.
@@ -295,31 +330,12 @@ impl ResponseWaiter {
         Self(Arc::clone(request))
     }
 
-    /// Whether the request is still queued.
-    pub(super) fn is_waiting(&self) -> bool {
-        self.0.is_waiting()
+    /// The sandbox that has taken the request.
+    pub(super) fn sandbox(&self) -> Option<Arc<SharedSandbox>> {
+        if let RequestState::Assigned(sandbox) = &*self.0.state() { Some(Arc::clone(sandbox)) } else { None }
     }
 
-    /// Whether the request is in a sandbox that has not responded to any request yet.
-    pub(super) fn is_in_starting_sandbox(&self) -> bool {
-        matches!(&*self.0.state(), RequestState::Assigned(sandbox) if sandbox.is_starting())
-    }
-
-    /// Counts the request as waiting for as long as it is queued.
-    pub(super) fn count_as_waiting(&self, metrics: &Arc<ComponentMetrics>) {
-        if let RequestState::Waiting(counted) = &mut *self.0.state() {
-            counted.get_or_insert_with(|| metrics.begin_wait());
-        }
-    }
-
-    /// Drains the sandbox, because this request timed out.
-    pub(super) fn drain_sandbox(&self) {
-        if let RequestState::Assigned(sandbox) = &*self.0.state() {
-            sandbox.drain();
-        }
-    }
-
-    /// Resets the processor time limit: the guest has sent a part of its response.
+    /// Resets the CPU time limit: the guest has sent a part of its response.
     pub(crate) fn credit_response_frame(&self, piece: &Frame<Bytes>) {
         if let RequestState::Assigned(sandbox) = &*self.0.state() {
             sandbox.meter.credit_response_frame(piece);
@@ -331,7 +347,7 @@ impl ResponseWaiter {
         match &*self.0.state() {
             RequestState::Assigned(sandbox) => sandbox.failure.get().map(|failure| failure.error_for(&self.0)),
             RequestState::Failed(error) => Some(error.clone()),
-            RequestState::Waiting(_) | RequestState::Abandoned => None,
+            RequestState::Waiting | RequestState::Abandoned => None,
         }
     }
 
@@ -340,7 +356,7 @@ impl ResponseWaiter {
         let sandbox = match &*self.0.state() {
             RequestState::Assigned(sandbox) => Arc::clone(sandbox),
             RequestState::Failed(error) => return error.clone(),
-            RequestState::Waiting(_) | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
+            RequestState::Waiting | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
         };
         sandbox.failure.wait().await.error_for(&self.0)
     }

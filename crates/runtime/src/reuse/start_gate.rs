@@ -5,24 +5,24 @@
 //! quickly are not limited.
 
 use std::{
-    future::poll_fn,
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     task::{Context, Poll, Wake, Waker},
     time::Duration,
 };
 
-use tokio::{
-    sync::{Notify, Semaphore},
-    time::Instant,
-};
+use futures_util::task::AtomicWaker;
+use tokio::time::Instant;
 
 use crate::limits;
 
-/// The computing guests of one program, and the queue of those who need a sandbox.
+/// The computing guests of one program.
 pub(super) struct StartGate {
     cpus: usize,
     /// Takes the place of `cpus` until a start has shown how much memory a sandbox needs.
@@ -33,9 +33,10 @@ pub(super) struct StartGate {
     /// The least elapsed time until the first response of a sandbox without an image; `u64::MAX` before there is one.
     plain_start_millis: AtomicU64,
     has_image: AtomicBool,
-    /// Held by the first waiter.
-    front: Semaphore,
-    changed: Notify,
+    /// The length of the queue, which can be read without the lock of the pool.
+    queued: AtomicUsize,
+    /// Woken when another sandbox may be able to start.
+    pub(super) timer_task: AtomicWaker,
 }
 
 /// Counts a guest while it computes, until it is dropped.
@@ -74,8 +75,8 @@ impl StartGate {
             start_nanos,
             plain_start_millis: AtomicU64::new(u64::MAX),
             has_image: AtomicBool::new(false),
-            front: Semaphore::new(1),
-            changed: Notify::new(),
+            queued: AtomicUsize::new(0),
+            timer_task: AtomicWaker::new(),
         })
     }
 
@@ -99,31 +100,6 @@ impl StartGate {
         (self.start_nanos() * limits::START_CPU_VARIATION).min(limits::START_CPU_NANOS_MAX)
     }
 
-    /// Calls `attempt` unless others wait. It may start a sandbox if the gate [is open](Self::is_open).
-    pub(super) fn try_pass<T>(&self, attempt: impl FnOnce() -> Option<T>) -> Option<T> {
-        let _front = if self.starts_quickly() { None } else { Some(self.front.try_acquire().ok()?) };
-        attempt()
-    }
-
-    /// Waits for the earlier callers, then repeats `attempt` until it succeeds.
-    pub(super) async fn pass<T>(&self, attempt: impl FnMut() -> Option<T>) -> T {
-        let _front = self.front.acquire().await.expect("the semaphore is never closed");
-        self.retry(attempt).await
-    }
-
-    /// Repeats `attempt` whenever a CPU or a sandbox may have become free.
-    pub(super) async fn retry<T>(&self, mut attempt: impl FnMut() -> Option<T>) -> T {
-        loop {
-            // Created before the attempt, so that no change is missed in between.
-            let changed = self.changed.notified();
-            if let Some(found) = attempt() {
-                return found;
-            }
-            // Claims expire without a notification.
-            let _ = tokio::time::timeout(limits::START_RETRY_INTERVAL, changed).await;
-        }
-    }
-
     pub(super) fn is_open(&self) -> bool {
         let now = Instant::now();
         let is_known = self.has_image.load(Relaxed) || self.plain_start_millis.load(Relaxed) != u64::MAX;
@@ -131,13 +107,19 @@ impl StartGate {
         self.starts_quickly() || self.guests().iter().filter(|guest| guest.state().counts(now)).count() < computing_max
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
-        self.front.available_permits() == 0
+    pub(super) fn set_queued(&self, queued: usize) {
+        if self.queued.load(Relaxed) != queued {
+            self.queued.store(queued, SeqCst);
+        }
     }
 
-    pub(super) fn notify(&self) {
-        if self.has_waiters() {
-            self.changed.notify_waiters();
+    pub(super) fn has_queued_requests(&self) -> bool {
+        self.queued.load(SeqCst) > 0
+    }
+
+    fn notify(&self) {
+        if self.has_queued_requests() {
+            self.timer_task.wake();
         }
     }
 
@@ -192,17 +174,10 @@ impl CpuClaim {
         state.is_woken = false;
         drop(state);
         let polled = work.poll(&mut Context::from_waker(&Waker::from(Arc::clone(&self.activity))));
-        // Only a new wait is announced, or a waiter in the same task and this guest would wake each other endlessly.
         if polled.is_pending() && self.end_turn(cpu_nanos) && !was_waiting {
             self.gate.notify();
         }
         polled
-    }
-
-    /// Runs `wait`, during which the guest needs no CPU.
-    pub(super) async fn release_during<F: Future>(claim: Option<&Self>, mut wait: Pin<&mut F>) -> F::Output {
-        let Some(claim) = claim else { return wait.await };
-        poll_fn(|context| claim.poll(wait.as_mut(), 0, context)).await
     }
 
     /// Records the start of a response after `cpu_nanos`. The guest counts for a moment longer, even while it waits for
@@ -287,9 +262,7 @@ impl ActivityState {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-
-    use futures_util::poll;
+    use std::{future::poll_fn, pin::pin};
 
     use super::*;
 
@@ -349,21 +322,6 @@ mod tests {
         check(false, &[Waits(100)], true).await;
         check(false, &[Responds, Waits(1)], false).await;
         check(false, &[Responds, Passes(50)], true).await;
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn waiters_start_in_order() {
-        let gate = gate(800);
-        let start = || gate.is_open().then(|| gate.claim_for_start());
-        let running = gate.try_pass(start).unwrap();
-        let (mut first, mut second) = (pin!(gate.pass(start)), pin!(gate.pass(start)));
-        assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
-        drop(running);
-        assert!(gate.try_pass(start).is_none() && poll!(&mut second).is_pending());
-        let running = first.await;
-        assert!(poll!(&mut second).is_pending());
-        drop(running);
-        assert!(poll!(&mut second).is_ready());
     }
 
     #[tokio::test(start_paused = true)]

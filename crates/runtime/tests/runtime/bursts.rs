@@ -231,6 +231,18 @@ async fn an_instance_that_has_lent_its_sandboxes_keeps_its_capacity() {
     }
 }
 
+/// The first instance has two sandboxes that linger, and also borrows a sandbox of the second instance.
+#[tokio::test(start_paused = true)]
+async fn a_lender_displaces_the_lingering_sandboxes_of_its_borrower() {
+    let service = Service::new("keeper", ReuseMode::Serial, 2);
+    join_all([0, 0, 1, 1].map(|ordinal| service.fetch_at(ordinal, "/sleep?ms=1000"))).await;
+    sleep(MOMENT).await;
+    join_all([0, 0].map(|ordinal| service.fetch_at(ordinal, "/timer?ms=20000"))).await;
+    let mut busy = Box::pin(join_all([0, 1].map(|ordinal| service.fetch_at(ordinal, "/sleep?ms=20000"))));
+    assert!(timeout(MOMENT, &mut busy).await.is_err());
+    assert_eq!(service.fetch_at(1, "/count").await, "1");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_only_sandbox_of_an_instance_is_not_lent() {
     let service = Service::new("keeper", ReuseMode::Serial, 1);
@@ -300,6 +312,27 @@ async fn abandoned_requests_leave_their_places_in_a_sandbox_that_keeps_running()
         service.give_up("/sleep?ms=20000").await;
     }
     assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await, Ok(2));
+}
+
+/// The guest counts the requests that it has seen. A restart resets that count.
+#[tokio::test(start_paused = true)]
+async fn a_slow_dependency_restarts_a_sandbox_that_keeps_running_only_if_it_stays_full() {
+    for (sleep_seconds, count, has_restarted) in [(4, 2, false), (60, 1, true)] {
+        let service = Service::with("keeper", ReuseMode::Concurrent, 1, |config| {
+            config.reuse = config.reuse.take().map(|reuse| Reuse { max_concurrent: 10, keep_running: Some(true), ..reuse });
+            config.timeout = Duration::from_secs(3);
+        });
+        assert_eq!(fetch_number(&service.program, "/count").await, 1);
+        let path = format!("/sleep?ms={sleep_seconds}000");
+        for requests in [9, 1] {
+            let answers = join_all((0..requests).map(|_| fetch(&service.program, &path))).await;
+            assert!(answers.iter().all(|answer| matches!(answer, Err(SandboxError::Timeout { .. }))), "{answers:?}");
+        }
+        sleep(MOMENT).await;
+        assert_eq!(fetch_number(&service.program, "/count").await, count);
+        let restarts = service.bench.lines.of(LogSource::Host).into_iter().filter(|line| line.contains("the sandbox is restarted"));
+        assert_eq!(restarts.count(), usize::from(has_restarted));
+    }
 }
 
 #[tokio::test(start_paused = true)]

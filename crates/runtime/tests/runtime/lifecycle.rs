@@ -29,6 +29,20 @@ async fn only_a_component_with_the_marker_can_fail_its_start_check() {
     assert!(failure.is_certain && failure.output.concat().contains("top level"), "{failure:?}");
 }
 
+/// The wake request would succeed, as it does in a program that listens before it crashes.
+#[tokio::test(start_paused = true)]
+async fn a_crash_during_preloading_fails_the_start_check() {
+    let bench = TestRuntime::new();
+    let preloaded = |code: &str| {
+        let component = GUEST.replace("(;PREPARE;)", code);
+        format!(r#"{} (export "shoal-lifecycle" (core module $image)))"#, component.trim_end().strip_suffix(')').unwrap())
+    };
+    bench.program_from_wat(&preloaded("")).check_start(0).await.unwrap();
+    bench.program_from_wat(&preloaded("(return (global.get $declined))")).check_start(0).await.unwrap();
+    let failure = bench.program_from_wat(&preloaded("unreachable")).check_start(0).await.unwrap_err();
+    assert!(failure.is_certain && failure.output.concat().contains("top level"), "{failure:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_sandbox_outlasts_the_idle_timeout_only_while_its_instance_serves() {
     let (bench, config) = (TestRuntime::new(), keep_running());
