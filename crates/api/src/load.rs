@@ -89,18 +89,7 @@ pub struct NodeHealth {
     pub first_process: Option<ProcessId>,
     /// Set by the server that receives the heartbeat, so that all servers know it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub stale: Option<StaleWorker>,
-}
-
-/// The last report of a worker that has followed a lost history, and is of a release that cannot discard it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StaleWorker {
-    /// The process id in the report.
-    pub pid: u32,
-    /// The number of the report.
-    pub sequence: u64,
-    /// The generation of its assignment.
-    pub generation: u64,
+    pub stale: Option<crate::node::StaleWorker>,
 }
 
 /// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.

@@ -1,5 +1,6 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
+mod older_nodes;
 mod query;
 mod report;
 
@@ -18,7 +19,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::{query::*, report::*};
+pub use self::{older_nodes::*, query::*, report::*};
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -136,44 +137,6 @@ pub struct AssignedApp {
     pub guarded: Option<GuardedRoutes>,
 }
 
-/// Routes under a key that only programs with `auth` read.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(from = "GuardedForm", into = "GuardedForm")]
-pub struct GuardedRoutes {
-    /// Of the serving revision.
-    pub routes: Vec<AssignedRoute>,
-    /// With those of the second revision.
-    pub release: Option<AssignedRelease>,
-}
-
-/// [`GuardedRoutes`] as JSON. Release 0.3 does not know how the servers of an upstream read paths and methods, so the routes of an
-/// app with an upstream are under a key that it ignores.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GuardedForm {
-    routes: Vec<AssignedRoute>,
-    release: Option<AssignedRelease>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    with_upstream: Option<Box<GuardedForm>>,
-}
-
-impl From<GuardedRoutes> for GuardedForm {
-    fn from(GuardedRoutes { routes, release }: GuardedRoutes) -> Self {
-        let has_upstream = routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.upstream);
-        let form = Self { routes, release, with_upstream: None };
-        if has_upstream { Self { routes: Vec::new(), release: None, with_upstream: Some(Box::new(form)) } } else { form }
-    }
-}
-
-impl From<GuardedForm> for GuardedRoutes {
-    fn from(form: GuardedForm) -> Self {
-        match form.with_upstream {
-            Some(inner) => (*inner).into(),
-            None => Self { routes: form.routes, release: form.release },
-        }
-    }
-}
-
 /// A release with the routes of its second revision.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -199,27 +162,6 @@ impl AssignedApp {
             guarded: None,
         }
     }
-
-    /// Moves all routes to `guarded` if one has `auth`. An earlier program ignores fields that it does not know, and would serve such a
-    /// route to anybody, or its requests by a wider route. This way it answers 404. The routes of an upstream always move, because
-    /// another app may guard a path of the same target.
-    pub fn guard(&mut self) {
-        if needs_guard(&self.routes, self.release.as_ref()) {
-            self.guarded = Some(GuardedRoutes { routes: std::mem::take(&mut self.routes), release: self.release.take() });
-        }
-    }
-
-    /// Reverses [`Self::guard`].
-    pub fn unguard(&mut self) {
-        if let Some(GuardedRoutes { routes, release }) = self.guarded.take() {
-            (self.routes, self.release) = (routes, release);
-        }
-    }
-}
-
-/// Whether a route of either revision has `auth` or leads to an upstream.
-pub fn needs_guard(routes: &[AssignedRoute], release: Option<&AssignedRelease>) -> bool {
-    routes.iter().chain(release.iter().flat_map(|release| &release.routes)).any(|route| route.policy.auth.is_some() || route.upstream)
 }
 
 /// The values of one version of a Secret in the app's namespace.
@@ -386,9 +328,12 @@ pub struct AssignedProgram {
     /// Its instances are ready without a working target, because they would not serve worse than the current instances.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_known_targets: bool,
-    /// Its revision is being deployed, so its instances are ready only after the program has started once.
+    /// The component has never started, so its instances are ready only after the program has started once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_start: bool,
+    /// How a failed check is repeated. Servers of release 0.4 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_retries: Option<model::start::StartRetries>,
     /// `reuse.keepRunning`. It is not in `reuse`, because a worker of 0.3 refuses a whole assignment for an unknown field there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_running: bool,

@@ -14,6 +14,7 @@ pub mod input;
 pub mod interrupt;
 pub mod node_autoscaler;
 mod oidc;
+mod older_nodes;
 pub mod output;
 pub mod reconnect;
 mod release_verdict;

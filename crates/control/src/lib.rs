@@ -9,6 +9,7 @@ pub mod data;
 pub mod jobs;
 pub mod login;
 pub mod membership;
+pub mod older_nodes;
 pub mod rate_ledger;
 pub mod reconcile;
 pub mod rotation;

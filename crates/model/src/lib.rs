@@ -28,6 +28,7 @@ pub mod machine_name;
 pub mod manifest;
 pub mod node_fault;
 pub mod object;
+mod older_nodes;
 pub mod placement;
 pub mod policy;
 pub mod problem;
@@ -45,6 +46,7 @@ pub mod schema;
 pub mod selector;
 pub mod signature;
 pub mod spin;
+pub mod start;
 pub mod store;
 pub mod upstream;
 

@@ -46,7 +46,7 @@ impl FaultKind {
             Self::Duplicated => "keep one of the machines; stop the others, and join them under new names with empty data directories",
             Self::Isolated => "allow its outgoing connections to the mesh ports of the other nodes",
             Self::Stale => {
-                "stop the node, delete worker/assignment.json and worker/endpoints.json in its data directory, and start it again"
+                "stop and upgrade the node, delete worker/assignment.json and worker/endpoints.json in its data directory, and start it again"
             }
         }
     }

@@ -176,13 +176,6 @@ impl Jwt {
         KeySource { issuer: self.issuer.clone(), jwks_uri: self.jwks_uri.clone() }
     }
 
-    /// The first field that release 0.2 does not know.
-    pub fn newer_field(&self) -> Option<&'static str> {
-        let fields =
-            [("otherAudiences", !self.other_audiences.is_empty()), ("jwksUri", self.jwks_uri.is_some()), ("cookie", self.cookie.is_some())];
-        fields.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
-    }
-
     /// The rule that a component would need to reach the issuer.
     pub fn egress(&self) -> Option<EgressRule> {
         let url = Url::before_query(self.jwks_uri.as_ref().unwrap_or(&self.issuer))?;

@@ -133,12 +133,6 @@ impl FromStr for DatabaseUrl {
 }
 
 impl DatabaseUrl {
-    /// Whether servers of release 0.2 read the valid URL `text`.
-    pub fn is_basic(text: &str) -> bool {
-        let known = ["sslmode=verify-full", "sslmode=require", "sslmode=disable"];
-        !text.contains(',') && text.split_once('?').is_none_or(|(_, parameters)| known.contains(&parameters))
-    }
-
     /// Whether both name one database on a common host.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.database == other.database && self.hosts.iter().any(|host| other.hosts.contains(host))

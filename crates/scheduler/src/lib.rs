@@ -25,6 +25,7 @@ pub mod release;
 pub mod rollout;
 pub mod rules;
 pub mod spares;
+pub mod start_retries;
 pub mod workload;
 
 mod convergence;

@@ -14,13 +14,14 @@
 //!   keeps the traffic.
 //! - Instances on a drained node are stopped when enough are ready elsewhere, or when every node is drained. Those that
 //!   are not ready are stopped at once.
-//! - An instance of a serving revision that fails later is retried after a delay, unless it cannot start and its revision
-//!   has never been ready.
+//! - An instance of a serving revision that fails later is retried after a delay, unless [`crate::start_retries`] says
+//!   that it is abandoned.
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
 
 mod booking;
 mod handover;
 mod moves;
+mod older_nodes;
 mod scaled;
 mod standby;
 mod surplus;
@@ -29,12 +30,12 @@ mod traffic_switch;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    id::{InstanceId, Name, NodeId, PlacementId, RevisionNumber, Timestamp},
+    id::{InstanceId, Name, PlacementId, RevisionNumber, Timestamp},
     node_fault::FaultKind,
 };
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
-    command::{PlacementPhase, PlanStep, ReleaseStep, SCALE_SCHEMA, StopCause},
+    command::{PlacementPhase, PlanStep, ReleaseStep, StopCause},
 };
 
 use self::handover::Handover;
@@ -45,6 +46,7 @@ use crate::{
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
     rules::{self, NodeFilter},
+    start_retries::is_abandoned,
     workload::{Planned, Workload},
 };
 
@@ -96,13 +98,6 @@ pub(crate) fn pending_retries<'a>(
         // Only a recorded failure has a time; an observed one is recorded soon.
         .filter(|placement| is_failed(observed.phase(placement)) && is_failed(&placement.phase))
         .map(|placement| (placement.id, Timestamp(placement.since.0.saturating_add(RETRY_MILLIS))))
-}
-
-/// Whether `placement` cannot start, and a later revision was deployed before its revision had ever been ready. It is not retried, because
-/// its startup work, such as a migration, would interfere with the later revision.
-fn is_abandoned(state: &State, observed: &ObservedState, placement: &Placement) -> bool {
-    let revision = state.revision(&placement.instance.component.app, placement.revision);
-    observed.phase(placement).is_start_failure() && revision.is_some_and(|revision| revision.unserved.is_some())
 }
 
 struct AppPlanner<'a> {
@@ -282,28 +277,6 @@ impl<'a> AppPlanner<'a> {
             _ => format!("{wanted} was deployed instead"),
         };
         self.stop_where(|placement| !targets.contains(&placement.revision) && !lagging.contains(&placement.id), why);
-    }
-
-    /// Placements on nodes that missed the switch to `serving` and continue until it is ready there. Per node this is
-    /// the earliest running revision, because later ones never had the traffic there.
-    fn lagging(&self, serving: RevisionNumber) -> BTreeSet<PlacementId> {
-        // `running` is ordered by revision.
-        if self.running.keys().next().is_none_or(|(earliest, _)| *earliest >= serving) {
-            return BTreeSet::new();
-        }
-        // A gateway that can send requests to other nodes needs no local instance.
-        let lacks = |desired: &DesiredInstance<'a>| {
-            let node = desired.node.filter(|node| node.schema < SCALE_SCHEMA)?;
-            (self.silent_reason(node).is_some() || !self.is_ready(serving, &desired.instance)).then_some(node.id)
-        };
-        let lacking: BTreeSet<NodeId> = self.desired_per_node(serving).iter().filter_map(lacks).collect();
-        let earlier = self.running.iter().filter(|((revision, _), _)| *revision < serving).map(|(_, placement)| *placement);
-        let serves = earlier.filter(|placement| lacking.contains(&placement.node) && !is_failed(self.observed.phase(placement)));
-        let mut earliest = BTreeMap::new();
-        serves
-            .filter(|placement| *earliest.entry(placement.node).or_insert(placement.revision) == placement.revision)
-            .map(|placement| placement.id)
-            .collect()
     }
 
     /// Stops failed instances that are retried: after a new deployment, or when their delay has passed.

@@ -11,8 +11,9 @@ use model::{
 };
 use state::{
     NodeRecord, Placement, State,
-    command::{Availability, KEEP_RUNNING_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, UPSTREAM_SCHEMA},
+    command::{Availability, SCHEDULING_SCHEMA},
     limits::PLACEMENTS_PER_NODE_MAX,
+    older_nodes::requirements::{self, Enforcement},
 };
 
 use crate::{
@@ -69,12 +70,7 @@ pub(crate) fn can_run(state: &State, node: &NodeRecord, workload: &Workload<'_>)
 
 /// Admission checks the release of all nodes, but a worker can join or be downgraded later.
 fn required_schema(workload: &Workload<'_>) -> u32 {
-    match () {
-        () if workload.spec.is_upstream() => UPSTREAM_SCHEMA,
-        () if workload.revision.frozen.keeps_running(&workload.spec.name) => KEEP_RUNNING_SCHEMA,
-        () if workload.spec.has_site_files() => SITE_FILES_SCHEMA,
-        () => 0,
-    }
+    requirements::required_schema(&workload.revision.frozen, workload.spec, Enforcement::Placement)
 }
 
 /// Taints count once every server knows them: a leader that does not would place instances there again.
@@ -186,10 +182,9 @@ impl<'a> NodeFilter<'a> {
 
 /// Whether [`displaced`] can find anything in `state`.
 pub(crate) fn can_displace(state: &State) -> bool {
-    let revisions = state.apps().flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
-    let has_node_that_is_too_old = state.node_below(UPSTREAM_SCHEMA.max(KEEP_RUNNING_SCHEMA).max(SITE_FILES_SCHEMA)).is_some()
-        && revisions.flat_map(Workload::all).any(|workload| required_schema(&workload) > 0);
-    has_node_that_is_too_old || state.has_anti_affinity() || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
+    requirements::excludes_any_node(state)
+        || state.has_anti_affinity()
+        || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
 }
 
 /// The running instances of `app` that break a rule, and have to leave their node: it has got a taint, or two plans that did

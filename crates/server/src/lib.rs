@@ -34,6 +34,7 @@ mod listener;
 mod liveness;
 mod load;
 mod metrics;
+mod older_nodes;
 mod peers;
 mod raft;
 mod renewal;

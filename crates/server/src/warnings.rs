@@ -52,7 +52,8 @@ pub(crate) async fn warnings_by_app(
     let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
     for one in apps {
         let lost = lost_indexes(artifacts, before, one).await;
-        let opened = open_beside(cache, after, &one.app).into_iter().chain(route_policies::older_gateway_warning(after, &one.app));
+        let opened =
+            open_beside(cache, after, &one.app).into_iter().chain(control::older_nodes::admission::older_gateway_warning(after, &one.app));
         all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(opened));
     }
     all

@@ -8,6 +8,7 @@ pub mod command;
 pub mod event;
 pub mod limits;
 pub mod namespace_policy;
+pub mod older_nodes;
 pub mod record;
 pub mod refused;
 pub mod routes;

@@ -83,6 +83,7 @@ impl State {
         let queues = self.queues.values().map(|row| RecordV1::Queue(Cow::Borrowed(row)));
         let drill = self.is_drill.then_some(RecordV1::Drill);
         let releases = self.apps.values().filter_map(|row| Some(RecordV1::Release(row.id.clone(), Cow::Borrowed(row.release.as_deref()?))));
+        let started = self.revisions.values().filter(|row| !row.started.is_empty());
         attestations
             .chain(authorities)
             .chain(limits)
@@ -113,6 +114,7 @@ impl State {
             .chain(self.logins.iter().map(|(id_token, login)| RecordV1::Login(*id_token, Cow::Borrowed(login))))
             .chain(self.typed_causes())
             .chain(self.recovered_at.map(RecordV1::RecoveredAt))
+            .chain(started.map(|row| RecordV1::Started(row.app.clone(), row.number, row.started.clone())))
     }
 
     fn typed_causes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

@@ -144,6 +144,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         upstream: None,
         has_known_targets: false,
         checks_start: false,
+        start_retries: None,
         keeps_running: false,
         files: Vec::new(),
         secrets: Vec::new(),

@@ -18,6 +18,7 @@ mod fixtures;
 mod limits;
 mod memory_capacity;
 mod mesh;
+mod older_nodes;
 mod programs;
 mod requests;
 mod run_error;

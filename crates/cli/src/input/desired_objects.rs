@@ -11,7 +11,6 @@ use api::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
-    Code,
     app::Source,
     id::{AppId, Digest, Index, Name},
     object::Limits,
@@ -21,11 +20,12 @@ use model::{
 use super::{
     artifact::Artifacts,
     builds,
-    documents::{Documents, FileArgs, LoadedApp},
+    documents::{Documents, FileArgs},
     read_values, remote, sources, static_site,
 };
 use crate::{
     failure::{Exit, Failure},
+    older_nodes,
     output::plan_text,
     session::{self, Session},
     spin,
@@ -110,8 +110,8 @@ impl DesiredObjects {
         for (app, warning) in documents.written_without_effect().into_iter().chain(static_site::unused_fields(&documents)) {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
-        check_server_knows_sites(&documents, session).await?;
-        check_nodes_know_upstreams(&documents, session).await?;
+        older_nodes::check_server_knows_sites(&documents, session).await?;
+        older_nodes::check_nodes_know_upstreams(&documents, session).await?;
         documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
         let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
         let signatures = remote::signatures(&mut downloads, session).await?;
@@ -199,33 +199,6 @@ impl DesiredObjects {
             other => other.into(),
         }
     }
-}
-
-/// A server of release 0.1 would report a site as invalid Wasm. Later servers check the release of every node themselves.
-async fn check_server_knows_sites(documents: &Documents, session: &Session) -> Result<(), Failure> {
-    let has_site =
-        |loaded: &LoadedApp| loaded.app.spec.components.values().any(|one| static_site::directory_of(one, &loaded.directory).is_some());
-    if !documents.apps.iter().any(has_site) || session.client().await?.settings().await?.is_some() {
-        return Ok(());
-    }
-    let nodes = session.client().await?.nodes().await?.items;
-    let older = nodes.iter().find(|node| node.version.is_empty() || node.version.starts_with("0.1."));
-    let name = older.map_or("the server", |node| node.name.as_str());
-    let problem = Problem::new(Code::E0414, format!("a site needs every node to be new enough, and {name} runs shoal 0.1"));
-    Err(Failure::from_problem(problem.help("upgrade every node, one after the other, then apply it again")))
-}
-
-/// A leader of a release before 0.4 would report `upstream` as an unknown field.
-async fn check_nodes_know_upstreams(documents: &Documents, session: &Session) -> Result<(), Failure> {
-    if documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values()).all(|component| component.upstream.is_none()) {
-        return Ok(());
-    }
-    // The caller may not be allowed to list nodes. The server refuses the app in any case.
-    let Ok(nodes) = session.client().await?.nodes().await else { return Ok(()) };
-    let older = nodes.items.iter().find(|node| ["0.1.", "0.2.", "0.3."].iter().any(|release| node.version.starts_with(release)));
-    let Some(node) = older else { return Ok(()) };
-    let message = format!("`upstream` needs every node to be new enough, and {} runs shoal {}", node.name, node.version);
-    Err(Failure::from_problem(Problem::new(Code::E0414, message).help("upgrade every node, one after the other, then apply it again")))
 }
 
 /// The default limits that the server reports for these namespaces.

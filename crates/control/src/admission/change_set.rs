@@ -4,7 +4,6 @@
 use api::v1::{ApiRole, Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
 use inspect::Inspection;
 use model::{
-    Code,
     app::Metadata,
     cluster::{CLUSTER_NAME, Cluster},
     difference, frozen,
@@ -25,12 +24,12 @@ use state::{
 use transport::ClusterKey;
 
 use crate::admission::{
-    compatibility,
     documents::{ValidatedApp, ValidatedRequest},
     jobs, links, objects, principal, providers, route_policies, scaling,
     secret_values::{self, SecretValues},
-    stores, version_gates,
+    stores,
 };
+use crate::older_nodes::admission as older_nodes;
 
 #[derive(Debug)]
 pub struct ChangeSet {
@@ -90,7 +89,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
         let (named, change) = match document {
             Document::Config(config) => put_config(state, config),
             Document::Namespace(namespace) => {
-                problems.extend(unsupported_limits(state, namespace).map(|problem| (*number, problem)));
+                problems.extend(older_nodes::unsupported_limits(state, namespace).map(|problem| (*number, problem)));
                 put_namespace(state, namespace)
             }
             Document::Secret(secret) => match put_secret(key, state, secret) {
@@ -101,15 +100,15 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                 }
             },
             Document::Store(store) => {
-                problems.extend(compatibility::unsupported_kind(state, document).map(|problem| (*number, problem)));
+                problems.extend(older_nodes::unsupported_kind(state, document).map(|problem| (*number, problem)));
                 put_store(state, store)
             }
             Document::Queue(queue) => {
-                problems.extend(compatibility::unsupported_kind(state, document).map(|problem| (*number, problem)));
+                problems.extend(older_nodes::unsupported_kind(state, document).map(|problem| (*number, problem)));
                 put_queue(state, queue)
             }
             Document::Cluster(cluster) => {
-                problems.extend(compatibility::unsupported_cluster(state, &cluster.spec).map(|problem| (*number, problem)));
+                problems.extend(older_nodes::unsupported_cluster(state, &cluster.spec).map(|problem| (*number, problem)));
                 put_cluster(state, cluster)
             }
             Document::App(_) => continue,
@@ -123,10 +122,9 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
         }
     }
     let scaled = request.apps.iter().map(|one| (one.document, frozen::scales(&one.app)));
-    problems.extend(scaled.filter_map(|(number, scale)| Some((number, scaling::unsupported_scale(state, &scale)?))));
-    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_field(state, &one.app)?))));
-    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_site(state, one)?))));
-    problems.extend(request.apps.iter().filter_map(|one| Some((one.document, compatibility::unsupported_serial_javascript(state, one)?))));
+    problems.extend(scaled.filter_map(|(number, scale)| Some((number, older_nodes::unsupported_scale(state, &scale)?))));
+    let unsupported = |one: &ValidatedApp| Some((one.document, older_nodes::unsupported_app(state, one, || deploy(one).frozen)?));
+    problems.extend(request.apps.iter().filter_map(unsupported));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, jobs::other_kind(state, &one.app)?))));
     problems.extend(unresolved_links(state, request));
     problems.extend(providers::problems(state, request));
@@ -163,7 +161,7 @@ fn apply_order(document: &Document) -> u8 {
     }
 }
 
-pub(super) fn deploy(checked: &ValidatedApp) -> Deploy {
+pub(crate) fn deploy(checked: &ValidatedApp) -> Deploy {
     let mut deploy = Deploy::of(&checked.app).expect("a checked app has a digest for every source");
     for component in &mut deploy.frozen.spec.components {
         let facts = checked.inspections.iter().find(|(name, _)| *name == component.name).and_then(|(_, facts)| facts.as_deref());
@@ -231,16 +229,6 @@ pub fn cluster_of(state: &State) -> Cluster {
     let id = ObjectId { namespace: Name::default_namespace(), name: CLUSTER_NAME.parse().expect("it is a name") };
     let (described, version) = state.settings().map(|known| (known.metadata.clone(), known.version)).unwrap_or_default();
     Cluster { metadata: metadata(&id, &described, version), spec: state.cluster_spec() }
-}
-
-/// E0414 while a server cannot read `limits`.
-fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
-    if namespace.spec.limits.is_empty() || version_gates::NAMESPACE_LIMITS.older_node(state).is_none() {
-        return compatibility::unsupported_cpu_limit(state, namespace);
-    }
-    let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);
-    let help = "upgrade all servers to this server's version of shoal, one at a time, then apply it again";
-    Some(Problem::new(Code::E0414, message).at("spec.limits").label("newer than a server").help(help))
 }
 
 fn put_namespace(state: &State, namespace: &Namespace) -> (ObjectDifference, Option<Change>) {

@@ -6,7 +6,6 @@
 
 pub mod caller;
 pub mod change_set;
-pub mod compatibility;
 pub mod conflict_retry;
 mod connection_bounds;
 pub mod data_changes;
@@ -32,5 +31,4 @@ pub mod signatures;
 mod storage_memory;
 pub mod store_access;
 pub mod stores;
-pub mod version_gates;
 pub mod warnings;

@@ -8,9 +8,6 @@ use model::{
 };
 use state::command::{Change, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace};
 
-/// The first command schema with [`PutLimits`].
-pub const LIMITS_SCHEMA: u32 = 2;
-
 pub fn described(metadata: &Metadata) -> ObjectMetadata {
     ObjectMetadata { labels: metadata.labels.clone(), annotations: metadata.annotations.clone(), protected: metadata.protected }
 }

@@ -11,7 +11,8 @@ use model::{
 };
 use state::{State, command::ProviderV1};
 
-use crate::admission::{compatibility, data_changes::Cause, documents::ValidatedRequest, principal, stores};
+use crate::admission::{data_changes::Cause, documents::ValidatedRequest, principal, stores};
+use crate::older_nodes::admission as older_nodes;
 
 /// A Store or a Queue of a request.
 struct Requested<'a> {
@@ -63,8 +64,8 @@ pub fn authorize(principal: &Principal, state: &State, request: &ValidatedReques
 pub fn problems(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
     let problem = |one: Requested<'_>| {
         let provider = one.provider?;
-        let unsupported = compatibility::unsupported_provider(state).filter(|_| one.before.is_none());
-        let unsupported = unsupported.or_else(|| compatibility::unsupported_url(state, &provider.url));
+        let unsupported = older_nodes::unsupported_provider(state).filter(|_| one.before.is_none());
+        let unsupported = unsupported.or_else(|| older_nodes::unsupported_url(state, &provider.url));
         Some((one.document, unsupported.or_else(|| missing_credentials(state, request, &one, provider))?))
     };
     requested(state, request).into_iter().filter_map(problem).collect()

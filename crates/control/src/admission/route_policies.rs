@@ -108,15 +108,6 @@ pub fn check_unused(state: &State, id: &ObjectId) -> Result<(), ErrorDetail> {
     Err(ErrorDetail::new(Code::E0417, message, "change the app first; to lock callers out, revoke their keys with   shoal secret unset"))
 }
 
-/// A gateway of 0.2 checks `auth`, and leaves the answer to any cache.
-pub fn older_gateway_warning(state: &State, app: &App) -> Option<Problem> {
-    let (name, index, _) = app.routes().find(|(.., route)| route.auth.is_some())?;
-    let node = state.nodes().find(|node| node.is_worker() && node.schema < state::command::ROUTE_OPTIONS_SCHEMA)?;
-    let message = format!("{} runs shoal {} and lets shared caches store responses that require `auth`", node.name, node.release);
-    let problem = Problem::new(Code::E0438, message).help("upgrade it, then empty any cache in front of it");
-    Some(problem.at(format!("spec.components.{name}.routes[{index}].auth")))
-}
-
 /// The routes of `app` that lose, gain or change the `auth` of `before`.
 pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
     let warning = |(name, index, route): (&Name, usize, &Route)| {

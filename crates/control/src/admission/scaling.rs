@@ -17,7 +17,7 @@ use state::{
     command::{Change, LINKS_SCHEMA, RELEASE_SCHEMA, Undo, UndoScaled},
 };
 
-use crate::admission::{compatibility::schema_problem, parse_revision::ParseRevision, version_gates};
+use crate::{admission::parse_revision::ParseRevision, older_nodes::admission::unsupported_scale};
 
 /// The requested scale of `components`.
 ///
@@ -71,9 +71,4 @@ pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
     let Some(app) = target.and_then(parsed) else { return Change::Undo(undo) };
     let scale = app.spec.components.iter().map(|(name, component)| (name.clone(), frozen::default_scale(component))).collect();
     Change::UndoScaled(UndoScaled { undo, scale })
-}
-
-/// E0414 while a node of an older version cannot forward requests.
-pub fn unsupported_scale(state: &State, scale: &BTreeMap<Name, ScaleV1>) -> Option<Problem> {
-    schema_problem(state, scale.keys().next()?, "scale", version_gates::SCALE)
 }

@@ -20,15 +20,15 @@ use model::{
     rollout::Split,
     routing::route::SiteFacts,
 };
-use scheduler::spares::Spares;
+use scheduler::{spares::Spares, start_retries};
 use state::{
     AppRecord, Placement, Revision, Rollout, SecretRecord, State,
-    command::{Availability, SCALE_SCHEMA, SecretKind, Stage, StopCause},
+    command::{Availability, SecretKind, Stage, StopCause},
     record::Unserved,
 };
 
 use crate::{
-    acme,
+    acme, older_nodes,
     views::{failed_auth::FailedAuth, limits::EARLIER_SITES_MAX, start_checks},
 };
 
@@ -257,7 +257,10 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         program.has_known_targets = record.serving.is_some_and(|serving| has_known_targets(state, record, program, serving, sources));
     }
     for program in programs.values_mut().filter(|program| program.upstream.is_none() && !program.is_task) {
-        program.checks_start = start_checks::is_required(state, record, program, sources);
+        let revision = state.revision(app, program.revision).expect("the program was made from it");
+        let name = &program.component.component;
+        program.checks_start = start_checks::is_required(state, revision, name, |revision| sources.app(revision));
+        program.start_retries = program.checks_start.then(|| start_retries::on_worker(record, revision, name, placements));
     }
     programs.into_values().collect()
 }
@@ -320,6 +323,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         upstream: spec.upstream.clone(),
         has_known_targets: false,
         checks_start: false,
+        start_retries: None,
         files: files.collect::<Option<_>>()?,
         secrets: secret_uses(state, &component.app, spec),
         health: spec.health.clone(),
@@ -409,22 +413,10 @@ fn secret_uses(state: &State, app: &AppId, spec: &Component) -> Vec<SecretUse> {
     uses.collect()
 }
 
-/// The routes of the serving revision. A worker that cannot forward requests and missed the rollout keeps the routes of
-/// its running revision, for hosts that both revisions have.
+/// The routes of the serving revision.
 fn routes(state: &State, placements: &[&Placement], record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {
     let Some(serving) = record.routed_revision() else { return Vec::new() };
-    let mut routes = routes_of(state, record, serving, sources);
-    let is_alone = |placement: &&&Placement| state.node(placement.node).is_none_or(|node| node.schema < SCALE_SCHEMA);
-    let running = placements.iter().filter(is_alone).filter(|placement| placement.should_run());
-    let earliest = running.map(|placement| placement.revision).min();
-    if let Some(earlier) = earliest.filter(|earliest| *earliest < serving) {
-        let mut kept = routes_of(state, record, earlier, sources);
-        // Another app may have the released host by now.
-        kept.retain(|route| routes.iter().any(|new| new.host == route.host));
-        routes.retain(|route| kept.iter().all(|old| old.host != route.host));
-        routes.append(&mut kept);
-    }
-    routes
+    older_nodes::workers::routes(state, placements, serving, |revision| routes_of(state, record, revision, sources))
 }
 
 fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {

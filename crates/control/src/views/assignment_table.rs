@@ -20,6 +20,7 @@ use state::{
     AppRecord, Placement, State,
     command::{JOURNAL_SCHEMA, StopCause},
     limits::RECOVERY_STEP,
+    older_nodes::starts::proven_by_phase,
     watch_cache::{ObjectKey, Op},
 };
 use zeroize::Zeroize;
@@ -28,7 +29,6 @@ use crate::views::{
     assignment::{AssignmentSources, ReferencedVersions, assigned},
     change_order::{ChangeOrder, Position},
     limits::DELETED_APPS_KEPT,
-    start_checks,
 };
 
 /// Follows the state, and makes a [`Snapshot`] of it.
@@ -77,7 +77,7 @@ pub(super) struct AppEntry {
     /// Of the app's record; `None` once it is deleted.
     version: Option<Index>,
     references: ReferencedVersions,
-    /// See [`start_checks::proven_by_phase`].
+    /// See [`proven_by_phase`].
     proven: Vec<Name>,
     /// For workers that neither run nor precompile anything of it; `None` if they need nothing.
     shared: Option<EncodedApp>,
@@ -338,7 +338,7 @@ impl AppEntry {
         Self {
             version: Some(record.status_version),
             references: ReferencedVersions::of(state, &record.id, state.revisions(&record.id)),
-            proven: start_checks::proven_by_phase(state, record),
+            proven: proven_by_phase(state, record),
             shared: assigned(state, record, &[], &[], sources).as_ref().map(EncodedApp::of),
             placements,
             spares: SpareNodes::of(state, record, workers),

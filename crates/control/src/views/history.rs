@@ -1,48 +1,51 @@
-//! Whether a worker may follow a server. A server serves only workers whose position its state contains, so both compare indexes within
-//! one history. Only a leader that a majority has confirmed can declare a position lost: any other server may be stale itself.
+//! Decides how a worker resumes. A server serves only workers whose position its state contains, so both compare indexes within one
+//! history. See docs/design/worker-resumption.md.
 
-use api::load::StaleWorker;
 use model::history::LogPosition;
 use state::State;
 
-use crate::views::limits::REPORT_SEQUENCE_GAP_MAX;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    Serve,
+pub enum Resumption {
+    /// The worker gets the changes since its position.
+    Resume,
+    /// The worker gets its complete assignment.
+    Full,
+    /// The worker discards what it has, because the cluster has lost that history.
+    Reset,
     /// The worker keeps what it has, and tries another server.
-    Refuse,
-    /// The worker discards what it has.
-    Lost,
+    TryAnother,
 }
 
-/// The position that a server with `state` must ask the leader about; `None` if it serves the worker at once. `held` is the position of the
-/// worker. A worker without one would accept any history, so the server's own position is checked.
-pub fn question_for_leader(state: &State, held: Option<LogPosition>) -> Option<LogPosition> {
+/// Decides for a worker at the position `held`, which `is_local` if it runs on the node of this server. `ask_leader` returns whether a
+/// leader that a majority has confirmed contains a position. Only that leader can declare a position lost: any other server may be stale.
+pub async fn decide<F: Future<Output = Option<bool>>>(
+    state: &State,
+    held: Option<LogPosition>,
+    is_local: bool,
+    ask_leader: impl FnOnce(LogPosition) -> F,
+) -> Resumption {
     match held {
-        Some(held) => (!state.contains(held)).then_some(held),
-        // Without timelines the leader may be of a release that does not know the question.
-        None => Some(state.position()).filter(|own| own.timeline.is_some()),
+        // Without a timeline, the same index may stand for another state.
+        Some(held) if state.contains(held) && held.timeline.is_none() => Resumption::Full,
+        Some(held) if state.contains(held) => Resumption::Resume,
+        Some(held) => match ask_leader(held).await {
+            Some(false) => Resumption::Reset,
+            Some(true) | None => Resumption::TryAnother,
+        },
+        // A new local worker knows no other server, and must start without a majority. A leader without timelines cannot be asked.
+        None if is_local || state.position().timeline.is_none() => Resumption::Full,
+        // A new worker would accept any history, so the position of this server is checked.
+        None => match ask_leader(state.position()).await {
+            Some(true) => Resumption::Full,
+            Some(false) | None => Resumption::TryAnother,
+        },
     }
-}
-
-/// `leader_contains` answers [`question_for_leader`]. It is `None` if no confirmed leader has answered.
-pub fn verdict(held: Option<LogPosition>, leader_contains: Option<bool>) -> Verdict {
-    match (held, leader_contains) {
-        (None, Some(true)) => Verdict::Serve,
-        (Some(_), Some(false)) => Verdict::Lost,
-        _ => Verdict::Refuse,
-    }
-}
-
-/// Whether two reports are of one process. A worker of release 0.3 sends no timeline, so its lost position looks valid once the log has
-/// passed it. It stays stale until it restarts.
-pub fn is_same_process(known: StaleWorker, next: StaleWorker) -> bool {
-    known.pid == next.pid && known.sequence.abs_diff(next.sequence) <= REPORT_SEQUENCE_GAP_MAX
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Poll, Waker};
+
     use model::history::TimelineId;
     use state::{
         Command,
@@ -50,7 +53,7 @@ mod tests {
         limits::TIMELINES_MAX,
     };
 
-    use super::{Verdict::*, *};
+    use super::{Resumption::*, *};
     use crate::views::fixture::founded_with;
 
     /// `state` after one command of each of `leaders`, and a restart from a snapshot.
@@ -63,9 +66,21 @@ mod tests {
         State::restore(&mut state.records().map(Ok)).expect("a valid snapshot")
     }
 
-    fn judge(worker: Option<&State>, server: &State, leader: Option<&State>) -> Verdict {
-        let held = worker.map(State::position);
-        question_for_leader(server, held).map_or(Serve, |asked| verdict(held, leader.map(|leader| leader.contains(asked))))
+    fn judge(worker: Option<&State>, server: &State, leader: Option<&State>) -> Resumption {
+        decide_now(worker, server, leader, false)
+    }
+
+    fn decide_now(worker: Option<&State>, server: &State, leader: Option<&State>, is_local: bool) -> Resumption {
+        let ask_leader = |position| std::future::ready(leader.map(|leader| leader.contains(position)));
+        let decision = std::pin::pin!(decide(server, worker.map(State::position), is_local, ask_leader));
+        let Poll::Ready(decision) = decision.poll(&mut Context::from_waker(Waker::noop())) else { panic!("nothing waits") };
+        decision
+    }
+
+    #[test]
+    fn only_a_new_local_worker_starts_without_a_majority() {
+        let server = after(&founded_with(TIMELINE_SCHEMA), [1]);
+        assert_eq!([true, false].map(|is_local| decide_now(None, &server, None, is_local)), [Full, TryAnother]);
     }
 
     #[test]
@@ -73,16 +88,16 @@ mod tests {
         let copy = after(&founded_with(TIMELINE_SCHEMA), [1, 1]);
         let (lost, level, ahead) = (after(&copy, [1]), after(&copy, [2]), after(&copy, [2, 3, 2, 4]));
         let table = [
-            ("elections keep the history", Some(&copy), &ahead, None, Serve),
-            ("a leader has led twice", Some(&level), &ahead, None, Serve),
-            ("the server lags", Some(&ahead), &copy, Some(&ahead), Refuse),
-            ("the cluster is behind the worker", Some(&lost), &copy, Some(&copy), Lost),
-            ("it has used the index again", Some(&lost), &level, Some(&level), Lost),
-            ("it has overtaken the worker", Some(&lost), &ahead, Some(&ahead), Lost),
-            ("no majority", Some(&lost), &ahead, None, Refuse),
-            ("the server has the lost history", Some(&level), &lost, Some(&ahead), Refuse),
-            ("the same for a new worker", None, &lost, Some(&ahead), Refuse),
-            ("a new worker at a server that lags", None, &copy, Some(&ahead), Serve),
+            ("elections keep the history", Some(&copy), &ahead, None, Resume),
+            ("a leader has led twice", Some(&level), &ahead, None, Resume),
+            ("the server lags", Some(&ahead), &copy, Some(&ahead), TryAnother),
+            ("the cluster is behind the worker", Some(&lost), &copy, Some(&copy), Reset),
+            ("it has used the index again", Some(&lost), &level, Some(&level), Reset),
+            ("it has overtaken the worker", Some(&lost), &ahead, Some(&ahead), Reset),
+            ("no majority", Some(&lost), &ahead, None, TryAnother),
+            ("the server has the lost history", Some(&level), &lost, Some(&ahead), TryAnother),
+            ("the same for a new worker", None, &lost, Some(&ahead), TryAnother),
+            ("a new worker at a server that lags", None, &copy, Some(&ahead), Full),
         ];
         for (case, worker, server, leader, expected) in table {
             assert_eq!(judge(worker, server, leader), expected, "{case}");
@@ -96,7 +111,7 @@ mod tests {
         assert_eq!(later.position().timeline, None);
         assert_eq!(
             [judge(None, &later, None), judge(Some(&copy), &later, None), judge(Some(&later), &copy, Some(&copy))],
-            [Serve, Serve, Lost]
+            [Full, Full, Reset]
         );
     }
 

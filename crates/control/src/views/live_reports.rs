@@ -7,7 +7,8 @@ use std::{
 };
 
 use api::{
-    load::{LoadReport, ProcessId, StaleWorker},
+    load::{LoadReport, ProcessId},
+    node::StaleWorker,
     node::{Report, ReportedEvent},
     pace::Pace,
     v1::NodeState,

@@ -32,7 +32,7 @@ pub mod why;
 mod worker_processes;
 
 mod deletion;
-mod limits;
+pub(crate) mod limits;
 
 #[cfg(test)]
 pub(crate) mod fixture;

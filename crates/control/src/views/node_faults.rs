@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::load::{NodeHealth, ProcessId, StaleWorker};
+use api::{
+    load::{NodeHealth, ProcessId},
+    node::StaleWorker,
+};
 use model::{
     id::{ComponentId, NodeId, RevisionNumber, Timestamp},
     node_fault::FaultKind,

@@ -174,12 +174,6 @@ impl Route {
         self.tls == Some(RouteTls::Auto) && self.host.rsplit('.').next() != Some("localhost")
     }
 
-    /// The first field that release 0.2 does not know.
-    pub fn newer_field(&self) -> Option<String> {
-        let of_jwt = || Some(format!("auth.jwt.{}", self.auth.as_ref()?.jwt.as_ref()?.newer_field()?));
-        self.parameters.then(|| "parameters".to_owned()).or_else(of_jwt)
-    }
-
     /// The Secret with its API keys.
     pub fn api_keys(&self) -> Option<&Name> {
         Some(&self.auth.as_ref()?.api_keys.as_ref()?.secret)

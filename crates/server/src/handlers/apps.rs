@@ -9,11 +9,12 @@ use api::v1::{
 use axum::{Extension, extract::State, http::HeaderMap, response::Response};
 use control::admission::{
     caller::Caller,
-    compatibility, links, plan_preview, principal,
+    links, plan_preview, principal,
     proposal::{self, ChangeRequest},
     route_certificates::CertificateChecker,
     scaling, stores,
 };
+use control::older_nodes::admission as older_nodes;
 use control::views::state_view::instances::summarize;
 use model::{
     Code,
@@ -33,7 +34,6 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
-    handlers::jobs,
     limits::{APPS_PER_PAGE_MAX, PAGE_BYTES, PAGE_INSTANCES, SUMMARIES_PER_PAGE_MAX},
     stores::subscribing,
     streams::{self, NextLines},
@@ -142,9 +142,7 @@ pub(crate) async fn watch(
         // Messages are traffic too: whoever waits for this app must not publish before its topics know it.
         let awaits_topics = app.status.routed && !subscribing::is_subscribed(&context.stores.member, &state_view.state, &id);
         app.status.routed &= !awaits_topics;
-        if jobs::is_client_of_0_2(&headers) {
-            jobs::adapt_for_client_of_0_2(&mut app);
-        }
+        crate::older_nodes::clients::adapt_job(&headers, &mut app);
         let mut lines = Vec::new();
         if last.as_ref() != Some(&app) {
             last = Some(app.clone());
@@ -211,7 +209,7 @@ pub(crate) async fn steer(
     AppPath(app): AppPath,
     Json(SteerRequest { action, revision }): Json<SteerRequest>,
 ) -> Result<JsonResponse<Steered>, ApiError> {
-    if let Some(problem) = compatibility::unsupported_steering(&context.state()) {
+    if let Some(problem) = older_nodes::unsupported_steering(&context.state()) {
         return Err(ErrorDetail::problems(vec![(0, problem)]).into());
     }
     let action = match action {

@@ -2,18 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use api::{
-    load::StaleWorker,
-    node::{HISTORY_LOST, Report, WorkerQuery},
-};
+use api::node::HISTORY_LOST;
 use axum::extract::State;
-use control::views::history::{Verdict, is_same_process, question_for_leader, verdict};
-use model::{
-    Code,
-    history::LogPosition,
-    id::{Index, NodeId},
-    problem::chain,
-};
+use control::views::history::{self, Resumption};
+use model::{Code, history::LogPosition, id::NodeId, problem::chain};
 use tokio::time::timeout;
 
 use crate::{
@@ -32,52 +24,22 @@ const LAG_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How long it then waits for the leader. The sum is below the 5 s after which a worker gives up a request.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Checks that this server may serve the worker of `node`, which is at the position `held`.
-pub(super) async fn check(context: &ServerContext, node: NodeId, held: Option<LogPosition>) -> Result<(), ApiError> {
-    to_result(node, judge(context, node, held).await)
-}
-
-/// As [`check`] for a stream of a worker of release 0.3, which holds the index `held`. Returns that index if its history is lost.
-pub(super) async fn check_older(context: &ServerContext, node: NodeId, held: Option<Index>) -> Result<Option<Index>, ApiError> {
-    match judge(context, node, held.map(|index| LogPosition { timeline: None, index })).await {
-        // The worker will accept whatever this server sends, like a new worker.
-        Verdict::Lost => check(context, node, None).await.map(|()| held),
-        verdict => to_result(node, verdict).map(|()| None),
+/// Decides how the worker of `node` resumes from the position `held`.
+pub(crate) async fn decide(context: &ServerContext, node: NodeId, held: Option<LogPosition>) -> Resumption {
+    if let Some(held) = held {
+        let mut applied = context.replica.consensus.applied_index();
+        let _ = timeout(LAG_WAIT_MAX, applied.wait_for(|applied| *applied >= held.index.0)).await;
     }
+    let ask = |position| async move { timeout(LEADER_WAIT_MAX, ask_leader(context, position)).await.ok()?.ok() };
+    history::decide(&context.state(), held, node == context.replica.node, ask).await
 }
 
-/// As [`check`] for a report. Also refuses a worker that cannot discard a lost history, until it restarts.
-pub(super) async fn check_report(context: &ServerContext, worker: WorkerQuery, report: &Report, held: LogPosition) -> Result<(), ApiError> {
-    let node = report.node;
-    let sender = StaleWorker { pid: report.pid, sequence: report.sequence, generation: report.generation.0 };
-    let is_known_stale = context.live.stale_worker(node).is_some_and(|known| is_same_process(known, sender));
-    let verdict = if is_known_stale { Verdict::Lost } else { judge(context, node, Some(held)).await };
-    if verdict != Verdict::Refuse && context.state().node(node).is_some() {
-        context.live.set_stale_worker(node, (verdict == Verdict::Lost && worker.process.is_none()).then_some(sender));
-    }
-    to_result(node, verdict)
-}
-
-async fn judge(context: &ServerContext, node: NodeId, held: Option<LogPosition>) -> Verdict {
-    match held {
-        Some(held) => {
-            let mut applied = context.replica.consensus.applied_index();
-            let _ = timeout(LAG_WAIT_MAX, applied.wait_for(|applied| *applied >= held.index.0)).await;
-        }
-        // A new local worker knows no other server, and must start without a majority too.
-        None if node == context.replica.node => return Verdict::Serve,
-        None => {}
-    }
-    let Some(asked) = question_for_leader(&context.state(), held) else { return Verdict::Serve };
-    let answer = timeout(LEADER_WAIT_MAX, ask_leader(context, asked)).await;
-    verdict(held, answer.ok().and_then(Result::ok))
-}
-
-fn to_result(node: NodeId, verdict: Verdict) -> Result<(), ApiError> {
-    match verdict {
-        Verdict::Serve => Ok(()),
-        Verdict::Refuse => Err(ApiError::no_leader("the server that was asked is not known to be up to date")),
-        Verdict::Lost => {
+/// Returns `resumption` if this server serves the worker, and otherwise the error that tells the worker what to do.
+pub(crate) fn admit(node: NodeId, resumption: Resumption) -> Result<Resumption, ApiError> {
+    match resumption {
+        Resumption::Resume | Resumption::Full => Ok(resumption),
+        Resumption::TryAnother => Err(ApiError::no_leader("the server that was asked is not known to be up to date")),
+        Resumption::Reset => {
             let message = format!("{node} has followed log entries that the cluster has lost");
             Err(ApiError::new(Code::E0403, message, "").status(HISTORY_LOST))
         }

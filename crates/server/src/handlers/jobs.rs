@@ -6,11 +6,7 @@ use api::{
     tasks::OutputOrder,
     v1::{AppView, CancelRequest, OutputRequest, RunOutput, RunQuery, RunRequest, RunView},
 };
-use axum::{
-    Extension,
-    extract::State,
-    http::{HeaderMap, header},
-};
+use axum::{Extension, extract::State, http::HeaderMap};
 use control::admission::{caller::Caller, jobs, proposal::ChangeRequest};
 use futures_util::future::join_all;
 use model::id::{AppId, NodeId};
@@ -26,6 +22,7 @@ use crate::{
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
     limits::{RUN_OUTPUT_BYTES, RUN_OUTPUT_PAUSE, RUN_OUTPUT_WAIT},
+    older_nodes::clients,
     workers::worker_client::WorkerNode,
 };
 
@@ -35,24 +32,8 @@ pub(crate) async fn read(
     headers: HeaderMap,
 ) -> Result<JsonResponse<AppView>, ApiError> {
     let mut app = view(&context, &job)?;
-    if is_client_of_0_2(&headers) {
-        adapt_for_client_of_0_2(&mut app);
-    }
+    clients::adapt_job(&headers, &mut app);
     Ok(JsonResponse(app))
-}
-
-/// Its command line sends neither header.
-pub(crate) fn is_client_of_0_2(headers: &HeaderMap) -> bool {
-    !headers.contains_key(header::USER_AGENT) && !headers.contains_key(header::ACCEPT)
-}
-
-/// Its `apply` waits without end for a run of the wanted revision, unless it reads that none starts. So it is shown the run that does that work.
-pub(crate) fn adapt_for_client_of_0_2(app: &mut AppView) {
-    let Some(status) = &mut app.status.job else { return };
-    match status.runs.iter_mut().find(|run| Some(run.number) == status.deciding_run) {
-        Some(run) => run.revision = app.status.wanted,
-        None => status.suspended |= status.is_done,
-    }
 }
 
 pub(crate) async fn run(

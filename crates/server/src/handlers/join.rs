@@ -9,7 +9,8 @@ use bootstrap::founding::{
     advertised_address,
     node_facts::{facts, server_addresses},
 };
-use control::{admission::compatibility, membership::joining};
+use control::membership::joining;
+use control::older_nodes::admission as older_nodes;
 use model::{
     Code,
     id::{InvalidId, TokenId},
@@ -48,7 +49,7 @@ pub(crate) async fn join(
         None => CommandV1::Join(join.clone()),
     });
     reject_before_writing(&context, &command).await?;
-    if let Some(problem) = compatibility::unsupported_newcomer(&context.state(), &join.node) {
+    if let Some(problem) = older_nodes::unsupported_newcomer(&context.state(), &join.node) {
         count_rejected_join(&context, &problem.message);
         return Err(ApiError::of_problem(problem));
     }

@@ -23,7 +23,6 @@ pub(crate) mod queues;
 pub(crate) mod raft;
 pub(crate) mod rate;
 pub(crate) mod snapshot;
-mod stale_streams;
 pub(crate) mod storage_protocol;
 pub(crate) mod stores;
 pub(crate) mod tokens;

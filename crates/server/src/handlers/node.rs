@@ -13,7 +13,10 @@ use api::{
     peer::{Certified, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
-use control::views::liveness::{Role, Via, pace_of};
+use control::views::{
+    history::Resumption,
+    liveness::{Role, Via, pace_of},
+};
 use futures_util::StreamExt;
 use model::{
     Code,
@@ -29,9 +32,10 @@ use crate::{
     certificates, clock,
     context::ServerContext,
     extract::{Json, JsonResponse, Query},
-    handlers::{history, peer, stale_streams::raise_indexes},
+    handlers::{history, peer},
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness,
+    older_nodes::workers as older_workers,
     raft::quorum_contact,
     warnings,
     workers::remote_workers::ClusterSize,
@@ -47,22 +51,16 @@ pub(crate) async fn assignments(
     Query(position): Query<AssignmentPosition>,
     Query(worker): Query<WorkerQuery>,
 ) -> Result<Response, ApiError> {
-    let resumed = position.since.map(|since| Index(since.0));
-    // First, because the node itself may have joined in a lost history.
-    let floor = if worker.process.is_some() {
-        history::check(&context, node, worker.position().or(resumed.map(|index| LogPosition { timeline: None, index }))).await?;
-        None
-    } else {
-        // After a restart only its reports name its generation.
-        let reported = context.live.stale_worker(node).map(|stale| Index(stale.generation));
-        history::check_older(&context, node, resumed.or(reported)).await?
+    // This comes first, because the node itself may have joined in a lost history.
+    let (resumption, floor) = match worker.process {
+        Some(_) => (history::admit(node, history::decide(&context, node, worker.position()).await)?, None),
+        None => (Resumption::Full, older_workers::admit_assignments(&context, node, position.since).await?),
     };
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
-    // A worker of release 0.3 cannot say which history it has followed, so it gets the complete assignment.
-    let position = AssignmentPosition { since: position.since.filter(|_| worker.process.is_some()), ..position };
-    let response = context.assignments.stream(node, position, counted);
-    Ok(while_in_contact(context, node, raise_indexes(response, floor)))
+    let position = AssignmentPosition { since: position.since.filter(|_| resumption == Resumption::Resume), ..position };
+    let response = context.assignments.stream(node, position, floor, counted);
+    Ok(while_in_contact(context, node, response))
 }
 
 pub(crate) async fn endpoints(
@@ -73,13 +71,13 @@ pub(crate) async fn endpoints(
     check_stream(&context, node)?;
     let mut floor = None;
     if context.live.stale_worker(node).is_some() {
-        floor = history::check_older(&context, node, since).await?;
+        floor = older_workers::admit_stream(&context, node, since).await?;
     } else if let Some(index) = since {
         // The table can be ahead of the assignment. It needs no timeline, because a checksum covers resumed changes.
-        history::check(&context, node, Some(LogPosition { timeline: None, index })).await?;
+        history::admit(node, history::decide(&context, node, Some(LogPosition { timeline: None, index })).await)?;
     }
-    let response = context.endpoints.stream(node, since.filter(|_| floor.is_none()));
-    Ok(while_in_contact(context, node, raise_indexes(response, floor)))
+    let response = context.endpoints.stream(node, since, floor);
+    Ok(while_in_contact(context, node, response))
 }
 
 /// Answers a worker that looks for a server with fewer workers.
@@ -190,7 +188,13 @@ pub(crate) async fn report(
     let has_contact = contact.is_ok();
     match contact {
         Ok(()) => {
-            history::check_report(&context, worker, &report, held).await?;
+            let resumption = if worker.process.is_some() {
+                older_workers::forget_stale_worker(&context, node);
+                history::decide(&context, node, Some(held)).await
+            } else {
+                older_workers::decide_report(&context, &report, held).await
+            };
+            history::admit(node, resumption)?;
             context.report_fanout.send(&report);
         }
         // The local worker needs the response to find the other servers. Its report stays here, because its assignment may be outdated.

@@ -8,8 +8,8 @@ use axum::{
     extract::{Path, State},
 };
 use control::{
-    admission::version_gates,
     admission::{caller::Caller, proposal::ChangeRequest},
+    older_nodes::gates,
 };
 use model::Code;
 use state::command::{Availability, Change, SetAvailability};
@@ -33,7 +33,7 @@ pub(crate) async fn set_availability(
         let message = format!("{name} runs no instances: it has no worker");
         return Err(ApiError::new(Code::E0408, message, "`shoal get nodes` shows which nodes do"));
     }
-    if version_gates::AVAILABILITY.older_node(&state).is_some() {
+    if gates::AVAILABILITY.older_node(&state).is_some() {
         let message = "not every server supports cordoned and drained nodes yet".to_owned();
         return Err(ApiError::new(Code::E0414, message, "upgrade all servers to this server's version, one at a time"));
     }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use api::v1::{AdoptAnswer, AdoptQuery, DataOwner, DiscardQuery, StoredData, UnknownData};
 use axum::{Extension, extract::State};
 use control::{
-    admission::{caller::Caller, principal, proposal::ChangeRequest, version_gates},
+    admission::{caller::Caller, principal, proposal::ChangeRequest},
     data::{
         adoption::{self, Adoptions},
         claims::DeclaredPart,
         unknown::{self, Found},
     },
+    older_nodes::admission::unsupported_unknown_data,
 };
 use model::{Code, id::ObjectId};
 use providers::Part;
@@ -44,7 +45,7 @@ pub(crate) async fn discard(
 ) -> Result<JsonResponse<StoredData>, ApiError> {
     refuse_bound(&caller)?;
     let (declared, inventories) = look(&context).await;
-    refuse_older_server(&declared.state)?;
+    unsupported_unknown_data(&declared.state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
     let all = unknown::list(&declared.state, &declared.claims, &inventories.found);
     let found = unknown::named_for_deletion(&all, &query.id, query.from.as_deref())?;
     if found.view.owner != DataOwner::This {
@@ -86,7 +87,7 @@ pub(crate) async fn adopt(
     let state = &declared.state;
     let adoptions = adoption::plan(state, &declared.claims, &inventories.found, &query)?;
     for (target, found) in adoptions.taken.iter().filter(|(target, found)| target.id != found.holding.id) {
-        refuse_older_server(state)?;
+        unsupported_unknown_data(state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
         if state.part_ids().any(|id| id == found.holding.id) {
             let message = format!("the {} cannot get the {}: another bucket or topic has its number", target.part, found.view);
             return Err(ApiError::new(
@@ -151,10 +152,4 @@ fn refuse_bound(caller: &Caller) -> Result<(), ApiError> {
         }
         None => Ok(()),
     }
-}
-
-fn refuse_older_server(state: &state::State) -> Result<(), ApiError> {
-    let Some(server) = version_gates::UNKNOWN_DATA.older_node(state) else { return Ok(()) };
-    let message = format!("the server {} cannot adopt or discard unknown data yet", server.name);
-    Err(ApiError::new(Code::E0414, message, "upgrade all servers to this server's version, one at a time"))
 }

@@ -9,21 +9,21 @@ use api::v1::{
 use axum::{
     Extension,
     extract::{Path, State},
-    http::{HeaderMap, header::USER_AGENT},
+    http::HeaderMap,
 };
 use control::admission::{
     caller::Caller,
-    change_set, compatibility,
+    change_set,
     conflict_retry::ConflictRetry,
     principal,
     proposal::{ChangeRequest, WriteOutcome},
     route_certificates::{CertificateChecker, certificate_view},
     route_policies, secret_values,
 };
+use control::older_nodes::admission as older_nodes;
 use data_encoding::BASE64;
 use model::{
     Code,
-    cluster::INCOMPLETE_ANNOTATION,
     id::{Index, Name, ObjectId},
     object::SecretType,
 };
@@ -211,16 +211,8 @@ pub(crate) async fn delete_secret(
 pub(crate) async fn settings(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> JsonResponse<SettingsView> {
     let state = context.state();
     let mut cluster = change_set::cluster_of(&state);
-    // Such a client rejects unknown fields, and reads the Cluster before it deploys a site or an image from a registry.
-    if !cluster.spec.logins.is_empty() && is_client_before_0_4(&headers) {
-        cluster.spec.logins.clear();
-        cluster.metadata.annotations.insert(INCOMPLETE_ANNOTATION.to_owned(), "upgrade the client to see spec.logins".to_owned());
-    }
-    JsonResponse(SettingsView { cluster, serves_sites: compatibility::serves_sites(&state) })
-}
-
-fn is_client_before_0_4(headers: &HeaderMap) -> bool {
-    super::jobs::is_client_of_0_2(headers) || headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/0.3."))
+    crate::older_nodes::clients::adapt_cluster(&headers, &mut cluster);
+    JsonResponse(SettingsView { cluster, serves_sites: older_nodes::serves_sites(&state) })
 }
 
 pub(crate) async fn namespaces(

@@ -56,7 +56,7 @@ pub(crate) async fn why(
             }
             let state_view = context.state_view();
             if let Some(component) = answer.component.clone() {
-                edge::add_older_nodes(&mut answer, &state_view, &component.app);
+                control::older_nodes::why::add_older_nodes(&mut answer, &state_view, &component.app);
                 if let Some(request) = withheld_fallback {
                     why_site::add_for_url(&context, &state_view, &mut answer, &component, request).await;
                 }
@@ -75,7 +75,7 @@ pub(crate) async fn why(
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
             let state_view = context.state_view();
             let (mut answer, subject) = why::of_app(&state_view, subject, may)?;
-            edge::add_older_nodes(&mut answer, &state_view, &subject.app);
+            control::older_nodes::why::add_older_nodes(&mut answer, &state_view, &subject.app);
             why_site::add_for_app(&context, &state_view, &mut answer, &subject).await;
             triggers::explain(&mut answer, &context.state(), &subject, clock::now());
             add_observations(&context, &state_view, &mut answer, &subject).await;

@@ -1,10 +1,8 @@
 //! What `why` says about requests to a site that get 404: the fallback page needs different `auth`, or a node ignores `files`.
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
-use control::views::{
-    state_view::StateView,
-    why::{WhySubject, edge},
-};
+use control::older_nodes::why as older_nodes;
+use control::views::{state_view::StateView, why::WhySubject};
 use inspect::sites::{SiteIndex, WITHHELD_HELP};
 use model::{Code, app::Component, id::ComponentId, problem::Problem, routing::route::WithheldFallback};
 
@@ -54,9 +52,9 @@ pub(super) async fn add_for_app(context: &ServerContext, view: &StateView, answe
 
 /// Adds a blocking step if a site has an instance on a node that ignores its `files`.
 pub(super) async fn add_older_nodes(context: &ServerContext, view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
-    for (component, node) in edge::files_on_older_nodes(view, subject) {
+    for (component, node) in older_nodes::files_on_older_nodes(view, subject) {
         if examine(context, &component, |_| ()).await.is_some() {
-            return edge::add_older_node(answer, node, "does not serve the `files` of this site", "upgrade or drain that node");
+            return older_nodes::add_older_node(answer, node, "does not serve the `files` of this site", "upgrade or drain that node");
         }
     }
 }

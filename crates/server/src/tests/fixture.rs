@@ -50,6 +50,20 @@ pub(super) struct ControlPlane {
 impl ControlPlane {
     /// Starts a control plane over `data`, as the supervisor does.
     pub(super) async fn start(data: &Path) -> Self {
+        Self::start_with(data, settings).await
+    }
+
+    /// Founds a cluster that writes the newest schema.
+    pub(super) async fn start_with_newest_schema(data: &Path) -> Self {
+        Self::start_with(data, |data| {
+            let introduction = Introduction { schema: state::command::SCHEMA, ..introduction() };
+            cluster::create_cluster(data, &introduction, true, clock::now()).expect("a directory of ours");
+            Settings { introduction, ..settings(data) }
+        })
+        .await
+    }
+
+    async fn start_with(data: &Path, settings: fn(&Path) -> Settings) -> Self {
         std::fs::create_dir_all(data.join("worker")).expect("a directory of ours");
         let bind = |name: &str| {
             let path = data.join(name);

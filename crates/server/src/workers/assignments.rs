@@ -11,7 +11,7 @@ use control::views::{
     sent_assignment::SentAssignment,
 };
 use futures_util::{StreamExt, stream};
-use model::id::NodeId;
+use model::id::{Index, NodeId};
 use tokio::{
     sync::watch,
     time::{sleep, timeout, timeout_at},
@@ -37,6 +37,7 @@ struct StreamReader<S> {
     node: NodeId,
     news: watch::Receiver<()>,
     sent: SentAssignment,
+    floor: Option<Index>,
     _counted: Option<CountedStream>,
 }
 
@@ -71,11 +72,17 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
         }
     }
 
-    /// The stream for the worker of `node`, which is at `position`.
-    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, position: AssignmentPosition, counted: Option<CountedStream>) -> Response {
+    /// The stream for the worker of `node`, which is at `position`. No index in it is below `floor`.
+    pub(crate) fn stream(
+        self: &Arc<Self>,
+        node: NodeId,
+        position: AssignmentPosition,
+        floor: Option<Index>,
+        counted: Option<CountedStream>,
+    ) -> Response {
         let (sent, mut news) = (SentAssignment::new(node, position), self.broadcast.subscribe(node));
         news.mark_changed();
-        let reader = StreamReader { streams: self.clone(), node, news, sent, _counted: counted };
+        let reader = StreamReader { streams: self.clone(), node, news, sent, floor, _counted: counted };
         let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.broadcast.nodes()));
         let mut table = self.table.subscribe();
         let first = stream::once(async move {
@@ -96,7 +103,8 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
             let is_idle = !matches!(timeout_at(progress_due, self.news.changed()).await, Ok(Ok(())));
             let line;
             (line, self) = if self.sent.has_more_parts() { self.build_in_turn().await? } else { self.build() };
-            let progress = || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&part)).into());
+            let progress =
+                || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&raised(part, self.floor))).into());
             if let Some(line) = line.or_else(progress) {
                 return Some((line, self));
             }
@@ -118,8 +126,13 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
         if part.is_some() && (was_partial || self.sent.has_more_parts()) {
             self.news.mark_changed();
         }
-        (part.map(|part| part_line(&part)), self)
+        (part.map(|part| part_line(&raised(part, self.floor))), self)
     }
+}
+
+fn raised<App>(mut part: AssignmentPart<App>, floor: Option<Index>) -> AssignmentPart<App> {
+    floor.into_iter().for_each(|floor| part.raise_indexes(floor));
+    part
 }
 
 /// As [`json_line`], in a buffer that need not grow.

@@ -82,6 +82,8 @@ struct StreamReader {
     node: NodeId,
     /// The index of the worker's table, until the first line.
     since: Option<Index>,
+    /// No index of the stream may be lower. Such a stream cannot use the shared lines, so each of its lines is the full table.
+    floor: Option<Index>,
     updates: watch::Receiver<()>,
     /// The number of the next change; `None` if the full table comes first.
     next: Option<u64>,
@@ -125,8 +127,15 @@ impl EndpointStreams {
     }
 
     /// The stream for the worker of `node`, which has the table of the index `since`.
-    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>) -> Response {
-        let reader = StreamReader { streams: self.clone(), node, since, updates: self.broadcast.subscribe(node), next: None };
+    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Response {
+        let reader = StreamReader {
+            streams: self.clone(),
+            node,
+            since: since.filter(|_| floor.is_none()),
+            floor,
+            updates: self.broadcast.subscribe(node),
+            next: None,
+        };
         streams::with_keep_alives(stream::unfold(reader, |mut reader| async move { Some((reader.next_line().await?, reader)) }))
     }
 
@@ -152,7 +161,7 @@ impl EndpointStreams {
 
     /// The full table, or what has changed `since`, and the number of the next change. `None` while the table does not list `node`: this
     /// server lags or the node was removed, and an empty table would stop its traffic.
-    async fn first_line(&self, node: NodeId, since: Option<Index>) -> Option<(Bytes, u64)> {
+    async fn first_line(&self, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Option<(Bytes, u64)> {
         if let Some(since) = since {
             // After this the worker gets an older table than its own, and tries another server.
             let _ = timeout(catch_up_max(self.broadcast.nodes()), self.index.subscribe().wait_for(|index| *index >= since)).await;
@@ -162,6 +171,11 @@ impl EndpointStreams {
             return None;
         }
         let mut lines = self.lines();
+        if let Some(floor) = floor {
+            let mut whole = table.whole();
+            whole.raise_indexes(floor);
+            return Some((json_line(&whole).into(), lines.end()));
+        }
         let line = match since.filter(|since| table.has_changes_since(*since)) {
             Some(since) => lines.first_line(table.index(), Some(since), || json_line(&table.since(since)).into()),
             None => lines.first_line(table.index(), None, || json_line(&table.whole()).into()),
@@ -199,6 +213,7 @@ impl StreamReader {
     async fn ready_line(&mut self) -> Option<Bytes> {
         if let Some(number) = self.next {
             match self.streams.change(number) {
+                Ok(Some(_)) if self.floor.is_some() => self.next = None,
                 Ok(change) => {
                     self.next = Some(number + u64::from(change.is_some()));
                     return change;
@@ -206,7 +221,7 @@ impl StreamReader {
                 Err(ChangeDropped) => self.next = None,
             }
         }
-        let (line, next) = self.streams.first_line(self.node, self.since).await?;
+        let (line, next) = self.streams.first_line(self.node, self.since, self.floor).await?;
         (self.next, self.since) = (Some(next), None);
         Some(line)
     }

@@ -7,9 +7,10 @@ use api::node::{AssignedApp, AssignmentPosition};
 use control::views::{
     app_cache::AppCache,
     assignment_table::AssignmentTable,
-    history::{Verdict, question_for_leader, verdict},
+    history::{Resumption, decide},
     sent_assignment::{SentAssignment, decoded},
 };
+use futures_util::FutureExt;
 use model::{
     history::{LogPosition, TimelineId},
     id::{AppId, Digest, Timestamp},
@@ -130,20 +131,26 @@ impl Worker {
         let timeline = self.timeline.filter(|_| bug != Some(HistoryBug::ComparesIndexes));
         let held = self.stream.checked.map(|index| LogPosition { timeline, index });
         let judge = if bug == Some(HistoryBug::TrustsAnyServer) { Some(server) } else { leader };
-        let decided = question_for_leader(&server.log.state, held)
-            .map_or(Verdict::Serve, |asked| verdict(held, judge.map(|judge| judge.log.state.contains(asked))));
+        let ask_leader = |asked| std::future::ready(judge.map(|judge| judge.log.state.contains(asked)));
+        let decided = decide(&server.log.state, held, false, ask_leader).now_or_never().expect("the leader answers at once");
         let is_current = |entries: &[u64]| leader.map(|leader| leader.log.entries.starts_with(entries));
         let violation = match decided {
-            Verdict::Serve if !server.log.entries.starts_with(&self.entries) => Some("a worker mixes two histories"),
-            Verdict::Serve if held.is_none() && is_current(&server.log.entries) == Some(false) => Some("a new worker gets a lost history"),
-            Verdict::Lost if is_current(&self.entries) != Some(false) => Some("a worker discards its assignment for a stale server"),
+            Resumption::Resume | Resumption::Full if !server.log.entries.starts_with(&self.entries) => Some("a worker mixes two histories"),
+            Resumption::Full if held.is_none() && is_current(&server.log.entries) == Some(false) => {
+                Some("a new worker gets a lost history")
+            }
+            Resumption::Reset if is_current(&self.entries) != Some(false) => Some("a worker discards its assignment for a stale server"),
             _ => None,
         };
         outcome.violations.extend(violation.map(str::to_owned));
         match decided {
-            Verdict::Serve => self.follow(server),
-            Verdict::Refuse => {}
-            Verdict::Lost => {
+            Resumption::Resume => self.follow(server),
+            Resumption::Full => {
+                self.stream.since = None;
+                self.follow(server);
+            }
+            Resumption::TryAnother => {}
+            Resumption::Reset => {
                 *self = Self::default();
                 outcome.resets += 1;
             }

@@ -338,6 +338,7 @@ impl State {
             note: String::new(),
             unserved: None,
             bookings: Default::default(),
+            started: Default::default(),
         }
     }
 

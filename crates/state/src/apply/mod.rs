@@ -16,6 +16,7 @@ mod plan;
 mod recovery;
 mod release;
 mod scale;
+mod starts;
 mod stores;
 mod timelines;
 mod tokens;
@@ -185,10 +186,12 @@ impl State {
     fn update_app(&mut self, app: &AppId, change: impl FnOnce(&mut AppRecord)) {
         let index = self.index;
         if let Some(record) = self.apps.get_mut(app) {
+            let before = starts::RolloutPoint::of(record);
             self.indexes.remove_app(record);
             change(record);
             record.status_version = index;
             self.indexes.add_app(record);
+            self.follow_rollout(app, before);
         }
     }
 }

@@ -5,7 +5,7 @@ use model::id::{NodeId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{Availability, FoundCluster, Join, NodeFacts, SetAvailability, UpdateNode, UserCommand},
+    command::{Availability, FoundCluster, Join, NodeFacts, STARTS_SCHEMA, SetAvailability, UpdateNode, UserCommand},
     event::EventKind,
     limits::{AUTHORITY_BYTES_MAX, EARLIER_NODES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, NODES_MAX, TEXT_BYTES_MAX, truncated},
     record::{ClusterRecord, FOUNDER, NodeRecord},
@@ -182,6 +182,9 @@ impl State {
         let index = self.index;
         if self.cluster().is_none_or(|cluster| cluster.schema >= least) {
             return;
+        }
+        if least >= STARTS_SCHEMA && !self.has_schema(STARTS_SCHEMA) {
+            self.record_inferred_starts();
         }
         if let Some(cluster) = self.cluster.get_mut(&()) {
             cluster.schema = least;

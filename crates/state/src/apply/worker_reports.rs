@@ -82,6 +82,7 @@ impl State {
         match phase {
             PlacementPhase::Ready => {
                 self.clear_unserved(app, revision);
+                self.follow_ready_instance(&instance.component, revision);
                 self.record_event(at, EventKind::InstanceReady, Some(app), instance.to_string(), format!("takes requests on {node_name}"));
             }
             PlacementPhase::Failed { code, message } => {

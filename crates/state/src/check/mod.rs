@@ -80,6 +80,8 @@ impl State {
         let mut kept: BTreeMap<_, Vec<RevisionNumber>> = BTreeMap::new();
         for ((app, number), revision) in self.revisions.iter() {
             ensure(revision.app == *app && revision.number == *number, || format!("{app} {number} is stored under another key"))?;
+            let are_known = revision.started.iter().all(|name| revision.component(name.as_str()).is_some());
+            ensure(are_known, || format!("{app} {number} records the start of a component that it does not have"))?;
             kept.entry(app).or_default().push(*number);
         }
         for (app, numbers) in kept {

@@ -58,6 +58,9 @@ pub use self::{
 /// servers.
 pub const SCHEMA: u32 = 18;
 
+/// The first command schema with [`PutLimits`].
+pub const LIMITS_SCHEMA: u32 = 2;
+
 /// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
 /// component runs on every node.
 pub const SCALE_SCHEMA: u32 = 5;
@@ -158,6 +161,9 @@ pub const CLOCK_STEP_SCHEMA: u32 = 17;
 
 /// The first schema whose servers report the fault tolerance of the storage group.
 pub const GROUP_TOLERANCE_SCHEMA: u32 = 18;
+
+/// The first schema in which a revision records the components that have started.
+pub const STARTS_SCHEMA: u32 = 18;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,9 @@
 //! Records of apps, revisions and placements.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     frozen::{ComponentSpecV1, Frozen, ScaleV1},
@@ -187,6 +190,10 @@ pub struct Revision {
     /// The bytes that an instance books, for the components that book less than their limit. A separate record in snapshots.
     #[serde(skip)]
     pub bookings: BTreeMap<Name, u64>,
+    /// The components that have started, from schema 18 on; read it with `State::has_started`. An undo copies it. A separate record in
+    /// snapshots.
+    #[serde(skip)]
+    pub started: BTreeSet<Name>,
 }
 
 /// Why a revision never had the traffic with a ready instance.

@@ -1,6 +1,9 @@
 //! The records of a snapshot, and their order.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     cron::TimerId,
@@ -88,6 +91,8 @@ pub(super) enum RecordV1<'a> {
     AcmeFailureCause(String, AcmeFailureCause),
     /// Only after a recovery or a restore, from schema 17 on.
     RecoveredAt(Timestamp),
+    /// Only from schema 18 on, of revisions with started components.
+    Started(AppId, RevisionNumber, BTreeSet<Name>),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -141,6 +146,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::PendingKinds(..) => 38,
         RecordV1::AcmeFailureCause(..) => 39,
         RecordV1::RecoveredAt(_) => 40,
+        RecordV1::Started(..) => 41,
         RecordV1::End(_) => u8::MAX,
     }
 }

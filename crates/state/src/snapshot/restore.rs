@@ -1,6 +1,11 @@
 //! Builds a state from the records of a snapshot, and refuses records that make none.
 
-use std::{borrow::Cow, collections::BTreeMap, io, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+};
 
 use model::id::{AppId, Index, InstanceId, RevisionNumber};
 
@@ -120,9 +125,7 @@ impl SnapshotRestore {
                 false
             }
             RecordV1::Authorities(authorities) => {
-                let twice = *state.authorities != Authorities::default();
-                state.authorities = Arc::new(authorities.into_owned());
-                twice
+                *std::mem::replace(&mut state.authorities, Arc::new(authorities.into_owned())) != Authorities::default()
             }
             RecordV1::Limits(..)
             | RecordV1::Unserved(..)
@@ -136,6 +139,7 @@ impl SnapshotRestore {
             RecordV1::StoreProvider(..) | RecordV1::QueueProvider(..) => self.merge_provider(record)?,
             RecordV1::JobNotes(id, done, outputs) => self.merge_job_notes(&id, done, outputs)?,
             RecordV1::Bookings(app, number, bookings) => self.merge_bookings(&(app, number), bookings)?,
+            RecordV1::Started(app, number, started) => self.merge_started(&(app, number), started)?,
             RecordV1::PendingKinds(app, kinds) => self.merge_pending_kinds(&app, kinds)?,
             RecordV1::AcmeFailureCause(host, cause) => self.merge_acme_cause(&host, cause)?,
             RecordV1::Login(id_token, login) => state.load_login(id_token, login.into_owned()),
@@ -235,6 +239,13 @@ impl SnapshotRestore {
         let row = self.state.revisions.get(key).cloned().ok_or_else(|| self.misplaced("belongs to a revision that does not exist"))?;
         let twice = !row.bookings.is_empty();
         self.state.revisions.load(Revision { bookings, ..row });
+        Ok(twice)
+    }
+
+    fn merge_started(&mut self, key: &(AppId, RevisionNumber), started: BTreeSet<model::id::Name>) -> Result<bool, RestoreError> {
+        let row = self.state.revisions.get(key).cloned().ok_or_else(|| self.misplaced("belongs to a revision that does not exist"))?;
+        let twice = !row.started.is_empty();
+        self.state.revisions.load(Revision { started, ..row });
         Ok(twice)
     }
 

@@ -20,6 +20,7 @@ mod revision_identity;
 mod route_moves;
 mod scaling;
 mod snapshots;
+mod starts;
 mod stop_causes;
 mod support;
 mod timers;

@@ -262,11 +262,7 @@ impl<E: Engine> RunningAgent<E> {
         if self.active_jobs.insert(job.clone()) {
             let jobs = self.agent.jobs.clone();
             let programs = self.agent.programs.clone();
-            let check = match (assigned.checks_start && matches!(job, Job::Start(_)), self.state.serving_ordinals(key).is_empty()) {
-                (false, _) => start::Check::Skipped,
-                (true, true) => start::Check::Candidate,
-                (true, false) => start::Check::FirstRevision,
-            };
+            let check = start::retries(&self.state, key).filter(|_| matches!(job, Job::Start(_)));
             let earlier = start::obstacle(&self.state, key).cloned().unwrap_or_default();
             self.running.spawn(async move {
                 let result = start::run(assigned, secrets, check, earlier, &jobs, &programs).await;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use api::node::{AssignedProgram, Wanted};
-use model::Code;
+use model::{Code, start::StartRetries};
 use runtime::{SandboxError, StartFailure};
 
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
         secrets::{MissingSecret, SecretValues},
         state::{AssignmentState, ProgramKey},
     },
+    older_nodes,
     programs::{
         ProgramSlot, Programs,
         engine::{Engine, JobError, RetryPolicy},
@@ -31,14 +32,10 @@ const OUTPUT_BYTES_MAX: usize = 200;
 /// A shorter value, such as `1`, would also match ordinary text.
 const REDACTED_BYTES_MIN: usize = 4;
 
-/// Whether the program must start once before its instances are ready.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Check {
-    Skipped,
-    /// Another revision has the traffic.
-    Candidate,
-    /// No other revision could serve, so a failure that may be temporary is retried: a migration may still be running, for example.
-    FirstRevision,
+/// How the start check of `key` is repeated. `None` if the program is not checked.
+pub(super) fn retries(state: &AssignmentState, key: &ProgramKey) -> Option<StartRetries> {
+    let program = state.program(key).filter(|program| program.checks_start)?;
+    Some(program.start_retries.unwrap_or_else(|| older_nodes::start_retries(state, key)))
 }
 
 /// The result of the earlier attempts to start the wanted instances of `key`.
@@ -47,21 +44,16 @@ pub(super) fn obstacle<'a>(state: &'a AssignmentState, key: &ProgramKey) -> Opti
     placements.filter(|local| local.wanted == Wanted::Run).find_map(|local| local.start_obstacle.as_ref())
 }
 
-/// Whether the retries of `key` must wait, because a later revision of its component is being deployed on this node. Another attempt
-/// could take a lock that the later revision needs, for example. The retries continue if the later revision fails.
+/// Whether a start check has failed, and must not be repeated now.
 pub(super) fn is_paused(state: &AssignmentState, key: &ProgramKey) -> bool {
-    let programs = state.apps().get(&key.component.app).into_iter().flat_map(|app| &app.programs);
-    let later = programs.filter(|other| other.component == key.component && other.revision > key.revision);
-    state.program(key).is_some_and(|program| program.checks_start)
-        && obstacle(state, key).is_some()
-        && later.flat_map(|other| &other.placements).any(|placement| placement.wanted == Wanted::Run)
+    retries(state, key) == Some(StartRetries::Paused) && obstacle(state, key).is_some()
 }
 
 /// Makes one attempt.
 pub(super) async fn run<E: Engine>(
     assigned: Arc<AssignedProgram>,
     secrets: Result<SecretValues, MissingSecret>,
-    check: Check,
+    check: Option<StartRetries>,
     earlier: StartObstacle,
     jobs: &Jobs<E>,
     programs: &Arc<Programs<E>>,
@@ -74,10 +66,10 @@ pub(super) async fn run<E: Engine>(
     // A slow top level must not delay the starts of other programs.
     drop(turn);
     let ordinal = assigned.placements.iter().find(|placement| placement.wanted == Wanted::Run).map(|placement| placement.ordinal);
-    if let Some((guest, ordinal)) = slot.guest().filter(|guest| check != Check::Skipped && guest.has_start_check()).zip(ordinal) {
+    if let (Some(retries), Some(guest), Some(ordinal)) = (check, slot.guest().filter(|guest| guest.has_start_check()), ordinal) {
         if let Err(failure) = guest.check_start(ordinal).await {
             let values: Vec<&str> = secrets.values().map(|value| value.reveal()).collect();
-            let next = next_attempt(&failure, describe(&failure, &values), check, &earlier);
+            let next = next_attempt(&failure, describe(&failure, &values), retries, &earlier);
             return next.map(JobOutput::Blocked).map_err(|cause| {
                 let name = &assigned.component.component;
                 JobError::new(RetryPolicy::Never, Code::E0303, format!("component `{name}` cannot start: {cause}"))
@@ -93,7 +85,7 @@ pub(super) async fn run<E: Engine>(
 }
 
 /// What the instance waits for until its next attempt, or the cause of its final failure.
-fn next_attempt(failure: &StartFailure, cause: String, check: Check, earlier: &StartObstacle) -> Result<StartObstacle, String> {
+fn next_attempt(failure: &StartFailure, cause: String, retries: StartRetries, earlier: &StartObstacle) -> Result<StartObstacle, String> {
     let limit = match failure.error {
         SandboxError::Timeout { .. } => Some("resources.timeout"),
         SandboxError::CpuTime { .. } => Some("resources.cpuTime"),
@@ -107,7 +99,9 @@ fn next_attempt(failure: &StartFailure, cause: String, check: Check, earlier: &S
     let uncertain_failures = earlier.uncertain_failures.saturating_add(u32::from(failure.unreachable.is_none()));
     let message = match &failure.unreachable {
         Some(server) => format!("waits for {server}, without which it cannot start: {cause}"),
-        None if failure.is_certain || (check == Check::Candidate && uncertain_failures >= UNCERTAIN_FAILURES_MAX) => return Err(cause),
+        None if failure.is_certain || (retries == StartRetries::Limited && uncertain_failures >= UNCERTAIN_FAILURES_MAX) => {
+            return Err(cause);
+        }
         None => format!("waits for its program, which cannot start yet: {cause}"),
     };
     Ok(StartObstacle { message, uncertain_failures, cut_off_at: earlier.cut_off_at.or(limit) })
@@ -152,7 +146,7 @@ mod tests {
     use crate::fixtures::{assignment, place};
 
     #[test]
-    fn a_blocked_first_revision_pauses_while_a_later_revision_is_wanted() {
+    fn a_blocked_start_pauses_beside_a_later_revision_also_under_an_older_server() {
         let (run, stop) = (Some(Wanted::Run), Some(Wanted::Stop));
         for (is_blocked, later, expected) in [(true, None, false), (false, run, false), (true, run, true), (true, stop, false)] {
             let first = AssignedProgram { checks_start: true, ..place("hello/web", 1, 1, Wanted::Run) };
@@ -171,14 +165,14 @@ mod tests {
         let failure = |error, unreachable| StartFailure { error, output: Vec::new(), unreachable, is_certain: false };
         let timeout = failure(SandboxError::Timeout { after: Duration::ZERO }, Some("a server".to_owned()));
         let exit = failure(SandboxError::Exit { code: 1 }, None);
-        let mut earlier = next_attempt(&timeout, "slow".to_owned(), Check::Candidate, &StartObstacle::default()).unwrap();
-        assert_eq!(next_attempt(&timeout, "slow".to_owned(), Check::Candidate, &earlier), Ok(earlier.clone()));
+        let mut earlier = next_attempt(&timeout, "slow".to_owned(), StartRetries::Limited, &StartObstacle::default()).unwrap();
+        assert_eq!(next_attempt(&timeout, "slow".to_owned(), StartRetries::Limited, &earlier), Ok(earlier.clone()));
         for _ in 0..2 {
-            earlier = next_attempt(&exit, "locked".to_owned(), Check::Candidate, &earlier).unwrap();
+            earlier = next_attempt(&exit, "locked".to_owned(), StartRetries::Limited, &earlier).unwrap();
         }
         let cause = "an attempt was cut off at `resources.timeout`; then: locked";
-        assert_eq!(next_attempt(&exit, "locked".to_owned(), Check::Candidate, &earlier).unwrap_err(), cause);
-        assert!(next_attempt(&exit, "locked".to_owned(), Check::FirstRevision, &earlier).unwrap().message.ends_with(cause));
+        assert_eq!(next_attempt(&exit, "locked".to_owned(), StartRetries::Limited, &earlier).unwrap_err(), cause);
+        assert!(next_attempt(&exit, "locked".to_owned(), StartRetries::Unlimited, &earlier).unwrap().message.ends_with(cause));
     }
 
     #[test]

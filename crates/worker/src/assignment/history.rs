@@ -36,13 +36,6 @@ impl HeldPosition {
         let held = self.accepted.borrow().as_ref().map(AssignmentState::position).or(self.saved)?;
         Some(LogPosition { index: held.index.max(stream.checked.unwrap_or_default()), ..held })
     }
-
-    /// Where to resume a stream that ended at `stream`. An assignment without a timeline may come from a server of release 0.3, which
-    /// omits facts that `auth` needs. A resumed stream would add them only to the apps that change, so the worker starts again.
-    pub fn resume_point(&self, stream: AssignmentPosition) -> AssignmentPosition {
-        let has_timeline = self.resuming_at(&stream).is_some_and(|held| held.timeline.is_some());
-        if has_timeline { stream } else { AssignmentPosition::default() }
-    }
 }
 
 /// Deletes the saved endpoint table and assignment. The assignment is last: while it exists, the next worker is told again.
@@ -53,28 +46,4 @@ pub fn delete_saved_state(directories: &Directories) -> Result<(), RunError> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use api::node::AssignedCluster;
-    use model::history::TimelineId;
-
-    use super::*;
-    use crate::fixtures::assignment;
-
-    #[test]
-    fn an_assignment_that_may_come_from_an_older_server_is_requested_in_full() {
-        for (timeline, resumes) in [(None, false), (Some(TimelineId(1)), true)] {
-            let cluster = Some(AssignedCluster { timeline, ..AssignedCluster::default() });
-            let part = AssignmentPart { cluster, ..AssignmentPart::from(assignment(7, Vec::new())) };
-            let mut stream = AssignmentPosition::default();
-            stream.advance(&part);
-            let mut state = AssignmentState::default();
-            state.accept(part).unwrap();
-            let (_sender, accepted) = watch::channel(Some(state));
-            let expected = if resumes { stream } else { AssignmentPosition::default() };
-            assert_eq!(HeldPosition::new(None, accepted).resume_point(stream), expected);
-        }
-    }
 }

@@ -452,6 +452,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         idle_health: None,
         has_known_targets: false,
         checks_start: false,
+        start_retries: None,
         earlier: Vec::new(),
         provided: None,
         ..program.clone()

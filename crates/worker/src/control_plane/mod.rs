@@ -319,7 +319,7 @@ impl ControlPlaneClient {
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&held.resume_point(*position).path());
+        let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&position.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
         self.refusal.send_replace(None);

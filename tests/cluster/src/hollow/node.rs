@@ -150,8 +150,11 @@ impl HollowNode {
     }
 
     async fn follow_assignments(&self, channel: &Channel) -> Result<Infallible> {
-        // Servers resume no stream without a process.
-        let path = WorkerQuery::new(ProcessId(self.id.0), None).append_to(&self.state().position.path());
+        let path = {
+            let state = self.state();
+            let held = state.position.checked.map(|index| model::history::LogPosition { timeline: state.timeline, index });
+            WorkerQuery::new(ProcessId(self.id.0), held).append_to(&state.position.path())
+        };
         let body = request(channel, &path, None).await?;
         let mut parts = AssignmentParts::default();
         let take = |line: &[u8]| {
@@ -168,6 +171,7 @@ impl HollowNode {
         ensure!(Some(part.generation) >= state.position.since, "the server's assignment is behind");
         ensure!(part.since <= state.position.since, "the server's assignment leaves out a change");
         state.position.advance(&part);
+        state.timeline = part.cluster.as_ref().map_or(state.timeline, |cluster| cluster.timeline);
         let is_first = !std::mem::replace(&mut state.connection.has_assignments, true);
         let is_change = part.checked.is_none();
         let is_own = is_change && state.assign(part);

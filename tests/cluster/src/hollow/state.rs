@@ -46,6 +46,7 @@ pub struct Counters {
 #[derive(Debug, Default)]
 pub struct NodeState {
     pub position: AssignmentPosition,
+    pub timeline: Option<model::history::TimelineId>,
     /// None until it has a table that a stream can go on from.
     pub endpoint_index: Option<Index>,
     pub pace: Pace,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use api::v1::{AppView, ApplyAnswer, Effect, ObjectAnswer, Outcome as Written, RunRequest, RunState};
+use api::v1::{AppView, ApplyAnswer, Effect, ObjectAnswer, Outcome as Written, RunRequest};
 use model::job::JobSpec;
 use tokio::time::Instant;
 
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::documents::Documents,
-    rollout_report,
+    older_nodes, rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     run_watch::{self, RunChoice},
     session::Session,
@@ -31,25 +31,11 @@ pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
 
 /// Names the runs of an apply, and starts those that repeat a failed one, as an apply retries a failed rollout.
 pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
-    let Some(effects) = &answer.effects else { return repeat_failed_runs(answer, session).await };
+    let Some(effects) = &answer.effects else { return older_nodes::repeat_failed_runs(answer, session, runs_on_apply).await };
     for effect in effects.iter().filter(|effect| effect.run_of().is_some()) {
         session.terminal.eprint(effect);
         if let Effect::RunRepeats { job } = effect {
             session.client().await?.start_run(job, &RunRequest { args: None, by: session.by() }).await?;
-        }
-    }
-    Ok(())
-}
-
-/// For a server of 0.2, which names no effects.
-async fn repeat_failed_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
-    for object in answer.objects.iter().filter(|object| object.is_job && object.outcome != Written::Created) {
-        let app = session.client().await?.job(&object.app).await?;
-        let last = app.status.job.iter().flat_map(|job| &job.runs).find(|run| run.revision == object.revision && run.args.is_none());
-        let failed = last.filter(|run| matches!(run.state, RunState::Failed | RunState::Cancelled) && runs_on_apply(&app));
-        if let Some(run) = failed.filter(|run| object.outcome == Written::Unchanged || run.index < object.version) {
-            session.terminal.hint(format!("run {} of {} did not succeed, so it runs again", run.number, object.app));
-            session.client().await?.start_run(&object.app, &RunRequest { args: None, by: session.by() }).await?;
         }
     }
     Ok(())

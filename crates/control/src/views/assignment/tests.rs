@@ -5,10 +5,11 @@ use model::{
     frozen::ScaleV1,
     id::{PlacementId, Timestamp},
     manifest::Document,
+    start::StartRetries,
 };
 use state::command::{
-    Change, CommandV1, DeleteApp, Deploy, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCHEMA, SealedBytes, SecretKind,
-    SetAvailability, SetScale, UpdateNode, UpdateStatus,
+    Change, CommandV1, DeleteApp, Deploy, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCALE_SCHEMA, SCHEMA,
+    STARTS_SCHEMA, SealedBytes, SecretKind, SetAvailability, SetScale, UpdateNode, UpdateStatus,
 };
 
 use super::*;
@@ -111,7 +112,7 @@ fn sends_full_assignment_then_changes() {
     let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), PlacementPhase::Ready)] };
     world.apply(CommandV1::UpdateStatus(seen.clone()));
     let done = world.send().expect("the end of the first rollout, after which a restart is not checked");
-    assert_eq!(done.apps[0].programs, [AssignedProgram { checks_start: false, ..both.apps[0].programs[0].clone() }]);
+    assert_eq!(done.apps[0].programs, [AssignedProgram { checks_start: false, start_retries: None, ..both.apps[0].programs[0].clone() }]);
     world.apply(CommandV1::UpdateStatus(UpdateStatus { phases: vec![(PlacementId(1), PlacementPhase::Preparing)], ..seen }));
     assert_eq!(world.send(), None, "a worker gets no other changes from its own report");
     world.deploy("hello", "2");
@@ -276,32 +277,31 @@ fn skips_health_checks_of_idle_components() {
     assert!(!is_checked(&mut world));
 }
 
+/// Below the schema that records starts they are inferred, with the same results.
 #[test]
 fn checks_the_start_of_new_revisions_but_not_of_a_scaled_or_serving_revision() {
-    let mut world = Fixture::new();
-    let app: AppId = "hello".parse().expect("an id");
-    let checked = |world: &Fixture, change: fn(&mut AppRecord)| -> Vec<u64> {
-        let mut record = world.state.app(&app).expect("it exists").clone();
-        change(&mut record);
-        let all = programs(&world.state, &world.state.placements().collect::<Vec<_>>(), &record, &Plain);
-        all.iter().filter(|program| program.checks_start).map(|program| program.revision.0).collect()
-    };
-    world.deploy("hello", "1");
-    assert_eq!(checked(&world, |_| ()), [1]);
-    assert!(checked(&world, |record| record.rollout = Rollout::Done).is_empty());
-    world.apply(CommandV1::UpdateStatus(UpdateStatus {
-        at: Timestamp(1),
-        node: NodeId(1),
-        phases: vec![(PlacementId(1), PlacementPhase::Ready)],
-    }));
-    let scale = ScaleV1::Auto { min: 2, max: 2, slots: 70, down_millis: 1, idle_millis: 1 };
-    world.change(Change::SetScale(SetScale { app: app.clone(), scale: [("web".parse().expect("a name"), scale)].into() }));
-    assert!(checked(&world, |_| ()).is_empty());
-    world.deploy("hello", "2");
-    assert_eq!(checked(&world, |_| ()), [2]);
-    assert!(checked(&world, |record| record.serving = Some(record.wanted)).is_empty());
-    world.deploy("hello", "1");
-    assert!(!checked(&world, |_| ()).contains(&3), "the same component has served");
+    for schema in [STARTS_SCHEMA - 1, STARTS_SCHEMA] {
+        let mut world = Fixture { state: fixture::founded_with(schema), ..Fixture::new() };
+        let app: AppId = "hello".parse().expect("an id");
+        let checked = |world: &Fixture| -> Vec<(u64, StartRetries)> {
+            let all =
+                programs(&world.state, &world.state.placements().collect::<Vec<_>>(), world.state.app(&app).expect("it exists"), &Plain);
+            assert!(all.iter().all(|program| program.checks_start == program.start_retries.is_some()));
+            all.iter().filter_map(|program| Some((program.revision.0, program.start_retries?))).collect()
+        };
+        world.deploy("hello", "1");
+        assert_eq!(checked(&world), [(1, StartRetries::Unlimited)]);
+        world.deploy("hello", "2");
+        assert_eq!(checked(&world), [(1, StartRetries::Paused), (2, StartRetries::Limited)]);
+        let phases = vec![(PlacementId(1), PlacementPhase::Ready)];
+        world.apply(CommandV1::UpdateStatus(UpdateStatus { at: Timestamp(1), node: NodeId(1), phases }));
+        assert_eq!(checked(&world), [(2, StartRetries::Limited)]);
+        let scale = ScaleV1::Auto { min: 2, max: 2, slots: 70, down_millis: 1, idle_millis: 1 };
+        world.change(Change::SetScale(SetScale { app: app.clone(), scale: [("web".parse().expect("a name"), scale)].into() }));
+        assert_eq!(checked(&world), [(2, StartRetries::Limited)]);
+        world.deploy("hello", "1");
+        assert!(checked(&world).iter().all(|(revision, _)| *revision == 2), "the same component has served");
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use api::v1::{InstancePhase, TargetFailure, WhyAnswer, WhyState, WhyStep};
-use model::{Code, frozen::ComponentSpecV1};
-use state::{Revision, command::UPSTREAM_SCHEMA};
+use model::frozen::ComponentSpecV1;
+use state::Revision;
 
 use super::{WhySubject, step};
 use crate::views::{state_view::StateView, targets};
@@ -23,7 +23,7 @@ pub fn add_targets(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubjec
             steps.extend(target_steps(view, revision, component, &failures.collect::<Vec<_>>(), is_routed));
         }
         if is_routed && upstreams().next().is_some() {
-            steps.extend(older_gateway(view));
+            steps.extend(crate::older_nodes::why::gateway_without_upstreams(view));
         }
     }
     let first = |state| steps.iter().find(|step| step.state == state).map(|step| step.text.clone());
@@ -65,20 +65,10 @@ fn target_steps(
         .collect()
 }
 
-/// A worker that was downgraded.
-fn older_gateway(view: &StateView) -> Option<WhyStep> {
-    let node = view.state.node_below(UPSTREAM_SCHEMA)?;
-    Some(WhyStep {
-        code: Some(Code::E0414.into()),
-        help: Some("upgrade it, or send it no requests".to_owned()),
-        ..step("nodes", WhyState::Blocks, format!("{} runs shoal {} and serves no route of this app", node.name, node.release))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use model::id::NodeId;
-    use state::command::{Change, Deploy, SCHEMA};
+    use state::command::{Change, Deploy, SCHEMA, UPSTREAM_SCHEMA};
 
     use super::*;
     use crate::{

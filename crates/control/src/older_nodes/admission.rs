@@ -1,65 +1,81 @@
-//! Checks that every node supports the fields that an app sets.
+//! Refuses requests that a node of an older release cannot support.
+
+use std::collections::BTreeMap;
 
 use inspect::{Handler, Inspection};
 use model::{
     Code,
-    app::{App, RouteTls},
+    app::App,
+    frozen::{Frozen, ScaleV1},
     id::Name,
     limits::CPU_UNBOOKED_MAX,
     manifest::Document,
     object::Namespace,
     problem::Problem,
     provider::DatabaseUrl,
-    reuse::ReuseMode,
 };
 use state::{
-    State,
-    command::{NodeFacts, UPSTREAM_SCHEMA},
+    NodeRecord, State,
+    command::{EDGE_SCHEMA, NodeFacts, SCHEMA},
+    older_nodes::requirements::{Enforcement, Submitted, requirements},
 };
 
-use crate::admission::{
-    documents::{ArtifactInspection, ValidatedApp},
-    version_gates::{self, VersionGate},
-};
+use super::gates::{self, VersionGate};
+use crate::admission::documents::ValidatedApp;
 
-/// The first field of `app` that a node of an older version cannot read.
-pub fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
-    if let Some(problem) = app.spec.job.as_ref().and_then(|_| older_node(state, "a Job", version_gates::JOB)) {
+/// E0414 for the first field of `checked` that a node does not support. `freeze` returns the revision that would be stored.
+pub fn unsupported_app(state: &State, checked: &ValidatedApp, freeze: impl FnOnce() -> Frozen) -> Option<Problem> {
+    state.node_below(SCHEMA)?;
+    let app = &checked.app;
+    if let Some(problem) = app.spec.job.as_ref().and_then(|_| older_node(state, "a Job", gates::JOB)) {
         return Some(problem.at("kind"));
     }
-    if !app.spec.rollout.is_usual()
-        && let Some(problem) = older_node(state, "`rollout`", version_gates::ROLLOUT)
-    {
+    if let Some(problem) = older_node(state, "`rollout`", gates::ROLLOUT).filter(|_| !app.spec.rollout.is_usual()) {
         return Some(problem.at("spec.rollout"));
     }
-    for (name, index, route) in app.routes() {
-        let field = route.policy().fields().chain((route.tls == Some(RouteTls::Auto)).then_some("tls")).next();
-        let unknown = |field: &str, gate| schema_problem(state, name, &format!("routes[{index}].{field}"), gate);
-        let of_policy = field.and_then(|field| unknown(field, version_gates::ROUTE_POLICY));
-        if let Some(problem) = of_policy.or_else(|| unknown(&route.newer_field()?, version_gates::ROUTE_OPTIONS)) {
-            return Some(problem);
-        }
-    }
-    app.spec.components.iter().find_map(|(name, component)| {
-        version_gates::of_component(component).find_map(|(field, gate)| schema_problem(state, name, field, gate))
+    let frozen = freeze();
+    frozen.spec.components.iter().find_map(|spec| {
+        let facts = checked.inspections.iter().find(|(name, _)| *name == spec.name).and_then(|(_, facts)| facts.as_deref()?.as_ref().ok());
+        let submitted = Submitted {
+            component: &app.spec.components[&spec.name],
+            is_site: facts.is_some_and(Inspection::is_site),
+            is_javascript_of_wasi_03: facts
+                .is_some_and(|facts| facts.handler == Handler::Http03 && facts.language.as_deref() == Some("JavaScript")),
+        };
+        requirements(&frozen, spec, Some(submitted))
+            .find_map(|one| Some(field_problem(state.node_below(one.schema)?, &spec.name, &one.field)))
     })
 }
 
-/// E0414 for a node that wants to join, and whose gateway would break the guarantees of an upstream: it could repeat a PUT, and
-/// supports neither WebSockets nor `auth` there.
+/// E0414 for a node that wants to join, and whose gateway would mishandle the requests of an app.
 pub fn unsupported_newcomer(state: &State, node: &NodeFacts) -> Option<Problem> {
-    if node.schema >= UPSTREAM_SCHEMA {
-        return None;
-    }
-    let mut revisions = state.apps().flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
-    let revision = revisions.find(|revision| revision.frozen.spec.components.iter().any(|component| component.is_upstream()))?;
-    let message = format!("{} runs shoal {}, which cannot serve the `upstream` of app `{}`", node.name, node.release, revision.app);
+    let apps = state.apps().take_while(|_| node.schema < SCHEMA);
+    let mut revisions = apps.flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
+    let message = revisions.find_map(|revision| {
+        let mut all = revision.frozen.spec.components.iter().flat_map(|spec| requirements(&revision.frozen, spec, None));
+        let field = all.find(|one| one.enforcement == Enforcement::Joining && one.schema > node.schema)?.field;
+        Some(format!("{} runs shoal {}, which cannot serve the `{field}` of app `{}`", node.name, node.release, revision.app))
+    })?;
     Some(Problem::new(Code::E0414, message).help(concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on this machine, then join again")))
+}
+
+/// E0414 while a node cannot forward requests.
+pub fn unsupported_scale(state: &State, scale: &BTreeMap<Name, ScaleV1>) -> Option<Problem> {
+    Some(field_problem(gates::SCALE.older_node(state)?, scale.keys().next()?, "scale"))
+}
+
+/// A gateway of 0.2 checks `auth`, and leaves the answer to any cache.
+pub fn older_gateway_warning(state: &State, app: &App) -> Option<Problem> {
+    let (name, index, _) = app.routes().find(|(.., route)| route.auth.is_some())?;
+    let node = state.nodes().find(|node| node.is_worker() && node.schema < state::command::ROUTE_OPTIONS_SCHEMA)?;
+    let message = format!("{} runs shoal {} and lets shared caches store responses that require `auth`", node.name, node.release);
+    let problem = Problem::new(Code::E0438, message).help("upgrade it, then empty any cache in front of it");
+    Some(problem.at(format!("spec.components.{name}.routes[{index}].auth")))
 }
 
 /// E0414 while a server cannot read Stores and Queues.
 pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
-    let server = version_gates::DATA.older_node(state)?;
+    let server = gates::DATA.older_node(state)?;
     let message = format!(
         "the {} `{}` needs every server to be new enough, and {} runs shoal {}",
         document.kind(),
@@ -73,75 +89,63 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
 
 /// E0414 while a server cannot read a provider, or a worker its errors.
 pub fn unsupported_provider(state: &State) -> Option<Problem> {
-    Some(older_node(state, "`provider`", version_gates::PROVIDER)?.at("spec.provider"))
+    Some(older_node(state, "`provider`", gates::PROVIDER)?.at("spec.provider"))
 }
 
 /// E0414 while a server cannot read the `url` of a provider.
 pub fn unsupported_url(state: &State, url: &str) -> Option<Problem> {
-    let problem = older_node(state, "this form of `provider.url`", version_gates::DATABASE_URL)?;
+    let problem = older_node(state, "this form of `provider.url`", gates::DATABASE_URL)?;
     (!DatabaseUrl::is_basic(url)).then(|| problem.at("spec.provider.url"))
-}
-
-/// E0414 for a site in `checked` while a node would try to compile it, or would ignore its `files`.
-pub fn unsupported_site(state: &State, checked: &ValidatedApp) -> Option<Problem> {
-    let is_site = |facts: &Option<ArtifactInspection>| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(Inspection::is_site));
-    checked.inspections.iter().filter(|(_, facts)| is_site(facts)).find_map(|(name, _)| {
-        if checked.app.spec.components[name].files.is_empty() {
-            schema_problem(state, name, "source", version_gates::SITE)
-        } else {
-            schema_problem(state, name, "files", version_gates::SITE_FILES)
-        }
-    })
-}
-
-/// E0414 for JavaScript of WASI 0.3 in serial sandboxes, while a node would keep each sandbox busy after its response.
-pub fn unsupported_serial_javascript(state: &State, checked: &ValidatedApp) -> Option<Problem> {
-    let is_affected = |facts: &Inspection| facts.handler == Handler::Http03 && facts.language.as_deref() == Some("JavaScript");
-    let is_serial = |name| {
-        checked.app.spec.components.get(name).and_then(|one| one.reuse.as_ref()).is_some_and(|reuse| reuse.mode == Some(ReuseMode::Serial))
-    };
-    let mut serial = checked.inspections.iter().filter(|(name, _)| is_serial(name));
-    let (name, _) = serial.find(|(_, facts)| facts.as_deref().is_some_and(|facts| facts.as_ref().is_ok_and(is_affected)))?;
-    schema_problem(state, name, "reuse", version_gates::SERIAL_JAVASCRIPT)
 }
 
 /// Whether every node can serve a site by itself.
 pub fn serves_sites(state: &State) -> bool {
-    version_gates::SITE.older_node(state).is_none()
+    state.node_below(EDGE_SCHEMA).is_none()
 }
 
 /// E0414 while a node would ignore the Cluster.
 pub fn unsupported_cluster(state: &State, spec: &model::cluster::ClusterSpec) -> Option<Problem> {
-    let signatures = || older_node(state, "`signatures`", version_gates::SIGNATURES).filter(|_| !spec.signatures.is_empty());
-    let logins = || older_node(state, "`logins`", version_gates::LOGINS).filter(|_| !spec.logins.is_empty());
-    older_node(state, "the Cluster", version_gates::CLUSTER)
+    let signatures = || older_node(state, "`signatures`", gates::SIGNATURES).filter(|_| !spec.signatures.is_empty());
+    let logins = || older_node(state, "`logins`", gates::LOGINS).filter(|_| !spec.logins.is_empty());
+    older_node(state, "the Cluster", gates::CLUSTER)
         .map(|problem| problem.at("kind"))
         .or_else(|| Some(signatures()?.at("spec.signatures")))
         .or_else(|| Some(logins()?.at("spec.logins")))
 }
 
-/// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.
-pub fn unsupported_cpu_limit(state: &State, namespace: &Namespace) -> Option<Problem> {
-    namespace.spec.limits.cpu.filter(|cpu| *cpu != CPU_UNBOOKED_MAX)?;
-    Some(older_node(state, "`limits.cpu`", version_gates::NAMESPACE_CPU)?.at("spec.limits.cpu"))
+/// E0414 while a server cannot read `limits`.
+pub fn unsupported_limits(state: &State, namespace: &Namespace) -> Option<Problem> {
+    if namespace.spec.limits.is_empty() || gates::NAMESPACE_LIMITS.older_node(state).is_none() {
+        return unsupported_cpu_limit(state, namespace);
+    }
+    let message = format!("not every server can read `limits` of the Namespace `{}` yet", namespace.metadata.name);
+    let help = "upgrade all servers to this server's version of shoal, one at a time, then apply it again";
+    Some(Problem::new(Code::E0414, message).at("spec.limits").label("newer than a server").help(help))
 }
 
-/// E0414 for `field` of `component` while a node is too old for `gate`.
-pub(crate) fn schema_problem(state: &State, component: &Name, field: &str, gate: VersionGate) -> Option<Problem> {
-    let problem = older_node(state, &format!("`{field}` of component `{component}`"), gate)?;
-    Some(problem.at(format!("spec.components.{component}.{field}")))
+/// E0414 for `limits.cpu` of a Namespace while its apps would be refused for it.
+fn unsupported_cpu_limit(state: &State, namespace: &Namespace) -> Option<Problem> {
+    namespace.spec.limits.cpu.filter(|cpu| *cpu != CPU_UNBOOKED_MAX)?;
+    Some(older_node(state, "`limits.cpu`", gates::NAMESPACE_CPU)?.at("spec.limits.cpu"))
+}
+
+fn field_problem(node: &NodeRecord, component: &Name, field: &str) -> Problem {
+    too_old(node, &format!("`{field}` of component `{component}`")).at(format!("spec.components.{component}.{field}"))
 }
 
 fn older_node(state: &State, what: &str, gate: VersionGate) -> Option<Problem> {
-    let node = gate.older_node(state)?;
+    gate.older_node(state).map(|node| too_old(node, what))
+}
+
+fn too_old(node: &NodeRecord, what: &str) -> Problem {
     let message = format!("{what} needs every node to be new enough, and {} runs shoal {}", node.name, node.release);
     let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
-    Some(Problem::new(Code::E0414, message).label("newer than a node").help(help))
+    Problem::new(Code::E0414, message).label("newer than a node").help(help)
 }
 
 /// E0414 while a server cannot read the commands that steer a release.
 pub fn unsupported_steering(state: &State) -> Option<Problem> {
-    let server = version_gates::STEERING.older_node(state)?;
+    let server = gates::STEERING.older_node(state)?;
     let message = format!("controlling a release needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
     Some(
         Problem::new(Code::E0414, message)
@@ -149,9 +153,15 @@ pub fn unsupported_steering(state: &State) -> Option<Problem> {
     )
 }
 
+/// E0414 while a server cannot read the commands for unknown data.
+pub fn unsupported_unknown_data(state: &State) -> Option<Problem> {
+    let message = format!("the server {} cannot adopt or discard unknown data yet", gates::UNKNOWN_DATA.older_node(state)?.name);
+    Some(Problem::new(Code::E0414, message).help("upgrade all servers to this server's version, one at a time"))
+}
+
 /// E0414 while a server would keep a vote among the Stores that it has lost in the control plane.
 pub fn unsupported_demotion(state: &State) -> Option<Problem> {
-    let server = version_gates::VOTES.older_node(state)?;
+    let server = gates::VOTES.older_node(state)?;
     let message = format!("moving a vote needs every server to be new enough, and {} runs shoal {}", server.name, server.release);
     Some(Problem::new(Code::E0414, message).help(concat!("upgrade every server to shoal ", env!("CARGO_PKG_VERSION"), " first")))
 }
@@ -160,7 +170,7 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 mod tests {
     use state::command::{
         BOOKING_SCHEMA, CRON_SCHEMA, Change, Deploy, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
-        SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, STORE_SCHEMA,
+        SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, STORE_SCHEMA, UPSTREAM_SCHEMA,
     };
 
     use super::*;
@@ -168,6 +178,14 @@ mod tests {
         admission::links::tests::{app, cluster},
         views::fixture,
     };
+
+    fn unsupported(state: &State, checked: &ValidatedApp) -> Option<Problem> {
+        unsupported_app(state, checked, || crate::admission::change_set::deploy(checked).frozen)
+    }
+
+    fn unsupported_field(state: &State, app: &App) -> Option<Problem> {
+        unsupported(state, &ValidatedApp { document: 0, app: app.clone(), inspections: Vec::new(), declared_sizes: Vec::new() })
+    }
 
     #[test]
     fn refuses_a_provider_beside_an_old_node() {
@@ -202,9 +220,9 @@ mod tests {
             let app = app("shop", &format!("web: {{source: \"SOURCE\"{fields}}}"));
             let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(Inspection::of_site(1, digest, true)))))];
             let checked = ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() };
-            assert!(unsupported_site(&cluster(schema), &checked).is_none());
+            assert!(unsupported(&cluster(schema), &checked).is_none());
             let older = cluster(schema - 1);
-            let problem = unsupported_site(&older, &checked).expect("refused");
+            let problem = unsupported(&older, &checked).expect("refused");
             let node = older.node_below(schema).expect("an older node");
             assert!(problem.code == Code::E0414 && problem.message.contains(&format!("{} runs shoal", node.name)), "{problem:?}");
         }
@@ -244,7 +262,7 @@ mod tests {
             let facts = Inspection::from_names(1, model::id::Digest::of(b""), Some(language.to_owned()), &[], &[export.to_owned()]);
             let inspections = vec![("web".parse().expect("a name"), Some(std::sync::Arc::new(Ok(facts))))];
             let checked = ValidatedApp { document: 0, app, inspections, declared_sizes: Vec::new() };
-            let code = unsupported_serial_javascript(&cluster(schema), &checked).map(|problem| problem.code);
+            let code = unsupported(&cluster(schema), &checked).map(|problem| problem.code);
             assert_eq!(code.as_deref(), is_refused.then_some("E0414"), "{schema} {mode} {language} {export}");
         }
     }

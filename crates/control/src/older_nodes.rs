@@ -1,0 +1,6 @@
+//! What the control plane does for nodes of older releases. See docs/design/mixed-versions.md.
+
+pub mod admission;
+pub mod gates;
+pub mod why;
+pub mod workers;
