@@ -180,7 +180,7 @@ async fn run_until_stopped(config: Config, stop: CancellationToken) -> Result<()
 }
 
 async fn close_logs(context: &ServerContext) {
-    raft::log_watermark::refresh(context);
+    raft::watermark_updates::refresh(context);
     let saved = timeout(WATERMARK_LAST_WRITE_MAX, context.watermark.save());
     let _ = tokio::join!(saved, context.replica.consensus.shutdown(), context.stores.member.close());
 }
@@ -237,8 +237,8 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     tasks.spawn(cron::run(context.clone()));
     tasks.spawn(jobs::run(context.clone()));
     tasks.spawn(workers::recall::run(context.clone()));
-    tasks.spawn(raft::log_watermark::run(context.clone()));
-    tasks.spawn(raft::clones::run(context.clone()));
+    tasks.spawn(raft::watermark_updates::run(context.clone()));
+    tasks.spawn(raft::own_clone::run(context.clone()));
     let storage = StorageSettings {
         data: data.clone(),
         control_group: context.settings.group,

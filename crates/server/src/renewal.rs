@@ -23,14 +23,14 @@ use crate::{
     clock::{self, ClockWatch},
     context::ServerContext,
     limits::{INTRODUCTION_RETRY, MEMBERS_FILE, RENEWAL_CHECK_EVERY, TICK},
-    raft::{clones, replica::Replica},
+    raft::{clones, own_clone, replica::Replica},
     settings::Settings,
 };
 
 /// Runs until the process stops: after a change of the leader, of the resources or of the clock, and periodically.
 pub(crate) async fn run(context: Arc<ServerContext>) {
     // A clone must not overwrite the facts of its original.
-    clones::check_own_address(&context).await;
+    own_clone::check_own_address(&context).await;
     let mut leadership = context.replica.consensus.leadership();
     let mut authorities = context.identity.changes();
     let mut ticks = interval(RENEWAL_CHECK_EVERY);

@@ -17,9 +17,10 @@ use rustix::fs::FlockOperation;
 use super::{
     limits::{FREE_BYTES_MIN, ORPHANS_WAIT_MAX},
     openat,
+    operation::Operation,
     sandbox_process::UserId,
     start_error::StartError,
-    unfinished::{self, Marker, Operation},
+    unfinished::{self, Marker},
 };
 
 /// The format version that this program reads and writes.

@@ -25,6 +25,7 @@ mod membership;
 mod node;
 mod offline;
 mod openat;
+mod operation;
 mod options;
 mod readiness;
 mod ready_file;

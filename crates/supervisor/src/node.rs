@@ -18,6 +18,7 @@ use crate::{
     code_directory::{CodeDirectory, CodeLimits},
     data_directory::{self, DataDirectory},
     membership::enrollment::Enrollment,
+    operation::Operation,
     options::{NodeKind, ReadyInfo, ServerOptions},
     ready_file,
     sandbox_process::{self, UserId},
@@ -25,7 +26,6 @@ use crate::{
     sockets::Sockets,
     start_error::StartError,
     system_limits,
-    unfinished::Operation,
 };
 
 /// A node before its first child starts.

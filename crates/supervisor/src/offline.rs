@@ -15,8 +15,9 @@ use crate::{
         enrollment::{Enrollment, is_member},
         membership_files::remove,
     },
+    operation::Operation,
     start_error::{StartError, to_problem},
-    unfinished::{Marker, Operation},
+    unfinished::Marker,
 };
 
 /// Files of a data directory that was opened but never used.

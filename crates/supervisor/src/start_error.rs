@@ -6,7 +6,7 @@ use bootstrap::founding::membership_check::MembershipProblem;
 use model::{Code, problem::Problem};
 use rustix::io::Errno;
 
-use crate::unfinished::Operation;
+use crate::operation::Operation;
 
 /// A node does not start.
 #[derive(Debug, thiserror::Error)]

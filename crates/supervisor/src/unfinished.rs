@@ -4,22 +4,15 @@
 use std::{fs, io, path::Path};
 
 use bootstrap::founding::recovery::Recovery;
-use model::Code;
 
 use crate::{
     membership::enrollment::{Enrollment, is_member},
+    operation::Operation,
     start_error::StartError,
 };
 
 /// Paths that exist only where a node has been a member of a cluster, or a restore has begun.
 const CLUSTER_DATA: [&str; 5] = ["control/log", "control/log.before", "control/storage", "control/artifacts", "worker/assignment.json"];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
-    Restore,
-    Recovery,
-    Join,
-}
 
 /// An empty file that records an operation. Its creation is atomic, and needs no data block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,32 +65,6 @@ fn find(data: &Path) -> Result<Option<Operation>, StartError> {
 
 fn exists(data: &Path, name: &str) -> Result<bool, StartError> {
     fs::exists(data.join(name)).map_err(|source| StartError::File { attempt: "read", path: data.join(name), source })
-}
-
-impl Operation {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Restore => "restore",
-            Self::Recovery => "recovery",
-            Self::Join => "join",
-        }
-    }
-
-    pub fn code(self) -> Code {
-        match self {
-            Self::Restore => Code::E0612,
-            Self::Recovery => Code::E0613,
-            Self::Join => Code::E0609,
-        }
-    }
-
-    pub fn remedy(self) -> &'static str {
-        match self {
-            Self::Restore => "run `shoal snapshot restore` again; to abandon the restore, empty the directory",
-            Self::Recovery => "run `shoal recover` again; if the other servers have returned, join with --replace in an empty directory",
-            Self::Join => "start the node again with --join and the same options as before; to abandon the join, use an empty directory",
-        }
-    }
 }
 
 impl Marker {

@@ -27,7 +27,7 @@ use crate::{
     context::ServerContext,
     extract::{Json, JsonResponse},
     limits::ANONYMOUS_JSON_BYTES_MAX,
-    raft::{clones, divergence, log_watermark, replica::Replica},
+    raft::{clones, divergence, replica::Replica, watermark_updates},
     renewal,
 };
 
@@ -99,7 +99,7 @@ pub(crate) async fn standing(
 ) -> JsonResponse<StandingAnswer> {
     let state = context.state();
     let listed = state.node(request.node).is_some_and(|node| node.keys.roles().any(|(_, key)| key == request.key.0));
-    let watermark = log_watermark::refresh(&context);
+    let watermark = watermark_updates::refresh(&context);
     let answer = StandingAnswer {
         group: context.settings.group.to_string(),
         index: state.index().0,

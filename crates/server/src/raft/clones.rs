@@ -3,18 +3,17 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use api::peer::ServerAddress;
-use bootstrap::founding::{log_watermark::BarReason, membership_check::MembershipProblem};
-use consensus::Leadership;
+use bootstrap::founding::membership_check::MembershipProblem;
 use control::membership::address_change::{AddressChange, Responder, judge};
 use futures_util::future::join_all;
 use model::{Code, id::NodeId};
-use tokio::{sync::watch, time::sleep};
+use tokio::sync::watch;
 
-use crate::{api_error::ApiError, context::ServerContext, limits::CLONE_CHECK_EVERY, peers::Peers, raft::consensus_network::CLONE_STATUS};
+use crate::{api_error::ApiError, peers::Peers, raft::consensus_network::CLONE_STATUS};
 
 /// The last process that has sent a consensus message in the name of each server.
 #[derive(Default)]
@@ -59,7 +58,7 @@ impl SenderChecks {
 }
 
 /// Whether another process than `process` answers as `node` at `address`.
-async fn answers_instead(peers: &Peers, node: NodeId, address: &str, process: u64) -> bool {
+pub(crate) async fn answers_instead(peers: &Peers, node: NodeId, address: &str, process: u64) -> bool {
     judge(peers.responder(node, address).await, Responder::Process(process)) == AddressChange::Clone
 }
 
@@ -90,27 +89,4 @@ pub(crate) async fn add_discovered(peers: Arc<Peers>, servers: Vec<ServerAddress
         }
     });
     join_all(checks).await;
-}
-
-/// Stops this server if it is a clone with the `--advertise` of its original, which asks for no change of the address. Returns only if the
-/// server may continue.
-pub(crate) async fn check_own_address(context: &ServerContext) {
-    if let Some(address) = &context.settings.introduction.peer
-        && answers_instead(&context.peers, context.replica.node, address, context.peers.process_id).await
-    {
-        context.watermark.bar(&context.replica, BarReason::Clone { original: address.clone() });
-        std::future::pending::<()>().await;
-    }
-}
-
-/// Stops this server once the other servers refuse it as a clone. Never returns.
-pub(crate) async fn run(context: Arc<ServerContext>) {
-    let ServerContext { peers, replica, .. } = &*context;
-    loop {
-        sleep(CLONE_CHECK_EVERY).await;
-        // A leader contacts only the original. A lagging server may refuse the original because of an outdated address.
-        if peers.is_refused_as_clone.swap(false, Ordering::Relaxed) && context.membership.contacted_leadership() == Leadership::Unknown {
-            context.watermark.bar(replica, BarReason::Clone { original: peers.server_address(replica.node).unwrap_or_default() });
-        }
-    }
 }

@@ -23,9 +23,10 @@ use crate::{
         other_cluster, removal_watch,
     },
     node::Node,
+    operation::Operation,
     options::JoinOptions,
     start_error::StartError,
-    unfinished::{Marker, Operation},
+    unfinished::Marker,
 };
 
 /// The membership of this node, existing or new. Retries while no server answers.

@@ -3,6 +3,7 @@
 
 mod binaries;
 mod code;
+mod cycles;
 mod layers;
 pub mod links;
 mod mask;
@@ -31,6 +32,7 @@ pub fn run(root: &Path) -> Result<()> {
     let metadata = serde_json::from_str(&metadata).context("reading what `cargo metadata` prints")?;
     let mut offences = layers::check(&layers::Graph::read(&metadata)?);
     offences.extend(code::check(&files));
+    offences.extend(cycles::check(&files));
     offences.extend(sizes::check(&files));
     offences.extend(words::check(&files));
     if root.join(".git").exists() {
