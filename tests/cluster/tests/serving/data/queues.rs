@@ -98,9 +98,10 @@ async fn lag_scales_a_consumer_from_zero_and_back(backend: &mut Backend) {
     node.apply(&orders("{min: 0, max: 4, stabilize: {down: 1s}}", "maxInFlight: 2")).expect(0);
     let events = || node.shoal(&["get", "events"]).expect(0).out;
     eventually("an idle consumer", || async { events().contains("no requests for").then_some(()) }).await;
-    for number in 0..60 {
-        assert_eq!(queue::request(&node.http, "POST", "/orders", &[], &format!("m{number} 500")).await.expect("an answer").status, 202);
-    }
+    // One after the other, a slow machine would publish no faster than a single instance consumes.
+    let publish =
+        async |number| queue::request(&node.http, "POST", "/orders", &[], &format!("m{number} 500")).await.expect("an answer").status;
+    assert_eq!(futures_util::future::join_all((0..60).map(publish)).await, [202; 60]);
     eventually("four instances", || async {
         let app: Value = serde_json::from_str(&queue::request(&node.http, "GET", "/app", &[], "").await.ok()?.body).ok()?;
         (app["components"]["consumer"]["instances"] == 4).then_some(())
