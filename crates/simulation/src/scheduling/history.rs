@@ -27,7 +27,7 @@ const WORKERS: usize = 4;
 /// A planted bug, which shows that a guarantee is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryBug {
-    /// Workers send their index without its timeline.
+    /// Workers send their index without its timeline, and servers resume from it.
     ComparesIndexes,
     /// A server answers in place of the leader.
     TrustsAnyServer,
@@ -145,6 +145,7 @@ impl Worker {
         outcome.violations.extend(violation.map(str::to_owned));
         match decided {
             Resumption::Resume => self.follow(server),
+            Resumption::Full if bug == Some(HistoryBug::ComparesIndexes) => self.follow(server),
             Resumption::Full => {
                 self.stream.since = None;
                 self.follow(server);
