@@ -10,9 +10,9 @@ use crate::endpoints::EndpointUpdate;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "GuardedForm", into = "GuardedForm")]
 pub struct GuardedRoutes {
-    /// Of the serving revision.
+    /// The routes of the serving revision.
     pub routes: Vec<AssignedRoute>,
-    /// With those of the second revision.
+    /// The release, with the routes of the second revision.
     pub release: Option<AssignedRelease>,
 }
 
