@@ -372,7 +372,10 @@ pub(crate) const REUSE_STALL_TIMEOUT: Duration = Duration::from_millis(2);
 /// How long a request is blocked at least before it is refused, even with `queue.wait: 0s`: a guest returns a moment after its response.
 pub(crate) const REUSE_BLOCKED_MIN: Duration = Duration::from_millis(4);
 
-/// The longest time between two checks of a queue. A request whose client has left keeps its place for up to this long.
+/// How long a request may wait for a shared sandbox to be replaced, even with `queue.wait: 0s`. Most requests and starts end sooner.
+pub(crate) const REUSE_RECYCLING_WAIT_MIN: Duration = Duration::from_secs(1);
+
+/// The longest time between two checks of a queue. A guest that stalls may go unnoticed for this long.
 pub(crate) const REUSE_CHECK_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 /// Time window in which a shared sandbox may use the processor time of one request between requests: enough to refresh

@@ -10,7 +10,7 @@ use wasmtime_wasi_http::WasiBody;
 
 use super::{
     enqueue,
-    pool::{Request, SharedRequest},
+    pool::{Queued, Request, SharedRequest},
     shared_sandbox::{PendingRequest, ResponseWaiter},
 };
 use crate::{
@@ -28,16 +28,19 @@ pub(super) async fn handle(
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
     let response_context = ResponseContext::new(request.method(), Arc::clone(&program), Arc::clone(&context.request_id), context.ordinal);
-    let (answer, mut answered) = oneshot::channel();
+    let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.trace.take());
     let is_background = context.is_check && pending.is_background();
     let waiter = ResponseWaiter::new(&pending);
     let request = Box::new(SharedRequest { request, scheme: context.scheme, answer, pending });
-    enqueue(&program, Request::Shared(request), &context, limit, arrived);
-    let mut waited = timeout_at(arrived + limit, &mut answered).await;
+    let ticket = enqueue(&program, Request::Shared(request), &context, limit, arrived);
+    let mut queued = Queued { pool: &program.reuse, ticket, answer: answered };
+    // Most requests are answered in the first turn of their sandbox, and need no timer.
+    let mut waited =
+        if queued.answer.is_empty() { timeout_at(arrived + limit, &mut queued.answer).await } else { Ok((&mut queued.answer).await) };
     // The timeout of a health check would end every start.
     if waited.is_err() && context.is_check && program.starts_slowly() && waiter.sandbox().is_none_or(|sandbox| sandbox.is_starting()) {
-        waited = timeout_at(arrived + program.timeout, &mut answered).await;
+        waited = timeout_at(arrived + program.timeout, &mut queued.answer).await;
     }
     match waited {
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),

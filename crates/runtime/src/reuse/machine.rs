@@ -14,8 +14,8 @@ use std::{
 
 use tokio::time::Instant;
 
-pub(super) use self::queue::{Deadlines, Refusal};
-use self::queue::{Supply, Waiter};
+use self::queue::{Blocker, Due, Queue, Supply};
+pub(super) use self::queue::{Deadlines, Refusal, Ticket};
 use crate::limits;
 
 /// What the machine observes of requests, guests and CPUs.
@@ -29,7 +29,6 @@ pub(super) trait Host {
     /// Dropping it cancels the start.
     type StartGuard;
 
-    fn has_left(&self, request: &Self::Request) -> bool;
     fn is_expired(&self, sandbox: &Self::Sandbox) -> bool;
     /// Returns `None` for a serial sandbox.
     fn share(&self, sandbox: &Self::Sandbox, now: Instant) -> Option<Self::Shared>;
@@ -60,6 +59,8 @@ pub(super) struct Room {
     /// The requests that it can take soon.
     pub(super) free: usize,
     pub(super) is_closed: bool,
+    /// It is ending or starting, and would otherwise have room.
+    pub(super) is_recycling: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,14 +107,17 @@ pub(super) enum Action<H: Host> {
     },
     /// Count a request that waits for a CPU.
     CountStartWait,
-    /// Call [`Machine::advance_timer`].
-    SetTimer,
+    /// Call [`Machine::advance_timer`]. With `is_for_queue`, that is needless if the earlier actions have emptied the queue.
+    SetTimer {
+        is_for_queue: bool,
+    },
 }
 
 /// The sandboxes and the queue of one program.
 pub(super) struct Machine<H: Host> {
     limits: Limits,
-    queue: VecDeque<Waiter<H::Request>>,
+    /// The queue of each group.
+    queues: BTreeMap<u32, Queue<H::Request>>,
     /// The sandboxes that wait for memory: at most one for each instance.
     starts: Vec<(SandboxId, H::StartGuard)>,
     busy: Vec<(SandboxId, Phase<H::Shared>)>,
@@ -121,7 +125,8 @@ pub(super) struct Machine<H: Host> {
     idle: VecDeque<Idle<H::Sandbox>>,
     /// Whether one idle sandbox outlasts the idle timeout.
     pub(super) keeps_one: bool,
-    sandboxes_created: u64,
+    /// Requests and sandboxes are numbered together, which shows whether a request is older than a start.
+    last_number: u64,
     /// Until when each group starts no sandbox.
     paused_until: BTreeMap<u32, Instant>,
     check_at: Option<Instant>,
@@ -143,12 +148,12 @@ impl<H: Host> Machine<H> {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             limits,
-            queue: VecDeque::new(),
+            queues: BTreeMap::new(),
             starts: Vec::new(),
             busy: Vec::new(),
             idle: VecDeque::new(),
             keeps_one: false,
-            sandboxes_created: 0,
+            last_number: 0,
             paused_until: BTreeMap::new(),
             check_at: None,
             expiry_at: None,
@@ -157,11 +162,53 @@ impl<H: Host> Machine<H> {
         }
     }
 
-    /// Gives a new request an idle serial sandbox, unless other requests wait.
+    /// Gives a new request an idle serial sandbox, unless other requests wait for it.
     pub(super) fn take_idle(&mut self, host: &H, ordinal: u32) -> Option<H::Sandbox> {
-        let idle = self.queue.is_empty().then(|| self.pop_idle(host, ordinal)).flatten()?;
+        let is_first = self.queues.get(&self.limits.group(ordinal)).is_none_or(Queue::is_empty);
+        let idle = is_first.then(|| self.pop_idle(host, ordinal)).flatten()?;
         self.busy.push((idle.id, Phase::Serial(ordinal)));
         Some(idle.sandbox)
+    }
+
+    pub(super) fn enqueue(&mut self, request: H::Request, ordinal: u32, deadlines: Deadlines) -> Ticket {
+        self.last_number += 1;
+        let ticket = Ticket { ordinal, number: self.last_number };
+        let queue = self.queues.entry(self.limits.group(ordinal)).or_default();
+        if queue.length_of(ordinal) < self.limits.queue {
+            queue.push(request, ticket, deadlines);
+        } else {
+            self.actions.push(Action::Refuse(request, Refusal::Busy));
+        }
+        ticket
+    }
+
+    /// The client has left. Returns its request if that request was still queued.
+    pub(super) fn cancel(&mut self, ticket: Ticket) -> Option<H::Request> {
+        self.queues.get_mut(&self.limits.group(ticket.ordinal))?.remove(ticket.number)
+    }
+
+    /// Gives a shared sandbox the oldest request of its instance.
+    pub(super) fn take_request(&mut self, ordinal: u32) -> Option<H::Request> {
+        self.queues.get_mut(&self.limits.group(ordinal))?.pop()
+    }
+
+    /// A start or a spare has failed. A broken program costs a request that has waited since before that start, so a start is repeated at
+    /// most once per request. Other requests keep waiting for the other sandboxes until their queue deadline.
+    pub(super) fn failed(&mut self, id: SandboxId, refusal: Refusal, now: Instant) {
+        let group = self.limits.group(id.home);
+        self.starts.retain(|(other, _)| *other != id);
+        let is_alone = !self.sandboxes().any(|other| other != id && self.limits.group(other.home) == group);
+        let queue = self.queues.entry(group).or_default();
+        if let Refusal::Start(error) = &refusal
+            && let Some(oldest) = queue.oldest()
+            && (is_alone || (!error.is_transient() && oldest.number < id.number))
+        {
+            return self.actions.extend(queue.pop().map(|request| Action::Refuse(request, refusal)));
+        }
+        self.paused_until.insert(group, now + limits::START_PAUSE);
+        while let Some(request) = queue.pop_overdue(now) {
+            self.actions.push(Action::Refuse(request, refusal.clone()));
+        }
     }
 
     /// Registers a sandbox that already runs: the spare of the start `id`, or a sandbox that was started elsewhere.
@@ -196,7 +243,7 @@ impl<H: Host> Machine<H> {
     pub(super) fn free(&mut self, host: &H, id: SandboxId, sandbox: H::Sandbox, now: Instant) {
         self.ended(id);
         self.idle.push_back(Idle { id, since: now, thread: host.thread(), sandbox });
-        self.expiry_at.get_or_insert(now + self.limits.idle_timeout);
+        self.expiry_at.get_or_insert_with(|| now + self.limits.idle_timeout);
     }
 
     /// The sandbox was dropped.
@@ -211,6 +258,7 @@ impl<H: Host> Machine<H> {
         if self.expiry_at.is_none_or(|at| at > now) {
             return;
         }
+        self.queues.retain(|_, queue| !queue.is_empty());
         // The instance with the lowest ordinal is the most likely to remain when the component scales down.
         let kept = self.idle.iter().rev().min_by_key(|idle| idle.id.home).map(|idle| idle.id).filter(|_| self.keeps_one);
         let timeout = self.limits.idle_timeout;
@@ -234,8 +282,9 @@ impl<H: Host> Machine<H> {
     /// Decides what follows from the events since the last call, and from the time.
     pub(super) fn settle(&mut self, host: &H, now: Instant) -> Vec<Action<H>> {
         self.serve_queue(host, now);
-        if self.next_check().is_some_and(|at| self.timer_at.is_none_or(|timer_at| at < timer_at)) {
-            self.actions.push(Action::SetTimer);
+        if self.next_check().is_some_and(|at| self.is_before_timer(at)) {
+            let is_for_queue = self.starts.is_empty() && !self.next_expiry().is_some_and(|at| self.is_before_timer(at));
+            self.actions.push(Action::SetTimer { is_for_queue });
         }
         self.take_actions()
     }
@@ -246,7 +295,7 @@ impl<H: Host> Machine<H> {
 
     /// Returns the time of the next check, if the timer must be moved forward to that time.
     pub(super) fn advance_timer(&mut self) -> Option<Instant> {
-        let at = self.next_check().filter(|at| self.timer_at.is_none_or(|timer_at| *at < timer_at))?;
+        let at = self.next_check().filter(|at| self.is_before_timer(*at))?;
         Some(*self.timer_at.insert(at))
     }
 
@@ -257,13 +306,28 @@ impl<H: Host> Machine<H> {
     }
 
     pub(super) fn next_id(&mut self, home: u32) -> SandboxId {
-        self.sandboxes_created += 1;
-        SandboxId { home, number: self.sandboxes_created }
+        self.last_number += 1;
+        SandboxId { home, number: self.last_number }
     }
 }
 
 /// The queries.
 impl<H: Host> Machine<H> {
+    pub(super) fn queued(&self) -> usize {
+        self.queues.values().map(Queue::len).sum()
+    }
+
+    /// The queued requests for which no sandbox runs or starts.
+    pub(super) fn unserved(&self) -> usize {
+        self.queues.values().map(Queue::unserved).sum()
+    }
+
+    /// Whether a blocked request could use the place of a sandbox of the instance `home`.
+    pub(super) fn is_place_wanted(&self, home: u32) -> bool {
+        let queue = self.queues.get(&self.limits.group(home)).filter(|queue| queue.blocked_until().is_some());
+        queue.is_some_and(|queue| queue.has_blocked_request(home) || self.borrowers().contains(&home))
+    }
+
     pub(super) fn idle_since(&self) -> Option<Instant> {
         self.idle.front().map(|idle| idle.since)
     }
@@ -289,8 +353,16 @@ impl<H: Host> Machine<H> {
     }
 
     fn next_check(&self) -> Option<Instant> {
-        let check_at = self.check_at.filter(|_| !self.queue.is_empty() || !self.starts.is_empty());
-        check_at.into_iter().chain(self.expiry_at.filter(|_| !self.idle.is_empty())).min()
+        let check_at = self.check_at.filter(|_| self.queued() > 0 || !self.starts.is_empty());
+        check_at.into_iter().chain(self.next_expiry()).min()
+    }
+
+    fn next_expiry(&self) -> Option<Instant> {
+        self.expiry_at.filter(|_| !self.idle.is_empty())
+    }
+
+    fn is_before_timer(&self, at: Instant) -> bool {
+        self.timer_at.is_none_or(|timer_at| at < timer_at)
     }
 
     fn sandboxes(&self) -> impl Iterator<Item = SandboxId> {
@@ -312,56 +384,66 @@ impl Limits {
 /// The decisions about sandboxes.
 impl<H: Host> Machine<H> {
     fn serve_queue(&mut self, host: &H, now: Instant) {
-        if self.queue.is_empty() {
-            return self.starts.clear();
+        let mut queues = std::mem::take(&mut self.queues);
+        self.check_at = None;
+        for (group, queue) in queues.iter_mut().filter(|(_, queue)| !queue.is_empty()) {
+            self.serve_group(host, *group, queue, now);
+            self.enforce_deadlines(queue, now);
         }
-        self.refuse_where(|waiter| host.has_left(&waiter.request).then_some(Refusal::Left));
-        let limits = self.limits;
-        let mut done = None;
-        while let Some(group) = self.queue.iter().map(|waiter| limits.group(waiter.ordinal)).filter(|group| Some(*group) > done).min() {
-            self.serve_group(host, group, now);
-            done = Some(group);
+        self.starts.retain(|(id, _)| queues.get(&self.limits.group(id.home)).is_some_and(|queue| !queue.is_empty()));
+        self.queues = queues;
+    }
+
+    /// Refuses overdue requests, lets blocked requests displace sandboxes, and schedules the next check.
+    fn enforce_deadlines(&mut self, queue: &mut Queue<H::Request>, now: Instant) {
+        let mut borrowers = None;
+        while let Some(due) = queue.next_due(now) {
+            match due {
+                Due::Refuse(request, refusal) => self.actions.push(Action::Refuse(request, refusal)),
+                Due::Displace { ordinal, age_min } => {
+                    let others = borrowers.get_or_insert_with(|| self.borrowers()).iter().copied().filter(|home| *home != ordinal);
+                    self.actions.extend(others.chain([ordinal]).map(|ordinal| Action::Displace { ordinal, age_min }));
+                }
+            }
         }
-        self.enforce_deadlines(now);
-        let queue = &self.queue;
-        self.starts.retain(|(id, _)| queue.iter().any(|waiter| limits.group(waiter.ordinal) == limits.group(id.home)));
+        self.check_at = self.check_at.into_iter().chain(queue.next_check(now)).min();
     }
 
     /// Uses running sandboxes first, then idle sandboxes, and starts a sandbox only for the remaining requests.
-    fn serve_group(&mut self, host: &H, group: u32, now: Instant) {
+    fn serve_group(&mut self, host: &H, group: u32, queue: &mut Queue<H::Request>, now: Instant) {
         let limits = self.limits;
         let is_member = |ordinal| limits.group(ordinal) == group;
-        let mut waiting = self.queue.iter().filter(|waiter| is_member(waiter.ordinal)).count();
         let mut supply = self.summon_running(host, group, now);
-        while waiting > supply.backlog {
-            let first = self.queue.iter().position(|waiter| is_member(waiter.ordinal)).expect("a request waits");
-            let Some(Idle { id, sandbox, .. }) = self.pop_idle(host, self.queue[first].ordinal) else { break };
+        while queue.len() > supply.backlog {
+            let Ticket { ordinal, .. } = queue.oldest().expect("a request waits");
+            let Some(Idle { id, sandbox, .. }) = self.pop_idle(host, ordinal) else { break };
             if let Some(shared) = host.share(&sandbox, now) {
-                supply.add(Room { free: limits.capacity, is_closed: false });
+                supply.add(Room { free: limits.capacity, is_closed: false, is_recycling: false });
                 self.busy.push((id, Phase::Shared(shared.clone())));
                 self.actions.push(Action::Resume(shared, sandbox));
             } else {
-                let waiter = self.queue.remove(first).expect("the position is in the queue");
-                waiting -= 1;
-                self.busy.push((id, Phase::Serial(waiter.ordinal)));
-                self.actions.push(Action::Grant(waiter.request, sandbox));
+                self.busy.push((id, Phase::Serial(ordinal)));
+                self.actions.push(Action::Grant(queue.pop().expect("a request waits"), sandbox));
             }
         }
         let mut start = None;
-        if waiting > supply.backlog + supply.spares {
-            let vacancies = self.vacancies(group);
+        if queue.len() > supply.backlog + supply.spares {
+            let vacancies = self.vacancies(group, queue);
             let is_paused = self.paused_until.get(&group).is_some_and(|until| now < *until);
             start = vacancies.keys().next().filter(|_| !is_paused).and_then(|home| Some((*home, host.begin_start()?)));
             if start.is_none() && !is_paused {
                 supply.awaits_cpu = vacancies.values().sum::<usize>().saturating_mul(limits.capacity);
             }
             let is_reserving = start.is_some() || self.starts.iter().any(|(id, _)| is_member(id.home));
-            supply.awaits_resources = is_reserving || (is_paused && !vacancies.is_empty());
+            if is_reserving || (is_paused && !vacancies.is_empty()) {
+                supply.blocker = Blocker::Resources;
+            }
         } else {
             self.starts.retain(|(id, _)| !is_member(id.home));
         }
-        let until = self.classify(group, &supply, now);
+        self.actions.extend((0..queue.classify(&supply, now)).map(|_| Action::CountStartWait));
         if let Some((home, (start, guard))) = start {
+            let until = queue.blocked_until().unwrap_or(now + limits.queue_wait.max(limits::REUSE_BLOCKED_MIN));
             let id = self.next_id(home);
             self.starts.push((id, guard));
             self.actions.push(Action::Start { id, start, until, has_alternative: supply.has_open_sandbox });
@@ -395,12 +477,12 @@ impl<H: Host> Machine<H> {
 
     /// How many sandboxes each instance of `group` may start now. Among instances that lend, a new sandbox belongs to an instance that has
     /// more requests than sandboxes, so that a lender keeps its capacity.
-    fn vacancies(&self, group: u32) -> BTreeMap<u32, usize> {
+    fn vacancies(&self, group: u32, queue: &Queue<H::Request>) -> BTreeMap<u32, usize> {
         let Limits { sandboxes, lends, .. } = self.limits;
         let mut vacancies = BTreeMap::from([(group, if lends { 0 } else { sandboxes })]);
-        for ordinal in self.serial_requests().chain(self.queue.iter().map(|waiter| waiter.ordinal)).filter(|_| lends) {
+        for (ordinal, requests) in self.serial_requests().map(|ordinal| (ordinal, 1)).chain(queue.lengths()).filter(|_| lends) {
             let vacancy = vacancies.entry(ordinal).or_default();
-            *vacancy = sandboxes.min(*vacancy + 1);
+            *vacancy = sandboxes.min(*vacancy + requests);
         }
         for id in self.sandboxes() {
             vacancies.entry(id.home).and_modify(|vacancy| *vacancy = vacancy.saturating_sub(1));

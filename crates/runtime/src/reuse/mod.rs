@@ -30,7 +30,7 @@ use tokio::{runtime::Handle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    machine::{Action, Deadlines, Host, Machine, Phase, Refusal, SandboxId},
+    machine::{Action, Deadlines, Host, Machine, Phase, Refusal, SandboxId, Ticket},
     policy::SandboxMode,
     pool::{Request, Reusable, SandboxPool, Start},
     start_gate::CpuClaim,
@@ -87,15 +87,17 @@ pub(crate) fn adopt(program: &Arc<Program>, ordinal: u32, sandbox: Sandbox, inst
     }
 }
 
-fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, limit: Duration, now: Instant) {
+fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, limit: Duration, now: Instant) -> Ticket {
     let pool = &*program.reuse;
     let mut deadlines = Deadlines::new(now, limit, pool.policy.queue_timeout, context.waited);
     // The timeout of a health check does not apply to a start.
     if context.is_check {
         deadlines.spare_timeout = now + program.timeout;
     }
-    let actions = decide(pool, |machine, _| machine.enqueue(pool, request, context.ordinal, deadlines));
+    let (ticket, actions) =
+        pool.apply(|machine| (machine.enqueue(request, context.ordinal, deadlines), machine.settle(pool, Instant::now())));
     execute(program, actions, FirstTurn::InRequest);
+    ticket
 }
 
 /// Returns a sandbox that has finished its work.
@@ -155,7 +157,8 @@ fn execute(program: &Arc<Program>, actions: Actions, first_turn: FirstTurn) {
             Action::Refuse(request, refusal) => refuse(program, request, refusal),
             Action::Displace { ordinal, age_min } => program.lingering.displace_first(ordinal, age_min),
             Action::CountStartWait => program.metrics.count(&program.metrics.start_waits),
-            Action::SetTimer => {
+            Action::SetTimer { is_for_queue: true } if !program.reuse.has_queued_requests() => {}
+            Action::SetTimer { .. } => {
                 // Without a tokio runtime the process is shutting down.
                 if Handle::try_current().is_ok() && program.reuse.set_timer() {
                     program.shared.tasks.spawn(run_timer(Arc::downgrade(program), program.shared.ending.clone()));
@@ -209,7 +212,6 @@ fn refuse(program: &Program, request: Request, refusal: Refusal) {
         Request::Shared(shared) => SandboxLog::for_request(program.log(), &shared.pending.request_id, shared.pending.trace.as_ref()),
     };
     let error = match refusal {
-        Refusal::Left => return,
         Refusal::Busy => SandboxError::Busy { sandboxes: program.reuse.policy.sandboxes_max },
         Refusal::Timeout { after } => program.queue_timeout_error(after, &log()),
         Refusal::Memory(shortage) => program.memory_error(shortage, &log()),

@@ -69,6 +69,7 @@ impl ReusePolicy {
         Limits {
             sandboxes: self.sandboxes_max as usize,
             capacity: if is_shared { self.concurrent_max as usize } else { 1 },
+            // A queued request holds a slot of the gateway or of a trigger, and `maxInFlight` bounds those slots.
             queue: if is_shared { self.queue_max } else { usize::MAX },
             queue_wait: self.queue_timeout,
             idle_timeout,

@@ -14,7 +14,7 @@ use tokio::{
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
-    machine::{Action, Host, Machine, Phase, Room, SandboxId},
+    machine::{Action, Host, Machine, Phase, Room, SandboxId, Ticket},
     policy::{ReusePolicy, SandboxMode},
     shared_sandbox::{PendingRequest, SharedSandbox},
     start_gate::{CpuClaim, StartGate},
@@ -74,6 +74,13 @@ pub(super) struct SharedRequest {
     pub(super) scheme: Scheme,
     pub(super) answer: oneshot::Sender<GuestResponse>,
     pub(super) pending: Arc<PendingRequest>,
+}
+
+/// Removes a request from the queue if its client leaves before the answer.
+pub(super) struct Queued<'a, Answer> {
+    pub(super) pool: &'a SandboxPool,
+    pub(super) ticket: Ticket,
+    pub(super) answer: oneshot::Receiver<Answer>,
 }
 
 /// The permission to start a sandbox.
@@ -208,13 +215,6 @@ impl Host for SandboxPool {
     type Start = Start;
     type StartGuard = oneshot::Sender<()>;
 
-    fn has_left(&self, request: &Request) -> bool {
-        match request {
-            Request::Serial(sender, _) => sender.is_closed(),
-            Request::Shared(request) => request.answer.is_closed(),
-        }
-    }
-
     fn is_expired(&self, sandbox: &Box<Reusable>) -> bool {
         sandbox.instance.is_some() && self.policy.is_expired(sandbox.requests, sandbox.born)
     }
@@ -272,6 +272,14 @@ impl Reusable {
             return None;
         }
         Some(self)
+    }
+}
+
+impl<Answer> Drop for Queued<'_, Answer> {
+    fn drop(&mut self) {
+        if !self.answer.is_terminated() && self.pool.apply(|machine| machine.cancel(self.ticket)).is_some() {
+            self.pool.gate.timer_task.wake();
+        }
     }
 }
 

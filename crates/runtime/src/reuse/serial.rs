@@ -17,7 +17,7 @@ use super::{
     abandoned::{Continuation, Upload},
     enqueue, execute, free,
     machine::Refusal,
-    pool::{Request, Reusable},
+    pool::{Queued, Request, Reusable},
     report,
     start_gate::CpuClaim,
 };
@@ -37,13 +37,17 @@ use crate::{
 /// Returns a sandbox to its pool if the client leaves between the grant and the next poll.
 struct Grant<'a> {
     program: &'a Arc<Program>,
-    granted: oneshot::Receiver<Result<Box<Reusable>, SandboxError>>,
+    queued: Queued<'a, Result<Box<Reusable>, SandboxError>>,
 }
 
 impl Drop for Grant<'_> {
     fn drop(&mut self) {
-        self.granted.close();
-        if let Ok(Ok(sandbox)) = self.granted.try_recv() {
+        let granted = &mut self.queued.answer;
+        granted.close();
+        // Reading an empty channel would terminate it, and the request would then stay in the queue.
+        if !granted.is_empty()
+            && let Ok(Ok(sandbox)) = granted.try_recv()
+        {
             return_unused(self.program, sandbox);
         }
     }
@@ -69,11 +73,11 @@ where
     let program = Arc::clone(program);
     Ok(StartedRequest::Pending(Box::pin(async move {
         let arrived = Instant::now();
-        let (sender, granted) = oneshot::channel();
-        let mut grant = Grant { program: &program, granted };
+        let (sender, answer) = oneshot::channel();
         let log = SandboxLog::for_request(program.log(), &context.request_id, context.trace.as_ref());
-        enqueue(&program, Request::Serial(sender, log), &context, limit, arrived);
-        let sandbox = (&mut grant.granted).await.expect("the machine answers every request whose client waits")?;
+        let ticket = enqueue(&program, Request::Serial(sender, log), &context, limit, arrived);
+        let mut grant = Grant { program: &program, queued: Queued { pool: &program.reuse, ticket, answer } };
+        let sandbox = (&mut grant.queued.answer).await.expect("the machine answers every request whose client waits")?;
         // A health check may have waited for a start, which can take longer than its timeout.
         let left = if context.is_check && program.starts_slowly() { limit } else { limit.saturating_sub(arrived.elapsed()) };
         insert_request(&program, sandbox, request, context, limit, left)?.drive_to_response().await

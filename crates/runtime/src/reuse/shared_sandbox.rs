@@ -114,12 +114,13 @@ impl SharedSandbox {
         let ignored_micros = self.micros_at(now).saturating_sub(self.summoned_micros.load(SeqCst));
         let is_stalled = u128::from(ignored_micros) >= limits::REUSE_STALL_TIMEOUT.as_micros();
         let free = if self.is_closed() || is_stalled || self.computing.load(SeqCst) { 0 } else { self.free_capacity() };
-        Room { free, is_closed: self.is_closed() }
+        let is_recycling = (self.is_closed() || self.is_starting()) && free < self.free_capacity();
+        Room { free, is_closed: self.is_closed(), is_recycling }
     }
 
     /// Asks the driver to take requests from the queue.
     pub(super) fn summon(&self) {
-        if self.has_started() {
+        if self.has_started() && self.summoned_micros.load(SeqCst) == NOT_SUMMONED {
             self.summoned_micros.fetch_min(self.micros_at(Instant::now()), SeqCst);
         }
         self.wake();

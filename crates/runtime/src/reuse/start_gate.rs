@@ -137,8 +137,9 @@ impl StartGate {
         if self.starts_quickly() {
             return None;
         }
+        let begun = Instant::now();
         let activity = Arc::new(Activity(Mutex::new(ActivityState {
-            expires_at: Instant::now() + limits::CPU_CLAIM_MAX,
+            expires_at: begun + limits::CPU_CLAIM_MAX,
             waiting_since: None,
             waited: Duration::ZERO,
             grace: Duration::ZERO,
@@ -147,7 +148,7 @@ impl StartGate {
             task: Waker::noop().clone(),
         })));
         self.guests().push(Arc::clone(&activity));
-        Some(CpuClaim { gate: Arc::clone(self), activity, is_start, has_image: self.has_image.load(Relaxed), begun: Instant::now() })
+        Some(CpuClaim { gate: Arc::clone(self), activity, is_start, has_image: self.has_image.load(Relaxed), begun })
     }
 
     fn starts_quickly(&self) -> bool {

@@ -48,7 +48,7 @@ enum Guest {
 struct Model {
     capacity: usize,
     has_free_cpu: bool,
-    left: BTreeSet<usize>,
+    is_recycling: bool,
     expired: BTreeSet<SandboxId>,
     guests: BTreeMap<SandboxId, Guest>,
     thread: usize,
@@ -61,10 +61,6 @@ impl Host for Model {
     type Start = std::rc::Weak<()>;
     type StartGuard = Rc<()>;
 
-    fn has_left(&self, request: &usize) -> bool {
-        self.left.contains(request)
-    }
-
     fn is_expired(&self, sandbox: &SandboxId) -> bool {
         self.expired.contains(sandbox)
     }
@@ -75,7 +71,8 @@ impl Host for Model {
 
     fn room(&self, shared: &SandboxId, _: Instant) -> Room {
         let requests = if let Guest::Running(requests) = self.guests[shared] { requests } else { 0 };
-        Room { free: self.capacity - requests, is_closed: false }
+        let is_recycling = self.is_recycling;
+        Room { free: if is_recycling { 0 } else { self.capacity - requests }, is_closed: is_recycling, is_recycling }
     }
 
     fn begin_start(&self) -> Option<(Self::Start, Rc<()>)> {
@@ -100,7 +97,9 @@ struct World {
     timer: Option<Instant>,
     starts: Vec<PendingStart>,
     arrivals: Vec<(u32, Instant)>,
-    outcomes: BTreeMap<usize, Result<SandboxId, Refusal>>,
+    tickets: BTreeMap<usize, Ticket>,
+    /// A request that was served or cancelled has no refusal.
+    outcomes: BTreeMap<usize, Option<Refusal>>,
 }
 
 impl World {
@@ -109,7 +108,16 @@ impl World {
         let limits = Limits { sandboxes, capacity, queue: 12, queue_wait: QUEUE_WAIT, idle_timeout: IDLE_TIMEOUT, lends };
         let model = Model { capacity, has_free_cpu: true, ..Model::default() };
         let (starts, arrivals) = (Vec::new(), Vec::new());
-        Self { machine: Machine::new(limits), model, now: Instant::now(), timer: None, starts, arrivals, outcomes: BTreeMap::new() }
+        Self {
+            machine: Machine::new(limits),
+            model,
+            now: Instant::now(),
+            timer: None,
+            starts,
+            arrivals,
+            tickets: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+        }
     }
 
     fn play(&mut self, events: &[Event]) {
@@ -123,7 +131,7 @@ impl World {
         let running: Vec<_> = self.model.guests.iter().filter(|(_, guest)| **guest != Guest::Idle).map(|(id, _)| *id).collect();
         match event {
             Event::Arrives(ordinal) => self.arrive(ordinal),
-            Event::Leaves(index) => self.model.left.extend(pick(&self.waiting(), index)),
+            Event::Leaves(index) => pick(&self.waiting(), index).into_iter().for_each(|request| self.leave(request)),
             Event::Starts(index, how) if !self.starts.is_empty() => {
                 let start = self.starts.remove(index % self.starts.len());
                 self.start(start.id, how);
@@ -143,8 +151,17 @@ impl World {
         self.arrivals.push((ordinal, self.now));
         match (self.model.capacity == 1).then(|| self.machine.take_idle(&self.model, ordinal)).flatten() {
             Some(id) => self.serve(request, id),
-            None => self.machine.enqueue(&self.model, request, ordinal, Deadlines::new(self.now, TIMEOUT, QUEUE_WAIT, Duration::ZERO)),
+            None => {
+                let deadlines = Deadlines::new(self.now, TIMEOUT, self.machine.limits.queue_wait, Duration::ZERO);
+                self.tickets.insert(request, self.machine.enqueue(request, ordinal, deadlines));
+            }
         }
+    }
+
+    fn leave(&mut self, request: usize) {
+        assert_eq!(self.machine.cancel(self.tickets[&request]), Some(request));
+        assert_eq!(self.machine.cancel(self.tickets[&request]), None);
+        self.record(request, None);
     }
 
     /// A start may also finish after it was cancelled.
@@ -195,10 +212,10 @@ impl World {
         let requests = if let Guest::Running(requests) = self.model.guests[&id] { requests } else { 0 };
         assert!(requests < self.model.capacity);
         self.model.guests.insert(id, Guest::Running(requests + 1));
-        self.record(request, Ok(id));
+        self.record(request, None);
     }
 
-    fn record(&mut self, request: usize, outcome: Result<SandboxId, Refusal>) {
+    fn record(&mut self, request: usize, outcome: Option<Refusal>) {
         assert!(self.outcomes.insert(request, outcome).is_none(), "a request has one outcome");
     }
 
@@ -236,8 +253,8 @@ impl World {
                     self.drop_sandbox(sandbox);
                     has_ended = true;
                 }
-                Action::Refuse(request, refusal) => self.record(request, Err(refusal)),
-                Action::SetTimer => self.timer = self.machine.advance_timer().or(self.timer),
+                Action::Refuse(request, refusal) => self.record(request, Some(refusal)),
+                Action::SetTimer { .. } => self.timer = self.machine.advance_timer().or(self.timer),
                 Action::Summon(_) | Action::Displace { .. } | Action::CountStartWait => {}
             }
         }
@@ -250,6 +267,7 @@ impl World {
         let alive: BTreeSet<_> = self.model.guests.keys().chain(&starting).copied().collect();
         assert_eq!(self.machine.sandboxes().collect::<BTreeSet<_>>(), alive, "no place leaks");
         assert_eq!(self.machine.sandboxes().count(), alive.len());
+        self.machine.queues.values().for_each(Queue::check_indexes);
         let waiting = self.waiting();
         assert_eq!(self.machine.queued(), waiting.len(), "no request is lost");
         assert!(waiting.is_empty() || self.timer.is_some_and(|at| at <= self.now + limits::REUSE_CHECK_INTERVAL_MAX));
@@ -273,7 +291,7 @@ impl World {
     }
 
     fn refusals(&self) -> Vec<Refusal> {
-        self.outcomes.values().filter_map(|outcome| outcome.clone().err()).collect()
+        self.outcomes.values().flatten().cloned().collect()
     }
 
     /// Lets all starts succeed and all guests finish.
@@ -354,6 +372,37 @@ fn only_the_time_without_a_prospect_counts_as_queue_time() {
         assert_eq!(world.refusals(), [], "{events:?}");
         world.play(&[Passes(1)]);
         assert_eq!(world.refusals(), [refusal], "{events:?}");
+    }
+}
+
+#[test]
+fn a_request_that_may_not_wait_outlasts_the_replacement_of_a_sandbox() {
+    use Event::{Arrives, Crashes, Passes, Progresses, Starts};
+    for (requests, is_recycling, millis, refusals) in [(1, true, 999, 0), (1, true, 1_000, 1), (2, false, 4, 1)] {
+        let mut world = World::new(1, 2);
+        world.machine.limits.queue_wait = Duration::ZERO;
+        world.play(&vec![Arrives(0); requests]);
+        world.play(&[Starts(0, Start::Quickly), Progresses(0)]);
+        world.model.is_recycling = is_recycling;
+        world.play(&[Arrives(0), Passes(millis), Crashes(0)]);
+        world.model.is_recycling = false;
+        world.finish();
+        assert_eq!(world.refusals(), vec![Refusal::Busy; refusals], "{millis} ms");
+    }
+}
+
+#[test]
+fn an_event_leaves_the_rest_of_a_long_queue_alone() {
+    use Event::{Arrives, Crashes, Leaves, Passes, Progresses, Starts};
+    for capacity in [1, 3] {
+        let mut world = World::new(2, capacity);
+        world.machine.limits.queue = usize::MAX;
+        world.play(&[Arrives(0); 100]);
+        let starts = Starts(0, Start::Quickly);
+        for event in [starts, starts, Progresses(0), Arrives(0), Leaves(50), Crashes(0), starts] {
+            world.play(&[Passes(1), event]);
+            assert!(world.machine.queues[&0].classified_at(world.now) <= capacity, "{event:?}");
+        }
     }
 }
 
