@@ -1,5 +1,7 @@
 //! What the command line does in place of a server of an older release. See docs/design/mixed-versions.md.
 
+pub(crate) mod gateways;
+
 use api::v1::{AppView, ApplyAnswer, Outcome as Written, RunRequest, RunState};
 use model::{Code, problem::Problem};
 

@@ -36,6 +36,7 @@ mod membership_change;
 mod message;
 mod network;
 mod observations;
+mod older_nodes;
 mod parts;
 mod proposal_tracker;
 mod propose;
@@ -59,8 +60,9 @@ pub use crate::{
     log::{Entry, LogBackend, LogId, Vote},
     log_guard::{Acknowledgments, LogFault},
     machine::{Checkpoint, RestoreError, StateMachine},
-    message::{is_optional, is_vote_request, leader_of_message, reply_without_log},
+    message::{is_vote_request, leader_of_message, reply_without_log},
     network::{Network, NoNetwork, TrafficClass},
+    older_nodes::is_optional,
     recovery::{RecoverError, RecoveredState, StateExport, last_log_index},
     settings::{Config, MemberIdentity, Tuning},
     snapshot::SnapshotError,

@@ -141,11 +141,6 @@ pub fn is_vote_request(message: &[u8]) -> bool {
     decode(message).is_ok_and(|envelope| matches!(envelope.message, Message::VoteV1 { .. } | Message::PreVoteV1 { .. }))
 }
 
-/// Whether a healthy member of release 0.4 rejects `message`.
-pub fn is_optional(message: &[u8]) -> bool {
-    decode(message).is_ok_and(|envelope| matches!(envelope.message, Message::LogReportV1(_)))
-}
-
 /// The reply of the member `identity` while its log is closed, if `message` needs only the `saved` record. That record may be the only
 /// evidence against an outdated member.
 pub fn reply_without_log(message: &[u8], identity: MemberIdentity, saved: Acknowledgments) -> Option<Bytes> {

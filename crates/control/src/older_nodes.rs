@@ -2,5 +2,6 @@
 
 pub mod admission;
 pub mod gates;
+mod stale_marks;
 pub mod why;
 pub mod workers;

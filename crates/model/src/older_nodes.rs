@@ -1,5 +1,7 @@
 //! What nodes of older releases can read of a manifest. See docs/design/mixed-versions.md.
 
+pub(crate) mod sent_auth;
+
 use crate::{policy::Jwt, provider::DatabaseUrl, routing::route::Route};
 
 impl Route {

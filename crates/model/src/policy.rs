@@ -1,8 +1,6 @@
 //! What a gateway does for a route before and after its component: authentication, rate limit, CORS, headers, redirect, compression, affinity and
 //! WebSockets. Owns their fields; must never see a request.
 
-mod sent_auth;
-
 use std::{collections::BTreeMap, str::FromStr};
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +17,7 @@ use crate::{
 #[serde(rename_all = "camelCase", default)]
 pub struct RoutePolicy {
     /// Who may call it.
-    #[serde(flatten, with = "sent_auth")]
+    #[serde(flatten, with = "crate::older_nodes::sent_auth")]
     pub auth: Option<Auth>,
     /// How many requests a client may make.
     #[serde(skip_serializing_if = "is_empty")]

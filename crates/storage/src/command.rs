@@ -190,17 +190,6 @@ pub enum Refusal {
 }
 
 impl Command {
-    /// The newest form of the command that all servers of a cluster with `schema` read.
-    #[must_use]
-    pub fn for_schema(self, schema: u32) -> Self {
-        match self {
-            _ if schema < COMMANDS_V2_SCHEMA => self,
-            Self::Batch { at, batch } => Self::BatchV2 { at, batch },
-            Self::ConfigureTopic { topic, consumers, as_of } => Self::ConfigureTopicV2 { topic, consumers, as_of },
-            other => other,
-        }
-    }
-
     /// The time of the leader that proposed it.
     pub fn time(&self) -> Option<Timestamp> {
         match self {

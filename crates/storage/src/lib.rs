@@ -15,6 +15,7 @@ mod error;
 mod garbage;
 mod keyvalue;
 mod machine;
+mod older_nodes;
 mod sessions;
 mod snapshot;
 

@@ -1,5 +1,9 @@
 //! What a worker does for servers of older releases. See docs/design/mixed-versions.md.
 
+pub(crate) mod endpoints;
+mod journal;
+pub(crate) mod pulls;
+
 use model::start::StartRetries;
 
 use crate::assignment::state::{AssignmentState, ProgramKey};

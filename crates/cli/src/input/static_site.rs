@@ -19,7 +19,6 @@ use model::{
     app::{Component, Source},
     id::{AppId, Digest, Name},
     problem::Problem,
-    routing::route::Route,
 };
 
 use super::{
@@ -28,7 +27,7 @@ use super::{
     files::{self, FileError, unreadable},
     site_directory, temporary_app,
 };
-use crate::failure::Failure;
+use crate::{failure::Failure, older_nodes::gateways::open_alias};
 
 /// The directory that is the source of `component`, if it is one.
 pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> {
@@ -133,23 +132,6 @@ pub fn unused_fields(documents: &Documents) -> Vec<(AppId, Problem)> {
     warnings
 }
 
-/// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them: a gateway
-/// of release 0.3 would serve the other path to anybody.
-fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
-    let route = Some(&component.routes[index]).filter(|route| route.auth.is_some())?;
-    let alias = match route.path.strip_suffix(".html") {
-        Some(stem) => stem.strip_suffix("/index").map_or_else(|| stem.to_owned(), |directory| format!("{directory}/")),
-        None => Some(format!("{}.html", route.path.trim_end_matches('/'))).filter(|page| has_file(page))?,
-    };
-    let probe = Route { path: alias, exact: true, ..route.clone() };
-    model::routing::route_overlap::answering(component.routes.iter(), &probe)?.is_open().then(|| {
-        let message =
-            format!("the page `{}` of component `{name}` needs `auth`, and would be served without it as `{}`", route.path, probe.path);
-        let help = format!("add a route with the same `auth` for   path: {}", probe.path);
-        Problem::new(Code::E0213, message).at(format!("spec.components.{name}.routes[{index}]")).help(help)
-    })
-}
-
 /// The warnings about routes of the site `component` that do not get its fallback page.
 pub fn withheld_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Vec<Problem> {
     opened(component, artifacts).map(|site| site.withheld_fallback_warnings(name)).unwrap_or_default()
@@ -250,6 +232,8 @@ pub(super) fn facts(inspection: &Inspection) -> ArtifactFacts {
 
 #[cfg(test)]
 mod tests {
+    use model::routing::route::Route;
+
     use std::collections::BTreeMap;
 
     use model::{

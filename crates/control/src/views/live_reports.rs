@@ -8,7 +8,6 @@ use std::{
 
 use api::{
     load::{LoadReport, ProcessId},
-    node::StaleWorker,
     node::{Report, ReportedEvent},
     pace::Pace,
     v1::NodeState,
@@ -75,7 +74,7 @@ impl LiveReports {
         self.liveness.lock().expect("the lock is not poisoned")
     }
 
-    fn faults(&self) -> MutexGuard<'_, NodeFaults> {
+    pub(crate) fn faults(&self) -> MutexGuard<'_, NodeFaults> {
         self.faults.lock().expect("the lock is not poisoned")
     }
 
@@ -218,15 +217,6 @@ impl LiveReports {
     /// Whether several processes report for `node`, and `process` is not the one that counts.
     pub fn is_duplicate(&self, node: NodeId, process: Option<ProcessId>) -> bool {
         self.faults().original(node).is_some_and(|original| Some(original) != process)
-    }
-
-    /// The worker of `node`, if it keeps a lost history.
-    pub fn stale_worker(&self, node: NodeId) -> Option<StaleWorker> {
-        self.faults().stale(node)
-    }
-
-    pub fn set_stale_worker(&self, node: NodeId, stale: Option<StaleWorker>) {
-        self.faults().set_stale(node, stale);
     }
 
     /// Keeps all ages across a step of the clock.

@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{
-    load::{NodeHealth, ProcessId},
-    node::StaleWorker,
-};
+use api::load::{NodeHealth, ProcessId};
 use model::{
     id::{ComponentId, NodeId, RevisionNumber, Timestamp},
     node_fault::FaultKind,
@@ -13,20 +10,21 @@ use model::{
 use scheduler::{NodeFault, ObservedState};
 use state::{Placement, State, command::ClockStep, limits::truncated};
 
-use crate::views::{
-    limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
-    liveness::{NodeStates, is_mass_silence},
-    worker_processes::{Rank, WorkerProcesses},
+use crate::{
+    older_nodes::workers as older_workers,
+    views::{
+        limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
+        liveness::{NodeStates, is_mass_silence},
+        worker_processes::{Rank, WorkerProcesses},
+    },
 };
 
 pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
 
-const STALE_MESSAGE: &str = "its worker, of a release before 0.4, keeps state that the cluster has lost";
-
 type Work = (ComponentId, RevisionNumber);
 
 #[derive(Debug, Default)]
-pub(super) struct NodeFaults {
+pub(crate) struct NodeFaults {
     nodes: BTreeMap<NodeId, Watched>,
     /// What has run on a node whose worker kept dying: the first such node, and when that began.
     suspects: BTreeMap<Work, (NodeId, Timestamp)>,
@@ -72,12 +70,12 @@ impl NodeFaults {
         self.nodes.get(&node)?.processes.original()
     }
 
-    pub(super) fn stale(&self, node: NodeId) -> Option<StaleWorker> {
-        self.nodes.get(&node)?.health.stale
+    pub(crate) fn health(&self, node: NodeId) -> Option<&NodeHealth> {
+        self.nodes.get(&node).map(|watched| &watched.health)
     }
 
-    pub(super) fn set_stale(&mut self, node: NodeId, stale: Option<StaleWorker>) {
-        self.nodes.entry(node).or_default().health.stale = stale;
+    pub(crate) fn health_mut(&mut self, node: NodeId) -> &mut NodeHealth {
+        &mut self.nodes.entry(node).or_default().health
     }
 
     pub(super) fn follow_clock(&mut self, step: &ClockStep) {
@@ -106,9 +104,9 @@ impl NodeFaults {
         self.note_isolated(state, &is_stopping, now);
         self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
-        // A stale worker is silent because its reports are refused, but it sends heartbeats.
-        let is_running =
-            |node: &NodeId, watched: &Watched| !live.silent.contains(node) || watched.health.stale.is_some() && !live.quiet.contains(node);
+        let is_running = |node: &NodeId, watched: &Watched| {
+            !live.silent.contains(node) || older_workers::runs_while_silent(&watched.health, live.quiet.contains(node))
+        };
         for (node, watched) in self.nodes.iter_mut().filter(|(node, watched)| is_running(node, watched)) {
             watched.faulty.take_if(|(_, last)| now.millis_since(*last) >= CURED_AFTER_MILLIS);
             if let Some(mut fault) = watched.fault(now) {
@@ -184,7 +182,7 @@ impl Watched {
     fn fault(&self, now: Timestamp) -> Option<NodeFault> {
         let duplicated = self.processes.describe();
         let all = [
-            (FaultKind::Stale, self.health.stale.map(|_| STALE_MESSAGE)),
+            (FaultKind::Stale, older_workers::stale_fault(&self.health)),
             (FaultKind::Crashing, self.health.crash_loop.as_deref()),
             (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
             (FaultKind::DiskFull, self.health.disk_fault.as_deref()),
@@ -246,7 +244,7 @@ mod tests {
         let node = NodeId(1);
         for (is_stale, is_quiet, expected) in [(true, false, Some(FaultKind::Stale)), (true, true, None), (false, false, None)] {
             let mut faults = NodeFaults::default();
-            let stale = is_stale.then_some(StaleWorker { pid: 1, sequence: 1, generation: 1 });
+            let stale = is_stale.then_some(api::node::StaleWorker { pid: 1, sequence: 1, generation: 1 });
             faults.record(node, &NodeHealth { stale, ..NodeHealth::default() }, Timestamp(0));
             let live = NodeStates { silent: [node].into(), quiet: is_quiet.then_some(node).into_iter().collect(), ..NodeStates::default() };
             faults.check(&state, &live, |_| false, Timestamp(0));

@@ -34,4 +34,4 @@ pub(crate) mod values;
 pub(crate) mod votes;
 pub(crate) mod watch;
 pub(crate) mod why;
-mod why_site;
+pub(crate) mod why_site;

@@ -122,7 +122,7 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
 /// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the targets, Stores and Queues in use.
 async fn add_observations(context: &ServerContext, state_view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
     why::upstreams::add_targets(answer, state_view, subject);
-    why_site::add_older_nodes(context, state_view, answer, subject).await;
+    crate::older_nodes::why::add_ignored_files(context, state_view, answer, subject).await;
     let serving = state_view.state.app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
     let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());

@@ -1,7 +1,6 @@
-//! What `why` says about requests to a site that get 404: the fallback page needs different `auth`, or a node ignores `files`.
+//! What `why` says about requests to a site that get 404 because the fallback page needs different `auth`.
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
-use control::older_nodes::why as older_nodes;
 use control::views::{state_view::StateView, why::WhySubject};
 use inspect::sites::{SiteIndex, WITHHELD_HELP};
 use model::{Code, app::Component, id::ComponentId, problem::Problem, routing::route::WithheldFallback};
@@ -50,17 +49,8 @@ pub(super) async fn add_for_app(context: &ServerContext, view: &StateView, answe
     answer.steps.extend(warnings.into_iter().map(|warning| step(WhyState::Warns, warning.message)));
 }
 
-/// Adds a blocking step if a site has an instance on a node that ignores its `files`.
-pub(super) async fn add_older_nodes(context: &ServerContext, view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
-    for (component, node) in older_nodes::files_on_older_nodes(view, subject) {
-        if examine(context, &component, |_| ()).await.is_some() {
-            return older_nodes::add_older_node(answer, node, "does not serve the `files` of this site", "upgrade or drain that node");
-        }
-    }
-}
-
 /// Runs `check` on the site of `component`. `None` if the component is not a site, or its artifact is not available in time.
-async fn examine<T: Send + 'static>(
+pub(crate) async fn examine<T: Send + 'static>(
     context: &ServerContext,
     component: &Component,
     check: impl FnOnce(SiteIndex<'_>) -> T + Send + 'static,

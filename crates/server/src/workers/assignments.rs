@@ -19,6 +19,7 @@ use tokio::{
 
 use crate::{
     limits::{RECOMPUTE_CHEAP, WORKER_KEEP_ALIVE},
+    older_nodes::indexes::raised,
     raft::replica::Replica,
     streams::{self, catch_up_max, json_line, pause_after},
     workers::{broadcast::Broadcast, build_queue::BuildQueue, remote_workers::CountedStream},
@@ -128,11 +129,6 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
         }
         (part.map(|part| part_line(&raised(part, self.floor))), self)
     }
-}
-
-fn raised<App>(mut part: AssignmentPart<App>, floor: Option<Index>) -> AssignmentPart<App> {
-    floor.into_iter().for_each(|floor| part.raise_indexes(floor));
-    part
 }
 
 /// As [`json_line`], in a buffer that need not grow.

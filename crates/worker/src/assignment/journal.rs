@@ -1,6 +1,5 @@
 //! A value on disk whose change costs what it changes: a line of JSON with all of it, and then a line for each change. The file is written
-//! anew when the changes outgrow the first line. Release 0.2 refuses a file of several lines, so there is only one while the cluster can
-//! return to it, and after the worker has stopped.
+//! anew when the changes outgrow the first line.
 
 use std::{
     fs::{self, OpenOptions},
@@ -8,9 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use api::node::AssignedCluster;
 use atomic_file::AtomicFile;
-use model::problem::chain;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::limits::JOURNAL_CHANGE_BYTES_MIN;
@@ -47,12 +44,6 @@ pub enum WriteMode {
     Append,
 }
 
-impl WriteMode {
-    pub fn of(cluster: &AssignedCluster) -> Self {
-        if cluster.allows_journals { Self::Append } else { Self::Rewrite }
-    }
-}
-
 /// The only writer of its file.
 #[derive(Debug)]
 pub struct Journal<T: Journaled> {
@@ -84,15 +75,11 @@ impl<T: Journaled> Journal<T> {
         self.saved = Some(value);
         Ok(())
     }
-}
 
-impl<T: Journaled> Drop for Journal<T> {
-    fn drop(&mut self) {
-        if let Some(saved) = self.saved.as_ref().filter(|_| self.change_bytes > 0 && self.path.exists())
-            && let Err(error) = write_json(&self.path, &saved.whole())
-        {
-            tracing::warn!(error = %chain(&error), "cannot compact a journal file");
-        }
+    /// Merges the changes into the first line.
+    pub fn compact(&mut self) -> Result<(), PersistError> {
+        let saved = self.saved.take_if(|_| self.change_bytes > 0 && self.path.exists());
+        saved.map_or(Ok(()), |saved| self.save(saved, WriteMode::Rewrite))
     }
 }
 

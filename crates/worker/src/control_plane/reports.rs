@@ -13,12 +13,8 @@ use tokio::{
 
 use super::{ControlPlaneClient, ControlPlaneError, DrainState};
 use crate::{
-    assignment::{endpoints::Endpoints, state::AgentStatus},
-    backoff::Backoff,
-    clock::now,
-    control_plane::servers::other_servers,
-    event_buffer::EventBuffer,
-    limits::REPORT_PAUSE_PER_PLACEMENT,
+    assignment::state::AgentStatus, backoff::Backoff, clock::now, control_plane::servers::other_servers, event_buffer::EventBuffer,
+    limits::REPORT_PAUSE_PER_PLACEMENT, older_nodes::endpoints::update_server_keys,
 };
 
 /// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and thousands of them must
@@ -137,10 +133,7 @@ impl ControlPlaneClient {
             self.peers.update(other_servers(answer, self.identity.identity()));
             return;
         };
-        // An endpoint table has the keys of all nodes.
-        if matches!(*self.endpoints.borrow(), Endpoints::Unsupported) {
-            servers.update_keys(answer);
-        }
+        update_server_keys(&self.endpoints, servers, answer);
         servers.update_addresses(answer);
         if answer.move_below.is_some() {
             self.moves.send_replace(answer.move_below);

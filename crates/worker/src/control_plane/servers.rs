@@ -16,13 +16,13 @@ use model::id::NodeId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
-use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, KeyDigest, MemberList, NodeIdentity, Role};
+use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, NodeIdentity, Role};
 
 /// The servers of the cluster. One is followed until it fails or the worker moves.
 #[derive(Debug)]
 pub struct Servers {
-    dialer: Dialer,
-    files: ServerFiles,
+    pub(crate) dialer: Dialer,
+    pub(crate) files: ServerFiles,
     state: Mutex<ServersState>,
 }
 
@@ -217,23 +217,6 @@ impl Servers {
         }
     }
 
-    /// Updates the keys of the servers, when there is no endpoint table with all nodes.
-    pub fn update_keys(&self, answer: &ReportAnswer) {
-        let own = self.dialer.credentials.current().identity();
-        let keys = answer.servers.iter().map(|server| (KeyDigest::from_bytes(server.key.0), identity_of(server, own)));
-        let members = MemberList { complete_to: answer.complete_to, keys: keys.collect() };
-        let known = self.dialer.members.current();
-        // A lagging server may still list removed ones.
-        if members.complete_to < known.complete_to {
-            return;
-        }
-        let news = known.keys != members.keys;
-        if let Some(error) = news.then(|| members.write(&self.files.members).err()).flatten() {
-            tracing::warn!(error = %error, "cannot save the list of servers");
-        }
-        self.dialer.members.publish(members);
-    }
-
     pub fn update_addresses(&self, answer: &ReportAnswer) {
         let listed = other_servers(answer, self.dialer.credentials.current().identity());
         let regions = ServerRegions::of(answer);
@@ -275,7 +258,7 @@ pub fn other_servers(answer: &ReportAnswer, own: NodeIdentity) -> Vec<Server> {
     ServerRegions::of(answer).near_first(ranked(own.node, others))
 }
 
-fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
+pub(crate) fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
     NodeIdentity { cluster: own.cluster, node: server.node, role: Role::Server }
 }
 
@@ -292,7 +275,7 @@ mod tests {
     use std::path::Path;
 
     use transport::{
-        Authority, ClusterId, Credentials, IssueParams, KeyPair, LiveCredentials, NODE_LIFETIME, SharedMemberList, SystemClock,
+        Authority, ClusterId, Credentials, IssueParams, KeyPair, LiveCredentials, MemberList, NODE_LIFETIME, SharedMemberList, SystemClock,
     };
 
     use super::*;

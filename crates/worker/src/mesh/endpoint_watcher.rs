@@ -20,6 +20,7 @@ use crate::{
     control_plane::{ControlPlaneClient, ControlPlaneError},
     limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY},
     mesh::{client::MeshClient, region_probes::FarRegions},
+    older_nodes::endpoints::mark_unsupported,
     worker_identity::WorkerIdentity,
 };
 
@@ -64,13 +65,7 @@ impl EndpointWatcher {
                 }
                 Ok(()) => backoff.next_delay(),
                 Err(StreamError::Control(error)) if error.is_unknown_path() => {
-                    self.endpoints.send_if_modified(|endpoints| {
-                        let is_news = matches!(endpoints, Endpoints::Pending);
-                        if is_news {
-                            *endpoints = Endpoints::Unsupported;
-                        }
-                        is_news
-                    });
+                    self.endpoints.send_if_modified(mark_unsupported);
                     UNKNOWN_PATH_RETRY
                 }
                 Err(StreamError::Control(error)) => {

@@ -1,7 +1,6 @@
 //! How the consumers of a worker ask for messages, with a bounded number of requests for any number of them.
 //!
-//! A busy consumer keeps a pull waiting at the leader. Idle ones share a watch, which tells when to pull. Servers before 0.2.0 have no watch: there idle
-//! consumers take turns at the waiting pulls.
+//! A busy consumer keeps a pull waiting at the leader. Idle ones share a watch, which tells when to pull.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +25,7 @@ use tokio::{
 use crate::{
     control_plane::connection::ControlPlaneTransport,
     limits::{PULL_MAX, PULL_RETRY_PAUSE, PULLS_IMMEDIATE_MAX, PULLS_WAITING_MAX, WATCH_PAUSE},
+    older_nodes::pulls::idle_turn,
 };
 
 pub struct Pulls {
@@ -155,8 +155,8 @@ impl<'a> Puller<'a> {
         let permit = match self.last {
             _ if room == 0 => None,
             _ if self.has_lease => waiting.try_acquire().ok(),
-            LastPull::Answered(None) => waiting.acquire().await.ok(),
-            _ => None,
+            LastPull::Answered(topic) => idle_turn(topic, waiting).await,
+            LastPull::Failed(_) => None,
         };
         let options = PullOptions { process: *process, may_wait: permit.is_some() };
         let _permit = if permit.is_some() { permit } else { immediate.acquire().await.ok() };

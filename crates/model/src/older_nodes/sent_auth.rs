@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Auth, Jwt};
+use crate::policy::{Auth, Jwt};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -14,13 +14,13 @@ struct Fields {
     whole_auth: Option<Auth>,
 }
 
-pub(super) fn serialize<S: Serializer>(whole: &Option<Auth>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(whole: &Option<Auth>, serializer: S) -> Result<S::Ok, S::Error> {
     let known = |Jwt { issuer, audience, .. }| Jwt { issuer, audience, ..Jwt::default() };
     let auth = whole.clone().map(|auth| Auth { jwt: auth.jwt.map(known), ..auth });
     Fields { whole_auth: whole.clone().filter(|_| *whole != auth), auth }.serialize(serializer)
 }
 
-pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Auth>, D::Error> {
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Auth>, D::Error> {
     Fields::deserialize(deserializer).map(|fields| fields.whole_auth.or(fields.auth))
 }
 
