@@ -54,6 +54,8 @@ pub struct Operation {
     pub summary: &'static str,
     /// The lowest role that may call it. `None` if it needs no authentication.
     pub role: Option<v1::ApiRole>,
+    /// Whether the `consistency` parameter applies, so that the response may be stale.
+    pub has_read_mode: bool,
     /// The query parameters.
     pub query: Option<Shape>,
     /// The request body.
@@ -79,7 +81,7 @@ pub fn document(operations: &[Operation]) -> Value {
             described["requestBody"] = json!({"required": true, "content": content});
         }
         let mut answer = json!({"description": "Done."});
-        if is_read(asked) {
+        if asked.has_read_mode {
             answer["headers"] = [v1::STALE_HEADER, v1::SILENCE_HEADER].into_iter().map(|name| (name, refer_to("headers", name))).collect();
         }
         if let Some(content) = content(&asked.answer, &mut schemas) {
@@ -98,11 +100,6 @@ pub fn document(operations: &[Operation]) -> Value {
         "security": [{"token": []}],
         "components": {"schemas": schemas, "parameters": common_parameters(), "headers": common_headers(), "securitySchemes": {"token": token()}},
     })
-}
-
-/// Whether the operation reads the state of the cluster.
-fn is_read(asked: &Operation) -> bool {
-    asked.method == Method::GET && asked.path.starts_with("/v1/")
 }
 
 fn refer_to(kind: &str, name: &str) -> Value {
@@ -200,7 +197,7 @@ fn parameters(asked: &Operation) -> Vec<Value> {
         parameters.push(json!({"name": name, "in": "query", "required": false, "description": description, "schema": schema}));
     }
     let common = [
-        (is_read(asked), "consistency"),
+        (asked.has_read_mode, "consistency"),
         (!asked.method.is_safe(), IDEMPOTENCY_HEADER),
         (matches!(asked.answer, Content::Events(_)), "last-event-id"),
     ];

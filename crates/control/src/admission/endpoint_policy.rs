@@ -98,6 +98,11 @@ impl Consistency {
         matches!(self, Self::LocalWrite | Self::Write | Self::MembershipWrite)
     }
 
+    /// Whether the caller can choose a [`ReadMode`].
+    pub fn has_read_mode(self) -> bool {
+        matches!(self, Self::Read | Self::LeaderRead | Self::LeaderReadIf(_))
+    }
+
     pub fn target(self, query: &str) -> RequestTarget {
         match self {
             Self::LocalRead | Self::LocalWrite => RequestTarget::Local,

@@ -461,7 +461,9 @@ fn endpoint<T: 'static>(
     handler: impl Handler<T, Arc<ServerContext>>,
 ) -> Endpoint {
     let handler = method_router(&method, handler);
-    let operation = Operation { method, path, summary: "", role, query: None, request: Content::Nothing, answer: Content::Nothing };
+    let has_read_mode = consistency.has_read_mode();
+    let operation =
+        Operation { method, path, summary: "", role, has_read_mode, query: None, request: Content::Nothing, answer: Content::Nothing };
     Endpoint { operation, policy: EndpointPolicy { role, consistency, data }, handler }
 }
 

@@ -125,6 +125,7 @@ fn openapi_contains_every_endpoint_and_resolves_references() {
         parameters.iter().any(named)
     };
     assert!(takes("/v1/logs", "get", "follow") && takes("/v1/apps", "get", "consistency") && !takes("/healthz", "get", "consistency"));
+    assert!(takes("/v1/plan", "post", "consistency") && !takes("/v1/version", "get", "consistency"));
     assert!(takes("/v1/apply", "post", "Idempotency-Key") && !takes("/v1/apps", "get", "Idempotency-Key"));
     assert!(takes("/v1/watch", "get", "Last-Event-ID") && !takes("/v1/events", "get", "Last-Event-ID"));
     assert!(document["components"]["schemas"]["AppViewList"]["properties"]["next"].is_object());
