@@ -97,6 +97,8 @@ install_program() {
     if [ -z "$prefix" ]; then
         if [ "$(id -u)" -eq 0 ]; then prefix=/usr/local; else prefix=$HOME/.local; fi
     fi
+    # Root installs for all users.
+    [ "$(id -u)" -ne 0 ] || umask 022
     program=$prefix/bin/shoal engines=$prefix/share/shoal/engines.tar.gz
     trap 'rm -rf "$work" "$program.$$" "$engines.$$"' EXIT
     {
@@ -122,7 +124,7 @@ main() {
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
     fetch_release
-    if [ -n "$service" ]; then "$release/install.sh" ${no_start:+--no-start}; else install_program; fi
+    if [ -n "$service" ]; then sh "$release/install.sh" ${no_start:+--no-start}; else install_program; fi
 }
 
 # The braces make a script that was cut off during its own download a syntax error.

@@ -31,7 +31,13 @@ if [ -z "$root" ] && [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 cd "$(dirname "$0")"
-if ! ./shoal --version > /dev/null; then
+umask 022
+# The program is tried at its destination, because the archive may be on a file system that is mounted with `noexec`.
+staged=$root/usr/local/bin/.shoal.$$
+trap 'rm -f "$staged"' EXIT
+trap 'exit 1' HUP INT TERM
+install -D -m 755 shoal "$staged"
+if ! "$staged" --version > /dev/null; then
     needed=$(grep -ao 'GLIBC_2\.[0-9]*' shoal | cut -d. -f2 | sort -n | tail -n 1)
     present=$(getconf GNU_LIBC_VERSION 2> /dev/null || echo "no glibc")
     echo "error: this program does not run here: it needs glibc 2.${needed:-0} or later and the CPU architecture in the name of its archive" >&2
@@ -52,7 +58,7 @@ if [ -n "$first" ] && [ ! -e "$https" ]; then
     install -D -m 644 https.conf "$https"
 fi
 
-install -D -m 755 shoal "$root/usr/local/bin/shoal"
+mv -f "$staged" "$root/usr/local/bin/shoal"
 install -D -m 644 engines.tar.gz "$root/usr/local/share/shoal/engines.tar.gz"
 install -D -m 755 uninstall.sh "$root/usr/local/sbin/shoal-uninstall"
 install -D -m 644 shoal.service "$root/etc/systemd/system/shoal.service"

@@ -116,6 +116,28 @@ fn only_a_verified_download_replaces_the_installed_version() {
 }
 
 #[test]
+fn installs_with_a_strict_umask_and_runs_nothing_in_the_temporary_directory() {
+    if lacks_curl() {
+        return;
+    }
+    let (release, home) = (Release::serve(), tempfile::tempdir().unwrap());
+    release.publish("1.0.0", Platform::HOST);
+    // Files without the permission to execute behave like files on a `noexec` mount.
+    write_program(home.path(), "tar", r#"PATH=${PATH#*:}; tar "$@" && find "$4" -type f -exec chmod a-x {} +"#);
+    write_program(home.path(), "id", "echo 0");
+    let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap());
+    for (options, prefix) in [("--prefix tools", "tools"), ("--service", "usr/local")] {
+        let mut install = Command::new("sh");
+        install.args(["-c", &format!("umask 027; sh \"$0\" --from {} {options}", release.url)]);
+        install.arg(process::root().join("deploy/download/get-shoal.sh")).current_dir(home.path());
+        check(install.env("DESTDIR", home.path()).env("PATH", &path).env("no_proxy", "*"), 0, "");
+        for name in ["bin/shoal", "share", "share/shoal"] {
+            assert_eq!(fs::metadata(home.path().join(prefix).join(name)).unwrap().permissions().mode() & 0o777, 0o755, "{prefix}/{name}");
+        }
+    }
+}
+
+#[test]
 fn the_action_logs_in_and_passes_the_cluster_to_later_steps() {
     if lacks_curl() {
         return;
