@@ -24,7 +24,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::roots::tls_config;
+use crate::trust::{certificate_problem, tls_config};
 
 /// One request from the lookup to the last byte.
 const REQUEST_MAX: Duration = Duration::from_secs(20);
@@ -81,7 +81,7 @@ pub enum RequestError {
     Denied { host: String, address: SocketAddr, why: &'static str },
     #[error("connecting to {host}")]
     Connect { host: String, source: io::Error },
-    #[error("setting up TLS with {host}; if it uses a private CA, add the CA certificate to SSL_CERT_FILE")]
+    #[error("setting up TLS with {host}")]
     Tls { host: String, source: io::Error },
     #[error("reading the response of {host}")]
     Response { host: String, source: Box<dyn std::error::Error + Send + Sync> },
@@ -234,7 +234,8 @@ async fn tunnel(proxy: &Intercept, host: &str, port: u16) -> Result<TcpStream, B
 
 async fn secure(stream: TcpStream, host: &str) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>> {
     let config = spawn_blocking(|| TLS.clone()).await?;
-    TlsConnector::from(config).connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await
+    let connected = TlsConnector::from(config).connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await;
+    connected.map_err(|error| certificate_problem(&error, "SSL_CERT_FILE").map_or(error, io::Error::other))
 }
 
 impl fmt::Debug for Client {

@@ -139,7 +139,7 @@ fn broken(host: &str, error: reqwest::Error) -> Box<Problem> {
         return failure(format!("the certificate of {host} is not trusted: {why}"), "correct SSL_CERT_FILE, or unset it");
     }
     let help = if cause.contains("certificate") {
-        "for a private registry, add its CA certificate to SSL_CERT_FILE"
+        "for a private registry, add its CA certificate or self-signed certificate to SSL_CERT_FILE"
     } else {
         "check the address; behind a proxy set HTTPS_PROXY"
     };

@@ -13,6 +13,14 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::raw::{self, Answer};
 
+/// A self-signed certificate for `name`. It is marked as a CA, like the certificates of `openssl req -x509`.
+pub fn self_signed(name: &str) -> rcgen::CertifiedKey<KeyPair> {
+    let mut params = CertificateParams::new([name.to_owned()]).expect("a valid name");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let signing_key = KeyPair::generate().expect("a key");
+    rcgen::CertifiedKey { cert: params.self_signed(&signing_key).expect("a certificate"), signing_key }
+}
+
 /// A CA that a test's clients trust.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 

@@ -2,6 +2,8 @@
 //!
 //! Use it inside `tokio::task::block_in_place`.
 
+mod connector;
+mod responses;
 mod settings;
 
 use std::{
@@ -70,13 +72,8 @@ impl Object {
     pub fn open(url: &str) -> Result<Self, Failure> {
         let (bucket, key) = settings::parse_url(url)?;
         let builder = settings::builder(&settings::environment())?.with_bucket_name(bucket);
-        // The HTTP client of `object_store` requires a default. The call fails only if the process already has one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let invalid = |error: object_store::Error| {
-            Failure::usage(
-                format!("cannot create the S3 client: {}", describe(&error)),
-                "check the AWS_* variables; HTTPS requires the system's CA certificates or AWS_CA_BUNDLE",
-            )
+            Failure::usage(format!("cannot create the S3 client: {}", describe(&error)), "check the AWS_* variables")
         };
         // With the short default retries, so that missing credentials are reported quickly.
         let credentials = builder.clone().build().map_err(invalid)?.credentials().clone();

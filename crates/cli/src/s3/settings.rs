@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use object_store::{
-    BackoffConfig, Certificate, ClientOptions, RetryConfig,
+    BackoffConfig, ClientOptions, RetryConfig,
     aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum},
     path::Path,
     signer::Url,
 };
+use outbound::TrustStore;
 
+use super::{connector::Connector, responses::Adapted};
 use crate::failure::{Failure, io_error_text};
 
 pub(super) const SCHEME: &str = "s3://";
@@ -57,7 +59,8 @@ pub(super) fn builder(variables: &Variables) -> Result<AmazonS3Builder, Failure>
     if let Some(problem) = credentials_problem(variables) {
         return Err(Failure::usage(problem, CREDENTIALS_HELP));
     }
-    let mut builder = AmazonS3Builder::new().with_client_options(client_options(variables)?);
+    let connector = Connector { ca_bundle: ca_bundle(variables)? };
+    let mut builder = AmazonS3Builder::new().with_client_options(client_options(variables)).with_http_connector(Adapted(connector));
     // Amazon S3 requires a checksum for buckets with Object Lock. Some compatible services reject it.
     if endpoint(variables).is_none() {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
@@ -89,19 +92,21 @@ fn endpoint(variables: &Variables) -> Option<&String> {
     ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"].into_iter().find_map(|name| variables.get(name))
 }
 
-fn client_options(variables: &Variables) -> Result<ClientOptions, Failure> {
-    // As in the AWS CLI, an `http://` endpoint needs no further setting. It also works on a machine without CA certificates.
+fn client_options(variables: &Variables) -> ClientOptions {
+    // As in the AWS CLI, an `http://` endpoint needs no further setting.
     let is_http = endpoint(variables).is_some_and(|url| url.starts_with("http://"));
-    let options = ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http);
-    let options = options.with_no_system_certificates(is_http && variables.contains_key("AWS_ACCESS_KEY_ID"));
-    let Some(path) = variables.get("AWS_CA_BUNDLE") else { return Ok(options) };
+    ClientOptions::new().with_timeout(REQUEST_TIMEOUT).with_allow_http(is_http)
+}
+
+fn ca_bundle(variables: &Variables) -> Result<Option<TrustStore>, Failure> {
+    let Some(path) = variables.get("AWS_CA_BUNDLE") else { return Ok(None) };
     let invalid = |why: String| Failure::usage(format!("cannot use AWS_CA_BUNDLE={path}: {why}"), "name a PEM file with CA certificates");
     let bundle = std::fs::read(path).map_err(|error| invalid(io_error_text(&error)))?;
-    let certificates = Certificate::from_pem_bundle(&bundle).unwrap_or_default();
+    let certificates = TrustStore::from_pem(&bundle);
     if certificates.is_empty() {
         return Err(invalid("it contains no certificate".to_owned()));
     }
-    Ok(certificates.into_iter().fold(options.with_no_system_certificates(true), ClientOptions::with_root_certificate))
+    Ok(Some(certificates))
 }
 
 /// `object_store` panics on values that it cannot put into a URL or a header.

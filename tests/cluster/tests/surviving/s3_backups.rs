@@ -212,7 +212,7 @@ fn check_instance_role(operator: &Operator<'_>) {
 
 /// `AWS_CA_BUNDLE` makes a private certificate trusted, here that of a TLS proxy to the bucket.
 async fn check_https(operator: &Operator<'_>) {
-    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let certified = cluster_tests::tls::self_signed("127.0.0.1");
     let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).expect("a key");
     let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("ring supports them").with_no_client_auth();
@@ -225,6 +225,8 @@ async fn check_https(operator: &Operator<'_>) {
             tokio::spawn(async move { tokio::io::copy_bidirectional(&mut handshake.await?, &mut server.await?).await });
         }
     });
+    let mut untrusting = operator.command("save s3://shoal/tls --data-dir data");
+    check(untrusting.env("AWS_ENDPOINT_URL", &endpoint), 1, "self-signed certificate to AWS_CA_BUNDLE");
     let bundle = operator.node.write("ca.pem", &certified.cert.pem());
     for (line, text) in
         [("save s3://shoal/tls --data-dir data", "saved"), ("restore s3://shoal/tls --key-file key --data-dir tls", "restored")]

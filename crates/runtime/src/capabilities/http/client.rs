@@ -349,7 +349,7 @@ impl EgressFailure {
     fn from_client_error(error: &legacy::Error) -> Self {
         match errors::find_cause::<ConnectError>(error) {
             Some(ConnectError::Denied(denied)) => Self::Denied(denied.clone()),
-            Some(connect @ (ConnectError::Tls(_) | ConnectError::TlsConfig(_))) => {
+            Some(connect @ ConnectError::Tls(_)) => {
                 let cause = std::error::Error::source(connect).map(|cause| format!(": {cause}")).unwrap_or_default();
                 Self::Failed(errors::from_connect_error(connect), Some(format!("{connect}{cause}")))
             }

@@ -66,8 +66,6 @@ pub(crate) enum ConnectError {
     Connect(#[source] io::Error),
     #[error("the TLS handshake failed")]
     Tls(#[source] io::Error),
-    #[error("TLS is not available: {0}")]
-    TlsConfig(String),
     #[error("the connecting task ended")]
     TaskEnded,
 }
@@ -209,8 +207,7 @@ impl ConnectorInner {
         }
         let http_context = Arc::clone(&self.http_context);
         let made = tokio::task::spawn_blocking(move || http_context.tls()).await.map_err(|_| ConnectError::TaskEnded)?;
-        let made = made.map_err(ConnectError::TlsConfig)?;
-        Ok(Arc::clone(self.tls.get_or_init(|| made)))
+        Ok(Arc::clone(self.tls.get_or_init(|| Arc::new(made))))
     }
 }
 

@@ -57,7 +57,6 @@ pub(super) fn from_connect_error(error: &ConnectError) -> Error {
             _ => Error::DestinationUnavailable,
         },
         ConnectError::Tls(error) => from_tls_error(error),
-        ConnectError::TlsConfig(_) => Error::ConfigurationError,
         ConnectError::TaskEnded => Error::InternalError(None),
     }
 }

@@ -6,7 +6,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use rustls::{ClientConfig, RootCertStore, client::Resumption};
+use outbound::{TrustStore, Verification};
+use rustls::{ClientConfig, client::Resumption};
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
@@ -32,7 +33,7 @@ pub(crate) struct HttpContext {
     pub(super) tasks: TaskTracker,
     /// Set when the gateway runs.
     pub(crate) links: OnceLock<Arc<dyn LinkClient>>,
-    tls_config: OnceLock<Result<Arc<ClientConfig>, String>>,
+    tls_config: OnceLock<ClientConfig>,
 }
 
 impl HttpContext {
@@ -51,32 +52,25 @@ impl HttpContext {
 
     /// The TLS configuration of one component. The first call of the process loads the trusted certificates, which
     /// takes some milliseconds.
-    ///
-    /// # Errors
-    /// A message, when TLS is not available.
-    pub(super) fn tls(&self) -> Result<Arc<ClientConfig>, String> {
-        let shared =
-            self.tls_config.get_or_init(|| client_config(outbound::root_certificates()).map(Arc::new)).as_ref().map_err(Clone::clone)?;
-        let mut own = ClientConfig::clone(shared);
+    pub(super) fn tls(&self) -> ClientConfig {
+        let mut own = self.tls_config.get_or_init(|| client_config(TrustStore::system())).clone();
         // Components must not share TLS sessions: a server could correlate them.
         own.resumption = Resumption::in_memory_sessions(limits::EGRESS_TLS_SESSIONS_MAX);
-        Ok(Arc::new(own))
+        own
     }
 }
 
 #[cfg(test)]
 impl HttpContext {
-    pub(super) fn trust_only_roots(&self, roots: RootCertStore) {
-        assert!(self.tls_config.set(client_config(roots).map(Arc::new)).is_ok(), "before the first connection");
+    pub(super) fn trust_only_roots(&self, roots: TrustStore) {
+        assert!(self.tls_config.set(client_config(roots)).is_ok(), "before the first connection");
     }
 }
 
-pub(super) fn client_config(roots: RootCertStore) -> Result<ClientConfig, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    let mut config = builder.with_root_certificates(roots).with_no_client_auth();
+pub(super) fn client_config(store: TrustStore) -> ClientConfig {
+    let mut config = Verification::Full(store).client_config();
     config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    Ok(config)
+    config
 }
 
 /// Whether `address` belongs to this machine: the kernel uses it as the source address of a connection to itself, or

@@ -9,10 +9,8 @@ use model::{
     problem::chain,
     upstream::{Protocol, UpstreamTarget, UpstreamTls},
 };
-use rustls::{
-    CertificateError, ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, ServerName, pem::PemObject as _},
-};
+use outbound::{TrustStore, certificate_problem};
+use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     net::TcpStream,
     runtime::Handle,
@@ -101,8 +99,7 @@ impl TargetConnector {
             Protocol::Http1 => (&self.http1_config, &b"http/1.1"[..]),
             Protocol::Http2 => (&self.http2_config, &b"h2"[..]),
         };
-        let config =
-            config.get_or_try_init(|| self.tls_config(alpn)).await.map_err(|error| target_error(ConnectError::TlsConfig(error)))?;
+        let config = config.get_or_try_init(|| self.tls_config(alpn)).await.map_err(target_error)?;
         let tls = TlsConnector::from(config.clone()).connect(name, tcp).await.map_err(handshake_error)?;
         if protocol == Protocol::Http2 && tls.get_ref().1.alpn_protocol() != Some(alpn) {
             return Err(TargetError::new(Code::E0522, "the server does not offer HTTP/2"));
@@ -110,14 +107,12 @@ impl TargetConnector {
         Ok(EgressStream::tls(tls, None))
     }
 
-    async fn tls_config(&self, alpn: &[u8]) -> Result<Arc<ClientConfig>, String> {
+    async fn tls_config(&self, alpn: &[u8]) -> Result<Arc<ClientConfig>, ConnectError> {
         let mut config = if let Some(pem) = &self.tls.ca {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-            client_config(roots)?
+            client_config(TrustStore::from_pem(pem.as_bytes()))
         } else {
             let http_context = self.http_context.clone();
-            Arc::unwrap_or_clone(tokio::task::spawn_blocking(move || http_context.tls()).await.map_err(|error| error.to_string())??)
+            tokio::task::spawn_blocking(move || http_context.tls()).await.map_err(|_| ConnectError::TaskEnded)?
         };
         config.alpn_protocols = vec![alpn.to_vec()];
         Ok(Arc::new(config))
@@ -128,15 +123,11 @@ fn destination(target: &UpstreamTarget) -> Destination {
     Destination { scheme: target.rule().scheme, host: target.host(), port: target.port() }
 }
 
-/// The messages of rustls for validity periods contain the current time.
 fn handshake_error(error: io::Error) -> TargetError {
-    let message = match error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => "its certificate has expired",
-        Some(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => "its certificate is not valid yet",
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => "its certificate is not signed by a trusted CA",
-        _ => return target_error(ConnectError::Tls(error)),
-    };
-    TargetError::new(Code::E0522, message)
+    match certificate_problem(&error, "`upstream.tls.ca`") {
+        Some(problem) => TargetError::new(Code::E0522, problem),
+        None => target_error(ConnectError::Tls(error)),
+    }
 }
 
 fn target_error(error: ConnectError) -> TargetError {
@@ -155,7 +146,7 @@ fn target_error(error: ConnectError) -> TargetError {
         ConnectError::Connect(cause) if cause.kind() == io::ErrorKind::ConnectionRefused => {
             TargetError::new(Code::E0521, "connection refused")
         }
-        ConnectError::Tls(_) | ConnectError::TlsConfig(_) => TargetError::new(Code::E0522, chain(&error)),
+        ConnectError::Tls(_) => TargetError::new(Code::E0522, chain(&error)),
         _ => TargetError::new(Code::E0521, chain(&error)),
     }
 }

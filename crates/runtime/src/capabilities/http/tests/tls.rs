@@ -3,21 +3,21 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use hyper_util::rt::TokioExecutor;
+use outbound::TrustStore;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use rustls::{RootCertStore, ServerConfig, pki_types::PrivateKeyDer};
+use rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
 /// A TLS server for `name`, with its own certificate authority as the only trusted root.
-async fn server(name: &str, protocol: &'static [u8]) -> (SocketAddr, Arc<AtomicUsize>, RootCertStore) {
+async fn server(name: &str, protocol: &'static [u8]) -> (SocketAddr, Arc<AtomicUsize>, TrustStore) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec![name.to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
-    let mut roots = RootCertStore::empty();
-    roots.add(authority.der().clone()).unwrap();
+    let roots = TrustStore::from_pem(authority.pem().as_bytes());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
@@ -48,7 +48,7 @@ async fn server(name: &str, protocol: &'static [u8]) -> (SocketAddr, Arc<AtomicU
 }
 
 /// A client that trusts only `roots` and may connect to `address`.
-fn client(address: SocketAddr, roots: RootCertStore) -> EgressClient {
+fn client(address: SocketAddr, roots: TrustStore) -> EgressClient {
     let context = http_context();
     context.trust_only_roots(roots);
     client_with_context(context, &[format!("https://{address}")])
