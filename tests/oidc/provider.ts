@@ -23,8 +23,6 @@ const provider = new Provider(issuer, {
   ],
   features: { deviceFlow: { enabled: true } },
   claims: { email: ["email", "email_verified"], groups: ["groups"] },
-  // Puts the claims into the ID token.
-  conformIdTokenClaims: false,
   findAccount: (_context: unknown, sub: string) => ({
     accountId: sub,
     claims: () => ({ sub, email: `${sub}@acme.example`, email_verified: true, groups: ["everyone", "developers"] }),

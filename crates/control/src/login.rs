@@ -1,6 +1,8 @@
 //! Decides which login rule admits an ID token, and what it grants. The server verifies the signature between
 //! [`candidate_rules`] and [`matching_rule`].
 
+mod identity;
+
 use api::v1::ErrorDetail;
 use model::{
     Code,
@@ -11,6 +13,9 @@ use serde_json::Value;
 use state::command::{ApiRole, CreateApiToken, CreateLoginToken};
 use transport::ApiToken;
 use web_token::{Claims, ParseError, Unverified};
+
+pub use self::identity::Identity;
+use self::identity::{find_claim, issued_to, scalar};
 
 /// The tolerated difference between the clocks of issuer and server.
 const SKEW_SECONDS: u64 = 60;
@@ -29,9 +34,6 @@ const EXPLAINED_RULES_MAX: usize = 5;
 
 /// The claims for the repository and the run in GitHub Actions and GitLab, and the term for a run.
 const RUN_CLAIMS: [(&str, &str, &str); 2] = [("repository", "run_id", "run"), ("project_path", "job_id", "job")];
-
-/// The claims that name the client to which a token was issued: in OpenID Connect, RFC 9068, Okta and Entra ID.
-const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 
 /// The values of the claims `typ` (Keycloak), `token_use` (Amazon Cognito), `token_type` and `tokenName` (ForgeRock)
 /// in tokens that are not ID tokens.
@@ -60,8 +62,8 @@ pub enum LoginRefusal {
     LongLived,
     #[error("its signature matches no key of the issuer")]
     Signature,
-    #[error("its claims match no login rule: {0}")]
-    Claims(String),
+    #[error("its claims match no login rule: {reasons}")]
+    Claims { reasons: String, lacks_claim: bool },
     #[error("it was already exchanged")]
     Replayed,
     #[error("it was issued before the cluster was restored or recovered, and may have been exchanged")]
@@ -78,6 +80,10 @@ impl From<LoginRefusal> for ErrorDetail {
             LoginRefusal::LongLived => "request an ID token with a shorter lifetime",
             LoginRefusal::Replayed => "get a new ID token; if a CI job outlasts its login, raise `ttl` of the login rule",
             LoginRefusal::BeforeRecovery => "log in again, or run the CI job again; some providers backdate their tokens by five minutes",
+            LoginRefusal::Claims { lacks_claim: true, .. } => {
+                "ask an admin to add the claim to the ID token at the provider, to request its scope in `deviceFlow.scopes`, \
+                 or to change `claims` of the login rule"
+            }
             _ => "ask an admin to check `logins` in   shoal get cluster -o yaml",
         };
         Self::new(Code::E0423, format!("the ID token was refused: {refusal}"), help)
@@ -168,28 +174,50 @@ pub fn check_token_type(media_type: Option<&str>, claims: &Value) -> Result<(), 
 ///
 /// # Errors
 /// The first mismatch of each rule.
-pub fn matching_rule<'a>(rules: &[&'a LoginRule], claims: &Value) -> Result<&'a LoginRule, LoginRefusal> {
+pub fn matching_rule<'a>(rules: &[&'a LoginRule], identity: &Identity) -> Result<&'a LoginRule, LoginRefusal> {
     let mut reasons = Vec::new();
     for &rule in rules {
-        let of_person = rule.device_flow.as_ref().and_then(|_| person_mismatch(claims, &rule.audience));
-        match of_person.or_else(|| rule.claims.iter().find_map(|(name, pattern)| mismatch(claims, name, pattern))) {
+        match rule_mismatch(rule, identity) {
             Some(reason) => reasons.push(format!("`{}` {reason}", rule.name)),
             None => return Ok(rule),
         }
     }
     reasons.truncate(EXPLAINED_RULES_MAX);
-    Err(LoginRefusal::Claims(reasons.join("; ")))
+    Err(LoginRefusal::Claims { reasons: reasons.join("; "), lacks_claim: rule_needing_user_info(rules, identity).is_some() })
+}
+
+/// A rule for people that precedes all matching rules, and fails only because claims are missing.
+pub fn rule_needing_user_info<'a>(rules: &[&'a LoginRule], identity: &Identity) -> Option<&'a LoginRule> {
+    rules.iter().copied().take_while(|rule| rule_mismatch(rule, identity).is_some()).find(|rule| {
+        rule.device_flow.is_some()
+            && person_mismatch(&identity.id_token, &rule.audience).is_none()
+            && rule.claims.iter().all(|(name, pattern)| identity.lacks(name) || mismatch(identity.source_of(name), name, pattern).is_none())
+    })
+}
+
+fn rule_mismatch(rule: &LoginRule, identity: &Identity) -> Option<String> {
+    if rule.device_flow.is_none() {
+        return rule.claims.iter().find_map(|(name, pattern)| mismatch(&identity.id_token, name, pattern));
+    }
+    person_mismatch(&identity.id_token, &rule.audience)
+        .or_else(|| rule.claims.iter().find_map(|(name, pattern)| mismatch(identity.source_of(name), name, pattern)))
 }
 
 /// The command that issues `token` under `rule`, which is part of the Cluster at `cluster_version`.
-pub fn grant(rule: &LoginRule, cluster_version: Index, id_token: &Unverified<'_>, token: &ApiToken, now: Timestamp) -> CreateLoginToken {
-    let claims = id_token.claims.to_json();
+pub fn grant(
+    rule: &LoginRule,
+    cluster_version: Index,
+    id_token: &Unverified<'_>,
+    identity: &Identity,
+    token: &ApiToken,
+    now: Timestamp,
+) -> CreateLoginToken {
     let expires_at = now.0.saturating_add(rule.ttl.0);
     let token = CreateApiToken {
         id: token.id.to_string().parse().expect("a generated token ID is valid"),
         secret_hash: token.hash().to_bytes(),
         // The prefix keeps a user from choosing the name of another rule's user, or of the local owner.
-        name: format!("{}:{}", rule.name, caller_name(&claims)),
+        name: format!("{}:{}", rule.name, caller_name(identity)),
         role: match rule.role {
             LoginRole::Viewer => ApiRole::Viewer,
             LoginRole::Deployer => ApiRole::Deployer,
@@ -203,7 +231,7 @@ pub fn grant(rule: &LoginRule, cluster_version: Index, id_token: &Unverified<'_>
         id_token: id_token.digest(),
         keep_until: Timestamp(id_token.claims.expires.saturating_add(RETENTION_SECONDS).saturating_mul(1_000).max(expires_at)),
         rule: rule.digest(),
-        subject: Digest::of(format!("{} {}", rule.issuer, claims["sub"]).as_bytes()).0,
+        subject: Digest::of(format!("{} {}", rule.issuer, identity.id_token["sub"]).as_bytes()).0,
         cluster_version,
     }
 }
@@ -218,7 +246,7 @@ fn person_mismatch(claims: &Value, client: &str) -> Option<String> {
     if job_name(claims).is_some() {
         return Some("is for people, not for CI jobs".to_owned());
     }
-    let Some(issued_to) = CLIENT_CLAIMS.iter().map(|name| &claims[name]).find(|value| !value.is_null() && *value != "") else {
+    let Some(issued_to) = issued_to(claims) else {
         let has_other_audience = claims["aud"].as_array().is_some_and(|audiences| audiences.iter().any(|audience| audience != client));
         return has_other_audience.then(|| "requires the claim `azp` in a token with several audiences".to_owned());
     };
@@ -227,14 +255,15 @@ fn person_mismatch(claims: &Value, client: &str) -> Option<String> {
 }
 
 fn mismatch(claims: &Value, name: &str, pattern: &str) -> Option<String> {
-    // Auth0 uses URLs as names, and Keycloak nests roles in `realm_access.roles`.
-    let Some(value) = claims.get(name).or_else(|| name.split('.').try_fold(claims, |parent, key| parent.get(key))) else {
+    let Some(value) = find_claim(claims, name) else {
         // Entra ID replaces more than 200 groups by a reference.
         let cause = if claims["_claim_names"].get(name).is_some() { "the issuer omitted because it is too long" } else { "is missing" };
         return Some(format!("requires the claim `{name}`, which {cause}"));
     };
     if name == "email" && !has_verified_email(claims) {
-        return Some("requires an address with `email_verified`".to_owned());
+        return Some(
+            "requires an address with `email_verified` (verify it at the provider, or match `sub` or `groups` in `claims`)".to_owned(),
+        );
     }
     let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
     let matches = |text: String| pattern.strip_suffix('*').map_or(text == pattern, |prefix| text.starts_with(prefix));
@@ -242,13 +271,10 @@ fn mismatch(claims: &Value, name: &str, pattern: &str) -> Option<String> {
 }
 
 /// The repository and the run of a CI job, or the name of a person.
-fn caller_name(claims: &Value) -> String {
-    let email = text_claim(claims, "email").filter(|_| has_verified_email(claims));
-    job_name(claims)
-        .or(email)
-        .or_else(|| text_claim(claims, "preferred_username"))
-        .or_else(|| text_claim(claims, "sub"))
-        .unwrap_or_default()
+fn caller_name(identity: &Identity) -> String {
+    let claim = |name: &str| text_claim(identity.source_of(name), name);
+    let email = claim("email").filter(|_| has_verified_email(identity.source_of("email")));
+    job_name(&identity.id_token).or(email).or_else(|| claim("preferred_username")).or_else(|| claim("sub")).unwrap_or_default()
 }
 
 fn job_name(claims: &Value) -> Option<String> {
@@ -263,15 +289,6 @@ fn text_claim(claims: &Value, name: &str) -> Option<String> {
 
 fn has_verified_email(claims: &Value) -> bool {
     scalar(&claims["email_verified"]).as_deref() == Some("true")
-}
-
-/// Issuers differ in whether they quote numbers and booleans.
-fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        _ => None,
-    }
 }
 
 fn printable(text: &str) -> String {
@@ -299,6 +316,9 @@ mod tests {
             (json!({}), "groups", "ops", Some("is missing")),
             (json!({"_claim_names": {"groups": "src1"}}), "groups", "ops", Some("too long")),
             (json!({"realm_access": {"roles": ["ops"]}}), "realm_access.roles", "ops", None),
+            (json!({"kubernetes.io": {"namespace": "ci"}}), "kubernetes.io.namespace", "ci", None),
+            (json!({"kubernetes.io": {"pod": {"name": "a"}}}), "kubernetes.io.pod.name", "a", None),
+            (json!({"resource_access": {"shoal.cli": {"roles": ["ops"]}}}), "resource_access.shoal.cli.roles", "ops", None),
             (json!({"https://acme.example/roles": ["ops"]}), "https://acme.example/roles", "ops", None),
             (json!({"email": "a@b", "email_verified": true}), "email", "a@b", None),
             (json!({"email": "a@b", "email_verified": "true"}), "email", "a@b", None),
@@ -307,6 +327,52 @@ mod tests {
             let reason = mismatch(&claims, name, pattern);
             assert_eq!(reason.is_some(), expected.is_some(), "{claims}: {reason:?}");
             assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{claims}");
+        }
+    }
+
+    fn rule(claims: &Value, is_for_people: bool) -> LoginRule {
+        let rule =
+            json!({"name": "a", "issuer": "https://id.example", "audience": "shoal", "claims": claims, "role": "viewer", "ttl": 1000});
+        LoginRule { device_flow: is_for_people.then(Default::default), ..serde_json::from_value(rule).expect("a rule") }
+    }
+
+    #[test]
+    fn user_info_supplies_only_the_missing_claims_of_people() {
+        let (ops, email) = (json!({"groups": "ops"}), json!({"email": "a@b"}));
+        let verified = |address: &str, is_verified: bool| json!({"email": address, "email_verified": is_verified});
+        for (required, mut id_token, mut user_info, is_accepted) in [
+            (&ops, json!({}), ops.clone(), true),
+            (&ops, json!({"groups": []}), ops.clone(), false),
+            (&ops, json!({"azp": "wiki"}), json!({"azp": "shoal", "groups": "ops"}), false),
+            (&json!({"a.b": "ops"}), json!({"a": {"b": "guests"}}), json!({"a.b": "ops"}), false),
+            (&email, json!({}), verified("a@b", true), true),
+            (&email, email.clone(), verified("a@b", true), true),
+            (&email, email.clone(), email.clone(), false),
+            (&email, email.clone(), verified("a@b", false), false),
+            (&email, email.clone(), verified("other@b", true), false),
+            (&email, verified("a@b", false), verified("a@b", true), false),
+            (&email, json!({"email_verified": true}), email.clone(), false),
+        ] {
+            let case = format!("{id_token} {user_info}");
+            (id_token["sub"], user_info["sub"]) = (json!("7"), json!("7"));
+            let mut identity = Identity::new(id_token);
+            identity.add_user_info(user_info).expect("the same subject");
+            assert_eq!(matching_rule(&[&rule(required, true)], &identity).is_ok(), is_accepted, "{case}");
+            assert!(matching_rule(&[&rule(required, false)], &identity).is_err(), "{case}");
+        }
+    }
+
+    #[test]
+    fn user_info_is_needed_only_if_it_can_change_the_matching_rule() {
+        let identity = Identity::new(json!({"sub": "7", "email": "a@b"}));
+        let [matching, groups, email, other_user] =
+            [json!({"sub": "7"}), json!({"groups": "ops"}), json!({"email": "a@b"}), json!({"groups": "ops", "sub": "8"})]
+                .map(|claims| rule(&claims, true));
+        let for_jobs = rule(&json!({"groups": "ops"}), false);
+        for (rules, is_needed) in
+            [([&groups, &matching], true), ([&other_user, &email], true), ([&matching, &groups], false), ([&other_user, &for_jobs], false)]
+        {
+            assert_eq!(rule_needing_user_info(&rules, &identity).is_some(), is_needed, "{rules:?}");
         }
     }
 
@@ -359,7 +425,7 @@ mod tests {
             (json!({"sub": "1", "email": "ceo@acme.example", "preferred_username": "a\nna"}), "ana"),
             (json!({"sub": 17}), "17"),
         ] {
-            assert_eq!(caller_name(&claims), expected);
+            assert_eq!(caller_name(&Identity::new(claims)), expected);
         }
     }
 }

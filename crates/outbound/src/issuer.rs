@@ -1,6 +1,6 @@
-//! Fetches the metadata (OpenID Connect Discovery) and the key set of a token issuer.
+//! Fetches the metadata (OpenID Connect Discovery), the key set and the UserInfo of a token issuer.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
@@ -15,14 +15,61 @@ use crate::client::{AddressFilter, Client};
 /// Redirects of one request: enough for a trailing slash and a new version.
 const ISSUER_REDIRECTS_MAX: usize = 3;
 
+/// Where an issuer is configured, which decides the addresses that it may have.
+pub enum IssuerOf {
+    /// A login rule, which only an admin can write. The issuer's name may resolve to loopback.
+    Login,
+    /// A route, which any deployer can write. The filter refuses further addresses.
+    Route(AddressFilter),
+}
+
+/// Why an issuer has returned no claims.
+#[derive(Debug, thiserror::Error)]
+pub enum UserInfoError {
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl IssuerOf {
+    /// As with egress rules, a protected address is reached only where the manifest names exactly it, in `url`.
+    fn filter(self, url: &str) -> Result<AddressFilter, String> {
+        let Url { host, port, .. } = Url::before_query(url).ok_or("its URL cannot be read")?;
+        let named = host.trim_matches(['[', ']']).parse().ok().map(|address| SocketAddr::new(address, port));
+        Ok(Arc::new(move |address| match (&self, is_protected(address.ip()).filter(|_| Some(address) != named)) {
+            (Self::Login, _) if named.is_none() && address.ip().is_loopback() && address.port() == port => Ok(()),
+            (_, Some(why)) => Err(why),
+            (Self::Login, None) => Ok(()),
+            (Self::Route(filter), None) => filter(address),
+        }))
+    }
+}
+
+/// Fetches the claims of the user to whom `issuer` has issued `access_token`. Follows no redirects with the token.
+pub async fn fetch_user_info(issuer: &str, access_token: &str) -> Result<serde_json::Value, UserInfoError> {
+    use UserInfoError::{Refused, Unavailable};
+    let client = Client::with_filter(IssuerOf::Login.filter(issuer).map_err(Refused)?);
+    let metadata = fetch_metadata(&client, issuer).await.map_err(Unavailable)?;
+    let url = endpoint(&metadata, "userinfo_endpoint").ok_or_else(|| Refused("the issuer has no https:// userinfo_endpoint".to_owned()))?;
+    let request = Request::get(url).header(header::ACCEPT, "application/json");
+    let request = request.header(header::AUTHORIZATION, format!("Bearer {access_token}")).body(Bytes::new());
+    let request = request.map_err(|_| Refused("the access token or the endpoint has invalid characters".to_owned()))?;
+    let response = client.send(request).await.map_err(|error| Unavailable(chain(&error)))?;
+    match response.status() {
+        StatusCode::OK => serde_json::from_slice(response.body())
+            .map_err(|_| Refused("the response is not JSON; turn off signed UserInfo responses for the client".to_owned())),
+        status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
+            Err(Unavailable(format!("{url} answers {status}")))
+        }
+        status => Err(Refused(format!("{url} answers {status}"))),
+    }
+}
+
 /// Fetches the key set of `issuer`.
-pub async fn fetch_keys(KeySource { issuer, jwks_uri }: KeySource, filter: AddressFilter) -> Result<Bytes, String> {
-    let own = Url::before_query(jwks_uri.as_ref().unwrap_or(&issuer)).ok_or("its URL cannot be read")?;
-    // As with egress rules, a protected address is reached only where the manifest names exactly it.
-    let named = own.host.trim_matches(['[', ']']).parse().ok().map(|address| std::net::SocketAddr::new(address, own.port));
-    let client = Client::with_filter(Arc::new(move |address| {
-        is_protected(address.ip()).filter(|_| Some(address) != named).map_or_else(|| filter(address), Err)
-    }));
+pub async fn fetch_keys(KeySource { issuer, jwks_uri }: KeySource, issuer_of: IssuerOf) -> Result<Bytes, String> {
+    let client = Client::with_filter(issuer_of.filter(jwks_uri.as_ref().unwrap_or(&issuer))?);
     if let Some(keys) = &jwks_uri {
         return get(&client, keys).await;
     }
@@ -85,6 +132,21 @@ fn redirected(url: &str, location: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_issuer_of_a_login_rule_may_resolve_to_loopback() {
+        for (url, address, expected) in [
+            ("https://id.example", "192.0.2.1:443", [true, true]),
+            ("http://127.0.0.1:8080", "127.0.0.1:8080", [true, true]),
+            ("https://localhost:8443", "127.0.0.1:8443", [true, false]),
+            ("https://localhost:8443", "[::1]:8443", [true, false]),
+            ("https://localhost:8443", "127.0.0.1:7070", [false, false]),
+            ("https://id.example", "[fe80::1]:443", [false, false]),
+        ] {
+            let is_allowed = |issuer_of: IssuerOf| issuer_of.filter(url).expect("a URL")(address.parse().expect("an address")).is_ok();
+            assert_eq!([IssuerOf::Login, IssuerOf::Route(Arc::new(|_| Ok(())))].map(is_allowed), expected, "{url} at {address}");
+        }
+    }
 
     #[test]
     fn redirects_stay_on_their_host() {

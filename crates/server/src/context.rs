@@ -21,7 +21,7 @@ use crate::{
     batch::{BatchWriter, WriteQueue},
     clock,
     issuer_keys::IssuerKeys,
-    limits::{LOGIN_WRITES_MAX, UNKNOWN_TOKEN_WAITS_MAX},
+    limits::{LOGIN_WRITES_MAX, UNKNOWN_TOKEN_WAITS_MAX, USER_INFO_FETCHES_MAX},
     listener::token_slots::TokenSlots,
     load::LoadForwarder,
     metrics::Metrics,
@@ -131,6 +131,7 @@ impl ServerContext {
 /// Bounds the work that callers without a valid token can cause through logins.
 pub(crate) struct Logins {
     pub(crate) issuer_keys: IssuerKeys,
+    pub(crate) user_info_slots: Semaphore,
     /// For logins that are being written or forwarded.
     pub(crate) write_slots: Semaphore,
     /// For requests with an unknown token that wait for the current state.
@@ -142,6 +143,7 @@ impl Default for Logins {
     fn default() -> Self {
         Self {
             issuer_keys: IssuerKeys::default(),
+            user_info_slots: Semaphore::new(USER_INFO_FETCHES_MAX),
             write_slots: Semaphore::new(LOGIN_WRITES_MAX),
             unknown_token_slots: Semaphore::new(UNKNOWN_TOKEN_WAITS_MAX),
             rejected: RateLimitedCounter::default(),

@@ -8,6 +8,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use model::{login::LoginRule, policy::KeySource};
+use outbound::issuer::{IssuerOf, fetch_keys};
 use tokio::time::{Instant, sleep_until, timeout};
 use web_token::{Key, Unverified};
 
@@ -78,8 +79,7 @@ impl Issuer {
 }
 
 async fn fetch(source: KeySource) -> Result<Vec<Key>, String> {
-    // Only an admin can name an issuer, so no addresses are refused beyond the protected ranges.
-    let fetched = timeout(ISSUER_FETCH_MAX, outbound::issuer::fetch_keys(source, Arc::new(|_| Ok(())))).await;
+    let fetched = timeout(ISSUER_FETCH_MAX, fetch_keys(source, IssuerOf::Login)).await;
     let bytes = fetched.map_err(|_| format!("no response within {ISSUER_FETCH_MAX:?}"))??;
     let set: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
     Ok(set["keys"].as_array().ok_or("the response is not a JSON Web Key Set")?.iter().filter_map(Key::parse).collect())

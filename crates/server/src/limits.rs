@@ -192,7 +192,7 @@ pub const ARTIFACT_FETCH_MAX: Duration = Duration::from_secs(20);
 /// Bytes of the name of an API token: a line of a table.
 pub const TOKEN_NAME_BYTES_MAX: usize = 128;
 
-/// The body of a login, which anyone can send: an ID token and two short fields.
+/// The body of a login, which anyone can send: an ID token and two short fields. An access token must fit in as well.
 pub const LOGIN_BODY_BYTES_MAX: usize = web_token::TOKEN_BYTES_MAX + 1_024;
 
 /// Concurrent logins on one connection. Each holds its ID token while it waits, and HTTP/2 would allow 200 per connection.
@@ -218,6 +218,12 @@ pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(2);
 
 /// The timeout of a fetch. A login may wait for two fetches within `HANDLER_MAX`.
 pub const ISSUER_FETCH_MAX: Duration = Duration::from_secs(8);
+
+/// Concurrent UserInfo requests. Any user of an issuer can trigger such a request.
+pub const USER_INFO_FETCHES_MAX: usize = 16;
+
+/// The timeout of a UserInfo request, including the wait for a slot: what two key fetches leave of `HANDLER_MAX`.
+pub const USER_INFO_FETCH_MAX: Duration = Duration::from_secs(6);
 
 /// The keys that are tried for a token without a key ID. Each key costs a signature verification.
 pub const ISSUER_KEYS_TRIED_MAX: usize = 4;

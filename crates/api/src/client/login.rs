@@ -11,7 +11,7 @@ use super::{
 };
 use crate::v1::{LOGIN_PATH, List, LoginAnswer, LoginProvider, LoginRequest};
 
-/// Retries after a server could not fetch the keys of the issuer. Servers pause between their fetches.
+/// Retries after a server could not reach the issuer. Servers pause between their fetches.
 const LOGIN_RETRIES_MAX: usize = 3;
 
 impl Client {
@@ -24,17 +24,27 @@ impl Client {
     }
 
     /// Exchanges an ID token for an API token.
-    pub async fn login(&self, id_token: String, rule: Option<Name>) -> Result<LoginAnswer, ClientError> {
+    pub async fn login(&self, id_token: String, access_token: Option<String>, rule: Option<Name>) -> Result<LoginAnswer, ClientError> {
         // Serves only as a source of 128 random bits.
         let retry_secret = Some(transport::ApiToken::create().to_string());
-        let request = LoginRequest { id_token, rule, retry_secret };
+        let request = LoginRequest { id_token, access_token, rule, retry_secret };
+        match self.send_login(&request).await {
+            // The server or its leader is older than 0.5, or the two tokens exceed the size limit. The ID token may be sufficient.
+            Err(error) if request.access_token.is_some() && [Code::E0408, Code::E0409].iter().any(|code| error.code() == code.as_str()) => {
+                self.send_login(&LoginRequest { access_token: None, ..request }).await
+            }
+            result => result,
+        }
+    }
+
+    async fn send_login(&self, request: &LoginRequest) -> Result<LoginAnswer, ClientError> {
         for _ in 0..LOGIN_RETRIES_MAX {
-            match self.post(LOGIN_PATH, &request).await {
+            match self.post(LOGIN_PATH, request).await {
                 Err(error) if error.code() == Code::E0407.as_str() => self.skip_server(),
                 result => return result,
             }
         }
-        self.post(LOGIN_PATH, &request).await
+        self.post(LOGIN_PATH, request).await
     }
 
     /// Sends an authenticated GET request, and returns the response as a stream regardless of its status.

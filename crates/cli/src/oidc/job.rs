@@ -111,7 +111,7 @@ impl Login for JobLogin {
                 ErrorDetail::new(Code::E0407, format!("cannot get an ID token from GitHub Actions: {error}"), help)
             })?,
         };
-        let token = renewal::exchange(client, id_token, self.rule.clone()).await?;
+        let token = renewal::exchange(client, id_token, None, self.rule.clone()).await?.token;
         file.write(&key.seal(token.as_bytes(), SEAL_CONTEXT).to_bytes())?;
         login_file::remove(FILE_PREFIX, FILE_AGE_MAX);
         renewal::parse_token(&token)

@@ -24,13 +24,16 @@ const DEFAULT_SCOPES: [&str; 4] = ["profile", "email", "groups", "offline_access
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct IdTokenField {
+struct ExtraFields {
     id_token: Option<String>,
+    /// Sent by Keycloak, in seconds. Zero means that the refresh token does not expire.
+    #[serde(default)]
+    refresh_expires_in: Value,
 }
 
-impl ExtraTokenFields for IdTokenField {}
+impl ExtraTokenFields for ExtraFields {}
 
-type TokenAnswer = StandardTokenResponse<IdTokenField, BasicTokenType>;
+type TokenAnswer = StandardTokenResponse<ExtraFields, BasicTokenType>;
 
 /// `Endpoints` states whether the device and token endpoints are set.
 type OauthClient<Endpoints> = oauth2::Client<
@@ -56,7 +59,9 @@ pub(super) struct Provider {
 /// What a provider has issued.
 pub(super) struct Grant {
     pub(super) id_token: Option<String>,
+    pub(super) access_token: String,
     pub(super) refresh_token: Option<String>,
+    pub(super) refresh_lifetime_seconds: Option<u64>,
     pub(super) scopes: Vec<String>,
 }
 
@@ -70,7 +75,7 @@ impl Provider {
             let message = sanitize_line(&format!("{issuer} does not offer the device flow over HTTPS"));
             return Err(ErrorDetail::new(Code::E0423, message, "enable the device authorization grant at the provider"));
         };
-        let mut client = OauthClient::<EndpointNotSet>::new(ClientId::new(settings.client_id.clone())).set_auth_type(AuthType::RequestBody);
+        let mut client = OauthClient::<EndpointNotSet>::new(ClientId::new(settings.client_id.clone())).set_auth_type(auth_type(&metadata));
         if let Some(secret) = &settings.client_secret {
             client = client.set_client_secret(ClientSecret::new(secret.clone()));
         }
@@ -124,7 +129,13 @@ impl Provider {
     /// Repeats the scopes, because Okta otherwise omits the groups.
     pub(super) async fn refresh(&self, refresh_token: String) -> Result<Grant, ErrorDetail> {
         let refresh_token = RefreshToken::new(refresh_token);
-        let answer = self.client.exchange_refresh_token(&refresh_token).add_scopes(self.scopes.clone()).request_async(&send).await;
+        let request = || self.client.exchange_refresh_token(&refresh_token);
+        let mut answer = request().add_scopes(self.scopes.clone()).request_async(&send).await;
+        // `grant` adds this scope even if the provider has not granted it.
+        if matches!(&answer, Err(RequestTokenError::ServerResponse(error)) if *error.error() == BasicErrorResponseType::InvalidScope) {
+            let granted = self.scopes.iter().filter(|scope| scope.as_str() != "offline_access").cloned();
+            answer = request().add_scopes(granted).request_async(&send).await;
+        }
         answer.map(|answer| self.grant(&answer)).map_err(|error| self.failure(error, ""))
     }
 
@@ -137,6 +148,8 @@ impl Provider {
         }
         Grant {
             id_token: answer.extra_fields().id_token.clone(),
+            access_token: answer.access_token().secret().clone(),
+            refresh_lifetime_seconds: answer.extra_fields().refresh_expires_in.as_u64().filter(|seconds| *seconds > 0),
             refresh_token: answer.refresh_token().map(|token| token.secret().clone()),
             scopes: scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
         }
@@ -162,6 +175,13 @@ async fn send(request: HttpRequest) -> std::io::Result<HttpResponse> {
         return Err(std::io::Error::other(format!("status {}", response.status())));
     }
     Ok(response.map(Vec::from))
+}
+
+/// How the client secret is sent, if there is a secret.
+fn auth_type(metadata: &Value) -> AuthType {
+    let supports =
+        |method: &str| metadata["token_endpoint_auth_methods_supported"].as_array().is_some_and(|all| all.contains(&method.into()));
+    if supports("client_secret_basic") && !supports("client_secret_post") { AuthType::BasicAuth } else { AuthType::RequestBody }
 }
 
 fn scopes(configured: &[String], metadata: &Value) -> Vec<String> {

@@ -7,7 +7,7 @@ use std::{
 
 use api::{
     client::{Client, ClientError, Token, TokenFuture, TokenSource},
-    v1::ErrorDetail,
+    v1::{ErrorDetail, LoginAnswer},
 };
 use model::{Code, id::Name, problem::chain};
 
@@ -17,6 +17,11 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 pub(crate) trait Login: Send + Sync + 'static {
     /// Returns the saved API token unless it is `rejected`, and otherwise obtains and saves a new token. May block on a file lock.
     async fn api_token(&self, client: &Client, rejected: Option<Token>) -> Result<Token, ErrorDetail>;
+
+    /// Whether [`Self::api_token`] should be called although the API token is still accepted.
+    fn is_refresh_due(&self) -> bool {
+        false
+    }
 }
 
 struct Renewal<L> {
@@ -41,7 +46,9 @@ impl<L: Login> TokenSource for Renewal<L> {
     fn obtain(self: Arc<Self>, rejected: Option<Token>) -> TokenFuture {
         Box::pin(async move {
             let mut last_failure = self.last_failure.clone().lock_owned().await;
-            if let Some(token) = self.current().filter(|token| Some(token) != rejected.as_ref()) {
+            if let Some(token) = self.current().filter(|token| Some(token) != rejected.as_ref())
+                && (last_failure.is_some() || !self.login.is_refresh_due())
+            {
                 return Ok(token);
             }
             if let Some((_, error)) = last_failure.as_ref().filter(|(time, _)| time.elapsed() < FAILURE_PAUSE) {
@@ -51,9 +58,9 @@ impl<L: Login> TokenSource for Renewal<L> {
             let task = tokio::task::spawn_blocking(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| interrupted(&error))?;
                 let result = runtime.block_on(self.login.api_token(&self.client, rejected));
-                match &result {
-                    Ok(token) => *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone()),
-                    Err(error) => *last_failure = Some((Instant::now(), error.clone())),
+                *last_failure = result.as_ref().err().map(|error| (Instant::now(), error.clone()));
+                if let Ok(token) = &result {
+                    *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
                 }
                 result
             });
@@ -62,10 +69,15 @@ impl<L: Login> TokenSource for Renewal<L> {
     }
 }
 
-/// Exchanges `id_token`, and returns the text of the API token.
-pub(super) async fn exchange(client: &Client, id_token: String, rule: Option<Name>) -> Result<String, ErrorDetail> {
-    match client.login(id_token, rule).await {
-        Ok(answer) => Ok(answer.token),
+/// Exchanges `id_token` for an API token.
+pub(super) async fn exchange(
+    client: &Client,
+    id_token: String,
+    access_token: Option<String>,
+    rule: Option<Name>,
+) -> Result<LoginAnswer, ErrorDetail> {
+    match client.login(id_token, access_token, rule).await {
+        Ok(answer) => Ok(answer),
         Err(error) if error.code() == Code::E0402.as_str() => {
             Err(ErrorDetail::new(Code::E0423, "the server does not accept ID tokens", "upgrade it to 0.4 or later, or set SHOAL_TOKEN"))
         }

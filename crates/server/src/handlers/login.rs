@@ -12,11 +12,12 @@ use axum::{
 };
 use control::{
     admission::{caller::Caller, endpoint_policy::Consistency, proposal::ChangeRequest},
-    login::{self, LoginRefusal},
+    login::{self, Identity, LoginRefusal},
 };
 use model::{Code, login::LoginRule};
+use outbound::issuer::{UserInfoError, fetch_user_info};
 use state::command::Change;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use transport::ApiToken;
 use web_token::Unverified;
 
@@ -26,7 +27,7 @@ use crate::{
     context::ServerContext,
     extract::{JsonResponse, parse_json, read_json_body},
     forward::{self, LeaderRoute},
-    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN},
+    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN, USER_INFO_FETCH_MAX},
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
     raft::quorum_contact,
 };
@@ -78,14 +79,14 @@ async fn log_in(context: &Arc<ServerContext>, request: &LoginRequest, address: &
         // A refusal is final for the client. A server without contact may lack the rule, and a new server has no rules at all.
         let contact = quorum_contact::require_contact(context);
         let (rules, version) = context.state().settings().map(|known| (known.spec().logins, known.version)).unwrap_or_default();
-        let rule = verified_rule(context, &rules, request, &id_token).await.map_err(|error| contact.err().unwrap_or(error))?;
+        let (rule, identity) = verified_rule(context, &rules, request, &id_token).await.map_err(|error| contact.err().unwrap_or(error))?;
         if let Some(result) = recorded_result(context, &id_token, &token) {
             return result;
         }
         login::check_recovery(&id_token.claims, context.state().recovered_at(), clock::now()).map_err(refused)?;
         let _slot = context.logins.write_slots.acquire().await.expect("the semaphore is never closed");
         let now = clock::now();
-        let grant = login::grant(rule, version, &id_token, &token, now);
+        let grant = login::grant(rule, version, &id_token, &identity, &token, now);
         let principal = Principal { name: grant.token.name.clone(), role: ApiRole::Viewer, namespace: None };
         let caller = Caller { principal, by_token: true, token: None, source_address: address.to_owned(), idempotency_key: None };
         let route = forward::leader_route(&context.replica.consensus.leadership().borrow(), is_forwarded);
@@ -127,7 +128,7 @@ async fn verified_rule<'a>(
     rules: &'a [LoginRule],
     request: &LoginRequest,
     id_token: &Unverified<'_>,
-) -> Result<&'a LoginRule, ApiError> {
+) -> Result<(&'a LoginRule, Identity), ApiError> {
     let mut candidates = login::candidate_rules(rules, request.rule.as_ref(), &id_token.claims, clock::now()).map_err(refused)?;
     let mut signed_by: BTreeMap<_, _> = candidates.iter().map(|rule| (rule.key_source(), false)).collect();
     for (source, is_signed) in &mut signed_by {
@@ -142,7 +143,40 @@ async fn verified_rule<'a>(
     }
     let claims = id_token.claims.to_json();
     login::check_token_type(id_token.media_type(), &claims).map_err(refused)?;
-    login::matching_rule(&candidates, &claims).map_err(refused)
+    let mut identity = Identity::new(claims);
+    let fetched = match (login::rule_needing_user_info(&candidates, &identity), &request.access_token) {
+        (Some(rule), Some(access_token)) => add_user_info(context, rule, access_token, &mut identity).await,
+        (Some(_), None) => Err(UserInfoError::Refused("the request has no access token; the CLI sends it since 0.5".to_owned())),
+        (None, _) => Ok(()),
+    };
+    match (login::matching_rule(&candidates, &identity), fetched) {
+        // A rule cannot deny access, so a rule that needs no UserInfo still applies.
+        (Ok(rule), _) => Ok((rule, identity)),
+        (Err(refusal), Ok(())) => Err(refused(refusal)),
+        (Err(refusal), Err(error)) => {
+            let ErrorDetail { message, help, .. } = refusal.into();
+            let message = format!("{message}; cannot use UserInfo: {error}");
+            Err(match error {
+                UserInfoError::Unavailable(_) => ApiError::new(Code::E0407, message, format!("try again, or {help}")),
+                UserInfoError::Refused(_) => ApiError::new(Code::E0423, message, help),
+            })
+        }
+    }
+}
+
+async fn add_user_info(
+    context: &ServerContext,
+    rule: &LoginRule,
+    access_token: &str,
+    identity: &mut Identity,
+) -> Result<(), UserInfoError> {
+    identity.check_access_token(access_token, &rule.audience).map_err(UserInfoError::Refused)?;
+    let fetch = async {
+        let _slot = context.logins.user_info_slots.acquire().await.expect("the semaphore is never closed");
+        fetch_user_info(&rule.issuer, access_token).await
+    };
+    let late = |_| UserInfoError::Unavailable(format!("no response within {USER_INFO_FETCH_MAX:?}"));
+    identity.add_user_info(timeout(USER_INFO_FETCH_MAX, fetch).await.map_err(late)??).map_err(UserInfoError::Refused)
 }
 
 /// If `id_token` was exchanged: the answer if it was exchanged for `token`, and otherwise a refusal.

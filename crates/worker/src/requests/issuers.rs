@@ -11,7 +11,10 @@ use std::{
 use bytes::Bytes;
 use gateway::IssuerKeys;
 use model::{id::Digest, policy::KeySource, problem::chain};
-use outbound::{AddressFilter, issuer::fetch_keys};
+use outbound::{
+    AddressFilter,
+    issuer::{IssuerOf, fetch_keys},
+};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -64,7 +67,7 @@ async fn follow(source: KeySource, keys: Arc<IssuerKeys>, path: PathBuf, filter:
     let (mut retry, mut saved) = (ISSUER_RETRY_MIN, Bytes::new());
     loop {
         keys.begin_fetch();
-        let fetched = fetch_keys(source.clone(), filter.clone()).await.and_then(|set| keys.set(&set).map(|()| set));
+        let fetched = fetch_keys(source.clone(), IssuerOf::Route(filter.clone())).await.and_then(|set| keys.set(&set).map(|()| set));
         let is_usable = fetched.is_ok() && !keys.is_empty();
         match fetched {
             Ok(set) if set == saved => {}

@@ -24,6 +24,8 @@ pub struct Issuer {
     pub url: String,
     pub is_down: AtomicBool,
     pub is_user_disabled: AtomicBool,
+    /// Whether the client secret must be in the header `Authorization` instead of the body.
+    pub requires_basic_auth: AtomicBool,
     /// The number of ID tokens so far.
     pub issued: AtomicU64,
     /// The number of requests for the key set.
@@ -40,6 +42,7 @@ impl Issuer {
             url: format!("http://{}", listener.local_addr().unwrap()),
             is_down: false.into(),
             is_user_disabled: false.into(),
+            requires_basic_auth: false.into(),
             issued: AtomicU64::new(0),
             key_fetches: AtomicU64::new(0),
             was_polled: false.into(),
@@ -89,12 +92,26 @@ impl Issuer {
     fn answer(&self, head: &http::request::Parts, form: &str) -> (u16, Value) {
         let url = |path: &str| format!("{}{path}", self.url);
         let error = |status: u16, error: &str, text: &str| (status, json!({"error": error, "error_description": text}));
+        let authorization = head.headers.get("authorization").map_or("", |value| value.to_str().unwrap());
+        let (auth_method, has_secret) = if self.requires_basic_auth.load(SeqCst) {
+            ("client_secret_basic", authorization == format!("Basic {}", data_encoding::BASE64.encode(b"shoal:public")))
+        } else {
+            ("client_secret_post", form.contains("client_secret=public"))
+        };
         let body = match head.uri.to_string().as_str() {
             _ if self.is_down.load(SeqCst) => return (503, Value::Null),
             "/.well-known/openid-configuration" => json!({
                 "issuer": self.url, "jwks_uri": url("/keys"), "token_endpoint": url("/token"),
-                "device_authorization_endpoint": url("/device"), "scopes_supported": ["openid", "groups"],
+                "device_authorization_endpoint": url("/device"), "scopes_supported": ["openid", "groups", "offline_access"],
+                "userinfo_endpoint": url("/userinfo"), "token_endpoint_auth_methods_supported": [auth_method],
             }),
+            "/userinfo" => match authorization {
+                "Bearer revoked" => return (401, Value::Null),
+                "Bearer overloaded" => return (503, Value::Null),
+                "Bearer anonymous" => json!({"groups": ["developers"]}),
+                "Bearer ungrouped" => json!({"sub": "7"}),
+                _ => json!({"sub": "7", "groups": ["developers"]}),
+            },
             "/keys" => {
                 self.key_fetches.fetch_add(1, SeqCst);
                 let point = self.key.lock().unwrap().public_key().as_ref().to_vec();
@@ -111,14 +128,20 @@ impl Issuer {
             "/token" if form.contains("device_code=") && !form.contains("code_verifier=") => return error(400, "invalid_grant", "PKCE"),
             // Google sends `verification_url`, requires a secret, and answers 428 while it waits.
             "/device" => json!({"device_code": "d", "user_code": "AB-CD", "verification_url": url("/"), "expires_in": 600, "interval": 1}),
-            "/token" if !form.contains("client_secret=public") => return error(401, "invalid_client", "no secret"),
+            "/token" if !has_secret => return error(401, "invalid_client", "no secret"),
             "/token" if !self.was_polled.swap(true, SeqCst) => return error(428, "authorization_pending", "Precondition Required"),
             "/token" if self.is_user_disabled.load(SeqCst) => return error(400, "invalid_grant", "the user is disabled"),
+            "/token" if form.contains("offline_access") => return error(400, "invalid_scope", "it was not granted"),
             "/token" => {
+                // The first access token exceeds the size limit of a login, so the CLI must fall back to the ID token alone.
+                let access_token = if form.contains("device_code=") { "a".repeat(18 << 10) } else { "ungrouped".to_owned() };
                 // Okta omits the groups from a refresh without the scope.
                 let groups = (form.contains("device_code=") || form.contains("groups")).then_some(["developers"]);
                 let token = self.token(&json!({"sub": "7", "repository": null, "preferred_username": "ana", "groups": groups}));
-                json!({"access_token": "a", "token_type": "Bearer", "refresh_token": "r", "id_token": token})
+                json!({
+                    "access_token": access_token, "token_type": "Bearer", "id_token": token, "scope": "openid groups",
+                    "refresh_token": "r", "refresh_expires_in": 1_800,
+                })
             }
             _ => return (404, Value::Null),
         };

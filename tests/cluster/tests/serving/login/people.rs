@@ -7,7 +7,8 @@ use std::{
     sync::atomic::Ordering::SeqCst,
 };
 
-use cluster_tests::{DEADLINE, browser::Browser, raw};
+use cluster_tests::{DEADLINE, browser::Browser, node::Node, raw};
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
     process::Child,
@@ -15,7 +16,8 @@ use tokio::{
 };
 
 use super::{
-    fixture::{Remote, check, check_concurrently, rule},
+    exchange::exchange,
+    fixture::{Remote, check, check_concurrently, cluster_manifest, rule},
     issuer::Issuer,
 };
 use crate::guests::parity::cache_directory;
@@ -95,17 +97,65 @@ async fn a_person_logs_in_at_a_real_provider_and_opens_the_dashboard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn user_info_counts_only_for_the_user_and_the_client_of_the_id_token() {
+    let issuer = Issuer::start().await;
+    let node = Node::start_in(tempfile::tempdir().unwrap(), &[]).await;
+    let rules = [("staff", "groups: developers"), ("guests", "roles: guest")]
+        .map(|(name, claim)| rule(name, &issuer.url, &format!("claims: {{{claim}}}, deviceFlow: {{}}")));
+    node.apply(&cluster_manifest(&rules.join(", "))).expect(0);
+    let [for_shoal, for_wiki] = ["shoal", "wiki"].map(|client| issuer.token(&json!({"azp": client})));
+    let at_hash = data_encoding::BASE64URL_NOPAD.encode(&model::id::Digest::of(b"valid").0[..16]);
+    for (mut claims, access_token, status, text) in [
+        (json!({"sub": "7", "at_hash": at_hash}), Some("valid"), 200, "staff:7"),
+        (json!({"sub": "7", "at_hash": at_hash}), Some("other"), 401, "not issued with the ID token"),
+        (json!({"sub": "7"}), Some(for_shoal.as_str()), 200, "staff:7"),
+        (json!({"sub": "7"}), Some(for_wiki.as_str()), 401, "not issued with the ID token"),
+        (json!({"sub": "8"}), Some("valid"), 401, "`sub` differs"),
+        (json!({"sub": "7"}), Some("anonymous"), 401, "`sub` differs"),
+        (json!({"sub": "7"}), Some("ungrouped"), 401, "deviceFlow.scopes"),
+        (json!({"sub": "7"}), Some("revoked"), 401, "answers 401"),
+        (json!({"sub": "7"}), Some("two\r\nlines"), 401, "invalid characters"),
+        (json!({"sub": "7"}), Some("overloaded"), 503, "try again"),
+        (json!({"sub": "7"}), None, 401, "no access token"),
+        (json!({"sub": "7", "roles": "guest"}), Some("valid"), 200, "staff:7"),
+        (json!({"sub": "7", "roles": "guest"}), Some("overloaded"), 200, "guests:7"),
+        (json!({"sub": "7", "roles": "guest"}), None, 200, "guests:7"),
+    ] {
+        claims["repository"] = Value::Null;
+        let answer = exchange(&node, &json!({"idToken": issuer.token(&claims), "accessToken": access_token})).await;
+        assert!(answer.status == status && answer.body.contains(text), "{claims} {access_token:?}: {answer:?}");
+    }
+}
+
+/// Makes the saved login ten minutes older.
+fn age_login(remote: &Remote) {
+    let files = fs::read_dir(remote.node.data().with_file_name("shoal").join("logins")).unwrap().flatten();
+    let mut paths = files.filter(|file| file.file_name().to_string_lossy().starts_with("person-")).map(|file| file.path());
+    let path = paths.find(|path| path.extension().is_none()).unwrap();
+    let mut saved: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    saved["refreshedAtSeconds"] = json!(saved["refreshedAtSeconds"].as_u64().unwrap() - 600);
+    fs::write(path, saved.to_string()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_login_is_renewed_or_says_what_to_do() {
     let issuer = Issuer::start().await;
     let rules =
         ["first", "staff"].map(|name| rule(name, &issuer.url, "claims: {groups: developers}, deviceFlow: {publicClientSecret: public}"));
     let remote = Remote::start(&rules.join(", ")).await;
-    let job_token = issuer.token(&serde_json::json!({"groups": ["developers"]}));
+    let job_token = issuer.token(&json!({"groups": ["developers"]}));
     let run = |words: &str, code: i32, text: &str| check(&mut remote.command(words), code, text);
     run(&format!("login {} --ca-digest {} --name prod --rule staff", remote.url, remote.ca_digest), 0, "AB-CD");
     check(remote.command("whoami").env("SHOAL_ID_TOKEN", job_token), 7, "not for CI jobs");
 
+    let issued = issuer.issued.load(SeqCst);
+    age_login(&remote);
+    check_concurrently(&mut remote.command("whoami"));
+    assert_eq!(issuer.issued.load(SeqCst), issued + 1, "one command uses the refresh token before it expires");
+
+    issuer.requires_basic_auth.store(true, SeqCst);
     issuer.is_down.store(true, SeqCst);
+    age_login(&remote);
     run("whoami", 0, "staff:ana");
     assert!(remote.revoke_token().contains("can renew the login"));
     run("whoami", 10, "is unavailable");
