@@ -3,7 +3,7 @@
 It prints its port, and uses these files in the working directory:
 
     server.pem   certificate and key
-    mode         how to respond to logs: a status, `html`, `partial`, `hang`, or `firewall`, which refuses requests with that word
+    mode         how to respond to logs: a status, `html`, `partial`, `hang`, or `firewall`, which refuses requests with `firewall reads`
     events       output: a line of JSON per log record and span
 """
 
@@ -66,7 +66,7 @@ class Handler(BaseHTTPRequestHandler):
             response.partial_success.rejected_log_records = 1
             response.partial_success.error_message = "too old"
         content = b"<html>" if mode == "html" else response.SerializeToString()
-        self.send_response_only(int(mode) if mode.isdigit() else 403 if mode == "firewall" and b"firewall" in body else 200)
+        self.send_response_only(int(mode) if mode.isdigit() else 403 if mode == "firewall" and b"firewall reads" in body else 200)
         self.send_header("content-type", "text/html" if mode == "html" else "application/x-protobuf")
         self.send_header("content-length", str(len(content)))
         self.send_header("retry-after", "0")

@@ -34,7 +34,18 @@ pub struct ExportQueue {
     open_lines: AtomicU64,
     pending: AtomicU64,
     sent: AtomicU64,
-    dropped: AtomicU64,
+    dropped: [AtomicU64; DropReason::ALL.len()],
+}
+
+/// Why a line will not reach the collector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DropReason {
+    /// The queue has reached its size limit or the disk reserve.
+    QueueFull,
+    /// The line could not be written or read back.
+    Disk,
+    /// The collector has refused the line alone, or has reported it as rejected in a successful response.
+    Refused,
 }
 
 /// A batch that was taken from the queue. Pass it to [`ExportQueue::finish`] or [`ExportQueue::put_back`].
@@ -42,6 +53,8 @@ pub struct ExportQueue {
 pub struct ExportBatch {
     sequence: u64,
     lines: u64,
+    /// The lines that are already counted as sent or dropped.
+    settled: u64,
     bytes: u64,
 }
 
@@ -72,7 +85,7 @@ impl ExportQueue {
         closed.sort_unstable_by_key(|batch| batch.sequence);
         let rest = fs::read(directory.join(OPEN_FILE)).unwrap_or_default();
         let sequence = closed.last().map_or(0, |batch| batch.sequence + 1);
-        let open = ExportBatch { sequence, lines: split_lines(&rest).count() as u64, bytes: rest.len() as u64 };
+        let open = ExportBatch { sequence, lines: split_lines(&rest).count() as u64, settled: 0, bytes: rest.len() as u64 };
         let queue = Self {
             directory,
             bytes_max,
@@ -82,7 +95,7 @@ impl ExportQueue {
             written: Notify::new(),
             open_lines: AtomicU64::new(0),
             sent: AtomicU64::new(0),
-            dropped: AtomicU64::new(0),
+            dropped: Default::default(),
         };
         queue.close_batch(&mut queue.lock());
         queue
@@ -90,7 +103,13 @@ impl ExportQueue {
 
     /// Does not block.
     pub fn counts(&self) -> ExportCounts {
-        ExportCounts { pending: self.pending.load(Relaxed), sent: self.sent.load(Relaxed), dropped: self.dropped.load(Relaxed) }
+        let dropped = DropReason::ALL.into_iter().map(|reason| self.dropped(reason)).sum();
+        ExportCounts { pending: self.pending.load(Relaxed), sent: self.sent.load(Relaxed), dropped }
+    }
+
+    /// The lines that were lost for `reason` since the process started. Does not block.
+    pub fn dropped(&self, reason: DropReason) -> u64 {
+        self.dropped[reason as usize].load(Relaxed)
     }
 
     /// Waits until at least one line is pending.
@@ -133,13 +152,25 @@ impl ExportQueue {
         self.lock().closed.push_front(batch);
     }
 
-    /// Deletes `batch`, and counts all but `sent` of its lines as dropped. Blocks on the disk.
-    pub fn finish(&self, batch: ExportBatch, sent: u64) {
+    /// Counts further lines of `batch` as sent or refused. They stay in its file, so a restart before [`Self::finish`] sends them again.
+    pub fn settle(&self, batch: &mut ExportBatch, sent: u64, refused: u64) {
+        let lines = (sent + refused).min(batch.lines - batch.settled);
+        batch.settled += lines;
+        self.sent.fetch_add(sent, Relaxed);
+        self.dropped[DropReason::Refused as usize].fetch_add(refused, Relaxed);
+        self.pending.fetch_sub(lines, Relaxed);
+    }
+
+    /// Deletes `batch` after all its readable lines were settled. Blocks on the disk.
+    pub fn finish(&self, batch: ExportBatch) {
+        self.remove(batch, DropReason::Disk);
+    }
+
+    fn remove(&self, batch: ExportBatch, reason: DropReason) {
         // If the file remains, the next process sends it again.
         let _ = fs::remove_file(self.path(&batch));
-        self.sent.fetch_add(sent, Relaxed);
-        self.dropped.fetch_add(batch.lines.saturating_sub(sent), Relaxed);
-        self.pending.fetch_sub(batch.lines, Relaxed);
+        self.dropped[reason as usize].fetch_add(batch.lines - batch.settled, Relaxed);
+        self.pending.fetch_sub(batch.lines - batch.settled, Relaxed);
     }
 
     /// Appends one or more lines of JSON, buffered until [`Self::flush`].
@@ -147,7 +178,7 @@ impl ExportQueue {
         let mut files = self.lock();
         for line in split_lines(lines) {
             if self.write_line(&mut files, line).is_err() {
-                self.dropped.fetch_add(1, Relaxed);
+                self.dropped[DropReason::Disk as usize].fetch_add(1, Relaxed);
                 // No further line may follow a partly written line.
                 self.close_batch(&mut files);
                 continue;
@@ -194,7 +225,7 @@ impl ExportQueue {
         let batch = std::mem::replace(&mut files.open, next);
         match fs::rename(self.directory.join(OPEN_FILE), self.path(&batch)) {
             Ok(()) => files.closed.push_back(batch),
-            Err(_) => self.finish(batch, 0),
+            Err(_) => self.remove(batch, DropReason::Disk),
         }
         let mut queued: u64 = files.closed.iter().map(|batch| batch.bytes).sum();
         let free = procfs::free_disk_bytes(&self.directory).unwrap_or(u64::MAX);
@@ -203,7 +234,7 @@ impl ExportQueue {
             && let Some(oldest) = files.closed.pop_front()
         {
             queued -= oldest.bytes;
-            self.finish(oldest, 0);
+            self.remove(oldest, DropReason::QueueFull);
         }
     }
 
@@ -216,6 +247,20 @@ impl ExportQueue {
     }
 }
 
+impl DropReason {
+    /// Every reason.
+    pub const ALL: [Self; 3] = [Self::QueueFull, Self::Disk, Self::Refused];
+
+    /// The value of the metric label.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::QueueFull => "queue_full",
+            Self::Disk => "disk",
+            Self::Refused => "refused",
+        }
+    }
+}
+
 impl ExportBatch {
     /// A number for the first line. Counting up from it gives the lines of consecutive batches increasing numbers.
     pub fn position(&self) -> u64 {
@@ -224,7 +269,7 @@ impl ExportBatch {
 
     fn from_file(path: &Path) -> Option<Self> {
         let (sequence, lines) = path.file_name()?.to_str()?.strip_suffix(".ndjson")?.split_once('-')?;
-        Some(Self { sequence: sequence.parse().ok()?, lines: lines.parse().ok()?, bytes: path.metadata().ok()?.len() })
+        Some(Self { sequence: sequence.parse().ok()?, lines: lines.parse().ok()?, settled: 0, bytes: path.metadata().ok()?.len() })
     }
 }
 
@@ -250,8 +295,9 @@ mod tests {
     fn check_export(queue: &ExportQueue, expected: Range<u64>, dropped: u64) {
         let mut numbers = Vec::new();
         let sent_before = queue.counts().sent;
-        while let Some((batch, entries)) = queue.take().unwrap() {
-            queue.finish(batch, entries.len() as u64);
+        while let Some((mut batch, entries)) = queue.take().unwrap() {
+            queue.settle(&mut batch, entries.len() as u64, 0);
+            queue.finish(batch);
             numbers.extend(entries.iter().filter_map(|entry| if let LogEntry::Line(line) = entry { Some(line.at.0.0) } else { None }));
         }
         assert_eq!(numbers, Vec::from_iter(expected));
@@ -282,8 +328,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         // Holds two batches.
         let queue = ExportQueue::open(directory.path().to_owned(), 300_000);
-        append(&queue, 0..5_000);
-        check_export(&queue, 3_000..5_000, 3_000);
+        append(&queue, 0..1_000);
+        let (mut partly_sent, _) = queue.take().unwrap().unwrap();
+        queue.settle(&mut partly_sent, 100, 1);
+        queue.put_back(partly_sent);
+        append(&queue, 1_000..5_000);
+        check_export(&queue, 3_000..5_000, 2_900);
+        assert_eq!(DropReason::ALL.map(|reason| queue.dropped(reason)), [2_899, 0, 1]);
     }
 
     #[test]
@@ -309,5 +360,6 @@ mod tests {
         fs::remove_dir_all(&path).unwrap();
         append(&queue, 1_005..1_010);
         check_export(&queue, 1_005..1_010, 1_005);
+        assert_eq!(queue.dropped(DropReason::Disk), 1_005);
     }
 }

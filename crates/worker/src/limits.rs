@@ -224,10 +224,22 @@ pub const OTLP_ERROR_LOG_EVERY: Duration = Duration::from_secs(30);
 /// How long log lines are collected for a batch: the default of the OpenTelemetry SDKs.
 pub const LOG_BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Retries of a batch that a working collector refuses: enough to get past one faulty replica behind a load balancer.
-pub const LOG_REFUSAL_RETRIES: u32 = 3;
+/// Retries of a single line that a working collector refuses, to get past a faulty replica behind a load balancer.
+pub const LOG_REFUSAL_RETRIES: u32 = 2;
 
-/// How long a batch is retried after status 429 before it counts as refused: two windows of a rate limit per minute, and less than
+/// The pause after a refused request, which limits the search for refused lines to 50 failures per second.
+pub const LOG_REFUSAL_PAUSE: Duration = Duration::from_millis(20);
+
+/// Consecutive refusals until the collector is tested. Isolating one line of a full batch takes 11 refusals.
+pub const LOG_REFUSALS_UNTESTED_MAX: u32 = 16;
+
+/// Consecutive refusals between two successful tests. Each test adds a record to the exported logs.
+pub const LOG_REFUSALS_TESTED_MAX: u32 = 256;
+
+/// A throttled batch is split down to this fraction. More parts would make a limit on the request rate worse.
+pub const LOG_THROTTLED_PARTS_MAX: usize = 16;
+
+/// How long a batch is retried after status 429 or 500 before it is split: two windows of a rate limit per minute, and less than
 /// the queue holds.
 pub const LOG_THROTTLED_MAX: Duration = Duration::from_secs(120);
 
@@ -334,6 +346,9 @@ pub const PULL_MAX: Duration = Duration::from_secs(2);
 
 /// Pulls that wait at a server for the next message of a busy consumer. Further consumers share a watch.
 pub const PULLS_WAITING_MAX: usize = 128;
+
+/// How much of a consumer's response is read for the reason of a failure. A secret value is redacted only if it is read completely.
+pub const FAILURE_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Pulls under way that are answered at once. With the waiting ones fewer than the 200 streams of a server before 0.2.0.
 pub const PULLS_IMMEDIATE_MAX: usize = 64;

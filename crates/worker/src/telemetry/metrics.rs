@@ -3,7 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
-use logs::{ExportCounts, LogStore};
+use logs::{DropReason, ExportCounts, LogStore};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -76,7 +76,16 @@ impl Collector for LogExportMetrics {
         };
         family("worker_log_export_sent", "Log lines accepted by the collector", MetricType::Counter, |counts| counts.sent)?;
         family("worker_log_export_dropped", "Log lines that will not reach the collector", MetricType::Counter, |counts| counts.dropped)?;
-        family("worker_log_export_pending", "Log lines waiting for export", MetricType::Gauge, |counts| counts.pending)
+        family("worker_log_export_pending", "Log lines waiting for export", MetricType::Gauge, |counts| counts.pending)?;
+        let help = "Log lines that will not reach the collector, by reason";
+        let mut metric = encoder.encode_descriptor("worker_log_export_dropped_by_reason", help, None, MetricType::Counter)?;
+        for (kind, queue) in self.logs.export_queues() {
+            for reason in DropReason::ALL {
+                let labels = [("kind", kind.as_str()), ("reason", reason.as_str())];
+                metric.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&queue.dropped(reason), None)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Encodes log entries as an `ExportLogsServiceRequest` of opentelemetry-proto 1, and reads the response. Pure.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use api::v1::{AccessLine, LogEntry, LogLine, LogStream};
 use model::id::{ComponentId, RevisionNumber, Timestamp};
@@ -51,12 +51,13 @@ enum Value<'a> {
     Number(u64),
 }
 
-/// The request body for `entries` of `node`, of which the first is at `position` in its queue.
-pub(super) fn request(entries: &[LogEntry], position: u64, node: &str, now: Timestamp) -> Vec<u8> {
+/// The request body for `part` of the `entries` of `node`, which start at `position` in their queue. A line has the same time in every
+/// part, so that a back end can discard duplicates.
+pub(super) fn request(entries: &[LogEntry], part: Range<usize>, position: u64, node: &str, now: Timestamp) -> Vec<u8> {
     let mut sources: BTreeMap<Source<'_>, Encoder> = BTreeMap::new();
     // An entry without a time gets the time of its neighbor.
-    let mut time = entries.iter().find_map(time_of).unwrap_or(now);
-    for (entry, position) in entries.iter().zip(position..) {
+    let mut time = entries[..part.start].iter().rev().chain(entries).find_map(time_of).unwrap_or(now);
+    for (entry, position) in entries.iter().zip(position..).take(part.end).skip(part.start) {
         time = time_of(entry).unwrap_or(time);
         // Lines are timed in milliseconds, but back ends sort by time, and Loki discards equal lines with equal times.
         let nanos = time.0.saturating_mul(NANOS_PER_MILLI).saturating_add(position % NANOS_PER_MILLI);
@@ -77,7 +78,7 @@ pub(super) fn request(entries: &[LogEntry], position: u64, node: &str, now: Time
 
 /// A request with one message of the node, which any working collector accepts.
 pub(super) fn notice(text: String, node: &str, now: Timestamp) -> Vec<u8> {
-    request(&[LogEntry::Absent { node: node.to_owned(), reason: text }], 0, node, now)
+    request(&[LogEntry::Absent { node: node.to_owned(), reason: text }], 0..1, 0, node, now)
 }
 
 /// How many records of an accepted request the collector rejected, and why.

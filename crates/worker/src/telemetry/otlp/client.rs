@@ -1,6 +1,6 @@
 //! Posts batches to a collector. The exporters decide which errors they retry.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
@@ -17,7 +17,8 @@ pub struct CollectorClient {
     url: String,
     headers: CollectorHeaders,
     content_type: &'static str,
-    logged_at: Option<Instant>,
+    /// By consequence, so that a retry does not hide the reason for a drop.
+    logged_at: BTreeMap<&'static str, Instant>,
 }
 
 /// A batch was not accepted, or only in part.
@@ -43,7 +44,7 @@ impl CollectorClient {
             url: collector.url(default_path),
             headers: headers.clone(),
             content_type,
-            logged_at: None,
+            logged_at: BTreeMap::new(),
         }
     }
 
@@ -69,8 +70,8 @@ impl CollectorClient {
 
     /// Logs `error` at a limited rate.
     pub fn log_error(&mut self, error: &ExportError, consequence: &'static str) {
-        if self.logged_at.is_none_or(|at| at.elapsed() > OTLP_ERROR_LOG_EVERY) {
-            self.logged_at = Some(Instant::now());
+        if self.logged_at.get(consequence).is_none_or(|at| at.elapsed() > OTLP_ERROR_LOG_EVERY) {
+            self.logged_at.insert(consequence, Instant::now());
             tracing::warn!(error = %model::problem::chain(error), collector = %self.origin, "{consequence}");
         }
     }

@@ -38,7 +38,7 @@ impl Collector {
         let (project, _turn) = parity::copy_of("tests/otlp");
         let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
         run(Command::new("sh").args(["-c", install]).current_dir(&project)).expect(0);
-        let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let certified = cluster_tests::tls::self_signed("127.0.0.1");
         let certificate = certified.cert.pem();
         let identity = format!("{certificate}{}", certified.signing_key.serialize_pem());
         let directory = parity::directory_with(&[
@@ -167,12 +167,14 @@ async fn keeps_lines_through_outages_and_crashes_and_counts_rejected_lines() {
     assert_eq!(metric(&node, "shoal_worker_log_export_sent_total{kind=\"lines\"}").await, Some(12));
 
     // `partial` rejects one line per batch, and the two lines may be in different batches.
-    for (mode, dropped) in [("firewall", 2..=2), ("partial", 3..=4)] {
+    for (mode, dropped) in [("firewall", 1..=1), ("partial", 2..=3)] {
         collector.set_mode(mode);
         request(&node, mode).await;
         collector.wait_for(json!({"body": format!("{mode} saw: 0 bytes")})).await;
         assert!(dropped.contains(&drain(&node).await), "{mode}");
     }
+    let refused = metric(&node, "shoal_worker_log_export_dropped_by_reason_total{kind=\"lines\",reason=\"refused\"}").await;
+    assert_eq!(refused, Some(drain(&node).await));
     assert!(node.log().contains("403 Forbidden"), "{}", node.log());
     for unwanted in [json!({"body": "private reads"}), json!({"shoal.stream": "access"})] {
         assert!(collector.events(&unwanted).is_empty(), "{unwanted} was exported without its flag");
