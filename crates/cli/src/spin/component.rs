@@ -211,7 +211,8 @@ impl App<'_> {
     fn outbound(&mut self, id: &str, allowed: &str, out: &mut Value) -> Vec<String> {
         let field = format!("component.{id}.allowed_outbound_hosts");
         let value = |name: &str| self.values.get(name).cloned().or_else(|| self.variables.get(name)?.default.clone());
-        if variables::render(allowed, str::to_owned, value).is_ok_and(|host| host.trim().is_empty()) {
+        if variables::render(allowed, str::to_owned, value).is_ok_and(|text| text.trim().is_empty() || text != allowed && lacks_host(&text))
+        {
             self.notes.push(format!("the allowed host `{allowed}` of component `{id}` is empty, and is left out"));
             return Vec::new();
         }
@@ -246,6 +247,11 @@ impl App<'_> {
         }
         rules
     }
+}
+
+/// Such as `https://:443`, which an empty variable leaves of `https://{{ peer }}:443`.
+fn lacks_host(url: &str) -> bool {
+    url.split_once("://").is_some_and(|(_, rest)| rest.trim().is_empty() || rest.starts_with([':', '/']) && !rest.starts_with("::"))
 }
 
 /// Adds a link to `component` to `out`, and returns its name.

@@ -189,10 +189,11 @@ fn hosts_stores_and_builds_mean_what_they_do_in_spin() {
         r#"
 [variables]
 traces = { default = "" }
+peer = { default = "p.example" }
 [component.cache]
 source = "a.wasm"
 key_value_stores = ["cache"]
-allowed_outbound_hosts = ["{{ traces }}", "http://a.example:8000..8002", "http://*.spin.internal"]
+allowed_outbound_hosts = ["{{ traces }}", "https://{{ peer }}", "*://{{ peer }}:81", "http://a.example:8000..8002", "http://*.spin.internal"]
 [[trigger.http]]
 route = "/..."
 [trigger.http.component]
@@ -201,7 +202,7 @@ files = [{ source = "assets", destination = "/" }]
 build.command = "make"
 "#,
     );
-    for (vars, rules) in [(vec![], 2), (vec!["traces=https://t.example".to_owned()], 3)] {
+    for (vars, rules) in [(vec![], 6), (vec!["traces=https://t.example".to_owned()], 7), (vec!["peer=".to_owned()], 2)] {
         let documents = Documents::load(&FileArgs { vars, ..FileArgs::single(root.path().join("spin.toml")) }, None).expect("it can run");
         let cache = &documents.canonical()[1]["spec"]["components"]["cache"];
         let allowed = cache["egress"]["allow"].as_array().expect("rules");
