@@ -21,7 +21,6 @@ mod exchange;
 mod forward;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod grpc_metadata;
 mod headers;
 mod host;
 mod https_redirect;

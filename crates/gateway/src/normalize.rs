@@ -15,7 +15,6 @@ use tower::Service;
 
 use crate::{
     connection::head_scan::HeadFacts,
-    grpc_metadata,
     headers::{is_internal_header, remove_headers},
     host,
     https_redirect::{HTTP_PORT, HTTPS_PORT},
@@ -53,7 +52,7 @@ where
     }
 }
 
-/// Normalizes `parts`: origin-form target, one `Host`, one `Cookie`, no header name with an underscore or reserved for
+/// Normalizes `parts`: origin-form target, one `Host`, one `Cookie`, no header that is reserved for
 /// gateways. Returns host and path for routing.
 pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPath, Refusal> {
     if let Some(fault) = facts.fault {
@@ -74,8 +73,7 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     check_lengths(parts)?;
     let host = normalize_host(parts)?;
     let path = check_target(parts)?;
-    grpc_metadata::set_aside(parts);
-    drop_ambiguous_names(&mut parts.headers);
+    remove_headers(&mut parts.headers, is_internal_header);
     if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
         parts.headers.insert("x-shoal-attempt", (*attempt).into());
     }
@@ -173,12 +171,6 @@ pub(crate) fn with_path(uri: &Uri, path: &str) -> Uri {
     let text = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     let path_and_query = PathAndQuery::try_from(text).expect("paths of routes and requests are valid");
     Uri::from(path_and_query)
-}
-
-/// `X_Forwarded_For` and `X-Forwarded-For` are the same variable in CGI, so names with an underscore are removed, as in
-/// nginx. Clients must not set headers between gateways.
-fn drop_ambiguous_names(headers: &mut HeaderMap) {
-    remove_headers(headers, |name| name.contains('_') || is_internal_header(name));
 }
 
 /// Over HTTP/2 browsers send each cookie in its own field, and some proxies forward them like that; all other protocols

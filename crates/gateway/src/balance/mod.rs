@@ -37,12 +37,12 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
-    grpc_metadata,
-    headers::{is_internal_header, is_proxy_claim, remove_headers},
+    headers::{is_internal_header, remove_headers},
     limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
     mesh::NO_WAIT_HEADER,
     policy::enforce,
+    policy::header_names,
     refusal::Refusal,
     request::{AdmittedRequest, Destination, RoutedRequest},
     response_body::GuestBody,
@@ -95,14 +95,9 @@ fn is_only_attempt(routed: &RoutedRequest, permit: &Permit) -> bool {
     permit.endpoint().is_local() && !(routed.route.rule.is_upstream && has_other_nodes())
 }
 
-fn admit(routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
-    let RoutedRequest { mut request, exchange, route, deadline, .. } = routed;
-    if route.rule.is_upstream {
-        grpc_metadata::restore(&mut request);
-        if !exchange.connection.peer_trusted {
-            remove_headers(request.headers_mut(), is_proxy_claim);
-        }
-    }
+fn admit(mut routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
+    header_names::remove_spoofable(&mut routed);
+    let RoutedRequest { request, exchange, route, deadline, .. } = routed;
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());
     AdmittedRequest { request, exchange, route, target, deadline, waited, may_return: false }

@@ -142,13 +142,6 @@ fn joins_cookie_headers() {
 }
 
 #[test]
-fn removes_header_names_with_underscores() {
-    let mut parts = parts("GET / 1.1\r\nhost: a\r\nx_forwarded_for: 1.2.3.4\r\nx-kept: yes\r\na_b: c");
-    normalize(&mut parts, HeadFacts::default()).expect("a good request");
-    assert_eq!(parts.headers.keys().map(HeaderName::as_str).collect::<Vec<_>>(), ["host", "x-kept"]);
-}
-
-#[test]
 fn refuses_heads_with_a_scanner_fault() {
     use crate::connection::head_scan::HeadFault;
     let check = |fault: HeadFault, status: u16| {

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc};
 use data_encoding::BASE64URL_NOPAD;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
 use ring::digest::{SHA256, digest};
-use web_token::Unverified;
+use web_token::{Claims, Unverified};
 
 use super::{
     cors::{self, Cors},
@@ -77,12 +77,7 @@ impl Auth {
             Self::Unavailable => Err(Refusal::NoKeys),
             Self::ApiKeys(keys) => Ok(owner_of_key(keys, headers)?),
             Self::Jwt(jwt) => {
-                let claims = match (bearer(headers), token_of_cookie(jwt, headers)) {
-                    (Some(token), _) => jwt.verify(&token)?,
-                    (None, Some(token)) if cors::may_use_cookies(request, cors) => jwt.verify(token)?,
-                    (None, Some(_)) => return Err(Unauthorized::Origin.into()),
-                    (None, None) => return Err(Unauthorized::NoToken.into()),
-                };
+                let claims = verified_claims(jwt, request, cors)?;
                 Ok(Caller {
                     name: claims.subject.clone(),
                     claims: Some(claims.encoded.clone()),
@@ -98,7 +93,12 @@ impl Auth {
         match self {
             Self::Unavailable => None,
             Self::ApiKeys(keys) => owner_of_key(keys, headers).ok()?.name,
-            Self::Jwt(jwt) => Unverified::parse(bearer(headers).as_deref().or(token_of_cookie(jwt, headers))?).ok()?.claims.subject,
+            Self::Jwt(jwt) => {
+                let bearer = bearer(headers);
+                let tokens = bearer.as_deref().into_iter().chain(token_of_cookie(jwt, headers));
+                let claims = tokens.filter_map(|token| Some(Unverified::parse(token).ok()?.claims));
+                claims.min_by_key(|claims| claims.issuer != jwt.spec.issuer)?.subject
+            }
         }
     }
 
@@ -134,6 +134,22 @@ fn owner_of_key(keys: &HashMap<[u8; 32], HeaderValue>, headers: &HeaderMap) -> R
     given.peek().ok_or(Unauthorized::NoKey)?;
     let (key, name) = given.find_map(|key| keys.get_key_value(digest(&SHA256, key).as_ref())).ok_or(Unauthorized::UnknownKey)?;
     Ok(Caller { name: Some(name.clone()), key: *key, ..Caller::default() })
+}
+
+/// Either the bearer token or the cookie may pass, because the pages of an app may send a bearer token of their own.
+fn verified_claims<B>(jwt: &JwtAuth, request: &Request<B>, cors: Option<&Cors>) -> Result<Arc<Claims>, Refusal> {
+    let of_bearer = match bearer(request.headers()).map(|token| jwt.verify(&token)) {
+        Some(Ok(claims)) => return Ok(claims),
+        Some(Err(refusal)) => Some(refusal),
+        None => None,
+    };
+    match token_of_cookie(jwt, request.headers()) {
+        Some(token) if cors::may_use_cookies(request, cors) => {
+            jwt.verify(token).map_err(|of_cookie| of_bearer.filter(jwt::may_need_new_keys).unwrap_or(of_cookie))
+        }
+        Some(_) => Err(of_bearer.unwrap_or(Unauthorized::Origin.into())),
+        None => Err(of_bearer.unwrap_or(Unauthorized::NoToken.into())),
+    }
 }
 
 fn token_of_cookie<'a>(jwt: &JwtAuth, headers: &'a HeaderMap) -> Option<&'a [u8]> {

@@ -25,7 +25,7 @@ use crate::{
         auth::{Auth, Caller},
         client_value, compress, cors,
         form::FormScanner,
-        guard, overrides,
+        guard, jwt, overrides,
     },
     refusal::{BadRequest, Refusal, Unauthorized},
     request::{Destination, Link, RoutedRequest, TunnelRequest},
@@ -67,8 +67,7 @@ where
             let inner = self.inner.clone();
             return Either::Right(Either::Right(Box::pin(async move { inner.oneshot(wait_for_api_keys(routed).await?).await })));
         }
-        let may_be_new_key =
-            matches!(refusal, Refusal::NoKeys | Refusal::Unauthorized(Unauthorized::Signature)) && !routed.address.is_socket;
+        let may_be_new_key = jwt::may_need_new_keys(&refusal) && !routed.address.is_socket;
         let jwt = guard.as_ref().filter(|_| may_be_new_key).and_then(|guard| guard.auth.as_ref()?.jwt());
         let Some(keys) = jwt.map(|jwt| jwt.keys.clone()) else { return refuse(refusal) };
         let inner = self.inner.clone();
@@ -183,11 +182,7 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
     let is_socket = address.is_socket || route.takes_sockets() && normalize::is_websocket(request);
     let may_reach_upstream = route.rule.is_upstream
         || choice.as_ref().and_then(|choice| choice.other.as_ref()).is_some_and(|other| other.route.rule.is_upstream);
-    let mut methods = Vec::new();
-    if may_reach_upstream {
-        overrides::remove_ambiguous_headers(request.headers_mut());
-        methods = overrides::methods(request)?;
-    }
+    let methods = if may_reach_upstream { overrides::methods(request)? } else { Vec::new() };
     let access = guard::Access { is_socket, overrides: &methods, ..address.access(request) };
     let mut required = guard::required(table, route, access)?.cloned();
     if route.rule.is_upstream && request.method().as_str().eq_ignore_ascii_case("POST") {

@@ -17,8 +17,10 @@ const PART_HEAD_BYTES_MAX: usize = 8 * 1024;
 /// Longer than any method, and than any spelling of `_method`.
 const WORD_BYTES_MAX: usize = 64;
 
-/// Prefixes of the character sets in which `_method` has only its ASCII encoding.
-const CHARSETS: [&str; 9] = ["utf-8", "utf8", "us-ascii", "iso-8859-", "windows-125", "windows-31j", "shift_jis", "euc-", "gb"];
+/// Prefixes of the character sets in which `_method` has only its ASCII encoding, without punctuation. The other sets cannot be
+/// listed instead: Java knows hundreds of names for EBCDIC, UTF-16 and ISO 2022.
+const CHARSETS: &str = "utf8 ascii usascii ansix3 iso8859 8859 latin windows125 cp125 windows874 tis620 cp437 cp850 cp866 ibm866 koi8 \
+                        macintosh macroman shiftjis sjis windows31j cp932 ms932 euc gb cp936 big5 cp950 ksc5601 cp949";
 
 #[derive(Debug)]
 pub(crate) struct FormScanner {
@@ -57,7 +59,8 @@ impl FormScanner {
         if !is_form && json.is_none() {
             return None;
         }
-        let (state, delimiter) = match delimiter(&content_type).filter(|_| !headers.contains_key(header::CONTENT_ENCODING)) {
+        let is_plain = headers.get_all(header::CONTENT_ENCODING).iter().all(|value| value.as_bytes().eq_ignore_ascii_case(b"identity"));
+        let (state, delimiter) = match delimiter(&content_type).filter(|_| is_plain) {
             _ if !is_form => (State::OnlyJson, Vec::new()),
             Some(delimiter) => (if delimiter.is_empty() { State::Name } else { State::OtherValue }, delimiter.into_bytes()),
             None => (State::Refused, Vec::new()),
@@ -159,21 +162,18 @@ impl FormScanner {
 
 /// The delimiter of a form with `content_type`. `None` if it is ambiguous, or the character set does not extend ASCII.
 fn delimiter(content_type: &str) -> Option<String> {
-    let mut words = content_type.split(';').map(str::trim_ascii);
-    let is_multipart = words.next()?.to_ascii_lowercase().starts_with("multipart/");
+    let is_multipart = content_type.to_ascii_lowercase().starts_with("multipart/");
     let mut boundary = None;
-    // Some webhooks send a second media type in place of a parameter.
-    for parameter in words.filter(|word| !matches!(*word, "" | "text/html")) {
-        let (name, value) = parameter.split_once('=')?;
-        let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
-        let lower = value.to_ascii_lowercase();
-        let is_plain = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"'()+_-./:=<>@*".contains(&byte));
-        let is_known = match name.to_ascii_lowercase().as_str() {
-            "boundary" => boundary.replace(value).is_none(),
-            "charset" => CHARSETS.iter().any(|known| lower.starts_with(known)),
-            other => matches!(other, "type" | "start" | "start-info"),
+    for word in content_type.split(';').map(str::trim_ascii) {
+        let lower = word.to_ascii_lowercase();
+        let is_clear = match lower.split_once('=') {
+            Some(("boundary", _)) => boundary.replace(plain_boundary(word)?).is_none(),
+            // Parsers search the whole header for such words, even inside of other parameters.
+            _ if lower.contains("boundary") || is_multipart && lower.contains("urlencoded") => false,
+            Some(("charset", name)) => extends_ascii(name),
+            _ => !lower.contains("charset"),
         };
-        if !is_plain || !is_known || lower.contains("boundary=") || lower.contains("charset=") {
+        if !is_clear {
             return None;
         }
     }
@@ -181,12 +181,35 @@ fn delimiter(content_type: &str) -> Option<String> {
     is_clear.then(|| boundary.map(|boundary| format!("--{boundary}")).unwrap_or_default())
 }
 
+/// The value of the `parameter` for the boundary, if all parsers read it alike.
+fn plain_boundary(parameter: &str) -> Option<&str> {
+    let (name, value) = parameter.split_once('=')?;
+    let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
+    let is_plain = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"'()+_-./:=<>@*".contains(&byte));
+    let lower = value.to_ascii_lowercase();
+    // PHP searches for the name in lower case first.
+    let hides_parameter = lower.contains("boundary=") || lower.contains("charset=") || name != "boundary" && value.contains("boundary");
+    (is_plain && !hides_parameter).then_some(value)
+}
+
+fn extends_ascii(charset: &str) -> bool {
+    let name = charset.trim_matches('"').replace(['-', '_', '.', ':'], "");
+    name.bytes().all(|byte| byte.is_ascii_alphanumeric()) && CHARSETS.split(' ').any(|known| name.starts_with(known))
+}
+
 /// Whether a parser may find the name `_method` in the `head` of a part. Rack falls back to `Content-ID`, and Tomcat decodes
 /// names as in RFC 2047 and RFC 2231.
 fn may_name_method(head: &[u8]) -> bool {
-    let is_kept = |byte: &u8| !is_ignored_in_name(*byte) && !b"\"'\\\r\n\t".contains(byte);
-    let text: Vec<u8> = percent_decode(head).filter(is_kept).map(|byte| byte.to_ascii_lowercase()).collect();
-    ["=_method", "=.method", ":_method", ";name*", ";name==?"].iter().any(|mark| memmem::find(&text, mark.as_bytes()).is_some())
+    let head: Vec<u8> = percent_decode(head).map(|byte| byte.to_ascii_lowercase()).collect();
+    let is_kept = |byte: u8| !is_ignored_in_name(byte) && !b"\"'\\\r\n\t".contains(&byte);
+    let (positions, text): (Vec<usize>, Vec<u8>) = head.iter().copied().enumerate().filter(|(_, byte)| is_kept(*byte)).unzip();
+    let is_field_name = |at: usize, mark: &str| {
+        let next = head.get(positions[at + mark.len() - 1] + 1);
+        let is_longer = next.is_some_and(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(byte));
+        !is_longer && !head[..positions[at]].ends_with(b"filename")
+    };
+    ["=_method", "=.method", ":_method"].into_iter().any(|mark| memmem::find_iter(&text, mark).any(|at| is_field_name(at, mark)))
+        || [";name*", ";name==?"].iter().any(|mark| memmem::find(&text, mark.as_bytes()).is_some())
 }
 
 #[cfg(test)]
@@ -222,6 +245,9 @@ mod tests {
             check(FORM, body, false);
             check("", body, false);
         }
+        for name in ["name=\"_method\"\r\nA: b", "name=_method x", "filename=\"; name=_method;\"", "a=file\r\nname=_method"] {
+            check(MULTIPART, &multipart(name, "delete"), false);
+        }
         check(FORM, "_method%00x=delete", false);
         for name in ["name=\"_method\"", "NAME=_method", "name=\"_m\\ethod\"", "name*=utf-8''%5Fmethod", "\r\nContent-ID: _method"] {
             check(MULTIPART, &multipart(name, "delete"), false);
@@ -249,6 +275,9 @@ mod tests {
         for content_type in ["multipart/form-data", "multipart/mixed; boundary=a; boundary=b", &format!("{FORM}; charset=ibm037")] {
             check(content_type, "a=b", false);
         }
+        for parameters in ["type=boundary; a=b; boundary=c", "BOUNDARY=boundary; a=b", "boundary=a; charset =utf-16", "boundary=\"a;b\""] {
+            check(&format!("multipart/form-data; {parameters}"), "a=b", false);
+        }
         check(MULTIPART, &multipart("name=a", "b").replace('\r', ""), false);
         check(MULTIPART, &multipart("name=a", "b").repeat(2), false);
         check(MULTIPART, "x--FormBoundary7\r\nA\r\n--FormBoundary7\r\n\r\nContent-ID: _method\r\n\r\ndelete", false);
@@ -262,6 +291,13 @@ mod tests {
         }
         for (name, value) in [("name=\"_method\"", "put"), ("name=\"payment_method\"", "delete"), ("name=b; filename*=utf-8''a", "1")] {
             check(MULTIPART, &multipart(name, value), true);
+        }
+        for name in ["name=a; filename=\"_methods.py\"", "name=a; filename=\"_method\"", "name=\"_method_id\""] {
+            check(MULTIPART, &multipart(name, "delete"), true);
+        }
+        for parameter in ["charset=latin1", "charset=\"ISO8859_1\"", r#"start-info="application/soap+xml; action=\"urn:a#b\"""#] {
+            check(&format!("{MULTIPART}; {parameter}"), &multipart("name=a", "delete"), true);
+            check(&format!("{MULTIPART}; {parameter}"), &multipart("name=_method", "delete"), false);
         }
         check("application/json", "_method=delete", true);
     }

@@ -5,12 +5,12 @@
 //! reach different guards is refused. Readings never change which route serves the request. For an upstream, the guards of other
 //! apps on the host compete too, because the server keeps the handlers of a path that has moved.
 
-use std::{borrow::Cow, ptr, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, ptr, sync::Arc};
 
 use http::Method;
 use model::{
     id::RevisionNumber,
-    routing::{path::PathError, path_pattern},
+    routing::{path::PathError, path_pattern, script::Script},
 };
 
 use crate::{
@@ -53,6 +53,7 @@ struct Contest<'a> {
 struct Claim<'a> {
     route: &'a Route,
     path: Cow<'a, str>,
+    exact: bool,
     /// A guard also covers the methods for which its path answers 405.
     covers_all_methods: bool,
 }
@@ -62,8 +63,19 @@ struct Reading<'a> {
     path: &'a str,
     method: &'a Method,
     comparison: Comparison,
-    /// The path is a [`readings::page`] of a site.
-    is_page: bool,
+    alias: Alias<'a>,
+}
+
+/// How a program gives one handler several paths. The path of a reading and the paths of all routes are shortened in the same way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Alias<'a> {
+    None,
+    /// By [`readings::page`].
+    Page,
+    /// Without a script that the request names.
+    NamedScript(Script<'a>),
+    /// Without an `index.php` that a guard names and the request omits.
+    OmittedScript(Script<'a>),
 }
 
 /// The guard of a request that has taken `route`. During a release the other revision's guard applies if this revision has none.
@@ -105,7 +117,7 @@ pub(crate) fn withheld_scope<'a>(
     passed: Option<&Arc<Policy>>,
     file: &str,
 ) -> Option<&'a str> {
-    let page = Reading { path: readings::page(file), method: access.query.method, comparison: Comparison::STRICT, is_page: true };
+    let page = Reading { path: readings::page(file), method: access.query.method, comparison: Comparison::STRICT, alias: Alias::Page };
     let (guard, contest) = contests(table, route, access).find_map(|contest| Some((contest.guards(page).pop()?, contest)))?;
     if is_same(Some(guard), passed) {
         return None;
@@ -160,12 +172,17 @@ impl<'a> Contest<'a> {
             return Ok(verdict);
         }
         let Access { sent_path, query: RouteQuery { method, .. }, .. } = self.access;
-        let path = self.taken.rewritten(sent_path).map_or(Cow::Borrowed(sent_path), Cow::Owned);
+        let path = readings::with_normal_escapes(self.taken.rewritten(sent_path).map_or(Cow::Borrowed(sent_path), Cow::Owned));
+        let scripts = rivals.iter().filter(|_| self.is_upstream).filter_map(|rival| Script::find(&rival.path));
+        let index_scripts: BTreeSet<Script<'_>> = scripts.filter(|script| script.is_index()).collect();
         for form in self.forms(&path).ok_or(BadRequest::AmbiguousPath)? {
-            let as_path = Reading { path: &form, method, comparison: Comparison::LENIENT, is_page: false };
-            let as_page = self.taken.rule.site.as_ref().map(|_| Reading { path: readings::page(&form), is_page: true, ..as_path });
-            for lenient in [as_path].into_iter().chain(as_page).filter(|reading| rivals.iter().any(|rival| rival.has_path(*reading))) {
-                for guard in self.guards_of_variants(lenient) {
+            for (alias, path) in self.aliases(&form, &index_scripts) {
+                let lenient = Reading { path: &path, method, comparison: Comparison::LENIENT, alias };
+                let is_contested =
+                    |reading: &Reading<'_>| rivals.iter().any(|rival| rival.shortened(alias).as_ref().unwrap_or(rival).has_path(*reading));
+                let stems = self.is_upstream.then(|| readings::stems(&path)).into_iter().flatten().map(|path| Reading { path, ..lenient });
+                let stems = stems.filter(is_contested).filter(|_| !self.names_suffix(lenient));
+                for guard in [lenient].into_iter().filter(is_contested).chain(stems).flat_map(|reading| self.guards_of_variants(reading)) {
                     if !is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) || self.is_of_other_namespace(guard) {
                         return Err(BadRequest::AmbiguousPath);
                     }
@@ -178,6 +195,28 @@ impl<'a> Contest<'a> {
         Ok(verdict)
     }
 
+    /// The aliases that the program may have, each with the shortened `path`.
+    fn aliases<'p>(&self, path: &'p str, index_scripts: &BTreeSet<Script<'p>>) -> impl Iterator<Item = (Alias<'p>, Cow<'p, str>)> {
+        let page = self.taken.rule.site.as_ref().map(|_| (Alias::Page, readings::page(path).into()));
+        let script = if self.is_upstream { Script::find(path) } else { None };
+        let named = script.and_then(|script| Some((Alias::NamedScript(script), script.remove_from(path)?.into())));
+        let omitted = index_scripts.iter().filter(move |script| script.remove_from(path).is_none());
+        let omitted = omitted.map(move |script| (Alias::OmittedScript(*script), path.into()));
+        [(Alias::None, path.into())].into_iter().chain(page).chain(named).chain(omitted)
+    }
+
+    /// Whether the taken route spells out the suffix of the path. Under an alias, a route that the request could have taken counts too.
+    fn names_suffix(&self, reading: Reading<'_>) -> bool {
+        let is_alternative = |route: &Route| {
+            reading.alias != Alias::None && route.matches_method(reading.method) && route.host_rank() >= self.taken.host_rank()
+        };
+        let counts = |claim: &&Claim<'_>| {
+            ptr::eq(claim.route, self.taken)
+                || is_alternative(claim.route) && claim.has_path(Reading { comparison: Comparison::STRICT, ..reading })
+        };
+        self.claims_on(reading).iter().filter(counts).any(|claim| claim.pattern(reading).names_suffix_of(reading.path))
+    }
+
     /// The keys of another namespace must not name a caller to this app.
     fn is_of_other_namespace(&self, guard: &Arc<Policy>) -> bool {
         let mut owners = self.foreign.iter().filter(|route| route.guard().is_some_and(|own| Arc::ptr_eq(own, guard)));
@@ -186,8 +225,7 @@ impl<'a> Contest<'a> {
 
     fn forms<'p>(&self, path: &'p str) -> Option<Vec<Cow<'p, str>>> {
         if self.is_upstream {
-            let rule = &self.taken.rule;
-            readings::upstream_forms(path, Pattern { path: self.taken.program_path(), exact: rule.exact, parameters: rule.parameters })
+            readings::upstream_forms(path)
         } else if self.is_packed_site() {
             Some(vec![readings::unescaped(path)])
         } else {
@@ -197,7 +235,7 @@ impl<'a> Contest<'a> {
 
     /// Such as `/admin%2Fkeys`, which no ordinary client sends for a guarded handler. It is refused even with a key.
     fn hides_guard_by_escapes(&self, path: &str) -> bool {
-        let sent = Reading { path, method: self.access.query.method, comparison: Comparison::STRICT, is_page: false };
+        let sent = Reading { path, method: self.access.query.method, comparison: Comparison::STRICT, alias: Alias::None };
         let is_guarded = |path: &str| !self.guards(Reading { path, ..sent }).is_empty();
         readings::is_escaped(path) && is_guarded(&readings::unescaped(path)) && !(path.is_ascii() && is_guarded(path))
     }
@@ -226,10 +264,10 @@ impl<'a> Contest<'a> {
         let mut ranked: Vec<_> = claims.iter().filter_map(|claim| Some((self.rank(claim, reading)?, claim))).collect();
         let highest = ranked.iter().map(|(rank, _)| rank).max().cloned();
         ranked.retain(|(rank, _)| Some(rank) == highest.as_ref());
-        let own = ranked.iter().find(|(_, claim)| ptr::eq(claim.route, self.taken)).map(|(_, claim)| claim.path.trim_end_matches('/'));
+        let own = ranked.iter().find(|(_, claim)| ptr::eq(claim.route, self.taken)).map(|(_, claim)| &*claim.path);
         let is_own = |claim: &Claim<'_>| match self.taken.rule.exact {
-            true => own.is_some() && claim.path == self.taken.program_path(),
-            false => own == Some(claim.path.trim_end_matches('/')),
+            true => own == Some(&*claim.path),
+            false => own.is_some_and(|own| own.trim_end_matches('/') == claim.path.trim_end_matches('/')),
         };
         ranked.iter().filter_map(|(_, claim)| if is_own(claim) { self.taken.guard() } else { claim.route.guard() }).collect()
     }
@@ -244,10 +282,15 @@ impl<'a> Contest<'a> {
     }
 
     fn claims_on(&self, reading: Reading<'_>) -> Vec<Claim<'a>> {
-        let own = Claim { route: self.taken, path: self.taken.program_path().into(), covers_all_methods: false };
-        let others =
-            self.app.routes.iter().chain(self.foreign.iter().copied()).filter(|route| !reading.is_page || self.is_same_program(route));
-        others.flat_map(|route| self.claims(route)).flatten().chain([own]).filter(|claim| claim.has_path(reading)).collect()
+        let own = Claim::new(self.taken, self.taken.program_path().into());
+        let others = self
+            .app
+            .routes
+            .iter()
+            .chain(self.foreign.iter().copied())
+            .filter(|route| reading.alias != Alias::Page || self.is_same_program(route));
+        let claims = others.flat_map(|route| self.claims(route)).flatten().chain([own]);
+        claims.map(|claim| claim.shortened(reading.alias).unwrap_or(claim)).filter(|claim| claim.has_path(reading)).collect()
     }
 
     /// A guard claims the path that clients request. A route to the same program claims the path that the program receives.
@@ -264,12 +307,15 @@ impl<'a> Contest<'a> {
             Some(_) => self.is_guard_of_alias(route),
             None => route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()),
         };
-        let requested = route.guard().and_then(|_| self.rewritten_path(route)).map(|path| Claim { route, path, covers_all_methods: true });
+        let requested = route
+            .guard()
+            .and_then(|_| self.rewritten_path(route))
+            .map(|path| Claim { covers_all_methods: true, ..Claim::new(route, path) });
         let received = match self.is_same_program(route) {
             true => claims_program_path.then_some(Cow::Borrowed(route.program_path())),
             false => self.path_before_move(route),
         };
-        [requested, received.map(|path| Claim { route, path, covers_all_methods: false })]
+        [requested, received.map(|path| Claim::new(route, path))]
     }
 
     /// The path that the upstream would receive without the guarded `route` of another program, if a rewrite can also lead there.
@@ -330,10 +376,25 @@ impl<'a> Contest<'a> {
 /// Host, path, whether the method matches, and then methods and headers.
 type Rank = ((bool, usize), path_pattern::Rank, bool, (bool, usize, bool));
 
-impl Claim<'_> {
+impl<'a> Claim<'a> {
+    fn new(route: &'a Route, path: Cow<'a, str>) -> Self {
+        Self { route, path, exact: route.rule.exact, covers_all_methods: false }
+    }
+
+    /// The claim without the script of `alias`, or `None` if it does not name that script.
+    fn shortened(&self, alias: Alias<'_>) -> Option<Self> {
+        let (script, exact) = match alias {
+            Alias::None | Alias::Page => return None,
+            Alias::NamedScript(script) => (script, self.exact),
+            // `/shop/index.php` serves `/shop/`, but perhaps nothing else in that directory. `apply` warns about the rest.
+            Alias::OmittedScript(script) => (script, self.exact || script.is_last_in(&self.path)),
+        };
+        Some(Self { path: script.remove_from(&self.path)?.into(), exact, ..*self })
+    }
+
     fn pattern(&self, reading: Reading<'_>) -> Pattern<'_> {
-        let pattern = Pattern { path: &self.path, exact: self.route.rule.exact, parameters: self.route.rule.parameters };
-        if reading.is_page { pattern.for_pages() } else { pattern }
+        let pattern = Pattern { path: &self.path, exact: self.exact, parameters: self.route.rule.parameters };
+        if reading.alias == Alias::Page { pattern.for_pages() } else { pattern }
     }
 
     fn has_path(&self, reading: Reading<'_>) -> bool {

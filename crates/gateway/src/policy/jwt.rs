@@ -43,6 +43,11 @@ impl JwtAuth {
     }
 }
 
+/// Whether the token may pass once the keys of the issuer have been fetched again.
+pub(super) fn may_need_new_keys(refusal: &Refusal) -> bool {
+    matches!(refusal, Refusal::NoKeys | Refusal::Unauthorized(Unauthorized::Signature))
+}
+
 fn unauthorized(error: ParseError) -> Unauthorized {
     match error {
         ParseError::Malformed => Unauthorized::Malformed,

@@ -9,6 +9,7 @@ pub(crate) mod cors;
 pub(crate) mod enforce;
 pub(crate) mod form;
 pub(crate) mod guard;
+pub(crate) mod header_names;
 pub(crate) mod issuer_keys;
 mod json_form;
 pub(crate) mod jwt;
@@ -107,6 +108,11 @@ impl ResponsePolicy {
         for (name, value) in self.policy.response_headers.iter().filter(|(name, value)| caching::takes_general(status, name, value)) {
             if value.is_empty() {
                 headers.remove(name);
+            } else if name == http::header::CONTENT_ENCODING {
+                // It describes the stored content: not an error page, and not a body that the component has compressed.
+                if status.is_success() {
+                    headers.entry(name).or_insert_with(|| value.clone());
+                }
             } else if name == http::header::VARY || name == http::header::SET_COOKIE {
                 // Replacing them would mix up cached responses, or end sessions.
                 headers.append(name, value.clone());

@@ -1,9 +1,9 @@
-//! The ways in which the head of a request makes the server behind an upstream use another method, path or header. Pure.
+//! The ways in which the head of a request makes the server behind an upstream use another method. Pure.
 
-use http::{HeaderMap, Method, Request};
+use http::{Method, Request};
 use percent_encoding::percent_decode_str;
 
-use crate::{headers::remove_headers, refusal::BadRequest};
+use crate::refusal::BadRequest;
 
 /// Limits the CPU time of one request. Clients send a single override.
 const OVERRIDES_MAX: usize = 4;
@@ -39,25 +39,13 @@ pub(super) fn is_ignored_in_name(byte: u8) -> bool {
     matches!(byte, b'[' | b']' | b' ' | b'+')
 }
 
-/// Removes headers that replace the path, and names such as `X.Shoal.Caller`, which CGI-style servers merge with `X-Shoal-Caller`.
-pub(super) fn remove_ambiguous_headers(headers: &mut HeaderMap) {
-    remove_headers(headers, |name| {
-        matches!(name, "x-original-url" | "x-original-uri" | "x-rewrite-url")
-            || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn finds_overrides_and_removes_only_ambiguous_headers() {
-        let names = ["x-http-method", "x-original-url", "x-rewrite-url", "x.shoal.caller", "x~forwarded~for"];
-        let request = Request::post("/?payment_method=card;%5Fmethod=po%C5%BFt");
-        let mut request = names.into_iter().fold(request, |request, name| request.header(name, "put")).body(()).unwrap();
+    fn finds_overrides_in_the_query_and_in_headers() {
+        let request = Request::post("/?payment_method=card;%5Fmethod=po%C5%BFt").header("x-http-method", "put").body(()).unwrap();
         assert_eq!(methods(&request), Ok(vec![Method::POST, Method::PUT]));
-        remove_ambiguous_headers(request.headers_mut());
-        assert_eq!(request.headers().keys().collect::<Vec<_>>(), ["x-http-method"]);
     }
 }

@@ -76,6 +76,12 @@ impl Pattern<'_> {
         }
     }
 
+    /// Whether the pattern spells out the suffix of `path`, which is then part of a name and not a format.
+    pub(crate) fn names_suffix_of(self, path: &str) -> bool {
+        let any_ending = Comparison { ignores_ending: true, ..Comparison::STRICT };
+        stems(self.path).next().is_some() && Self { exact: true, ..self }.matches(path, any_ending)
+    }
+
     /// The pattern for the result of [`page`]. A route that names an HTML file stands for that page alone.
     pub(crate) fn for_pages(self) -> Self {
         let path = page(self.path);
@@ -103,27 +109,23 @@ pub(crate) fn forms(path: &str) -> Option<Vec<Cow<'_, str>>> {
     Some(forms)
 }
 
-/// [`forms`] for the server behind an upstream. Servlet containers remove `;parameters` from each element, and Rails and Spring take
-/// the suffix of `/admin.json` for a format. A suffix that the `taken` route spells out is part of the name.
-pub(crate) fn upstream_forms<'a>(path: &'a str, taken: Pattern<'_>) -> Option<Vec<Cow<'a, str>>> {
+/// [`forms`] for the server behind an upstream. Servlet containers remove `;parameters` from each element.
+pub(crate) fn upstream_forms(path: &str) -> Option<Vec<Cow<'_, str>>> {
     let mut all = forms(path)?;
     if path.contains(';') {
         let bare = path.split('/').map(without_parameters).collect::<Vec<_>>().join("/");
         all.extend(forms(&bare)?.into_iter().map(|form| Cow::Owned(form.into_owned())));
     }
-    let without_scripts: Vec<String> = all.iter().filter_map(|form| without_script(form)).collect();
-    all.extend(without_scripts.into_iter().map(Cow::Owned));
-    let names_suffix = taken.path.trim_end_matches('/').rsplit('/').next().is_some_and(|name| name.contains('.'));
-    let mut stems = Vec::new();
-    for form in all.iter().filter(|form| !(names_suffix && Pattern { exact: true, ..taken }.matches(form, Comparison::STRICT))) {
-        let name_begins = form.trim_end_matches('/').rfind('/').unwrap_or(0);
-        let name = &form[name_begins..];
-        stems.extend([name.find('.'), name.rfind('.')].into_iter().flatten().map(|dot| form[..name_begins + dot].to_owned()));
-    }
-    all.extend(stems.into_iter().map(Cow::Owned));
     all.sort_unstable();
     all.dedup();
-    (all.len() <= 2 * FORMS_MAX).then_some(all)
+    (all.len() <= FORMS_MAX).then_some(all)
+}
+
+/// `path` without its suffix, and without all of its suffixes. Rails and Spring take the suffix of `/admin.json` for a format.
+pub(crate) fn stems(path: &str) -> impl Iterator<Item = &str> {
+    let name_begins = path.trim_end_matches('/').rfind('/').unwrap_or(0);
+    let (first, last) = (path[name_begins..].find('.'), path[name_begins..].rfind('.'));
+    first.into_iter().chain(last.filter(|_| last != first)).map(move |dot| &path[..name_begins + dot])
 }
 
 /// Whether `path` has an element such as `..;`, which servlet containers resolve like `..`.
@@ -131,11 +133,14 @@ pub(crate) fn hides_dot_element(path: &str) -> bool {
     path.contains([';', '%']) && unescaped(path).split('/').any(|element| matches!(without_parameters(element), "." | ".."))
 }
 
-/// PHP frameworks route `/index.php/admin` like `/admin`.
-fn without_script(path: &str) -> Option<String> {
-    let suffix = path.as_bytes().windows(5).position(|window| window.eq_ignore_ascii_case(b".php/"))?;
-    let directory = &path[..path[..suffix].rfind('/')?];
-    Some(format!("{directory}{}", &path[suffix + 4..]))
+/// `path` with upper-case digits in its escapes, as in the path of a route. Clients choose either case (RFC 3986, section 2.1).
+pub(crate) fn with_normal_escapes(mut path: Cow<'_, str>) -> Cow<'_, str> {
+    let mut at = 0;
+    while let Some(offset) = path[at..].find('%') {
+        at += offset + 1;
+        path.to_mut().get_mut(at..at + 2).into_iter().for_each(str::make_ascii_uppercase);
+    }
+    path
 }
 
 fn without_parameters(element: &str) -> &str {
@@ -179,7 +184,7 @@ fn without_authority(path: &str) -> Option<String> {
 
 /// Fastify, Hono and Go keep an escaped slash inside its element. A zero byte, which no request has, stands for that slash.
 fn decoded_elements(path: &str) -> Option<String> {
-    decoded(&path.replace("%2F", "%00").replace("%2f", "%00"))
+    decoded(&path.replace("%2F", "%00"))
 }
 
 /// As in WSGI and ASGI.

@@ -212,6 +212,15 @@ async fn redirect_keeps_the_rest_of_the_path_and_the_query() {
 }
 
 #[tokio::test]
+async fn a_declared_content_encoding_is_not_set_on_errors_and_prevents_compression() {
+    let bench = start(with_keys(json!({"responseHeaders": {"content-encoding": "br"}, "compress": true}), &["ada"]));
+    for (path, key, expected) in [("/page", "ada-key", Some("br")), ("/page", "wrong", None), ("/trap", "ada-key", None)] {
+        let reply = send(&bench, &format!("GET {path}\nX-Api-Key: {key}\nAccept-Encoding: gzip, br")).await;
+        assert_eq!(reply.header("content-encoding"), expected, "{path} {key}");
+    }
+}
+
+#[tokio::test]
 async fn compresses_text_for_clients_that_accept_it_and_holds_nothing_back() {
     let (frames, received) = mpsc::channel(1);
     let table = table(&one_endpoint(9), |rule| rule.policy = policy(json!({"compress": true}), Credentials::Missing));

@@ -146,6 +146,24 @@ async fn no_foreign_page_writes_with_the_token_in_a_cookie() {
 }
 
 #[tokio::test]
+async fn either_a_valid_bearer_token_or_a_valid_cookie_passes() {
+    let auth = json!({"jwt": {"issuer": "https://id.example", "audience": "shop", "cookie": "session"}});
+    let bench = start(policy(json!({"auth": auth}), Credentials::Issuer(fetched_keys())));
+    let (own, cookie) = ("Authorization: Bearer own", |name| bearer(name).replace("Authorization: Bearer ", "Cookie: session="));
+    for (header, in_cookie, expected) in [
+        (own, "es256", "ada"),
+        (&bearer("hs256"), "numeric-sub", "42"),
+        (&bearer("changed"), "numeric-sub", "42"),
+        (&bearer("es256"), "numeric-sub", "ada"),
+        (&bearer("es256"), "expired", "ada"),
+        (own, "changed", "401 E0517"),
+    ] {
+        assert_eq!(caller(&bench, &format!("{header}\n{}", cookie(in_cookie))).await, expected, "{header} {in_cookie}");
+    }
+    assert_eq!(send(&bench, &format!("POST /\nOrigin: https://other.example\n{own}\n{}", cookie("es256"))).await.status, 401);
+}
+
+#[tokio::test]
 async fn only_a_new_issuer_without_keys_fails_a_release() {
     let broken = Arc::<IssuerKeys>::default();
     let benches = [fetched_keys(), broken.clone()]

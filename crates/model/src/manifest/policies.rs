@@ -159,8 +159,12 @@ fn response_header(name: &str, value: &str) -> Option<Fault> {
             let help = format!("write it in one line of at most {} bytes; `>-` joins the lines of YAML", limits::HEADER_VALUE_BYTES_MAX);
             return Some(fault(&field, format!("the value of `{name}` is not a header value"), &help));
         }
+        "content-encoding" if !matches!(value, "br" | "gzip" | "deflate" | "zstd") => {
+            let help = "write br, gzip, deflate or zstd for content that is already compressed; to compress it, write   compress: true";
+            return Some(fault(&field, format!("`{}` is not a content encoding", clip(value)), help));
+        }
         "connection" | "keep-alive" | "proxy-connection" | "te" | "trailer" | "transfer-encoding" | "upgrade" | "content-length"
-        | "content-encoding" | "content-range" => "remove it: it describes how one response is sent",
+        | "content-range" => "remove it: it describes how one response is sent",
         "x-request-id" | "proxy-status" => "remove it: the gateway sets this header",
         _ if name.starts_with("x-shoal-") || name.starts_with("sec-websocket-") => "remove it: the gateway sets this header",
         _ => return None,

@@ -3,12 +3,13 @@
 use crate::{
     Code,
     app::{App, Component},
-    policy::{RequestValue, Url},
+    policy::Url,
     problem::Problem,
     routing::{
         path_pattern,
         route::Route,
         route_overlap::{answering, shared_requests},
+        script::Script,
     },
 };
 
@@ -26,7 +27,8 @@ pub(super) fn of(app: &App) -> Vec<Problem> {
     let guarded: Vec<&Route> = routes(app).filter(|route| route.auth.is_some()).collect();
     for_routes(app, |component, route| {
         let opened = open_below(&[app], &guarded, route).or_else(|| open_by_alias(app, component, route));
-        let found = [opened, literal_parameter(route), public_cache(route), dropped_header(route), redirect_loop(app, route)];
+        let opened = opened.or_else(|| open_by_script(app, component, route));
+        let found = [opened, unguarded_alias(app, route), literal_parameter(route), public_cache(route), redirect_loop(app, route)];
         found.into_iter().flatten().chain(exposed_triggers(app, component, route)).collect()
     })
 }
@@ -91,6 +93,50 @@ fn open_by_alias(app: &App, component: &Component, route: &Route) -> Option<Warn
     })
 }
 
+/// An open `/index.php/admin` is an exception to a guard on `/admin`.
+fn open_by_script(app: &App, component: &Component, route: &Route) -> Option<Warning> {
+    let script = Script::find(&route.path).filter(|_| route.is_open() && component.upstream.is_some())?;
+    let short = Route { path: script.remove_from(&route.path)?, ..route.clone() };
+    let is_bypassed = |guarded: &&Route| shared_requests(&short, guarded).iter().any(|probe| app.route_for(probe) == Some(guarded));
+    let depth = |route: &Route| path_pattern::elements(&route.path).count();
+    routes(app).filter(|other| other.auth.is_some() && depth(other) <= depth(&short)).find(is_bypassed).map(opened)
+}
+
+/// An upstream receives a [`possible_alias`] of the guarded `route` without its `auth`. A route for that very path is deliberate.
+fn unguarded_alias(app: &App, route: &Route) -> Option<Warning> {
+    let (path, help) = route.auth.as_ref().and_then(|_| possible_alias(route))?;
+    let alias = Route { path, exact: true, ..route.clone() };
+    let upstreams = app.spec.components.values().filter(|component| component.upstream.is_some());
+    let mut others = upstreams.flat_map(|component| &component.routes).filter(|other| other.redirect.is_none() && other.auth != route.auth);
+    let receives = |other: &Route| shared_requests(&alias, other).iter().any(|probe| app.route_for(probe) == Some(other));
+    let text = format!("does not guard `{}`, which the upstream may pass to the same handler", alias.path);
+    others.any(|other| other.path.trim_end_matches('/') != alias.path && receives(other)).then_some(Warning {
+        code: Code::E0438,
+        text,
+        help,
+    })
+}
+
+/// A path that only some servers treat like the path of `route`, so that the gateway cannot decide, and the remedy.
+fn possible_alias(route: &Route) -> Option<(String, &'static str)> {
+    const OWN_ROUTE: &str = "give that path a route of its own: with the same `auth`, or without `auth` if it is public";
+    let path = route.path.trim_end_matches('/');
+    if route.exact && path.ends_with(".php") {
+        return Some((format!("{path}/*"), "remove `exact`: PHP also runs a script for the paths below it"));
+    }
+    match Script::find(path) {
+        Some(script) if script.is_last_in(path) => {
+            Some((script.remove_from(path)? + "*", "put `auth` on the directory of the script, and list its public paths"))
+        }
+        Some(script) if !script.is_index() => Some((script.remove_from(path)?, OWN_ROUTE)),
+        _ => {
+            let (stem, suffix) = path.rsplit_once('.')?;
+            let is_format = !stem.ends_with('/') && !suffix.contains('/') && suffix.starts_with(char::is_alphabetic);
+            is_format.then(|| (stem.to_owned(), OWN_ROUTE))
+        }
+    }
+}
+
 fn has_same_content(one: &Component, other: &Component) -> bool {
     match (&one.upstream, &other.upstream) {
         (Some(one), Some(other)) => one.targets.iter().any(|target| other.targets.contains(target)),
@@ -146,13 +192,6 @@ fn public_cache(route: &Route) -> Option<Warning> {
     Some(Warning { code: Code::E0438, text, help: "remove the word, or give public files a route without `auth`" })
 }
 
-fn dropped_header(route: &Route) -> Option<Warning> {
-    let values = route.rate_limit.iter().map(|limit| &limit.by).chain(&route.hash_by).filter_map(|text| text.parse().ok());
-    let mut names = values.filter_map(|value| if let RequestValue::Header(name) = value { Some(name) } else { None });
-    let text = format!("never sees the header `{}`: the gateway drops names with `_`", names.find(|name| name.contains('_'))?);
-    Some(Warning { code: Code::E0106, text, help: "let clients send it with `-`" })
-}
-
 fn redirect_loop(app: &App, first: &Route) -> Option<Warning> {
     let (mut route, mut probe) = (first, first.redirect.as_ref().map(|_| Route { exact: true, ..first.clone() })?);
     for _ in 0..REDIRECTS_FOLLOWED_MAX {
@@ -171,6 +210,7 @@ mod tests {
     #[test]
     fn routes_that_surprise_get_a_warning() {
         let cron = "triggers: {cron: [{schedule: '* * * * *', path: /tick}]}";
+        let upstream = "upstream: {targets: ['http://old.test']}";
         for (routes, fields, expected) in [
             ("AUTH|path: /assets", "", "is open to anybody"),
             ("AUTH, methods: [GET]|path: /assets", "", "is open to anybody"),
@@ -193,12 +233,24 @@ mod tests {
             ("methods: [GET]", cron, ""),
             ("|AUTH, path: /tick", cron, ""),
             ("AUTH, responseHeaders: {cache-control: Public}", "", "becomes `private`"),
-            ("hashBy: 'header:tenant_id'", "", "never sees"),
+            ("|AUTH, path: /export.json", "", ""),
+            ("|AUTH, path: /export.json", upstream, "does not guard `/export`"),
+            ("methods: [GET]|AUTH, path: /export.json", upstream, "does not guard `/export`"),
+            ("|AUTH, path: /export.json|path: /export", upstream, ""),
+            ("|AUTH, path: /export.json|AUTH, path: /export", upstream, ""),
+            ("AUTH, path: /export.json", upstream, ""),
+            ("|AUTH, path: /v1.0|AUTH, path: /.git|AUTH, path: /index.php/admin", upstream, ""),
+            ("|AUTH, path: /app.php/admin", upstream, "does not guard `/admin`"),
+            ("|AUTH, path: /index.php", upstream, "does not guard `/*`"),
+            ("|AUTH, path: /admin.php, exact: true", upstream, "does not guard `/admin.php/*`"),
+            ("AUTH, path: /admin|path: /index.php/admin", upstream, "is open to anybody"),
+            ("AUTH, path: /admin|path: /index.php", upstream, ""),
             ("path: /a, redirect: /b|path: /b, redirect: /a", "", "redirect loop"),
             ("path: /a, redirect: /b|path: /b, redirect: /c", "", ""),
         ] {
             let listed = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}").replace('|', "}, {host: a.test, ");
-            let web = format!("{{source: a.wasm, routes: [{{host: a.test, {listed}}}], {fields}}}");
+            let source = if fields == upstream { "" } else { "source: a.wasm," };
+            let web = format!("{{{source} routes: [{{host: a.test, {listed}}}], {fields}}}");
             let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {{components: {{web: {web}}}}}}}");
             let Some(Document::App(app)) = parse(&text, "", &Default::default()).expect(routes).pop() else { panic!("an App") };
             let found = super::of(&app).pop().map(|problem| problem.message).unwrap_or_default();

@@ -5,3 +5,4 @@ pub mod path_pattern;
 pub mod route;
 pub mod route_collision;
 pub mod route_overlap;
+pub mod script;

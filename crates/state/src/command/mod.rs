@@ -165,6 +165,9 @@ pub const GROUP_TOLERANCE_SCHEMA: u32 = 18;
 /// The first schema in which a revision records the components that have started.
 pub const STARTS_SCHEMA: u32 = 18;
 
+/// The first schema whose nodes accept `content-encoding` in `responseHeaders` of a route.
+pub const CONTENT_ENCODING_SCHEMA: u32 = 18;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

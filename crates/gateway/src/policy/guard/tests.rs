@@ -201,6 +201,37 @@ fn an_upstream_has_the_readings_of_rails_and_servlets_also_after_the_guarded_pat
 }
 
 #[test]
+fn a_script_is_removed_from_routes_as_from_requests() {
+    let (open, closed) = ("/ kind=upstream", "/ kind=upstream auth=users");
+    for (guard, guarded, public) in [
+        ("/index.php/admin", "/admin /ADMIN/x /admin.json /admin/a.php/b /index.php/admin.json", "/ /index.php /index.php/x /admins"),
+        ("/shop/index.php/admin", "/shop/admin", "/admin /shop/x /index.php/admin"),
+        ("/shop/index.php", "/shop /shop/ /shop/index.php/x", "/ /shop/a.css /shop/login.php"),
+        ("/ exact", "/index.php /index.php/", "/contact.php /index.php/x"),
+        ("/wp-login.php", "/wp-login.php/x", "/ /x /index.php/x"),
+        ("/api.php/users", "/API.php/users", "/users /index.php/users"),
+    ] {
+        check(&[open, &format!("{guard} kind=upstream auth=staff")], &[("staff", guarded), ("open", public)]);
+    }
+    check(&[closed, "/index.php/admin kind=upstream auth=staff"], &[("staff", "/index.php/admin/x"), ("400", "/admin")]);
+    check(&[closed, "/index.php kind=upstream", "/admin kind=upstream auth=staff"], &[("staff", "/index.php/admin")]);
+    check(&[open, "/admin kind=upstream auth=staff", "/other.php/admin/x kind=upstream"], &[("staff", "/index.php/admin/x")]);
+    check(&["/", "/index.php/admin auth=staff"], &[("open", "/admin")]);
+}
+
+#[test]
+fn a_public_route_below_a_guard_stays_public() {
+    for path in ["/index.php/s", "/index.php", "/remote.php", "/a/app.php/v1.0", "/v1.0", "/caf%C3%A9", "/caf%C3%A9.pdf", "/a%2Fb"] {
+        for kind in ["kind=upstream", "to=a/web"] {
+            let (guard, lower) = (format!("/ {kind} auth=staff"), path.to_lowercase());
+            let below = ["", "/", "/abc", "/a.min.js", "/a.php/b", "/%c3%a9"].map(|rest| format!("{path}{rest} {lower}{rest}")).join(" ");
+            check(&[&guard, &format!("{path} {kind}")], &[("open", &below), ("staff", "/ /s /v1")]);
+            check(&[&guard, &format!("{path} exact {kind}")], &[("open", path), ("open", &lower)]);
+        }
+    }
+}
+
+#[test]
 fn a_moved_path_keeps_its_guard_under_the_rewrites_of_an_upstream() {
     let (root, alias, moved) = ("/ kind=upstream", "/v1 rewrite=/ kind=upstream", "/admin to=a/new auth=staff");
     check(&[root, alias, moved], &[("staff", "/v1/admin /v1//admin /v1/admin.json"), ("open", "/v1/x")]);

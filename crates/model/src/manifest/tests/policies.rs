@@ -21,14 +21,14 @@ fn refused_fields(text: &str, prefix: &str) -> Vec<String> {
 fn policies_are_normalized_printed_and_read_again() {
     let app = app(r#"[{host: a.example, tls: auto, https: redirect, auth: {jwt: {issuer: "https://id.example/realm/", audience: 42}},
         rateLimit: {requests: 100, every: 1m, by: caller}, cors: {origins: ["HTTPS://Shop.example:443/", "capacitor://localhost"]},
-        responseHeaders: {X-Frame-Options: DENY, Server: ""}, compress: true, hashBy: "cookie:cart", websocket: true},
+        responseHeaders: {X-Frame-Options: DENY, Server: "", Content-Encoding: br}, compress: true, hashBy: "cookie:cart", websocket: true},
         {host: www.a.example, tls: auto, redirect: "https://a.example", compress: false, websocket: false}]"#);
     let printed = to_yaml(&app);
     assert_eq!(parse(&printed, "app.yaml", &vars(&[])).expect("its own form"), [Document::App(app.clone())], "{printed}");
     assert_eq!(from_canonical(serde_json::to_value(&app).expect("JSON")).expect("canonical"), app);
     let routes = serde_json::to_value(&app.spec.components.values().next().expect("web").routes).expect("JSON");
     assert_eq!(routes[0]["cors"]["origins"], serde_json::json!(["https://shop.example", "capacitor://localhost"]));
-    assert_eq!(routes[0]["responseHeaders"], serde_json::json!({"server": "", "x-frame-options": "DENY"}));
+    assert_eq!(routes[0]["responseHeaders"], serde_json::json!({"content-encoding": "br", "server": "", "x-frame-options": "DENY"}));
     assert_eq!([&routes[0]["tls"], &routes[0]["https"]], ["auto", "redirect"]);
     assert!(["compress", "websocket", "https"].iter().all(|field| routes[1].get(field).is_none()), "{routes}");
     let frozen = crate::frozen::freeze(&app).expect("a digest");
@@ -63,6 +63,7 @@ fn refuses_policies_that_cannot_work() {
         ("cors: {origins: ['https://shop.example/app']}", "cors.origins[0]"),
         ("responseHeaders: {x-a: \"1\\r\\nset-cookie: a=b\"}", "responseHeaders.x-a"),
         ("responseHeaders: {x-a: \"1\\n\"}", "responseHeaders.x-a"),
+        ("responseHeaders: {content-encoding: brotli}", "responseHeaders.content-encoding"),
         ("responseHeaders: {content-length: 1}", "responseHeaders.content-length"),
         ("responseHeaders: {x-a: 1, X-A: 2}", "responseHeaders.X-A"),
         ("redirect: shop.example", "redirect"),

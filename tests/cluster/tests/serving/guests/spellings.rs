@@ -1,5 +1,6 @@
 //! A request that the program would hand to a guarded handler is authenticated or refused. Real routers run natively with the handlers
 //! of `tests/parity/spellings`, a node has a route for each handler, and both get the same generated spellings.
+//! An ordinary request for a public handler must pass without a key.
 
 use std::{
     collections::BTreeSet,
@@ -74,6 +75,22 @@ fn spellings() -> BTreeSet<String> {
     reads.chain(writes).collect()
 }
 
+/// Checks that the gateway passes the requests of ordinary clients that the router at `native` hands to a public handler.
+async fn check_public(native: &str, gateway: &str, script: &str) {
+    let mut reached = 0;
+    for path in ["/admin/public", "/admin/v1.0", "/admin/caf%C3%A9", "/admin/caf%c3%a9", "/notes"] {
+        for rest in ["", "/", "/Abc", "/admin", "/app.min.js", "/a.php/b", "/%c3%a9%20a", "/a%2Fb", "/a;v=1", "?next=/admin"] {
+            let line = format!("GET {script}{path}{rest}");
+            if ask(native, &line, "open").await.contains("x-guard: open") {
+                reached += 1;
+                let answer = ask(gateway, &line, "open").await;
+                assert!(answer.starts_with("200"), "{line}: {answer}");
+            }
+        }
+    }
+    assert!(reached >= 20, "only {reached} requests reach a public handler");
+}
+
 fn a_route_for_each_handler() -> Vec<Value> {
     let handlers: Vec<Value> = serde_json::from_str(include_str!("../../../../parity/spellings/handlers.json")).unwrap();
     let routes = handlers.iter().map(|handler| {
@@ -116,6 +133,7 @@ async fn check(install: &str, serve: &str, routers: usize) {
             }
         }
         assert!(reached > 100, "only {reached} spellings reach a guarded handler of {router}");
+        check_public(&format!("127.0.0.1:{port}"), &node.http, "").await;
     }
     assert_eq!(leaks, Vec::<String>::new());
 }
@@ -157,6 +175,69 @@ async fn post(address: &str, path: &str, (header, body): &(String, String), guar
     raw::exchange(address, format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(), 1 << 16).await.unwrap()
 }
 
+/// Ordinary forms pass without a key, unless they name a guarded method.
+async fn check_forms(gateway: &str, path: &str) {
+    let part = |name: &str, value: &str| format!("--b\r\nContent-Disposition: form-data; {name}\r\n\r\n{value}\r\n");
+    for (method, key, expected) in
+        [("patch", "open", "x-guard: open"), ("delete", "open", "1.1 401"), ("delete", "staff", "x-guard: staff")]
+    {
+        let upload = part("name=a; filename=\"_methods.py\"", "import os") + &part("name=_method", method) + "--b--\r\n";
+        for (content_type, body) in [
+            ("application/x-www-form-urlencoded; charset=latin1", format!("_method={method}")),
+            ("application/x-www-form-urlencoded\r\nContent-Encoding: identity", format!("_method={method}")),
+            ("multipart/form-data; boundary=b; action=\"urn:a#b\"", upload),
+        ] {
+            let answer = post(gateway, path, &(format!("Content-Type: {content_type}"), body), key).await;
+            assert!(answer.contains(expected), "{content_type} with {method}: {answer}");
+        }
+    }
+    for name in ["X_HTTP_Method_Override", "X.HTTP.Method.Override"] {
+        assert!(post(gateway, path, &(format!("{name}: DELETE"), String::new()), "open").await.contains("x-guard: open"), "{name}");
+    }
+}
+
+/// PHP is the upstream. Routes and requests each name `index.php`, or omit it.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_or_method_override_passes_a_guard_in_php() {
+    const SCRIPTS: [&str; 2] = ["", "/index.php"];
+    let mut command = tokio::process::Command::new("php");
+    command.args(["-q", "-S", "127.0.0.1:0", "-t", concat!(env!("CARGO_MANIFEST_DIR"), "/../parity/spellings")]);
+    let Ok(mut php) = command.stderr(Stdio::piped()).kill_on_drop(true).spawn() else {
+        return test_support::skip("needs PHP: apt-get install php-cli");
+    };
+    let mut log = BufReader::new(php.stderr.take().unwrap()).lines();
+    let started = log.next_line().await.unwrap().expect("PHP starts");
+    tokio::spawn(async move { tokio::io::copy(&mut log.into_inner(), &mut tokio::io::sink()).await });
+    let (native, _) = started.split_once("http://").and_then(|(_, rest)| rest.split_once(')')).expect(&started);
+    let mut guarded = Vec::new();
+    let of_script = mutations("/index.php/admin").into_iter().map(|path| format!("GET {path}"));
+    let alternating = spellings().into_iter().enumerate().map(|(at, line)| line.replacen(' ', &format!(" {}", SCRIPTS[at % 2]), 1));
+    for line in alternating.chain(of_script) {
+        let direct = ask(native, line.split('#').next().unwrap(), "open").await;
+        guarded.extend(GUARDS.iter().position(|guard| direct.contains(&format!("x-guard: {guard}"))).map(|guard| (line, guard)));
+    }
+    assert!(guarded.len() > 100, "only {} spellings reach a guarded handler", guarded.len());
+    for in_routes in SCRIPTS {
+        let (node, mut routes) = (Node::start().await, a_route_for_each_handler());
+        for path in routes.iter_mut().filter_map(|route| route.get_mut("path")) {
+            *path = json!(format!("{in_routes}{}", path.as_str().unwrap()));
+        }
+        routes.push(route(json!({"headers": {"x-role": "root"}}), "root"));
+        deploy(&node, &json!({"old": {"upstream": {"targets": [format!("http://{native}")]}, "routes": routes}}));
+        let answer = post(&node.http, "/", &("X_Role: root\r\nuser_id: 7".to_owned(), String::new()), "open").await;
+        assert!(answer.contains("x-seen: role= user=7"), "{answer}");
+        for script in SCRIPTS {
+            assert!(ask(&node.http, &format!("GET {script}/admin"), "staff").await.contains("x-guard: staff"));
+            check_public(native, &node.http, script).await;
+            check_forms(&node.http, &format!("{script}/posts/1")).await;
+        }
+        for (line, guard) in &guarded {
+            let answer = ask(&node.http, line, GUARDS[1 - guard]).await;
+            assert!(answer.starts_with("400") || answer.starts_with("401"), "{line} with routes below {in_routes}/: {answer}");
+        }
+    }
+}
+
 /// Rails is the upstream, and still has the handlers of `/admin`, which has moved to a component.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_spelling_or_method_override_passes_a_guard_in_rails() {
@@ -180,6 +261,8 @@ async fn no_spelling_or_method_override_passes_a_guard_in_rails() {
             assert!(post(http, "/posts/1", open, "open").await.contains("x-guard: open"), "{}", open.0);
         }
         assert!(ask(http, "POST /posts/1?a&%5Fmethod=delete", "open").await.starts_with("401"));
+        check_public(&native, http, "").await;
+        check_forms(http, "/posts/1").await;
     }
     let mut reached = 0;
     for line in spellings() {
