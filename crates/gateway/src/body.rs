@@ -232,7 +232,8 @@ impl Body for RequestBody {
                 Poll::Ready(None)
             }
             Poll::Ready(Some(Ok(frame))) => {
-                self.idle.reset();
+                let this = &mut *self;
+                this.idle.reset(&this.exchange.activity);
                 self.needs_trailers &= frame.is_data();
                 // After its response an HTTP/1 connection parses the next request first, and reports the end of this
                 // body only when that arrives.
@@ -250,7 +251,8 @@ impl Body for RequestBody {
                 Poll::Ready(Some(Err(error)))
             }
             Poll::Pending => {
-                ready!(self.idle.poll(cx));
+                let this = &mut *self;
+                ready!(this.idle.poll(cx, &this.exchange.activity));
                 self.exchange.fail_body(BodyFault::Idle);
                 Poll::Ready(Some(Err(BodyError::Idle { after: self.idle.limit })))
             }
@@ -314,7 +316,7 @@ fn is_malformed(error: &hyper::Error) -> bool {
 
 /// A request body that can be replayed while its buffer is complete. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct ReplayBody(Arc<Mutex<ReplayState>>);
+pub struct ReplayBody(Arc<Mutex<ReplayState>>);
 
 #[derive(Debug)]
 struct ReplayState {
@@ -358,6 +360,20 @@ impl ReplayBody {
         })))
     }
 
+    /// Turns `body`, which must not have been read, into a first attempt.
+    pub fn record(body: &mut RequestBody) -> Self {
+        let replay = Self::new(std::mem::replace(body, RequestBody::empty(body.exchange.clone())));
+        body.inner = BodySource::Replay(replay.attempt());
+        replay
+    }
+
+    /// The body from its beginning, or `None` if the buffer is incomplete. Older attempts end first, so they cannot overflow it later.
+    pub fn rewind(&self) -> Option<RequestBody> {
+        let attempt = self.attempt();
+        let state = self.lock();
+        (state.is_replayable && !state.is_broken).then(|| RequestBody::from_replay(attempt, state.body.exchange.clone()))
+    }
+
     /// The body for the next attempt. Older attempts end.
     pub(crate) fn attempt(&self) -> ReplayAttempt {
         let mut state = self.lock();
@@ -377,7 +393,7 @@ impl ReplayBody {
     }
 
     /// Drops the buffer when there will be no further attempt.
-    pub(crate) fn discard_buffer(&self) {
+    pub fn discard_buffer(&self) {
         self.lock().discard_buffer();
     }
 

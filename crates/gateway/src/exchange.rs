@@ -20,6 +20,7 @@ use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
     connection::Connection,
     host,
+    idle_timeout::Activity,
     limits::SOCKET_RECHECK_AFTER,
     policy::{ResponsePolicy, form::FormScanner},
     protocol::grpc,
@@ -59,6 +60,7 @@ pub(crate) struct Exchange {
     pub(crate) awaits_continue: AtomicBool,
     /// The last read of the request body has found no data.
     pub(crate) awaits_body: AtomicBool,
+    pub(crate) activity: Activity,
     pub(crate) is_grpc: bool,
     /// The component it was routed to.
     pub(crate) component: OnceLock<Arc<ComponentState>>,
@@ -108,13 +110,15 @@ impl Exchange {
     pub(crate) fn new(id: RequestId, time: SystemTime, connection: Arc<Connection>, request: &http::request::Parts) -> Self {
         let trace = trace::from_headers(&request.headers, &id, connection.gateway.own_spans);
         let client = connection.client(&request.headers);
+        let started = Instant::now();
         Self {
             id,
             client,
             version: request.version,
             accept: request.headers.get(http::header::ACCEPT).cloned(),
             trace,
-            started: Instant::now(),
+            started,
+            activity: Activity::new(started),
             time,
             connection,
             method: request.method.clone(),

@@ -9,6 +9,7 @@ use tower::Service;
 
 use crate::{
     backend::BackendService,
+    connection::spelling::SPELLING_HEADER,
     error::CallError,
     exchange::Exchange,
     headers::{Peer, X_REQUEST_ID, set_forwarded_headers, strip_hop_by_hop},
@@ -85,6 +86,9 @@ fn prepare<B>(request: &mut Request<B>, route: &Route, exchange: &Exchange) {
         let proto = if connection.tls.is_some() { "https" } else { "http" };
         let trusted = connection.peer_trusted;
         set_forwarded_headers(headers, Peer { ip: connection.peer.ip(), text: &connection.peer_text, proto, trusted });
+    }
+    if route.rule.is_upstream {
+        headers.extend(connection.spelling().map(|names| (SPELLING_HEADER, names)));
     }
     headers.insert(X_REQUEST_ID, exchange.id.header().clone());
     trace::insert_headers(headers, &exchange.trace);

@@ -55,16 +55,18 @@ pub mod why;
 
 pub use backend::BackendService;
 pub use balance::{
+    ALTERNATIVE_HEADER,
     endpoint::EndpointStats,
     remote::{RemoteEndpoints, RemoteNode},
     room::Room,
 };
-pub use body::{BodyError, RequestBody};
+pub use body::{BodyError, ReplayBody, RequestBody};
 pub use certificates::{CertificatePair, CertificateSet, PrivateKeyPem};
 pub use config::{BindError, Config, Handle};
 pub use connection::{
     accept::Accept,
     server::{Drained, Gateway},
+    spelling::SPELLING_HEADER,
     tls::{self, TlsConfig},
 };
 pub use connection_auth::{CLIENT_CONNECTION_HEADER, authenticates_connection};

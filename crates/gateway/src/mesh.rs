@@ -341,7 +341,7 @@ async fn handle<S: BackendService>(
     // A guest could otherwise cause retries, or report a false load.
     remove_headers(response.headers_mut(), is_internal_header);
     let response = match reject_informational(response) {
-        Ok(response) => response.map(|body| ResponseBody::Guest { inner: GuestBody::new(body, permit, Duration::MAX) }),
+        Ok(response) => response.map(|body| ResponseBody::Guest { inner: GuestBody::new(body, permit, Duration::MAX, exchange) }),
         Err(Refusal::Failed(error)) => return Err(error.into()),
         Err(refusal) => return Err(call_error(CallErrorKind::Failed, refusal.code(), "not a response").into()),
     };

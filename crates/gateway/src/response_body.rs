@@ -17,6 +17,7 @@ use pin_project_lite::pin_project;
 use crate::{
     balance::{endpoint::EndpointState, queue::Permit},
     error::{BoxError, CallError},
+    exchange::Exchange,
     headers::strip_response_trailers,
     idle_timeout::IdleTimeout,
     policy::compress::GzipBody,
@@ -83,6 +84,7 @@ pin_project! {
         inner: B,
         permit: Option<Permit>,
         idle: IdleTimeout,
+        exchange: Arc<Exchange>,
         // Reported one poll later, so that the connection can first send what came before it.
         failed: Option<GuestBodyError>,
         on_failure: Option<OnFailure>,
@@ -106,8 +108,9 @@ impl std::fmt::Debug for OnFailure {
 }
 
 impl<B> GuestBody<B> {
-    pub(crate) fn new(inner: B, permit: Permit, idle: Duration) -> Self {
-        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), failed: None, on_failure: None }
+    pub(crate) fn new(inner: B, permit: Permit, idle: Duration, exchange: Arc<Exchange>) -> Self {
+        exchange.activity.record();
+        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), exchange, failed: None, on_failure: None }
     }
 
     /// The instance or node that sends it, until its end.
@@ -165,7 +168,7 @@ where
         };
         match polled {
             Poll::Ready(Some(Ok(frame))) => {
-                this.idle.reset();
+                this.idle.reset(&this.exchange.activity);
                 if let Some(status) = frame.trailers_ref().and_then(grpc::server_error)
                     && let Some(OnFailure(report)) = this.on_failure.take()
                 {
@@ -191,7 +194,7 @@ where
                 Poll::Pending
             }
             Poll::Pending => {
-                ready!(this.idle.poll(cx));
+                ready!(this.idle.poll(cx, &this.exchange.activity));
                 *this.permit = None;
                 Poll::Ready(Some(Err(GuestBodyError::Idle { after: this.idle.limit })))
             }

@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderName, HeaderValue, Request, Response};
 use http_body::Body;
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
@@ -37,6 +37,7 @@ use crate::{
     body::{ReplayBody, RequestBody},
     clock,
     error::{BoxError, CallError, CallErrorKind, Retry},
+    exchange::Exchange,
     headers::{is_internal_header, remove_headers},
     limits::REFUSED_BACKOFF,
     live_table::{Backend, LiveTable},
@@ -48,6 +49,9 @@ use crate::{
     response_body::GuestBody,
     route,
 };
+
+/// On a request to an upstream: the gateway can still try another instance, so the proxy should not resort to an unhealthy target.
+pub const ALTERNATIVE_HEADER: HeaderName = HeaderName::from_static("x-shoal-alternative");
 
 #[derive(Debug, Clone)]
 pub(crate) struct Balance<S> {
@@ -80,8 +84,9 @@ where
         };
         match permit {
             Some(permit) if is_only_attempt(&routed, &permit) => {
+                let exchange = routed.exchange.clone();
                 let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
-                BalanceFuture::Local { call, permit: Some(permit), idle }
+                BalanceFuture::Local { call, permit: Some(permit), idle, exchange }
             }
             Some(permit) => BalanceFuture::Boxed { call: Box::pin(send_with_retries(self.inner.clone(), routed, permit)) },
             None => BalanceFuture::Boxed { call: Box::pin(queue_and_send(self.inner.clone(), routed)) },
@@ -114,8 +119,9 @@ where
     }
     let idle = routed.route.rule.idle_timeout;
     let waited = routed.waiting_since.elapsed();
+    let exchange = routed.exchange.clone();
     let call = inner.oneshot(admit(routed, &permit, waited));
-    BalanceFuture::Local { call, permit: Some(permit), idle }.await
+    BalanceFuture::Local { call, permit: Some(permit), idle, exchange }.await
 }
 
 /// Sends a request to another node, and retries on the next one where that is safe.
@@ -134,15 +140,16 @@ where
         let is_new_endpoint = !tried.iter().any(|other| Arc::ptr_eq(other, &endpoint));
         let may_return = body.as_ref().is_none_or(|body| body.is_replayable() && has_buffer_space(&routed));
         let was_probe = may_return && is_new_endpoint && others_may_have_capacity(&routed, &endpoint, &tried);
+        let is_upstream = routed.route.rule.is_upstream;
+        let has_alternative = is_upstream && may_return && is_new_endpoint && endpoints_before > tried.len() + 1;
         let mut request = clone_request(&routed, body.as_ref());
-        if was_probe {
-            request.request.headers_mut().insert(NO_WAIT_HEADER, HeaderValue::from_static("1"));
-        }
+        let marks = [was_probe.then_some(NO_WAIT_HEADER), has_alternative.then_some(ALTERNATIVE_HEADER)];
+        request.request.headers_mut().extend(marks.into_iter().flatten().map(|name| (name, HeaderValue::from_static("1"))));
         let sent_at = Instant::now();
         let call = inner.clone().oneshot(AdmittedRequest { may_return, ..admit(request, &permit, sent_at - routed.waiting_since) });
         routed.backend.component.metrics.count_attempt(&endpoint);
         let idle = routed.route.rule.idle_timeout;
-        let error = match (BalanceFuture::Local { call, permit: Some(permit), idle }).await {
+        let error = match (BalanceFuture::Local { call, permit: Some(permit), idle, exchange: routed.exchange.clone() }).await {
             Err(Refusal::Failed(error)) => error,
             answered => {
                 endpoint.node().inspect(|node| node.record_success());
@@ -150,7 +157,6 @@ where
                 return answered;
             }
         };
-        let is_upstream = routed.route.rule.is_upstream;
         // The hop has timed out before the report of a slow target arrived.
         if is_upstream && error.kind == CallErrorKind::Unreachable && Instant::now() >= routed.deadline {
             return Err(Refusal::Timeout { after: routed.route.rule.timeout });
@@ -347,6 +353,7 @@ pin_project! {
             call: F,
             permit: Option<Permit>,
             idle: Duration,
+            exchange: Arc<Exchange>,
         },
         Boxed {
             call: Pin<Box<dyn Future<Output = Result<Response<GuestBody<B>>, Refusal>> + Send>>,
@@ -365,7 +372,7 @@ where
             BalanceProjection::Local { permit: Some(permit), .. } if permit.endpoint().is_aborted() => {
                 Poll::Ready(Err(Refusal::Failed(CallError::instance_stopped())))
             }
-            BalanceProjection::Local { call, permit, idle } => {
+            BalanceProjection::Local { call, permit, idle, exchange } => {
                 let mut result = ready!(call.poll(cx));
                 let mut permit = permit.take().expect("polled after completion");
                 permit.record_result();
@@ -373,7 +380,7 @@ where
                 let mut response = result?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);
-                Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle))))
+                Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle, exchange.clone()))))
             }
             BalanceProjection::Boxed { call } => call.as_mut().poll(cx),
         }

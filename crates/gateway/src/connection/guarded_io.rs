@@ -20,9 +20,11 @@ use tokio_util::io::poll_read_buf;
 use crate::{
     connection::{
         Connection,
-        head_scan::{HeadFacts, HeadFault, PLACEHOLDER_HEAD, ScanStep, Scanner},
+        head_scan::{HeadFacts, HeadFault, PLACEHOLDER_HEAD, ScanStep, Scanner, escape_query},
+        spelling::Spelling,
     },
     limits::{LINGER, LINGER_BYTES_MAX},
+    refusal::BadRequest,
 };
 
 /// Size of one read while a head is incomplete.
@@ -88,19 +90,22 @@ impl<T> GuardedIo<T> {
     }
 }
 
+#[derive(Default)]
 struct Released {
     bytes: usize,
     /// The next head waits until hyper's service has taken the last one.
     blocked: bool,
+    /// What replaces the remaining bytes, which start with a request whose query hyper would reject.
+    escaped: Option<Vec<u8>>,
 }
 
 /// Releases as many of `bytes` as hyper may read. On a fault `reading` changes, and the rest is ignored.
 fn release(read_state: &mut ReadState, connection: &Connection, bytes: &[u8], cx: &Context<'_>) -> Released {
     if connection.is_upgraded() {
         *read_state = ReadState::Passthrough;
-        return Released { bytes: bytes.len(), blocked: false };
+        return Released { bytes: bytes.len(), ..Released::default() };
     }
-    let mut released = Released { bytes: 0, blocked: false };
+    let mut released = Released::default();
     while released.bytes < bytes.len() {
         let ReadState::Scanned(scanner) = read_state else { break };
         if scanner.at_head() && !connection.can_release_head(cx) {
@@ -109,11 +114,16 @@ fn release(read_state: &mut ReadState, connection: &Connection, bytes: &[u8], cx
         }
         match scanner.step(&bytes[released.bytes..]) {
             ScanStep::Head(length) => {
-                connection.set_head_facts(HeadFacts::default());
+                connection.set_head_facts(HeadFacts::default(), std::mem::take(&mut scanner.spelling));
                 released.bytes += length;
             }
             ScanStep::Body(length) => released.bytes += length,
             ScanStep::Incomplete => break,
+            ScanStep::Refuse(HeadFault::Bad(BadRequest::Unescaped(_))) if let Some(escaped) = escape_query(&bytes[released.bytes..]) => {
+                *scanner = Scanner::default();
+                released.escaped = Some(escaped);
+                break;
+            }
             ScanStep::Refuse(fault) => refuse(read_state, connection, fault),
             ScanStep::Broken => *read_state = ReadState::Broken,
         }
@@ -122,7 +132,7 @@ fn release(read_state: &mut ReadState, connection: &Connection, bytes: &[u8], cx
 }
 
 fn refuse(read_state: &mut ReadState, connection: &Connection, fault: HeadFault) {
-    connection.set_head_facts(HeadFacts { fault: Some(fault) });
+    connection.set_head_facts(HeadFacts { fault: Some(fault) }, Spelling::default());
     *read_state = ReadState::Refused { placeholder: PLACEHOLDER_HEAD };
 }
 
@@ -156,6 +166,8 @@ impl<T: AsyncRead + Unpin> GuardedIo<T> {
             self.released = released.bytes;
             if released.bytes > 0 {
                 self.head_timer.stop();
+            } else if let Some(escaped) = released.escaped {
+                self.input = escaped.as_slice().into();
             } else if released.blocked {
                 return Poll::Pending;
             } else if matches!(self.read_state, ReadState::Scanned(_)) {

@@ -5,7 +5,10 @@
 use memchr::memchr;
 
 use crate::{
-    connection::chunk_scan::{ChunkScan, ChunkStep, is_control},
+    connection::{
+        chunk_scan::{ChunkScan, ChunkStep, is_control},
+        spelling::Spelling,
+    },
     limits::{HEAD_BYTES_MAX, HEADERS_MAX, URI_BYTES_MAX},
     refusal::{BadRequest, Refusal},
 };
@@ -68,6 +71,8 @@ pub(crate) enum ScanStep {
 pub(crate) struct Scanner {
     head: HeadScan,
     body: BodyScan,
+    /// The header names of the last complete head.
+    pub(crate) spelling: Spelling,
 }
 
 #[derive(Debug, Default)]
@@ -118,6 +123,7 @@ impl Scanner {
                     (false, None | Some(0)) => BodyScan::None,
                     (false, Some(length)) => BodyScan::Length(length),
                 };
+                self.spelling = head.spelling;
                 ScanStep::Head(length)
             }
             Err(fault) => ScanStep::Refuse(fault),
@@ -136,6 +142,7 @@ struct HeadScan {
     is_http_10: bool,
     content_length: Option<u64>,
     chunked: bool,
+    spelling: Spelling,
 }
 
 impl HeadScan {
@@ -198,6 +205,7 @@ impl HeadScan {
         if value.iter().any(|&byte| is_control(byte)) {
             return Err(BadRequest::ControlCharacter);
         }
+        self.spelling.add(name);
         match name.len() {
             14 if name.eq_ignore_ascii_case(b"content-length") => self.content_length(value.trim_ascii()),
             17 if name.eq_ignore_ascii_case(b"transfer-encoding") => self.transfer_encoding(value.trim_ascii()),
@@ -275,6 +283,22 @@ fn target_error(target: &str) -> BadRequest {
     let in_path = path.chars().find(|character| matches!(character, '<' | '>' | '`'));
     let unescaped = in_path.or_else(|| query.chars().find(|character| matches!(character, '<' | '>' | '"')));
     unescaped.map_or(BadRequest::Target, BadRequest::Unescaped)
+}
+
+/// `bytes`, which start with a request line, with the query escaped as a browser would escape it. `None` if nothing needs escaping.
+/// Scripts send JSON in queries unescaped, and other servers accept that.
+pub(crate) fn escape_query(bytes: &[u8]) -> Option<Vec<u8>> {
+    let target_start = memchr(b' ', bytes)? + 1;
+    let end = target_start + memchr(b' ', &bytes[target_start..])?;
+    let start = memchr(b'?', &bytes[..end])?;
+    let mut escaped = bytes[..start].to_vec();
+    for byte in &bytes[start..end] {
+        match byte {
+            b'"' | b'<' | b'>' => escaped.extend_from_slice(format!("%{byte:02X}").as_bytes()),
+            _ => escaped.push(*byte),
+        }
+    }
+    (escaped.len() > end).then(|| [&escaped, &bytes[end..]].concat())
 }
 
 /// A path and query of common characters, which need no trial parse.

@@ -8,6 +8,7 @@ pub(crate) mod head_scan;
 pub(crate) mod serve;
 pub(crate) mod server;
 pub(crate) mod slots;
+pub(crate) mod spelling;
 pub mod tls;
 pub(crate) mod write_timeout;
 
@@ -24,7 +25,11 @@ use std::{
 use http::{HeaderMap, HeaderValue};
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{connection::head_scan::HeadFacts, protocol::forwarded_headers, state::GatewayState};
+use crate::{
+    connection::{head_scan::HeadFacts, spelling::Spelling},
+    protocol::forwarded_headers,
+    state::GatewayState,
+};
 
 /// The shared state of one connection.
 #[derive(Debug)]
@@ -64,6 +69,8 @@ pub(crate) struct Connection {
 #[derive(Debug, Default)]
 struct PendingHead {
     facts: Option<HeadFacts>,
+    /// It stays until the next head.
+    spelling: Spelling,
     waker: Option<Waker>,
 }
 
@@ -151,8 +158,10 @@ impl Connection {
     }
 
     /// Stores the scan result of the head that hyper reads next.
-    pub(crate) fn set_head_facts(&self, facts: HeadFacts) {
-        let before = self.next_head.lock().unwrap_or_else(PoisonError::into_inner).facts.replace(facts);
+    pub(crate) fn set_head_facts(&self, facts: HeadFacts, spelling: Spelling) {
+        let mut head = self.next_head.lock().unwrap_or_else(PoisonError::into_inner);
+        head.spelling = spelling;
+        let before = head.facts.replace(facts);
         debug_assert!(before.is_none(), "a head was released before the service took the last one");
     }
 
@@ -163,6 +172,11 @@ impl Connection {
             waker.wake();
         }
         head.facts.take()
+    }
+
+    /// The value of [`spelling::SPELLING_HEADER`] for the newest request.
+    pub(crate) fn spelling(&self) -> Option<HeaderValue> {
+        HeaderValue::from_bytes(self.next_head.lock().unwrap_or_else(PoisonError::into_inner).spelling.names()?).ok()
     }
 
     pub(crate) fn request_started(&self) {

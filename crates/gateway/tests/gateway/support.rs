@@ -129,6 +129,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         }
         "/stream" | "/stream.txt" => {
             let mut frames = stub.frames.lock().expect("the lock is not poisoned").take().expect("the test gave frames");
+            tokio::spawn(body.collect());
             let (mut sender, body) = Channel::<Bytes, BoxError>::new(1);
             tokio::spawn(async move {
                 while let Some(frame) = frames.recv().await {

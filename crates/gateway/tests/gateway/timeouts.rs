@@ -98,6 +98,25 @@ async fn times_out_an_idle_response_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_exchange_is_idle_only_if_both_directions_are() {
+    let (bench, sender) = streaming(patient(|rule| rule.idle_timeout = LIMIT));
+    let mut raw = bench.connect();
+    raw.send("POST /stream HTTP/1.1\r\nHost: hello.localhost\r\nContent-Length: 10\r\n\r\n").await;
+    raw.read_to(b"\r\n\r\n").await;
+    for _ in 0..5 {
+        sleep(LIMIT / 2).await;
+        sender.send("a".into()).await.expect("the stub reads");
+        assert_eq!(raw.read_chunk().await, b"a");
+    }
+    for _ in 0..5 {
+        sleep(LIMIT / 2).await;
+        raw.send("b").await;
+    }
+    assert!(after(LIMIT, raw.read_end()).await.is_empty());
+    bench.log.wait_for("POST hello.localhost /stream hello/web.1 200 in=5 out=5 E0511").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn times_out_a_slow_component_with_504() {
     let bench = MemoryBench::with(BenchOptions { table: table(&one_endpoint(1), |rule| rule.timeout = LIMIT), ..patient(|_| {}) });
     let mut raw = bench.begin("/wait").await;

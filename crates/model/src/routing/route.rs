@@ -31,7 +31,7 @@ record! {
         "rewrite": Shape::Text => optional rewrite: Option<String>,
         /// The timeout for the response headers. At the default it follows a longer `resources.timeout`, unless another route of the component has a longer timeout; otherwise the shorter of the two applies.
         "timeout": Shape::Duration; default("30s") => timeout: Millis,
-        /// The idle timeout between bytes of a request or response body.
+        /// How long both the request body and the response body may be inactive.
         "idleTimeout": Shape::Duration; default("5m") => idle_timeout: Millis,
         /// Largest request body. For an upstream the default is 1Gi.
         "maxBody": Shape::Size; default("10Mi") => max_body: Bytes,

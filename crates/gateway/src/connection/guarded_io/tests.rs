@@ -167,6 +167,16 @@ async fn treats_a_request_inside_a_body_as_body() {
     assert_eq!(read_by_hyper(stream.into_bytes(), 7).await, (targets, 0));
 }
 
+#[tokio::test]
+async fn escapes_queries_that_hyper_would_reject_and_leaves_bodies_alone() {
+    let request = "POST /a?b={\"c\":<1>} HTTP/1.1\r\nContent-Length: 5\r\n\r\n ?\"< ";
+    let escaped = "/a?b={%22c%22:%3C1%3E}";
+    for piece in [1, 7, 64] {
+        let (targets, _) = read_by_hyper(format!("{request}{request}{LAST}").into_bytes(), piece).await;
+        assert_eq!(targets, [escaped, escaped, "/last"]);
+    }
+}
+
 /// Accepts bytes and never flushes them, like TLS over a socket whose peer reads nothing.
 struct NeverFlushed;
 
