@@ -7,28 +7,34 @@ use http::{Request, Response};
 use hyper::{
     body::Incoming,
     client::conn::{http1, http2},
-    rt::Executor,
+    rt::Executor as _,
 };
 use hyper_util::rt::TokioIo;
 use model::{Code, problem::chain, upstream::Protocol};
 use runtime::{EgressStream, TargetError};
-use tokio::{io::AsyncReadExt as _, time::timeout};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::{
+    io::AsyncReadExt as _,
+    time::{Instant, sleep_until, timeout},
+};
 
 use super::{
     budget::ConnectionPermit,
     limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, IDLE_TIMEOUT, SERVER_CLOSE_TIMEOUT, WINDOW_BYTES},
     reuse::Reuse,
     socket::Socket,
-    upload::Upload,
+    spelling::Spelling,
+    tasks::{Ending, TaskGuard, Tasks},
+    upload::{Progress, Upload},
 };
 
-/// Dropping it closes the socket, whatever the server does.
+/// Dropping it cancels its request and closes the socket.
 pub struct Connection {
     sender: Sender,
     pub socket: Socket,
     pub reuse: Reuse,
-    tasks: DropGuard,
+    /// From then on, it is no longer shared.
+    expires_at: Option<Instant>,
+    guard: TaskGuard,
     /// A check needs none.
     _permit: Option<ConnectionPermit>,
 }
@@ -46,33 +52,29 @@ pub struct SendError {
 /// How far a failed request got.
 pub enum Delivery {
     NotSent(Box<Request<Upload>>),
+    /// An HTTP/2 server has declared that it did not process the request (RFC 9113, section 8.7).
+    Unprocessed,
     /// The connection ended before any byte of a response.
     Lost,
-    /// The server has sent an invalid response, or may still be working on the request.
+    /// An HTTP/1 server has sent something that is not a response.
+    Invalid,
+    /// The server has failed the request, or may still be working on it.
     Received,
-}
-
-/// Runs the tasks of a connection until it is dropped. Their errors reach the request.
-#[derive(Clone)]
-struct Tasks(CancellationToken);
-
-impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
-    fn execute(&self, future: F) {
-        tokio::spawn(self.0.clone().run_until_cancelled_owned(future));
-    }
 }
 
 impl Connection {
     pub async fn handshake(stream: EgressStream, protocol: Protocol) -> hyper::Result<Self> {
-        let socket = Socket::new(stream, protocol == Protocol::Http1);
+        let socket = Socket::new(stream, protocol);
         let io = TokioIo::new(socket.clone());
-        let tasks = Tasks(CancellationToken::new());
-        let guard = tasks.0.clone().drop_guard();
+        let guard = TaskGuard { tasks: Tasks::default(), ending: Ending::Cancel };
+        let tasks = &guard.tasks;
         let sender = match protocol {
             Protocol::Http1 => {
                 let mut builder = http1::Builder::new();
                 // Some old servers compare header names by case.
                 builder.title_case_headers(true).max_buf_size(BUFFER_BYTES_MAX).max_header_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX);
+                // RFC 9112 lets a proxy repair both, in sections 5.1 and 5.2.
+                builder.allow_spaces_after_header_name_in_responses(true).allow_obsolete_multiline_headers_in_responses(true);
                 let (sender, connection) = builder.handshake::<_, Upload>(io).await?;
                 tasks.execute(connection.with_upgrades());
                 Sender::Http1(sender)
@@ -88,14 +90,38 @@ impl Connection {
                 Sender::Http2(sender)
             }
         };
-        Ok(Self { sender, socket, reuse: Reuse::Shared, tasks: guard, _permit: None })
+        Ok(Self { sender, socket, reuse: Reuse::Shared, expires_at: None, guard, _permit: None })
     }
 
     pub fn with_permit(self, permit: ConnectionPermit) -> Self {
         Self { _permit: Some(permit), ..self }
     }
 
-    /// False while it still sends the upload of a request that was answered early.
+    /// Calls `on_expiry` at that time, unless the connection has been dropped.
+    pub fn expire_at(&mut self, time: Instant, on_expiry: impl FnOnce() + Send + 'static) {
+        self.expires_at = Some(time);
+        self.guard.tasks.execute(async move {
+            sleep_until(time).await;
+            on_expiry();
+        });
+    }
+
+    pub fn expire(&mut self) {
+        self.expires_at = Some(Instant::now());
+    }
+
+    /// A connection that is reserved for a handshake does not expire.
+    pub fn is_expired(&self, now: Instant) -> bool {
+        self.reuse == Reuse::Shared && self.expires_at.is_some_and(|time| now >= time)
+    }
+
+    /// Makes sure that closing the connection does not discard the end of an upload, even if a later request is cancelled.
+    pub fn protect_upload(&mut self) {
+        if matches!(self.sender, Sender::Http2(_)) {
+            self.guard.ending = Ending::Flush(self.socket.clone());
+        }
+    }
+
     pub fn is_ready(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_ready(),
@@ -110,53 +136,71 @@ impl Connection {
         }
     }
 
-    pub async fn send(&mut self, request: Request<Upload>) -> Result<Response<Incoming>, SendError> {
-        let (sent, received_bytes) = match &mut self.sender {
+    pub async fn send(&mut self, request: Request<Upload>, spelling: Option<Spelling>) -> Result<Response<Incoming>, SendError> {
+        match &mut self.sender {
             Sender::Http1(sender) => {
                 // A reserved connection may still be finishing its previous request. If it has closed, sending reports that.
                 if self.reuse != Reuse::Shared {
                     let _ = sender.ready().await;
                 }
-                self.socket.start_counting();
-                (sender.try_send_request(request).await, self.socket.stop_counting())
+                self.socket.start_request(spelling);
+                let sent = sender.try_send_request(request).await;
+                let received_bytes = self.socket.stop_counting();
+                sent.map_err(|mut failed| match failed.take_message() {
+                    Some(request) => SendError { error: closed_early(), delivery: Delivery::NotSent(Box::new(request)) },
+                    None if received_bytes == 0 => SendError::lost(),
+                    None => SendError::invalid(failed.error(), Delivery::Invalid),
+                })
             }
-            Sender::Http2(sender) => (sender.try_send_request(request).await, 0),
-        };
-        sent.map_err(|mut failed| match failed.take_message() {
-            Some(request) => SendError { error: closed_early(), delivery: Delivery::NotSent(Box::new(request)) },
-            None if received_bytes == 0 && !is_http2_failure(failed.error()) => {
-                SendError { error: TargetError::new(Code::E0523, "the connection was closed before a response"), delivery: Delivery::Lost }
-            }
-            None => {
-                let message = format!("invalid response: {}", chain(failed.error()));
-                SendError { error: TargetError::new(Code::E0523, message), delivery: Delivery::Received }
-            }
-        })
+            Sender::Http2(sender) => sender.try_send_request(request).await.map_err(|mut failed| match failed.take_message() {
+                Some(_) => SendError { error: closed_early(), delivery: Delivery::Unprocessed },
+                None => SendError::of_http2(failed.error()),
+            }),
+        }
     }
 
-    /// Sends the rest of the upload, and lets the server close a single-use connection first.
-    pub async fn close_after_server(mut self) {
+    /// Sends the rest of the upload for as long as the server reads it, and lets an HTTP/1 server close the connection first.
+    pub async fn close_after(mut self, upload: Option<Progress>) {
+        if let Some(upload) = upload
+            && upload.ended.run_until_cancelled(upload.stalled(Instant::now(), IDLE_TIMEOUT)).await.is_some()
+        {
+            return;
+        }
         if let Sender::Http1(sender) = &mut self.sender {
             let _ = timeout(IDLE_TIMEOUT, sender.ready()).await;
+            drop(self.guard);
+            let _ = timeout(SERVER_CLOSE_TIMEOUT, self.socket.read_u8()).await;
         }
-        self.tasks.disarm().cancel();
-        let _ = timeout(SERVER_CLOSE_TIMEOUT, self.socket.read_u8()).await;
     }
 
     /// Leaves the socket to the receiver of a 101 response.
-    pub fn upgrade(self) {
+    pub fn upgrade(mut self) {
         self.socket.set_upgraded();
-        self.tasks.disarm();
+        self.guard.ending = Ending::Detach;
+    }
+}
+
+impl SendError {
+    fn lost() -> Self {
+        Self { error: TargetError::new(Code::E0523, "the connection was closed before a response"), delivery: Delivery::Lost }
+    }
+
+    fn invalid(error: &hyper::Error, delivery: Delivery) -> Self {
+        Self { error: TargetError::new(Code::E0523, format!("invalid response: {}", chain(error))), delivery }
+    }
+
+    /// h2 reports a server's GOAWAY only to the streams that the server has excluded.
+    fn of_http2(error: &hyper::Error) -> Self {
+        match error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()) {
+            Some(cause) if cause.is_remote() && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM)) => {
+                Self { error: TargetError::new(Code::E0523, "the target refused to process the request"), delivery: Delivery::Unprocessed }
+            }
+            Some(cause) if !cause.is_io() => Self::invalid(error, Delivery::Received),
+            _ => Self::lost(),
+        }
     }
 }
 
 pub fn closed_early() -> TargetError {
     TargetError::new(Code::E0521, "the connection was accepted and closed at once")
-}
-
-/// Whether an HTTP/2 server has failed the stream or violated the protocol, rather than turned the request away.
-fn is_http2_failure(error: &hyper::Error) -> bool {
-    let Some(error) = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()) else { return false };
-    let is_turned_away = error.is_remote() && (error.is_go_away() || error.reason() == Some(h2::Reason::REFUSED_STREAM));
-    !is_turned_away && !error.is_io()
 }

@@ -1,10 +1,12 @@
 //! The heads of requests to servers, and of their responses. The gateway has already removed hop-by-hop and forged
 //! headers from the request, and removes them from the response.
 
+use std::net::IpAddr;
+
 use gateway::DIRECTORY_HEADER;
 use http::{
     HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri,
-    header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, VIA},
+    header::{ACCEPT, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, USER_AGENT, VIA},
     uri::{Authority, Scheme},
 };
 use http_body::Body as _;
@@ -34,13 +36,6 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
     for name in [EXPECT, PROXY, DIRECTORY_HEADER] {
         headers.remove(name);
     }
-    // The gateway passes such names on as gRPC metadata, but a CGI-style server would read an underscore as a hyphen.
-    if protocol == Protocol::Http1 {
-        let ambiguous: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().contains('_')).cloned().collect();
-        for name in ambiguous {
-            headers.remove(name);
-        }
-    }
     if let Some(host) = headers.get(HOST).cloned() {
         headers.entry(X_FORWARDED_HOST).or_insert(host);
     }
@@ -58,6 +53,22 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
     }
+}
+
+/// A health check looks like a request that a client at `own_address` has sent over HTTPS. An app that forces HTTPS would otherwise
+/// redirect the check without running it.
+pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::Result<Request<Upload>> {
+    let host = target.context.check_host.as_ref();
+    let mut request = Request::get(path)
+        .header(HOST, host.unwrap_or(&target.authority))
+        .header(USER_AGENT, "shoal-health-check")
+        .header(ACCEPT, "*/*")
+        .header("x-forwarded-for", own_address.to_string())
+        .header("x-forwarded-proto", "https")
+        .body(Upload::default())?;
+    prepare(&mut request, target.context.protocol, false);
+    address(&mut request, target, host, target.context.protocol);
+    Ok(request)
 }
 
 /// Asks the server to close the connection after its response, unless a part of the body is still missing: a server that responds
@@ -100,4 +111,12 @@ pub fn check_response<B>(response: &Response<B>, is_tunnel: bool) -> Result<(), 
         _ => return Ok(()),
     };
     Err(TargetError::new(Code::E0523, format!("invalid response: {problem}")))
+}
+
+/// Whether `response` must have no body, but suggests that a careless server may send a body anyway. The next client on the
+/// connection would receive that body as its response.
+pub fn may_precede_stray_body<B>(response: &Response<B>, is_head: bool) -> bool {
+    let headers = response.headers();
+    let declares_body = || headers.contains_key(TRANSFER_ENCODING) || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0");
+    is_head || (matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) && declares_body())
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// For TCP and TLS together. It allows for a lost packet, and leaves time for another target.
+/// For TCP and TLS together. It allows for a lost packet, and leaves time for another target. It starts again if the server
+/// has answered other requests meanwhile, because a busy server accepts connections late.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The proxy times out this much before the gateway, so that its error arrives first, also through a hop.
@@ -22,6 +23,13 @@ pub const IDLE_CONNECTIONS_MAX: usize = 128;
 
 /// Below the 60 s after which many firewalls and servers drop a connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long after its opening an HTTP/1 connection is shared, given the shortest time that a connection to its server has taken.
+/// A server such as Apache with prefork gives each connection a process, so a kept connection makes new connections wait, including
+/// connections from other nodes. Reconnecting takes at most 1 % of this lifetime.
+pub fn http1_lifetime(connect_time: Duration) -> Duration {
+    connect_time.saturating_mul(100).clamp(Duration::from_millis(250), IDLE_TIMEOUT)
+}
 
 /// For an HTTP/2 request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
 pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);

@@ -3,6 +3,7 @@
 //! checks them. Must never connect except through [`runtime::TargetConnector`], which enforces the egress rules.
 
 mod budget;
+mod call;
 mod connection;
 mod headers;
 mod health;
@@ -14,4 +15,6 @@ pub(crate) mod response;
 mod reuse;
 mod servers;
 mod socket;
+mod spelling;
+mod tasks;
 mod upload;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use http::{Request, header::USER_AGENT};
+use http::StatusCode;
 use http_body_util::{BodyExt as _, Limited};
 use model::{Code, health::HttpCheck};
 use runtime::TargetError;
@@ -18,9 +18,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     connection::{Connection, closed_early},
     headers,
+    health::CheckFailure,
     limits::{BUFFER_BYTES_MAX, CHECK_INTERVAL, CLOSE_WAIT, FAILURES_MAX, RESOLVE_INTERVAL},
     servers::{Server, ServerSet, Target},
-    upload::Upload,
 };
 
 pub struct Monitor {
@@ -91,7 +91,7 @@ async fn check_periodically(server: Arc<Server>) {
     let mut checked_at = Instant::now();
     loop {
         sleep(interval.saturating_sub(checked_at.elapsed()).min(CHECK_INTERVAL)).await;
-        let is_failing = server.health().error.is_some();
+        let is_failing = server.health().error().is_some();
         if is_failing || checked_at.elapsed() >= interval {
             check(&server).await;
             checked_at = Instant::now();
@@ -102,43 +102,47 @@ async fn check_periodically(server: Arc<Server>) {
 async fn check(server: &Server) {
     match probe(server).await {
         Ok(()) => server.update_health(|health| health.check_passed(Instant::now())),
-        Err(error) => {
+        Err((failure, error)) => {
             server.target.counters.failed_checks.fetch_add(1, Relaxed);
             let unhealthy_after = server.target.context.check.as_ref().map_or(FAILURES_MAX, |check| check.unhealthy_after);
-            server.update_health(|health| health.check_failed(error, unhealthy_after));
+            server.update_health(|health| health.check_failed(failure, error, unhealthy_after));
         }
     }
 }
 
 /// Uses a new connection, so that it also tests the listener and the egress rules.
-async fn probe(server: &Server) -> Result<(), TargetError> {
+async fn probe(server: &Server) -> Result<(), (CheckFailure, TargetError)> {
     let context = &server.target.context;
-    let connection = server.connect(context.protocol).await?;
+    let connection = server.connect(context.protocol).await.map_err(|error| (CheckFailure::NoConnection, error))?;
     if let Some(check) = &context.check {
         let failed = |how| TargetError::new(Code::E0521, format!("the health check GET {} {how}", check.path));
-        return send_check(&server.target, connection, check).await.map_err(failed);
+        return match send_check(&server.target, connection, check).await {
+            // Many servers redirect a request without a session.
+            Ok(status) if status.is_success() || status.is_redirection() => Ok(()),
+            Ok(status) => Err((CheckFailure::ErrorStatus, failed(format!("answered {}", status.as_u16())))),
+            Err(how) => Err((CheckFailure::NoResponse, failed(how))),
+        };
     }
     // Only in doubt, because an open connection occupies a whole process of some servers.
     let is_clean = server.health().is_clean();
     if !is_clean {
         sleep(CLOSE_WAIT).await;
     }
-    if connection.is_closed() { Err(closed_early()) } else { Ok(()) }
+    if connection.is_closed() { Err((CheckFailure::NoConnection, closed_early())) } else { Ok(()) }
 }
 
-async fn send_check(target: &Target, mut connection: Connection, check: &HttpCheck) -> Result<(), String> {
-    let request = Request::get(&check.path).header(USER_AGENT, "shoal-health-check").body(Upload::default());
-    let mut request = request.map_err(|_| "has an invalid path".to_owned())?;
-    headers::address(&mut request, target, target.context.check_host.as_ref(), target.context.protocol);
+async fn send_check(target: &Target, mut connection: Connection, check: &HttpCheck) -> Result<StatusCode, String> {
+    let own_address = connection.socket.own_address().map_err(|error| format!("failed: {error}"))?;
+    let request = headers::health_check(target, &check.path, own_address).map_err(|_| "has an invalid path".to_owned())?;
     let deadline = Instant::now() + check.timeout.duration();
-    let sent = timeout_at(deadline, connection.send(request)).await.map_err(|_| format!("had no response within {}", check.timeout))?;
+    let sent =
+        timeout_at(deadline, connection.send(request, None)).await.map_err(|_| format!("had no response within {}", check.timeout))?;
     let response = sent.map_err(|failed| format!("failed: {}", failed.error.message))?;
     let status = response.status();
     // A server logs an error when its response is not read.
     let mut body = Limited::new(response.into_body(), BUFFER_BYTES_MAX);
     while matches!(timeout_at(deadline, body.frame()).await, Ok(Some(Ok(_)))) {}
-    // Many servers redirect a request without TLS or without a session.
-    if status.is_success() || status.is_redirection() { Ok(()) } else { Err(format!("answered {}", status.as_u16())) }
+    Ok(status)
 }
 
 #[cfg(test)]
@@ -149,7 +153,7 @@ mod tests {
     use tokio::{net::TcpListener, sync::Semaphore};
 
     use super::*;
-    use crate::upstream::{budget::ConnectionBudget, servers::UpstreamContext};
+    use crate::upstream::{budget::ConnectionBudget, health::Availability, servers::UpstreamContext};
 
     struct NoGuests;
 
@@ -195,7 +199,7 @@ mod tests {
             (Ok(Vec::new()), None, Some(Code::E0521)),
         ] {
             monitor.apply_lookup(resolved.clone()).await;
-            assert_eq!(monitor.set.pick(&[]).map(|lease| lease.0.address), picked, "{resolved:?}");
+            assert_eq!(monitor.set.pick(&[], Availability::Unhealthy).map(|lease| lease.0.address), picked, "{resolved:?}");
             assert_eq!(monitor.set.error(&monitor.target).map(|error| error.code), code, "{resolved:?}");
         }
         assert!(forbidden.accept().is_err(), "the protected address got a connection");
@@ -207,7 +211,7 @@ mod tests {
         let (address, directory) = (listener.local_addr().unwrap(), tempfile::tempdir().unwrap());
         let target = monitor(&format!("http://{address}"), &[], directory.path()).target;
         assert_eq!(target.context.connector.resolve(&target.url).await.unwrap_err().code, Code::E0525);
-        assert_eq!(probe(&Server::new(target, address.ip())).await.unwrap_err().code, Code::E0525);
+        assert_eq!(probe(&Server::new(target, address.ip())).await.unwrap_err().1.code, Code::E0525);
         assert!(listener.accept().is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The response of a server as the gateway receives it. Its connection is used again only after the complete body.
+//! The response of a server as the gateway receives it. Its connection is used again only when both bodies are complete.
 
 use std::{
     pin::Pin,
@@ -51,13 +51,21 @@ impl UpstreamBody {
     }
 
     fn finish(&mut self) {
-        match self.connection.take() {
-            Some(connection) if connection.socket.is_single_use() || connection.reuse == Reuse::Never => {
-                drop(tokio::spawn(connection.close_after_server()))
-            }
-            // hyper would send the next request as HTTP/1.0 too, and drop a body of unknown length.
-            Some(connection) if self.version != Version::HTTP_10 => self.lease.0.keep_idle(connection),
-            _ => {}
+        let Some(mut connection) = self.connection.take() else { return };
+        if self.upload.is_some() {
+            connection.protect_upload();
+        }
+        let is_reusable = match connection.reuse {
+            Reuse::Shared => self.upload.as_ref().is_none_or(|upload| upload.ended.is_cancelled()),
+            // The next step of the handshake waits for the end of the upload.
+            Reuse::Client(_) | Reuse::Handshake(_) => true,
+            Reuse::Never => false,
+        };
+        if !is_reusable || connection.socket.is_single_use() {
+            tokio::spawn(connection.close_after(self.upload.clone()));
+        } else if self.version != Version::HTTP_10 {
+            // After HTTP/1.0, hyper would send the next request as HTTP/1.0 too, and drop a body of unknown length.
+            self.lease.0.keep_idle(connection);
         }
     }
 

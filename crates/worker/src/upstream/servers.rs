@@ -3,10 +3,12 @@
 use std::{
     collections::VecDeque,
     net::IpAddr,
+    pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use api::{
@@ -33,7 +35,7 @@ use super::{
     budget::ConnectionBudget,
     connection::{Connection, closed_early},
     health::{Availability, ServerHealth},
-    limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY},
+    limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY, http1_lifetime},
     reuse::Reuse,
 };
 use crate::clock;
@@ -77,6 +79,8 @@ pub struct Server {
     pub target: Arc<Target>,
     pub address: IpAddr,
     in_flight: AtomicUsize,
+    /// The shortest time that a connection has taken. Longer times include waiting for the server.
+    connect_micros: AtomicU64,
     health: Mutex<ServerHealth>,
     /// Each with the end of its last response, the newest last.
     idle: Mutex<VecDeque<(Connection, Instant)>>,
@@ -124,12 +128,12 @@ impl Target {
 
 impl ServerSet {
     /// The least busy of the most available servers. Equal servers take turns.
-    pub fn pick(&self, tried: &[Arc<Server>]) -> Option<Lease> {
+    pub fn pick(&self, tried: &[Arc<Server>], worst: Availability) -> Option<Lease> {
         let servers = self.servers.load();
         let (before, after) = servers.split_at(self.turn.fetch_add(1, Relaxed).checked_rem(servers.len())?);
         let untried = after.iter().chain(before).filter(|server| !tried.iter().any(|other| Arc::ptr_eq(other, server)));
-        let ranked = untried.map(|server| (server.health().availability, server));
-        let usable = ranked.filter(|(availability, _)| *availability != Availability::Down);
+        let ranked = untried.map(|server| (server.health().availability(), server));
+        let usable = ranked.filter(|(availability, _)| *availability <= worst);
         let (_, server) = usable.min_by_key(|(availability, server)| (*availability, server.in_flight.load(Relaxed)))?;
         Some(Lease::new(server))
     }
@@ -160,31 +164,61 @@ impl ServerSet {
         target.context.changed.notify_one();
     }
 
+    pub fn has_unhealthy(&self) -> bool {
+        self.servers.load().iter().any(|server| server.health().availability() == Availability::Unhealthy)
+    }
+
     /// Whether at least one server of `target` is up.
     pub fn is_up(&self, target: &Arc<Target>) -> bool {
-        self.of_target(target).iter().any(|server| server.health().availability == Availability::Up)
+        self.of_target(target).iter().any(|server| server.health().availability() == Availability::Up)
     }
 
     /// The error of the lookup of `target`, or of its first server that is not up.
     pub fn error(&self, target: &Arc<Target>) -> Option<TargetError> {
         let of_lookup = target.lookup_error.load_full().map(Arc::unwrap_or_clone);
-        of_lookup.or_else(|| self.of_target(target).iter().find_map(|server| server.health().error.clone()))
+        of_lookup.or_else(|| self.of_target(target).iter().find_map(|server| server.health().error().cloned()))
     }
 }
 
 impl Server {
     pub fn new(target: Arc<Target>, address: IpAddr) -> Self {
-        Self { target, address, in_flight: AtomicUsize::new(0), health: Mutex::default(), idle: Mutex::default() }
+        Self {
+            target,
+            address,
+            in_flight: AtomicUsize::new(0),
+            connect_micros: AtomicU64::new(u64::MAX),
+            health: Mutex::default(),
+            idle: Mutex::default(),
+        }
     }
 
     pub async fn connect(&self, protocol: Protocol) -> Result<Connection, TargetError> {
-        let connect = async {
+        let mut connect = pin!(async {
+            let started_at = Instant::now();
             let stream = self.target.context.connector.connect(&self.target.url, self.address, protocol).await?;
+            self.connect_micros.fetch_min(started_at.elapsed().as_micros() as u64, Relaxed);
             Connection::handshake(stream, protocol).await.map_err(|_| closed_early())
+        });
+        let connected = loop {
+            let responses = self.health().responses;
+            match timeout(CONNECT_TIMEOUT, &mut connect).await {
+                Ok(connected) => break connected,
+                Err(_) if self.health().responses > responses => {}
+                Err(_) => break Err(TargetError::new(Code::E0521, "the connection timed out")),
+            }
         };
-        let connected =
-            timeout(CONNECT_TIMEOUT, connect).await.unwrap_or_else(|_| Err(TargetError::new(Code::E0521, "the connection timed out")));
         connected.inspect_err(|error| self.update_health(|health| health.connect_failed(error.clone())))
+    }
+
+    /// Closes a new HTTP/1 connection as soon as it is idle after [`http1_lifetime`].
+    pub fn limit_lifetime(self: &Arc<Self>, connection: &mut Connection) {
+        let lifetime = http1_lifetime(Duration::from_micros(self.connect_micros.load(Relaxed)));
+        let server = Arc::downgrade(self);
+        connection.expire_at(Instant::now() + lifetime, move || {
+            if let Some(server) = server.upgrade() {
+                server.prune_idle();
+            }
+        });
     }
 
     /// The newest shared connection. A request that cannot be repeated gets no connection that the server may be closing.
@@ -198,25 +232,38 @@ impl Server {
             return;
         }
         let mut idle = self.idle();
+        // The time is read under the lock, so that either this call or `prune_idle` sees the expiry.
+        let now = Instant::now();
+        if connection.is_expired(now) {
+            drop(idle);
+            return connection.socket.release_port();
+        }
         if idle.len() == IDLE_CONNECTIONS_MAX {
             idle.pop_front();
         }
-        idle.push_back((connection, Instant::now()));
+        idle.push_back((connection, now));
     }
 
     /// Closes expired connections, and all idle connections of a server that is down.
     pub fn prune_idle(&self) {
-        let is_down = self.health().availability == Availability::Down;
-        self.idle().retain(|(connection, since)| !is_down && !connection.is_closed() && since.elapsed() < IDLE_TIMEOUT);
+        let is_down = self.health().availability() == Availability::Down;
+        let now = Instant::now();
+        self.idle().retain(|(connection, since)| {
+            if connection.is_expired(now) {
+                connection.socket.release_port();
+                return false;
+            }
+            !is_down && !connection.is_closed() && now < *since + IDLE_TIMEOUT
+        });
     }
 
     /// Applies `change`, and logs and reports its effect.
     pub fn update_health(&self, change: impl FnOnce(&mut ServerHealth)) {
         let mut health = self.health();
-        let before = health.error.clone();
+        let before = health.error().cloned();
         change(&mut health);
-        if health.error != before {
-            let state = health.error.as_ref().map_or_else(|| "has recovered".to_owned(), |error| format!("is failing: {error}"));
+        if health.error() != before.as_ref() {
+            let state = health.error().map_or_else(|| "has recovered".to_owned(), |error| format!("is failing: {error}"));
             drop(health);
             self.target.context.log(None, format!("target {} {state}", self.name()));
             self.target.context.changed.notify_one();

@@ -3,17 +3,23 @@
 use std::{
     io,
     mem::MaybeUninit,
+    net::{IpAddr, Shutdown},
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use hyper_util::rt::TokioIo;
+use model::upstream::Protocol;
 use runtime::EgressStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::limits::{BYTES_BEFORE_RESPONSE_MAX, TCP_KEEPALIVE};
+use super::{
+    limits::{BYTES_BEFORE_RESPONSE_MAX, TCP_KEEPALIVE},
+    spelling::Spelling,
+};
 
 #[derive(Clone)]
 pub struct Socket(Arc<Mutex<SocketState>>);
@@ -22,16 +28,40 @@ struct SocketState {
     stream: TokioIo<EgressStream>,
     /// Counts while an HTTP/1 request waits for its response.
     received_bytes: Option<usize>,
-    is_http1: bool,
+    /// `None` after an upgrade.
+    protocol: Option<Protocol>,
+    /// Applies to the next write, which starts with a whole request head.
+    spelling: Option<Spelling>,
+    /// What is written in place of hyper's next bytes.
+    respelled: Vec<u8>,
     /// It carries only one request, and the server should close it first.
     is_single_use: bool,
 }
 
 impl Socket {
-    pub fn new(stream: EgressStream, is_http1: bool) -> Self {
+    pub fn new(stream: EgressStream, protocol: Protocol) -> Self {
         // It fails only on a broken socket, which the first read reports.
         let _ = SockRef::from(stream.tcp()).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE));
-        Self(Arc::new(Mutex::new(SocketState { stream: TokioIo::new(stream), received_bytes: None, is_http1, is_single_use: false })))
+        Self(Arc::new(Mutex::new(SocketState {
+            stream: TokioIo::new(stream),
+            received_bytes: None,
+            protocol: Some(protocol),
+            spelling: None,
+            respelled: Vec::new(),
+            is_single_use: false,
+        })))
+    }
+
+    pub fn own_address(&self) -> io::Result<IpAddr> {
+        Ok(self.lock().stream.inner().tcp().local_addr()?.ip())
+    }
+
+    /// Closes a socket that has nothing left to send. The server sees an ordinary end of the stream. The reset that follows frees the
+    /// port, which would otherwise stay blocked for a minute.
+    pub fn release_port(&self) {
+        let state = self.lock();
+        let socket = SockRef::from(state.stream.inner().tcp());
+        let _ = socket.set_linger(Some(Duration::ZERO)).and_then(|()| socket.shutdown(Shutdown::Write));
     }
 
     /// Whether the server has neither closed it nor sent anything. The kernel knows that earlier than hyper.
@@ -41,11 +71,14 @@ impl Socket {
         peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    pub fn start_counting(&self) {
-        self.lock().received_bytes = Some(0);
+    /// Call it before each HTTP/1 request.
+    pub fn start_request(&self, spelling: Option<Spelling>) {
+        let mut state = self.lock();
+        state.received_bytes = Some(0);
+        state.spelling = spelling;
     }
 
-    /// Returns the bytes received since [`Self::start_counting`].
+    /// Returns the bytes received since [`Self::start_request`].
     pub fn stop_counting(&self) -> usize {
         self.lock().received_bytes.take().unwrap_or(0)
     }
@@ -59,23 +92,44 @@ impl Socket {
     }
 
     pub fn set_upgraded(&self) {
-        self.lock().is_http1 = false;
+        self.lock().protocol = None;
     }
 
-    /// A server may respond and close without reading the upload, and hyper would discard that response at the failed
-    /// write. So the write stays pending, and the read ends the connection: with the response, or with an error.
-    fn write<T>(&self, write: impl FnOnce(Pin<&mut TokioIo<EgressStream>>) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    /// A server may close without reading the upload, and a failed write would make hyper discard the response or the GOAWAY that
+    /// came before. So the read ends the connection. An HTTP/1 write stays pending. HTTP/2 does not read while a write is pending, so
+    /// its write returns `discarded`.
+    fn write<T>(&self, discarded: T, write: impl FnOnce(&mut SocketState) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         let mut state = self.lock();
-        match ready!(write(Pin::new(&mut state.stream))) {
-            Err(error) if state.is_http1 && matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
-                Poll::Pending
-            }
-            written => Poll::Ready(written),
+        let written = ready!(write(&mut state));
+        let is_closed =
+            written.as_ref().is_err_and(|error| matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset));
+        match state.protocol.filter(|_| is_closed) {
+            Some(Protocol::Http1) => Poll::Pending,
+            Some(Protocol::Http2) => Poll::Ready(Ok(discarded)),
+            None => Poll::Ready(written),
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, SocketState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SocketState {
+    fn write_respelled(&mut self, cx: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let stream = Pin::new(&mut self.stream);
+        let Some((first, others)) = slices.split_first() else { return Poll::Ready(Ok(0)) };
+        if let Some(spelling) = self.spelling.take() {
+            self.respelled = spelling.apply(first);
+        }
+        let replaced = self.respelled.len().min(first.len());
+        if replaced == 0 {
+            return stream.poll_write_vectored(cx, slices);
+        }
+        let slices = [&[io::IoSlice::new(&self.respelled[..replaced]), io::IoSlice::new(&first[replaced..])], others].concat();
+        let written = ready!(stream.poll_write_vectored(cx, &slices))?;
+        self.respelled.drain(..written.min(self.respelled.len()));
+        Poll::Ready(Ok(written))
     }
 }
 
@@ -100,11 +154,11 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.write(|stream| stream.poll_write(cx, bytes))
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, slices: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        self.write(|stream| stream.poll_write_vectored(cx, slices))
+        self.write(slices.iter().map(|slice| slice.len()).sum(), |state| state.write_respelled(cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -112,7 +166,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.write(|stream| stream.poll_flush(cx))
+        self.write((), |state| Pin::new(&mut state.stream).poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

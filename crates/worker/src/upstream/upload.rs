@@ -4,13 +4,15 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use gateway::{BodyError, RequestBody};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 /// Empty by default.
 #[derive(Default)]
@@ -23,10 +25,14 @@ struct Source {
 }
 
 #[derive(Clone)]
-pub struct Progress(Arc<Mutex<UploadState>>);
+pub struct Progress {
+    state: Arc<Mutex<UploadState>>,
+    /// Set when the connection has taken the whole body, or has dropped it.
+    pub ended: CancellationToken,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UploadState {
+enum UploadState {
     /// Since then, the server has had to read or to respond.
     AwaitsServer(Instant),
     AwaitsClient,
@@ -39,7 +45,7 @@ impl Upload {
         if body.is_end_stream() {
             return Self::default();
         }
-        let progress = Progress(Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))));
+        let progress = Progress { state: Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))), ended: CancellationToken::new() };
         Self(Some(Box::new(Source { body, peeked: None, progress })))
     }
 
@@ -65,9 +71,27 @@ impl Upload {
     }
 }
 
+impl Drop for Source {
+    fn drop(&mut self) {
+        self.progress.ended.cancel();
+    }
+}
+
 impl Progress {
-    pub fn state(&self) -> UploadState {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Completes when the upload has waited for the server for `timeout`, counted from `since` at the earliest.
+    pub async fn stalled(&self, mut since: Instant, timeout: Duration) {
+        loop {
+            sleep_until(since + timeout).await;
+            since = match self.state() {
+                UploadState::AwaitsClient => Instant::now(),
+                UploadState::AwaitsServer(at) if at > since => at,
+                _ => return,
+            };
+        }
+    }
+
+    fn state(&self) -> UploadState {
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_broken(&self) -> bool {
@@ -85,7 +109,7 @@ impl Body for Upload {
             Some(frame) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut source.body).poll_frame(cx),
         };
-        *source.progress.0.lock().unwrap_or_else(PoisonError::into_inner) = match &polled {
+        *source.progress.state.lock().unwrap_or_else(PoisonError::into_inner) = match &polled {
             Poll::Pending => UploadState::AwaitsClient,
             Poll::Ready(Some(Err(_))) => UploadState::Broken,
             Poll::Ready(_) => UploadState::AwaitsServer(Instant::now()),

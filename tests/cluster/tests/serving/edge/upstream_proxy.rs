@@ -3,6 +3,7 @@
 mod connection_auth;
 mod manifest;
 mod nginx;
+mod shared_connections;
 mod targets;
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
@@ -45,7 +46,8 @@ const EXCHANGES: [Exchange; 5] = [
 ];
 
 /// A request line, the start of the response, and how often the two targets together receive the request.
-const FAULTS: [(&str, &str, usize); 13] = [
+const FAULTS: [(&str, &str, usize); 14] = [
+    ("GET /spaces", "200 ok", 1),
     ("GET /old", "200 ok", 1),
     ("GET /hints", "200 ok", 1),
     ("GET /error", "503 busy", 1),
@@ -139,17 +141,23 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
             assert_eq!(answer.body, format!("POST /\ncontent-length: 1\nhost: {host}\n{forwarded}\nb\"a\""));
             let metadata = ["user_id", "x_forwarded_for", "x_shoal_caller", "x_shoal.caller", "x_original_uri", "tenant_id", "tenant-id"];
             let request = metadata.into_iter().fold(Request::post("/"), |request, name| request.header(name, "0"));
-            let request = request.header("host", format!("{name}.localhost")).header("content-type", "application/grpc");
+            let request = request.header("host", format!("{name}.localhost")).header("app.build_id", "0");
             let answer = raw::send(&node.http, request.body("a".into()).unwrap()).await.unwrap();
             let passed: Vec<&str> = answer.body.lines().filter(|line| line.contains('_')).collect();
-            assert_eq!(passed.join(", "), if name == "grpc" { "user_id: 0" } else { "" }, "{name}");
+            assert_eq!(passed.join(", "), "app.build_id: 0, user_id: 0", "{name}");
             let answer = send(node, name, "GET /forged").await;
             assert_eq!((answer.status, answer.header("x-shoal-refused"), answer.header("x-large").len()), (200, "", 50_000));
         }
     }
     let node = &cluster.nodes[0];
-    for Target { address, .. } in [&plain, &grpc, &secure] {
-        assert!(metric(node, "connections_total", address).await < metric(node, "requests_total", address).await);
+    for (name, Target { address, .. }) in [("plain", &plain), ("grpc", &grpc), ("tls", &secure)] {
+        eventually("a reused connection", || async {
+            for _ in 0..2 {
+                send(node, name, "GET /").await;
+            }
+            (metric(node, "connections_total", address).await < metric(node, "requests_total", address).await).then_some(())
+        })
+        .await;
         assert_eq!(metric(node, "failures_total", address).await, 0);
     }
 
@@ -185,6 +193,9 @@ async fn a_request_is_repeated_only_if_it_is_a_read_that_lost_its_connection() {
             for line in ["GET /keep", "POST /", "GET /"] {
                 assert_eq!(send(node, "one", line).await.status, 200, "{line} beside a kept connection that is about to be closed");
             }
+        }
+        for line in ["GET /late-body", "GET /late-response"] {
+            assert_eq!([send(node, "one", line).await.status, send(node, "one", "GET /").await.status], [304, 200], "{line}");
         }
         let answer = send(node, "slow", "GET /hang").await;
         assert_eq!(summary(&answer), "504 E0524");
@@ -247,6 +258,14 @@ async fn failing_targets_are_taken_out_and_back_in() {
         send(node, "web", "POST /sick").await;
     }
     assert_eq!([first.count("POST /sick"), second.count("POST /sick")], [0, 10]);
+    second.state.is_sick.store(true, SeqCst);
+    for node in &cluster.nodes {
+        eventually("no target is up", || async { (metric(node, "up", &second.address).await == 0).then_some(()) }).await;
+    }
+    for node in cluster.nodes.iter().cycle().take(10) {
+        assert_eq!(send(node, "web", "POST /last").await.status, 200);
+    }
+    assert_eq!(first.count("POST /last") + second.count("POST /last"), 10);
     first.state.is_sick.store(false, SeqCst);
     until_up(node, &first.address).await;
     until_up(&cluster.nodes[1], &first.address).await;

@@ -1,7 +1,6 @@
 //! Servers for the proxy: one that follows the protocol, and one that misbehaves as the path says.
 
 use std::{
-    convert::Infallible,
     io,
     sync::{
         Arc, Mutex,
@@ -84,8 +83,7 @@ impl Target {
 
 /// A server with a self-signed certificate for `name`, and that certificate as PEM.
 pub fn tls(name: &str) -> (Kind, String) {
-    let key = rcgen::KeyPair::generate().unwrap();
-    let certificate = rcgen::CertificateParams::new(vec![name.to_owned()]).unwrap().self_signed(&key).unwrap();
+    let rcgen::CertifiedKey { cert: certificate, signing_key: key } = cluster_tests::tls::self_signed(name);
     let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let mut config =
@@ -123,7 +121,7 @@ async fn respond(
     request: Request<Incoming>,
     state: Arc<State>,
     login: Arc<Mutex<Login>>,
-) -> Result<Response<BoxBody<Bytes, hyper::Error>>, Infallible> {
+) -> Result<Response<BoxBody<Bytes, hyper::Error>>, h2::Error> {
     let (head, body) = request.into_parts();
     let line = format!("{} {}", head.method, head.uri.path_and_query().unwrap());
     state.request_lines.lock().unwrap().push(line.clone());
@@ -131,6 +129,23 @@ async fn respond(
     let (response, text) = match head.uri.path() {
         "/echo" => return Ok(response.header("trailer", "x-sum").body(body.boxed()).unwrap()),
         "/count" => (response, body.collect().await.map_or(0, |body| body.to_bytes().len()).to_string()),
+        "/early" => {
+            tokio::spawn(async move {
+                let bytes = body.collect().await.map_or(0, |body| body.to_bytes().len());
+                state.request_lines.lock().unwrap().push(format!("{line} read {bytes}"));
+            });
+            (response.status(202), String::new())
+        }
+        "/refuse" | "/refuse-once" | "/reset" => {
+            let bytes = body.collect().await.unwrap().to_bytes().len();
+            let is_repeated = state.request_lines.lock().unwrap().iter().filter(|other| **other == line).count() > 1;
+            match head.uri.path() {
+                "/reset" => return Err(h2::Reason::INTERNAL_ERROR.into()),
+                "/refuse-once" if is_repeated => (response, bytes.to_string()),
+                _ => return Err(h2::Reason::REFUSED_STREAM.into()),
+            }
+        }
+        "/health" if head.headers.get("x-forwarded-proto").is_none_or(|scheme| scheme != "https") => (response.status(301), String::new()),
         "/connection" => (response, head.headers.get("connection").map_or("none", |value| value.to_str().unwrap()).to_owned()),
         "/health" if state.is_sick.load(SeqCst) => (response.status(503), String::new()),
         "/health" => (response.status(if head.headers["host"] == "web.localhost" { 301 } else { 400 }), String::new()),
@@ -139,9 +154,6 @@ async fn respond(
             login.lock().unwrap().respond(&head.headers)
         }
         "/forged" => (response.header("x-shoal-refused", "E0503").header("x-large", "x".repeat(50_000)), "ok".to_owned()),
-        "/login" => (response.status(302).header("location", "/").header("set-cookie", "a=1").header("set-cookie", "b=2"), String::new()),
-        "/file" if head.headers.contains_key("if-none-match") => (response.status(304).header("etag", "\"1\""), String::new()),
-        "/file" if head.headers.contains_key("range") => (response.status(206).header("content-range", "bytes 2-4/10"), "234".to_owned()),
         "/file" => (response.header("etag", "\"1\"").header("accept-ranges", "bytes"), "0123456789".to_owned()),
         _ => {
             let headers =
@@ -178,6 +190,9 @@ async fn misbehave(mut stream: TcpStream, state: &State) -> io::Result<()> {
         "/half-body" => "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n",
         "/error" => "HTTP/1.1 503 Busy\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbusy",
         "/hints" => "HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nConnection: close\r\n\r\nok",
+        "/spaces" => "HTTP/1.0 200 OK\r\nX-A : b\r\n c\r\n\r\nok",
+        "/late-body" => "HTTP/1.1 304 Not Modified\r\n\r\n",
+        "/late-response" => "HTTP/1.1 304 Not Modified\r\nContent-Length: 19\r\n\r\n",
         "/keep" => "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
         _ => "HTTP/1.0 200 OK\r\n\r\nok",
     };
@@ -196,6 +211,10 @@ async fn misbehave(mut stream: TcpStream, state: &State) -> io::Result<()> {
         }
         // The keep-alive timeout expires just as the next request arrives.
         "/keep" => drop(read_request_line(&mut stream).await?),
+        "/late-body" | "/late-response" => {
+            read_request_line(&mut stream).await?;
+            stream.write_all(if path == "/late-body" { "<html>\r\n" } else { "HTTP/1.0 418 No\r\n\r\n" }.as_bytes()).await?;
+        }
         _ => {}
     }
     Ok(())

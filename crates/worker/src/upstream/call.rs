@@ -1,0 +1,136 @@
+//! One request on its way to a server: what its attempts share, and a single attempt with its timeout.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use gateway::ReplayBody;
+use http::{HeaderValue, Method, Request, Response};
+use hyper::body::Incoming;
+use model::{Code, upstream::Protocol};
+use runtime::TargetError;
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    budget::ConnectionPermit,
+    connection::{Connection, Delivery, SendError},
+    headers,
+    health::Availability,
+    reuse::{Reuse, ReusePolicy},
+    servers::Server,
+    spelling::Spelling,
+    upload::{Progress, Upload},
+};
+
+pub struct Call {
+    pub id: Arc<str>,
+    /// `None` stands for the host of the target.
+    pub host: Option<HeaderValue>,
+    pub protocol: Protocol,
+    pub is_tunnel: bool,
+    /// It is a GET, HEAD or OPTIONS request without a body.
+    pub is_repeatable: bool,
+    /// The least available server that may get it.
+    pub worst_server: Availability,
+    pub reuse: ReusePolicy,
+    pub spelling: Option<Spelling>,
+    pub started_at: Instant,
+    pub timeout: Duration,
+    /// The body of an HTTP/2 request, which is kept in case the server declares the request unprocessed.
+    pub replay: Option<ReplayBody>,
+}
+
+pub enum ConnectionSlot {
+    Idle(Connection),
+    New(ConnectionPermit),
+}
+
+type Sent = Result<(Response<Incoming>, Connection), SendError>;
+
+impl Call {
+    /// Whether the request survives a server that closes a kept connection. An HTTP/1.1 server may do that at any time, and the
+    /// client cannot tell whether it has read the request.
+    pub fn may_share_connection(&self) -> bool {
+        !self.is_tunnel && (self.is_repeatable || self.protocol == Protocol::Http2)
+    }
+
+    /// Whether the server should close the connection after its response.
+    pub fn is_single_use(&self) -> bool {
+        let is_last = match self.reuse.unreserved {
+            Reuse::Shared => !self.is_repeatable,
+            Reuse::Client(_) | Reuse::Handshake(_) => false,
+            Reuse::Never => true,
+        };
+        is_last && self.protocol == Protocol::Http1 && !self.is_tunnel
+    }
+
+    /// The head for [`Self::rewind`], if the request could ever be sent again.
+    pub fn copy_head(&self, request: &Request<Upload>) -> Option<Request<()>> {
+        (self.is_repeatable || self.protocol == Protocol::Http2).then(|| {
+            let mut copy = Request::new(());
+            *copy.method_mut() = request.method().clone();
+            *copy.uri_mut() = request.uri().clone();
+            *copy.headers_mut() = request.headers().clone();
+            copy
+        })
+    }
+
+    /// The request from its beginning, unless too much of its body has been sent.
+    pub fn rewind(&self, head: Request<()>) -> Option<Request<Upload>> {
+        let upload = match &self.replay {
+            Some(body) => Upload::new(body.rewind()?),
+            None => Upload::default(),
+        };
+        Some(head.map(|()| upload))
+    }
+
+    pub async fn attempt(&self, server: &Arc<Server>, slot: ConnectionSlot, request: Request<Upload>) -> Sent {
+        let upload = request.body().progress();
+        tokio::select! {
+            biased;
+            sent = self.send(server, slot, request) => sent,
+            error = self.timed_out(upload) => Err(SendError { error, delivery: Delivery::Received }),
+        }
+    }
+
+    async fn send(&self, server: &Arc<Server>, slot: ConnectionSlot, mut request: Request<Upload>) -> Sent {
+        let counters = &server.target.counters;
+        counters.requests.fetch_add(1, Relaxed);
+        let mut connection = match slot {
+            ConnectionSlot::Idle(connection) => connection,
+            // Boxed, because the state of a TLS handshake is large.
+            ConnectionSlot::New(permit) => match Box::pin(server.connect(self.protocol)).await {
+                Ok(mut connection) => {
+                    counters.connections.fetch_add(1, Relaxed);
+                    if self.is_repeatable && self.protocol == Protocol::Http1 {
+                        server.limit_lifetime(&mut connection);
+                    }
+                    connection.with_permit(permit)
+                }
+                Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
+            },
+        };
+        if self.is_single_use() {
+            connection.socket.set_single_use();
+        }
+        headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
+        let is_head = request.method() == Method::HEAD;
+        let response = connection.send(request, self.spelling.clone()).await?;
+        headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Invalid })?;
+        connection.reuse = self.reuse.after(&connection.reuse, &response);
+        if self.protocol == Protocol::Http1 && headers::may_precede_stray_body(&response, is_head) {
+            connection.expire();
+        }
+        Ok((response, connection))
+    }
+
+    /// Completes when the server has neither read nor responded for the timeout. `idleTimeout` limits a slow client.
+    async fn timed_out(&self, upload: Option<Progress>) -> TargetError {
+        match upload {
+            Some(upload) => upload.stalled(self.started_at, self.timeout).await,
+            None => sleep_until(self.started_at + self.timeout).await,
+        }
+        TargetError::new(Code::E0524, "no response within the timeout")
+    }
+}
