@@ -1,16 +1,22 @@
 //! The instances that left the routing table and finish their requests. Owns when these are cut; waits for events only,
 //! because a drain may last for days.
+//!
+//! The transfers of an upstream need no sandbox. They outlast their instance for as long as its app has the same targets.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::node::Wanted;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use model::id::PlacementId;
+use model::{id::PlacementId, upstream::Upstream};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
-use crate::assignment::{busy_instances::BusyInstances, state::AssignmentState};
+use crate::assignment::{
+    busy_instances::BusyInstances,
+    state::{AppAssignment, AssignmentState, LocalPlacement},
+};
 
 /// The drains of this node. They advance only in [`Drains::next_ended`].
 pub struct Drains {
@@ -18,45 +24,112 @@ pub struct Drains {
     busy: BusyInstances,
     /// How long an instance that has not moved may finish its requests.
     drain_max: Duration,
-    /// When the requests of each placement are cut; none while it is marked as moved.
-    cut_at: BTreeMap<PlacementId, watch::Sender<Option<Instant>>>,
-    running: FuturesUnordered<BoxFuture<'static, PlacementId>>,
+    drains: BTreeMap<PlacementId, Drain>,
+    running: FuturesUnordered<BoxFuture<'static, Event>>,
+}
+
+struct Drain {
+    target: gateway::Target,
+    upstream: Option<Upstream>,
+    terms: watch::Sender<Terms>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Terms {
+    /// When the instance stops although it has requests. `None` while it is marked as moved.
+    cut_at: Option<Instant>,
+    /// The requests continue after the instance has stopped.
+    keeps_transfers: bool,
+}
+
+enum Event {
+    InstanceEnded(PlacementId),
+    TransfersEnded(PlacementId),
 }
 
 impl Drains {
     pub fn new(gateway: gateway::Handle, busy: BusyInstances, drain_max: Duration) -> Self {
-        Self { gateway, busy, drain_max, cut_at: BTreeMap::new(), running: FuturesUnordered::new() }
+        Self { gateway, busy, drain_max, drains: BTreeMap::new(), running: FuturesUnordered::new() }
     }
 
     /// Begins the drain of an instance that the next table lacks. It lasts at least `callable_for`.
-    pub fn begin(&mut self, placement: PlacementId, target: gateway::Target, is_moved: bool, callable_for: Duration) {
+    pub fn begin(&mut self, placement: PlacementId, local: &LocalPlacement, state: &AssignmentState, callable_for: Duration) {
         let now = Instant::now();
-        let (sender, cut_at) = watch::channel(cut_time(None, is_moved, now + self.drain_max));
-        self.cut_at.insert(placement, sender);
-        let (gateway, busy) = (self.gateway.clone(), self.busy.clone());
+        let target = local.target();
+        let upstream = state.program(&local.key).and_then(|program| program.upstream.clone());
+        let (sender, terms) = watch::channel(Terms::default());
+        let new = Drain { target: target.clone(), upstream, terms: sender };
+        new.update(placement, state, now + self.drain_max);
+        self.drains.insert(placement, new);
+        let gateway = self.gateway.clone();
+        let busy = self.busy.clone();
         let drain_max = self.drain_max;
         self.running.push(Box::pin(async move {
             sleep_until(now + callable_for).await;
-            drain(&gateway, &target, cut_at, drain_max).await;
+            drain(&gateway, &target, terms, drain_max).await;
             // A task has its own timeout.
             busy.until_idle(placement).await;
-            placement
+            Event::InstanceEnded(placement)
         }));
     }
 
-    /// Follows the marks of a new assignment.
+    /// Follows a new assignment.
     pub fn update(&self, state: &AssignmentState) {
         let from_now = Instant::now() + self.drain_max;
-        for (placement, cut_at) in &self.cut_at {
-            let is_moved = state.placements().get(placement).is_some_and(|local| local.is_moved);
-            cut_at.send_modify(|cut_at| *cut_at = cut_time(*cut_at, is_moved, from_now));
+        self.drains.iter().for_each(|(placement, drain)| drain.update(*placement, state, from_now));
+    }
+
+    /// The next placement that may stop; none at once if none drains. Cancel safe.
+    pub async fn next_ended(&mut self) -> Option<PlacementId> {
+        loop {
+            match self.running.next().await? {
+                Event::InstanceEnded(placement) => {
+                    self.follow_transfers(placement);
+                    return Some(placement);
+                }
+                Event::TransfersEnded(placement) => drop(self.drains.remove(&placement)),
+            }
         }
     }
 
-    /// The next placement without requests; none at once if none drains. Cancel safe.
-    pub async fn next_ended(&mut self) -> Option<PlacementId> {
-        self.running.next().await.inspect(|placement| _ = self.cut_at.remove(placement))
+    /// Cancels the transfers that a stopped instance has left, once one of their targets is removed.
+    fn follow_transfers(&mut self, placement: PlacementId) {
+        let Some(drain) = self.drains.remove(&placement).filter(|drain| drain.upstream.is_some()) else { return };
+        let gateway = self.gateway.clone();
+        let target = drain.target.clone();
+        let mut terms = drain.terms.subscribe();
+        self.drains.insert(placement, drain);
+        self.running.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = gateway.drained(&target) => {}
+                _ = terms.wait_for(|terms| !terms.keeps_transfers) => {
+                    let requests = gateway.abort_requests(&target);
+                    tracing::warn!(component = %target.component, requests, "a target was removed; the remaining transfers are cancelled");
+                }
+            }
+            Event::TransfersEnded(placement)
+        }));
     }
+}
+
+impl Drain {
+    fn update(&self, placement: PlacementId, state: &AssignmentState, from_now: Instant) {
+        let is_moved = state.placements().get(&placement).is_some_and(|local| local.is_moved);
+        let app = state.apps().get(&self.target.component.app);
+        let keeps_transfers = app.zip(self.upstream.as_ref()).is_some_and(|(app, upstream)| has_targets(app, upstream));
+        self.terms.send_modify(|terms| *terms = Terms { cut_at: cut_time(terms.cut_at, is_moved, from_now), keeps_transfers });
+    }
+}
+
+/// Whether every target of `upstream` is still behind a route of `app`, or behind an instance on this node.
+fn has_targets(app: &AppAssignment, upstream: &Upstream) -> bool {
+    upstream.targets.iter().all(|target| {
+        let url = target.to_string();
+        let running = app.programs.iter().filter(|program| program.placements.iter().any(|placement| placement.wanted == Wanted::Run));
+        app.all_routes().any(|route| route.targets.contains(&url))
+            || running.filter_map(|program| program.upstream.as_ref()).any(|upstream| upstream.targets.contains(target))
+    })
 }
 
 /// When requests are cut: the drain timeout runs from the moment at which the instance stops without being moved.
@@ -64,15 +137,18 @@ fn cut_time<T>(before: Option<T>, is_moved: bool, from_now: T) -> Option<T> {
     (!is_moved).then(|| before.unwrap_or(from_now))
 }
 
-async fn drain(gateway: &gateway::Handle, target: &gateway::Target, mut cut_at: watch::Receiver<Option<Instant>>, drain_max: Duration) {
+async fn drain(gateway: &gateway::Handle, target: &gateway::Target, mut terms: watch::Receiver<Terms>, drain_max: Duration) {
     loop {
-        let due = *cut_at.borrow_and_update();
+        let due = terms.borrow_and_update().cut_at;
         tokio::select! {
             biased;
             () = gateway.drained(target) => return,
-            Ok(()) = cut_at.changed() => {}
+            Ok(()) = terms.changed() => {}
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => break,
         }
+    }
+    if terms.borrow().keeps_transfers {
+        return;
     }
     let requests = gateway.abort_requests(target);
     tracing::warn!(

@@ -366,7 +366,7 @@ impl<E: Engine> RunningAgent<E> {
                 } else {
                     INSTANCE_DRAIN_MIN
                 };
-                self.drains.begin(placement, local.target(), local.is_moved, callable_for);
+                self.drains.begin(placement, local, &self.state, callable_for);
                 PlacementState::Draining
             }
             PlacementStep::Drop => {

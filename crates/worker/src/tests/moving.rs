@@ -45,3 +45,34 @@ async fn stream_of_a_moved_instance_is_reported_and_lasts_until_it_ends_or_the_m
         worker.end().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transfer_of_an_upstream_outlasts_its_instance_until_a_target_is_removed() {
+    let url = "http://127.0.0.1:81";
+    let assigned = |generation, wanted, routed: &str| {
+        let upstream = serde_json::from_value(serde_json::json!({"targets": [url]})).unwrap();
+        let mut assignment = serving(generation, vec![api::node::AssignedProgram { upstream, ..place("hello/web", 1, 1, wanted) }], 1);
+        assignment.programs[0].has_known_targets = true;
+        assignment.routes[0].targets = vec![routed.to_owned()];
+        Some(assignment.into())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let mut control = ControlPlaneStub::listen(directory.path());
+    let worker = WorkerFixture::start(directory.path(), Arc::default()).await;
+    control.assign.send_replace(assigned(1, Wanted::Run, url));
+    control.wait_for_phase(1, Phase::Ready).await;
+    let (pieces, mut body) = tokio::sync::mpsc::channel::<&'static str>(1);
+    let frame = |piece: &'static str| Ok::<_, std::convert::Infallible>(http_body::Frame::data(bytes::Bytes::from(piece)));
+    let frames = futures_util::stream::poll_fn(move |cx| body.poll_recv(cx).map(|piece| piece.map(frame)));
+    let request = http::Request::post("/echo").header("host", "hello.localhost").body(http_body_util::StreamBody::new(frames)).unwrap();
+    let (mut response, _driver) = worker.send(request).await;
+
+    control.assign.send_replace(assigned(2, Wanted::Stop, url));
+    control.wait_for_phase(1, Phase::Stopped).await;
+    pieces.send("later").await.unwrap();
+    assert_eq!(timeout(DEADLINE, response.frame()).await.expect("a frame").unwrap().unwrap().into_data().unwrap(), "later");
+
+    control.assign.send_replace(assigned(3, Wanted::Stop, "http://127.0.0.1:82"));
+    assert!(timeout(DEADLINE, response.frame()).await.expect("an end").expect("no whole body").is_err());
+    worker.end().await;
+}
