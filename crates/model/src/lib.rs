@@ -36,6 +36,7 @@ pub mod provider;
 pub mod quantity;
 pub mod queue;
 pub mod recent;
+pub mod redaction;
 pub mod release;
 pub mod remote;
 pub mod reuse;

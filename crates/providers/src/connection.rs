@@ -13,6 +13,7 @@ use std::{
 use model::{
     problem::chain,
     provider::{ChannelBinding, DatabaseUrl, SslMode},
+    redaction::Redactor,
 };
 use tokio::{
     net::lookup_host,
@@ -115,7 +116,10 @@ impl Dialer {
             async move { config.hostaddr(address).connect(tls).await.map_err(|error| reason(&error)) }
         };
         let addresses = resolve(host, url.connect_timeout).await?;
-        let (client, mut connection) = self.addresses.connect(addresses, url.connect_timeout, connect).await?;
+        let connected = self.addresses.connect(addresses, url.connect_timeout, connect).await;
+        // The database quotes the user of a login that it refuses.
+        let (client, mut connection) =
+            connected.map_err(|reason| Redactor::new([&*format!("\"{username}\""), password]).redact(&reason))?;
         let task = tokio::spawn(async move {
             // After an error every call of the client fails.
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {

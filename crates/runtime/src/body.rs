@@ -77,9 +77,10 @@ impl ResponseContext {
         SandboxLog::new(self.program.log(), Some(Arc::clone(&self.request_id)))
     }
 
-    fn bad_response(&self, reason: String) -> SandboxError {
+    fn bad_response(&self, mut reason: String) -> SandboxError {
         let counters = &self.program.shared.counters;
         counters.count(&counters.bad_responses);
+        reason = self.log().redact(&reason);
         let error = SandboxError::BadResponse { reason };
         self.log().write_host_line(error.to_string());
         error

@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    id::{ComponentId, RevisionNumber},
+    redaction::Redactor,
+};
 use wasmtime_wasi::async_trait;
 use wasmtime_wasi_io::{
     poll::Pollable,
@@ -77,6 +80,7 @@ pub(crate) struct ProgramLog {
     /// Lines of the host speak of a task and its Job.
     pub(crate) is_task: bool,
     pub(crate) sink: Arc<dyn LogSink>,
+    pub(crate) redactor: Redactor,
     pub(crate) failures: FailureLog,
 }
 
@@ -145,8 +149,14 @@ impl SandboxLog {
         self.0.usage.get().map(AsRef::as_ref)
     }
 
-    /// Logs a line of the host, truncated to the maximum length.
+    /// All text that the host quotes from a guest, or from a library that has handled its data, must pass through here.
+    pub(crate) fn redact(&self, text: &str) -> String {
+        self.0.source.redactor.redact(text)
+    }
+
+    /// Logs a line of the host, redacted and truncated to the maximum length.
     pub(crate) fn write_host_line(&self, mut text: String) {
+        text = self.redact(&text);
         if text.len() > limits::HOST_LINE_BYTES_MAX {
             text.truncate(text.floor_char_boundary(limits::HOST_LINE_BYTES_MAX));
             text.push_str(" … (cut)");
@@ -358,6 +368,7 @@ mod tests {
             revision: RevisionNumber(3),
             is_task: false,
             sink: Arc::clone(&captured) as _,
+            redactor: Redactor::default(),
             failures: FailureLog::default(),
         });
         let mut output = GuestOutput::new(SandboxLog::new(&source, request_id.map(Arc::from)), LogSource::Stdout);

@@ -324,8 +324,14 @@ mod tests {
 
     fn meter(limit: Duration) -> (Arc<CpuMeter>, Arc<ComponentMetrics>) {
         let component = "hello/web".parse().unwrap();
-        let source =
-            ProgramLog { component, revision: RevisionNumber(1), is_task: false, sink: Arc::new(Silent), failures: FailureLog::default() };
+        let source = ProgramLog {
+            component,
+            revision: RevisionNumber(1),
+            is_task: false,
+            sink: Arc::new(Silent),
+            redactor: Default::default(),
+            failures: FailureLog::default(),
+        };
         let metrics = Arc::new(ComponentMetrics::default());
         (CpuMeter::new(limit, Arc::clone(&metrics), SandboxLog::new(&Arc::new(source), None)), metrics)
     }

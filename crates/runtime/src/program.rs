@@ -95,8 +95,8 @@ impl Program {
         let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let age_max = config.reuse.as_ref().and_then(|reuse| reuse.max_age.as_ref()).map(|age| age.duration());
-        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, .. } = config;
-        let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, failures: FailureLog::default() });
+        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, redactor, .. } = config;
+        let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, redactor, failures: FailureLog::default() });
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
         let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
         let reuse = Arc::new(SandboxPool::new(policy, shared.reuse_idle_timeout, preload.clone(), Arc::clone(&metrics)));
@@ -291,7 +291,7 @@ impl Program {
         let counters = &self.shared.counters;
         counters.count(&counters.bad_responses);
         let error = match answer {
-            Some(Err(code)) => SandboxError::GuestError { reason: format!("{code:?}") },
+            Some(Err(code)) => SandboxError::GuestError { reason: log.redact(&format!("{code:?}")) },
             Some(Ok(_)) | None => SandboxError::NoResponse,
         };
         log.write_host_line(error.to_string());

@@ -7,6 +7,7 @@ use model::{
     egress::Egress,
     id::{ComponentId, Name, RevisionNumber},
     quantity::CpuMillis,
+    redaction::Redactor,
 };
 use storage::KeyValue;
 
@@ -27,6 +28,8 @@ pub struct ProgramConfig {
     pub args: Vec<String>,
     /// Values of `wasi:config/store`.
     pub config: BTreeMap<String, String>,
+    /// Removes the secret values of `env` and `config` from errors and from the log lines of the host.
+    pub redactor: Redactor,
     /// Memory limit per sandbox in bytes, for all its memories and tables.
     pub memory_bytes: u64,
     /// Memory limit for all sandboxes of an instance in bytes.

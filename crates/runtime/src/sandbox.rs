@@ -115,7 +115,7 @@ impl Sandbox {
         }
         let message = match error.downcast_ref::<Trap>() {
             Some(trap) => trap.to_string(),
-            None => error.root_cause().to_string(),
+            None => log.redact(&error.root_cause().to_string()),
         };
         if let Some(denied) = host.memory.denied() {
             log.log_failure(&format!("{subject} failed after it was denied memory: {message}"), &backtrace);
@@ -139,8 +139,9 @@ impl Sandbox {
         if error.is::<WasmBacktrace>() || self.store.data().memory.denied().is_some() || host_limit::reached_limit(error).is_some() {
             return self.failure(error);
         }
-        let reason = format!("{error:#}");
-        self.store.data().log().write_host_line(format!("a sandbox did not start: {reason}"));
+        let log = self.store.data().log();
+        let reason = log.redact(&format!("{error:#}"));
+        log.write_host_line(format!("a sandbox did not start: {reason}"));
         SandboxError::Start { reason }
     }
 }

@@ -249,7 +249,7 @@ fn merge_defaults(document: &mut Node, problems: &mut Vec<Problem>) {
 
 /// Validates every field against the tables. `status` was written by the cluster and is ignored.
 fn walk(document: &Node, kind: Kind, spec: &'static Record, problems: &mut Vec<Problem>) -> Json {
-    let mut walk = Walk::default();
+    let mut walk = Walk { is_secret: kind == Kind::Secret, ..Walk::default() };
     let mut values = serde_json::Map::new();
     for entry in document.entries() {
         let shape = match entry.key.as_str() {

@@ -35,6 +35,8 @@ use crate::{
 pub(super) struct Walk {
     /// What was wrong.
     pub problems: Vec<Problem>,
+    /// The document is a Secret, so a misplaced value must not be quoted.
+    pub is_secret: bool,
 }
 
 impl Walk {
@@ -311,6 +313,11 @@ impl Walk {
     }
 
     fn wrong_type<T>(&mut self, shape: Shape, node: &Node, path: &str) -> Option<T> {
+        if self.is_secret && path.starts_with("spec") && !node.is_null() {
+            let problem = Problem::new(Code::E0103, format!("{} must be {}", object(path), shape.called()));
+            self.report(problem.help("write   spec: {data: {KEY: \"VALUE\"}}"), path, &node.place);
+            return None;
+        }
         let problem = Problem::new(Code::E0103, format!("{} must be {}, and this is {}", object(path), shape.called(), found(node)));
         if let Value::Scalar(Scalar { text, style: Style::Plain }) = &node.value
             && let Some((_, name)) = false_space(text)

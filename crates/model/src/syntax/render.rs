@@ -37,11 +37,21 @@ fn render_problem(problem: &Problem, source: &impl Fn(&str) -> Option<String>, c
 }
 
 fn snippet(span: &Span, text: &str, label: &str) -> Option<Snippet<'static, Annotation<'static>>> {
-    let line = printable(text.lines().nth((span.line as usize).saturating_sub(1))?);
+    let index = (span.line as usize).saturating_sub(1);
+    let is_header = |line: &str| ["apiVersion:", "kind:", "metadata:"].iter().any(|field| line.starts_with(field));
+    let line = printable(text.lines().nth(index).filter(|line| is_header(line) || !is_in_secret(text, index))?);
     let offset = |column: usize| line.char_indices().nth(column.saturating_sub(1)).map_or(line.len(), |(at, _)| at);
     let range = offset(span.column as usize)..offset(span.column as usize + span.width as usize);
     let mark = AnnotationKind::Primary.span(range).label((!label.is_empty()).then(|| printable(label)));
     Some(Snippet::source(line).line_start(span.line as usize).path(printable(&span.file)).annotation(mark))
+}
+
+/// Whether the line `index` belongs to a Secret, whose values must not reach the log of a CI job. The text may be invalid YAML.
+fn is_in_secret(text: &str, index: usize) -> bool {
+    let is_separator = |line: &str| line == "---" || line.starts_with("--- ");
+    let start = text.lines().take(index + 1).enumerate().filter(|(_, line)| is_separator(line)).last().map_or(0, |(at, _)| at);
+    let mut document = text.lines().enumerate().skip(start).take_while(|(at, line)| *at == start || !is_separator(line));
+    document.any(|(_, line)| line.replace([' ', '"', '\''], "").contains("kind:Secret"))
 }
 
 /// Control characters must not reach a terminal from a file; a tab becomes one space so that columns still meet.
@@ -105,6 +115,13 @@ mod tests {
                    = help: add   links: {store: {tracks: {to: tracks}}}
             "#]],
         );
+    }
+
+    #[test]
+    fn quotes_no_value_of_a_secret() {
+        let source = "kind: App\n---\ndata: {a: word\nkind: 'Secret'\n--- {\"kind\":\"Secret\"}\n---\nkind: Config";
+        let is_quoted = |line| snippet(&Span { file: "-".into(), line, column: 1, width: 1 }, source, "").is_some();
+        assert_eq!([1, 3, 4, 5, 7].map(is_quoted), [true, false, true, false, true]);
     }
 
     #[test]

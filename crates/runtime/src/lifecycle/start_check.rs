@@ -16,7 +16,7 @@ use crate::{error::SandboxError, program::Program};
 pub struct StartFailure {
     /// How its sandbox ended.
     pub error: SandboxError,
-    /// Its last messages. They may contain secrets.
+    /// Its last messages. The values of Secrets are removed.
     pub output: Vec<String>,
     /// A server that it could not reach. The failure then says nothing about the program.
     pub unreachable: Option<String>,
@@ -66,13 +66,15 @@ impl Program {
         }
         *lifecycle.checked_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + SWITCH_GRACE);
         let Err(error) = result else { return Ok(()) };
+        let redactor = &self.log().redactor;
         let (unreachable, is_certain) = match cause(&error, &record, lifecycle.has_links) {
             Cause::Rollout => return Ok(()),
-            Cause::Unreachable(destination) => (Some(destination), false),
+            Cause::Unreachable(destination) => (Some(redactor.redact(&destination)), false),
             Cause::Uncertain => (None, false),
             Cause::Program => (None, true),
         };
-        Err(Box::new(StartFailure { error, output: record.into_output(), unreachable, is_certain }))
+        let output = record.into_output().iter().map(|line| redactor.redact(line)).collect();
+        Err(Box::new(StartFailure { error, output, unreachable, is_certain }))
     }
 }
 

@@ -93,7 +93,7 @@ fn outage(record: &StartRecord, prepared: &Prepared) -> Option<Obstacle> {
     }
     // An open socket may still be connecting, and prevents an image anyway.
     let destination = record.unreachable().filter(|_| !prepared.sandbox.store.data().has_sockets())?;
-    Some(Obstacle::Unreachable(destination.to_owned()))
+    Some(Obstacle::Unreachable(prepared.sandbox.store.data().log().redact(destination)))
 }
 
 async fn run_top_level(program: &Arc<Program>, preload: &Preload, ordinal: u32, meter: &Arc<CpuMeter>) -> Result<Prepared, SandboxError> {

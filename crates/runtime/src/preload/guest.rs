@@ -26,7 +26,7 @@ pub(super) async fn capture(store: &mut Store<HostState>, instance: Instance, li
     let memory = instance.get_typed_func::<(u32,), (WasmList<u8>,)>(&mut *store, MEMORY_FUNCTION);
     let (Ok(prepare), Ok(memory)) = (prepare, memory) else { return Ok(Err(Obstacle::Malformed)) };
     if let (Err(reason),) = prepare.call_async(&mut *store, ()).await? {
-        return Ok(Err(Obstacle::declined(&reason)));
+        return Ok(Err(Obstacle::declined(&store.data().log().redact(&reason))));
     }
     if let Some(obstacle) = state_outside_memory(store).await? {
         return Ok(Err(obstacle));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use model::redaction::Redactor;
 use runtime::{LogSource, ProgramConfig, SandboxError};
 
 use crate::support::{SLOTS, TestRuntime, config, fetch, get, handler, request_context};
@@ -29,6 +30,12 @@ async fn logs_trap_with_backtrace() {
     assert!(!error.to_string().contains("::TheServer"), "the error text must not contain the backtrace: {error}");
     assert_eq!(host.len(), 1);
     assert!(host[0].contains("unreachable") && host[0].contains("::TheServer"), "{host:?}");
+}
+
+#[tokio::test]
+async fn redacts_the_lines_of_the_host() {
+    let (_, host) = crash("trap", ProgramConfig { redactor: Redactor::new(["TheServer"]), ..config() }).await;
+    assert!(host[0].contains("::***") && !host[0].contains("TheServer"), "{host:?}");
 }
 
 #[tokio::test]

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use model::app::{Reuse, ReuseMode};
+use model::{
+    app::{Reuse, ReuseMode},
+    redaction::Redactor,
+};
 use runtime::{ProgramConfig, RequestContext};
 use tokio::time::{sleep, timeout};
 
@@ -27,6 +30,14 @@ async fn only_a_component_with_the_marker_can_fail_its_start_check() {
     bench.program_from_wat(&GUEST.replace("(;HANDLE;)", "unreachable")).check_start(0).await.unwrap();
     let failure = bench.program_from_wat(&guest("unreachable")).check_start(0).await.unwrap_err();
     assert!(failure.is_certain && failure.output.concat().contains("top level"), "{failure:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_failure_hides_the_password_of_a_secret() {
+    let (bench, redactor) = (TestRuntime::new(), Redactor::new(["postgres://shop:level@db/shop"]));
+    let program = bench.program_from_wat_with(&guest("unreachable"), ProgramConfig { redactor, ..config() });
+    let failure = program.check_start(0).await.unwrap_err();
+    assert!(failure.output.concat().contains("top ***"), "{failure:?}");
 }
 
 /// The wake request would succeed, as it does in a program that listens before it crashes.

@@ -123,6 +123,7 @@ pub fn config() -> ProgramConfig {
         env: BTreeMap::new(),
         args: Vec::new(),
         config: BTreeMap::new(),
+        redactor: Default::default(),
         memory_bytes: 64 << 20,
         instance_memory_bytes: 256 << 20,
         cpu: model::quantity::CpuMillis(100),

@@ -29,9 +29,6 @@ const UNCERTAIN_FAILURES_MAX: u32 = 3;
 /// The servers keep 320 bytes of a message, and the last line of the output must be among them.
 const OUTPUT_BYTES_MAX: usize = 200;
 
-/// A shorter value, such as `1`, would also match ordinary text.
-const REDACTED_BYTES_MIN: usize = 4;
-
 /// How the start check of `key` is repeated. `None` if the program is not checked.
 pub(super) fn retries(state: &AssignmentState, key: &ProgramKey) -> Option<StartRetries> {
     let program = state.program(key).filter(|program| program.checks_start)?;
@@ -68,8 +65,7 @@ pub(super) async fn run<E: Engine>(
     let ordinal = assigned.placements.iter().find(|placement| placement.wanted == Wanted::Run).map(|placement| placement.ordinal);
     if let (Some(retries), Some(guest), Some(ordinal)) = (check, slot.guest().filter(|guest| guest.has_start_check()), ordinal) {
         if let Err(failure) = guest.check_start(ordinal).await {
-            let values: Vec<&str> = secrets.values().map(|value| value.reveal()).collect();
-            let next = next_attempt(&failure, describe(&failure, &values), retries, &earlier);
+            let next = next_attempt(&failure, describe(&failure), retries, &earlier);
             return next.map(JobOutput::Blocked).map_err(|cause| {
                 let name = &assigned.component.component;
                 JobError::new(RetryPolicy::Never, Code::E0303, format!("component `{name}` cannot start: {cause}"))
@@ -107,21 +103,19 @@ fn next_attempt(failure: &StartFailure, cause: String, retries: StartRetries, ea
     Ok(StartObstacle { message, uncertain_failures, cut_off_at: earlier.cut_off_at.or(limit) })
 }
 
-/// The program's own error, and how it ended. The text becomes part of the replicated state, so the values of `secrets` are removed.
-fn describe(failure: &StartFailure, secrets: &[&str]) -> String {
-    let parts = secrets.iter().flat_map(|value| value.lines()).map(str::trim);
-    let mut parts: Vec<&str> = parts.filter(|part| part.len() >= REDACTED_BYTES_MIN).collect();
-    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
-    let redact = |line: &str| parts.iter().fold(line.to_owned(), |line, part| line.replace(*part, "***")).replace(char::is_control, " ");
+/// The program's own error, and how it ended.
+fn describe(failure: &StartFailure) -> String {
+    let printable = |line: &str| line.replace(char::is_control, " ");
     let end = match &failure.error {
         SandboxError::Exit { code } => format!("exit code {code}"),
         SandboxError::Timeout { .. } => "not ready within `resources.timeout`".to_owned(),
         SandboxError::CpuTime { .. } => "out of CPU time; raise `resources.cpuTime`".to_owned(),
         SandboxError::Memory { .. } => "out of memory; raise `resources.memory`".to_owned(),
-        error => redact(&error.to_string()),
+        error => printable(&error.to_string()),
     };
     // A hint of the language runtime must not displace the error.
-    let (hints, mut lines): (Vec<_>, Vec<_>) = failure.output.iter().map(|line| redact(line)).partition(|line| line.starts_with("hint: "));
+    let (hints, mut lines): (Vec<_>, Vec<_>) =
+        failure.output.iter().map(|line| printable(line)).partition(|line| line.starts_with("hint: "));
     while lines.len() > 1 && lines.join("; ").len() > OUTPUT_BYTES_MAX {
         lines.remove(0);
     }
@@ -176,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn the_message_keeps_the_last_line_and_no_secret() {
+    fn the_message_keeps_the_last_line() {
         let check = |output: &[&str], expected: &str| {
             let output = output.iter().map(|line| (*line).to_owned()).collect();
             let failure = StartFailure { error: SandboxError::Exit { code: 1 }, output, unreachable: None, is_certain: true };
-            assert_eq!(describe(&failure, &["1", "shop", "pg://shop:word@db\n"]), expected);
+            assert_eq!(describe(&failure), expected);
         };
         check(&[], "exit code 1");
-        check(&["1 error", "invalid URL pg://shop:word@db"], "1 error; invalid URL *** (exit code 1)");
+        check(&["1 error", "invalid URL"], "1 error; invalid URL (exit code 1)");
         check(&[&"warning ".repeat(30), "no key"], "no key (exit code 1)");
         check(&[&"e".repeat(199), "hint: add files"], &format!("{}; hint: add files (exit code 1)", "e".repeat(199)));
         check(&[&format!("cause{}remedy", "€".repeat(100))], &format!("cause{0}…{0}remedy (exit code 1)", "€".repeat(31)));

@@ -12,6 +12,7 @@ use gateway::{CertificatePair, PrivateKeyPem};
 use model::{
     id::{AppId, Digest, Name},
     object::{TLS_CERTIFICATE, TLS_KEY},
+    redaction::Redactor,
 };
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,11 @@ impl fmt::Display for MissingSecret {
             }
         }
     }
+}
+
+/// Creates the redactor for the text of a program that has these `values`.
+pub fn redactor(values: &SecretValues) -> Redactor {
+    Redactor::new(values.values().map(SecretText::reveal))
 }
 
 /// Removes the secret values from `part`, which may then be written to disk.

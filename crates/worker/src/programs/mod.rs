@@ -31,11 +31,15 @@ use model::{
     Code,
     health::HttpCheck,
     id::{ComponentId, Digest},
+    redaction::Redactor,
 };
 use tokio::sync::Notify;
 
 use crate::{
-    assignment::{secrets::SecretValues, state::ProgramKey},
+    assignment::{
+        secrets::{SecretValues, redactor},
+        state::ProgramKey,
+    },
     limits::{PRELOAD_RECHECK_INTERVAL, PRELOAD_WAIT_MAX, PROGRAM_SHARDS, REOPEN_FAILED_FOR},
     programs::{
         engine::{CheckOutcome, Engine, JobError, RetryPolicy},
@@ -380,6 +384,13 @@ impl<E: Engine> Programs<E> {
 
     fn codes(&self) -> MutexGuard<'_, HashMap<Digest, Weak<E::Code>>> {
         self.codes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<E: Engine> Programs<E> {
+    /// Returns the redactor for the responses of the program `key`, unless that program has been stopped.
+    pub fn redactor(&self, key: &ProgramKey) -> Option<Redactor> {
+        self.shard(key).load().get(key).map(|slot| redactor(&slot.secrets))
     }
 }
 

@@ -36,7 +36,7 @@ use runtime::{
 use storage::{KeyValue, queue::Topics, wire::Target};
 
 use crate::{
-    assignment::secrets::SecretValues,
+    assignment::secrets::{SecretValues, redactor},
     assignment::state::AssignmentState,
     clock::now,
     directories::Directories,
@@ -273,6 +273,7 @@ impl Engine for SandboxEngine {
             env: with(&assigned.env),
             args: assigned.args.clone(),
             config: with(&assigned.config),
+            redactor: redactor(secrets),
             memory_bytes: assigned.resources.memory.0,
             instance_memory_bytes: assigned.resources.instance_memory.0,
             cpu: assigned.resources.cpu,

@@ -33,7 +33,7 @@ use prometheus_client::{
 use runtime::OwnSandbox;
 use storage::{
     StoreError,
-    limits::{CRASHES_MAX, CRASHES_SUSPECT, PULL_WAIT, REASON_BYTES_MAX},
+    limits::{CRASHES_MAX, CRASHES_SUSPECT, PULL_WAIT},
     queue::{
         Delivery, Settlement,
         delivery::{self, Answer},
@@ -57,18 +57,18 @@ use crate::{
     assignment::state::ProgramKey,
     clock::now,
     control_plane::connection::ControlPlaneTransport,
-    limits::{ISOLATED_MAX, PULL_RETRY_PAUSE},
-    programs::health::HealthProber,
+    limits::{FAILURE_TEXT_BYTES_MAX, ISOLATED_MAX, PULL_RETRY_PAUSE},
+    programs::{Programs, engine::Engine},
 };
 
 /// What all consumers of a worker share.
-pub struct ConsumerContext<S, P> {
+pub struct ConsumerContext<S, E: Engine> {
     pub pulls: Pulls,
     /// Cancelled when the drain timeout of the worker is over.
     pub abort: CancellationToken,
     stores: StoreClient,
     gateway: LinkService<S>,
-    prober: Arc<P>,
+    programs: Arc<Programs<E>>,
     logs: Arc<LogStore>,
     /// By [`Cause`].
     repeated: Family<[(&'static str, &'static str); 1], Counter>,
@@ -82,14 +82,14 @@ pub struct Capacity {
     pub idle_check: Option<IdleCheck>,
 }
 
-struct Consumer<S, P> {
-    context: Arc<ConsumerContext<S, P>>,
+struct Consumer<S, E: Engine> {
+    context: Arc<ConsumerContext<S, E>>,
     program: Arc<AssignedProgram>,
     trigger: MessageTrigger,
     subscription: TargetClient,
     capacity: watch::Receiver<Capacity>,
     progress: watch::Sender<Progress>,
-    health: HealthGate<P>,
+    health: HealthGate<Programs<E>>,
     /// Held by each message that runs; exclusively for [`Isolation::Alone`].
     turn: RwLock<()>,
     /// Messages that ended their sandbox here, with the isolation of their next attempt.
@@ -112,17 +112,17 @@ struct Outcome {
     request_id: Option<String>,
 }
 
-impl<S, P> ConsumerContext<S, P> {
+impl<S, E: Engine> ConsumerContext<S, E> {
     pub fn new(
         (transport, stores): (ControlPlaneTransport, StoreClient),
         gateway: LinkService<S>,
-        prober: Arc<P>,
+        programs: Arc<Programs<E>>,
         logs: Arc<LogStore>,
         registry: &mut Registry,
     ) -> Arc<Self> {
         let repeated = Family::<_, Counter>::default();
         registry.register("worker_deliveries_repeated", "Failed message deliveries that did not count as an attempt", repeated.clone());
-        let context = Self { pulls: Pulls::new(transport), abort: CancellationToken::new(), stores, gateway, prober, logs, repeated };
+        let context = Self { pulls: Pulls::new(transport), abort: CancellationToken::new(), stores, gateway, programs, logs, repeated };
         Cause::ALL.into_iter().for_each(|cause| context.count(cause, 0));
         Arc::new(context)
     }
@@ -133,8 +133,8 @@ impl<S, P> ConsumerContext<S, P> {
 }
 
 /// Ends when `capacity` is closed and the last message is settled.
-pub async fn run<S: BackendService, P: HealthProber>(
-    context: Arc<ConsumerContext<S, P>>,
+pub async fn run<S: BackendService, E: Engine>(
+    context: Arc<ConsumerContext<S, E>>,
     program: Arc<AssignedProgram>,
     capacity: watch::Receiver<Capacity>,
 ) {
@@ -142,7 +142,7 @@ pub async fn run<S: BackendService, P: HealthProber>(
     let mut puller = Puller::new(&context.pulls, &program);
     let consumer = Arc::new(Consumer {
         subscription: context.stores.target(Target::Trigger { component: program.component.clone(), revision: program.revision }),
-        health: HealthGate::new(context.prober.clone(), ProgramKey::of(&program)),
+        health: HealthGate::new(context.programs.clone(), ProgramKey::of(&program)),
         context: context.clone(),
         program,
         trigger,
@@ -196,7 +196,7 @@ pub async fn run<S: BackendService, P: HealthProber>(
     puller.release().await;
 }
 
-impl<S: BackendService, P: HealthProber> Consumer<S, P> {
+impl<S: BackendService, E: Engine> Consumer<S, E> {
     async fn stopping(&self) {
         let mut capacity = self.capacity.clone();
         while capacity.changed().await.is_ok() {}
@@ -333,7 +333,7 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         let read = async {
             while let Some(frame) = body.frame().await {
                 let data = frame.map_err(|error| code_of(&*error))?.into_data().unwrap_or_default();
-                start.extend(data.iter().take(REASON_BYTES_MAX.saturating_sub(start.len())));
+                start.extend(data.iter().take(FAILURE_TEXT_BYTES_MAX.saturating_sub(start.len())));
             }
             Ok(())
         };
@@ -341,7 +341,9 @@ impl<S: BackendService, P: HealthProber> Consumer<S, P> {
         if let Err(code) = timeout(self.program.resources.timeout.duration(), read).await.unwrap_or(Err(Code::E0505)) {
             return (Answer::Interrupted, Some(code));
         }
-        let text = String::from_utf8_lossy(&start).into_owned();
+        // The text of a failure is logged, and stored with a dead letter.
+        let redactor = if head.status.is_success() { None } else { self.context.programs.redactor(&ProgramKey::of(&self.program)) };
+        let text = redactor.map(|redactor| redactor.redact(&String::from_utf8_lossy(&start))).unwrap_or_default();
         let answer = Answer::Response { status: head.status, retry_after: retry_after(&head.headers), text };
         (answer, head.extensions.get().map(|ErrorCode(code)| *code))
     }

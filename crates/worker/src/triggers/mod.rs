@@ -23,17 +23,17 @@ use crate::{
         state::{AgentStatus, AssignmentState, ProgramKey},
     },
     limits::{GIVE_BACK_MAX, TRIGGERS_PAUSE, WORKER_DRAIN_MAX},
-    programs::health::{HealthProber, upstream_poll},
+    programs::{engine::Engine, health::upstream_poll},
     supervisor_link::SupervisorLink,
     triggers::consumer::{Capacity, ConsumerContext, IdleCheck},
 };
 
 /// Consumes until the node is about to stop or the worker drains, and then finishes the running messages within the drain timeout. The returned token
 /// is cancelled after that.
-pub fn spawn<S: BackendService, P: HealthProber>(
+pub fn spawn<S: BackendService, E: Engine>(
     status: watch::Receiver<AgentStatus>,
     is_duplicate: watch::Receiver<bool>,
-    context: Arc<ConsumerContext<S, P>>,
+    context: Arc<ConsumerContext<S, E>>,
     (supervisor, stop): (SupervisorLink, CancellationToken),
     tasks: &mut JoinSet<()>,
 ) -> CancellationToken {
@@ -65,10 +65,10 @@ pub fn spawn<S: BackendService, P: HealthProber>(
 }
 
 /// As [`follow`], but takes no messages while the servers refuse this worker as a copy of another machine.
-async fn follow_unless_duplicate<S: BackendService, P: HealthProber>(
+async fn follow_unless_duplicate<S: BackendService, E: Engine>(
     status: watch::Receiver<AgentStatus>,
     mut is_duplicate: watch::Receiver<bool>,
-    context: &Arc<ConsumerContext<S, P>>,
+    context: &Arc<ConsumerContext<S, E>>,
     consumers: &mut JoinSet<()>,
 ) {
     while is_duplicate.wait_for(|is_duplicate| !is_duplicate).await.is_ok() {
@@ -80,9 +80,9 @@ async fn follow_unless_duplicate<S: BackendService, P: HealthProber>(
 }
 
 /// Ends with the agent. When it ends or is dropped, the consumers take no more messages.
-async fn follow<S: BackendService, P: HealthProber>(
+async fn follow<S: BackendService, E: Engine>(
     mut status: watch::Receiver<AgentStatus>,
-    context: &Arc<ConsumerContext<S, P>>,
+    context: &Arc<ConsumerContext<S, E>>,
     consumers: &mut JoinSet<()>,
 ) {
     // A consumer finishes its messages and ends when its sender is dropped.

@@ -133,9 +133,6 @@ fn secret_debug_output_hides_values() {
         expect![[r#"
         error[E0105]: the Secret `one` is of type tls and has no `tls.key`
          --> app.yaml:4:19
-          |
-        4 | spec: {type: tls, data: {tls.crt: {fromFile: ./a}}}
-          |                   ^^^^
           = help: add   tls.key: {fromFile: ./FILE.pem}
     "#]],
     );
@@ -144,10 +141,15 @@ fn secret_debug_output_hides_values() {
         expect![[r#"
         error[E0106]: `spec.type` is `password`, and it must be one of opaque, tls, registry, apiKeys
          --> app.yaml:4:14
-          |
-        4 | spec: {type: password, data: {a: b}}
-          |              ^^^^^^^^ not an allowed value
           = help: write one of opaque, tls, registry, apiKeys
+    "#]],
+    );
+    check(
+        &document("Secret", "{data: password=hunter2}"),
+        expect![[r#"
+        error[E0103]: `spec.data` must be a map
+         --> app.yaml:4:14
+          = help: write   spec: {data: {KEY: "VALUE"}}
     "#]],
     );
     let wrong = serde_json::json!({"metadata": {"name": "one"}, "spec": {"type": "hunter2", "data": {"a": 17}}});

@@ -81,16 +81,10 @@ fn validates_then_rejects_unsupported_kinds() {
 
             error[E0106]: `spec.type` is `apiKey`, and it must be one of opaque, tls, registry, apiKeys
              --> app.yaml:9:14
-              |
-            9 | spec: {type: apiKey, data: {keys: {fromFile: ./a, fromEnv: B}}}
-              |              ^^^^^^ not an allowed value
               = help: did you mean `apiKeys`?
 
             error[E0112]: `fromFile` and `fromEnv` of `spec.data.keys` are mutually exclusive
              --> app.yaml:9:51
-              |
-            9 | spec: {type: apiKey, data: {keys: {fromFile: ./a, fromEnv: B}}}
-              |                                                   ^^^^^^^ `fromFile` is set on line 9
               = help: keep one of them
         "#]],
     );

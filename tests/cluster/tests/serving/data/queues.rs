@@ -20,6 +20,15 @@ on_both_backends!(
     a_message_keeps_its_identity_and_ends_in_a_ring
 );
 
+/// Continues the manifest of `orders`. The consumer quotes this password when it refuses the message `poison`.
+const CONSUMER_SECRET: &str = "      secrets: {URL: {secret: mail, key: url}}
+---
+apiVersion: shoal.dev/v1
+kind: Secret
+metadata: {name: mail}
+spec: {data: {url: 'smtp://shop:poison@mail'}}
+";
+
 async fn until_logged(node: &Node, text: &str) {
     eventually(text, || async { node.shoal(&["logs", "orders"]).out.contains(text).then_some(()) }).await;
 }
@@ -28,7 +37,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     let cluster = Cluster::start(1, 1).await;
     backend.serve(&cluster.nodes[0]);
     let [server, worker] = &cluster.nodes[..] else { panic!("two nodes") };
-    let applied = server.apply(&orders("{replicas: 2}", "retries: 1")).expect(0);
+    let applied = server.apply(&(orders("{replicas: 2}", "retries: 1") + CONSUMER_SECRET)).expect(0);
     assert!(applied.err.contains("queue/shop created") && applied.err.contains("consume the topic shop/orders"), "{applied:?}");
     let post = async |target: &str, headers: &[(&str, &str)], body: &str| {
         let answer = queue::request(&worker.http, "POST", target, headers, body).await.expect("an answer");
@@ -73,7 +82,7 @@ async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend)
     let of_request = server.shoal(&["logs", "orders", "--request", failure["requestId"].as_str().expect("an id")]).expect(0).out;
     assert!(of_request.contains("broken: attempt 2") && of_request.contains("goes to shop/dead"), "{of_request}");
     let peeked = server.shoal(&["queue", "peek", "shop/dead"]).expect(0).out;
-    assert!(peeked.contains("status 400: cannot handle poison") && peeked.contains("broken 0 500"), "{peeked}");
+    assert!(peeked.contains("status 400: cannot handle ***") && peeked.contains("broken 0 500"), "{peeked}");
     let why = server.shoal(&["why", "orders/consumer"]).expect(0).out;
     assert!(why.contains("consumes shop/orders: lag 0, 1 delayed") && why.ends_with("shop/dead holds 2 messages\n"), "{why}");
     let mistyped = server.apply(&orders("{replicas: 2}", "").replace("from: shop", "from: shpo"));
