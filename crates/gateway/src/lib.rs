@@ -77,7 +77,7 @@ pub use ipnet::IpNet as Cidr;
 pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
-pub use policy::{Policy, auth::Credentials, issuer_keys::IssuerKeys};
+pub use policy::{Policy, auth::Credentials, header_names::remove_grpc_metadata, issuer_keys::IssuerKeys};
 pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelRequest, TunnelTarget};
 pub use route_limits::TIMEOUT_HEADER;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};

@@ -1,10 +1,10 @@
 //! Decides which request headers could pass for another header, and removes them on every route and link. CGI-style servers read
 //! `X_Forwarded_For` and `X.Forwarded.For` as `X-Forwarded-For`. A name that collides with nothing, such as `user_id`, passes.
 
-use http::{HeaderName, Method, Request, Version, header::CONTENT_TYPE};
+use http::{HeaderName, Request, header::CONTENT_TYPE};
 
 use crate::{
-    headers::{is_controlled, is_proxy_claim},
+    headers::{is_controlled, is_proxy_claim, remove_headers},
     request::{Link, RoutedRequest},
 };
 
@@ -39,9 +39,21 @@ pub(crate) fn remove_spoofable(routed: &mut RoutedRequest) {
     }
 }
 
+/// For a request to an HTTP/1 target, whose protocol only the proxy knows. Any client can label a request as gRPC, but such a target is
+/// not a gRPC server, and may merge names.
+pub fn remove_grpc_metadata<B>(request: &mut Request<B>) {
+    if is_labeled_grpc(request) {
+        remove_headers(request.headers_mut(), |name| name.contains(is_punctuation));
+    }
+}
+
+fn is_punctuation(character: char) -> bool {
+    character != '-' && !character.is_ascii_alphanumeric()
+}
+
 fn spoofable<B>(request: &Request<B>, sender: Sender, is_upstream: bool, selects_guard: impl Fn(&str) -> bool) -> Vec<HeaderName> {
     // PHP and CGI replace every such character. WSGI, the only such interface of a guest, confuses only the underscore.
-    let is_merged = |character: char| character == '_' || is_upstream && character != '-' && !character.is_ascii_alphanumeric();
+    let is_merged = |character: char| character == '_' || is_upstream && is_punctuation(character);
     let is_spoofable = |name: &str| {
         if !name.contains(is_merged) {
             return is_upstream
@@ -49,7 +61,8 @@ fn spoofable<B>(request: &Request<B>, sender: Sender, is_upstream: bool, selects
         }
         let merged = name.replace(is_merged, "-");
         // A proxy may remove any header that its servers trust, and the gateway cannot know which.
-        let may_bypass_proxy = sender == Sender::TrustedProxy && !is_metadata(name, request);
+        let is_metadata = METADATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) || is_upstream && is_labeled_grpc(request);
+        let may_bypass_proxy = is_proxied(request, sender) && !is_metadata;
         may_bypass_proxy || is_reserved(&merged) || request.headers().contains_key(&merged) || selects_guard(&merged)
     };
     request.headers().keys().filter(|name| is_spoofable(name.as_str())).cloned().collect()
@@ -64,10 +77,14 @@ fn is_reserved(name: &str) -> bool {
     is_checked || is_controlled(name) || replaces_path(name) || IDENTITY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
-fn is_metadata<B>(name: &str, request: &Request<B>) -> bool {
-    let has_grpc_type = request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
-    has_grpc_type && request.version() == Version::HTTP_2 && request.method() == Method::POST
-        || METADATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+/// A proxy that is not in `--trusted-proxies` may authenticate users too.
+fn is_proxied<B>(request: &Request<B>, sender: Sender) -> bool {
+    let names_client = || ["x-forwarded-for", "x-real-ip", "forwarded", "via"].into_iter().any(|name| request.headers().contains_key(name));
+    sender == Sender::TrustedProxy || sender == Sender::Client && names_client()
+}
+
+fn is_labeled_grpc<B>(request: &Request<B>) -> bool {
+    request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 #[cfg(test)]
@@ -77,20 +94,22 @@ mod tests {
     #[test]
     fn only_names_that_may_collide_are_removed() {
         let forged = "x_forwarded_for x_shoal_caller x_http_method content_length x_original_uri x_api_key remote_user a_twin x_guarded";
-        let (h1, h2) = (Version::HTTP_11, Version::HTTP_2);
-        for (sender, version, is_upstream, kept, removed) in [
-            (Sender::Client, h1, true, "user_id app.version x-amz-meta-user_id", "x.shoal.caller x~real_ip client-ip x-original-uri"),
-            (Sender::Client, h2, false, "user_id app.version client-ip x-original-url", "client_ip"),
-            (Sender::Component, h2, true, "user_id app.version x-original-uri", "x.shoal.caller client-ip"),
-            (Sender::TrustedProxy, h1, true, "x-amz-meta-user_id client-ip remote-user", "x_user x.user x-original-url"),
-            (Sender::TrustedProxy, h1, false, "x-amz-meta-user_id app.version", "x_user"),
-            (Sender::TrustedProxy, h2, true, "user_id app.version", "x.webauth.user"),
+        let text = "text/plain";
+        let grpc = "application/grpc";
+        for (sender, media_type, is_upstream, kept, removed) in [
+            (Sender::Client, text, true, "user_id app.version x-amz-meta-user_id", "x.shoal.caller x~real_ip client-ip x-original-uri"),
+            (Sender::Client, grpc, false, "user_id app.version client-ip x-original-url", "client_ip"),
+            (Sender::Client, text, true, "via x-amz-meta-user_id", "x_user"),
+            (Sender::Component, grpc, true, "user_id app.version x-original-uri", "x.shoal.caller client-ip"),
+            (Sender::TrustedProxy, text, true, "x-amz-meta-user_id client-ip remote-user", "x_user x.user x-original-url"),
+            (Sender::TrustedProxy, grpc, false, "x-amz-meta-user_id app.version", "x_user"),
+            (Sender::TrustedProxy, grpc, true, "user_id app.version", "x.webauth.user"),
         ] {
             let expected: Vec<&str> = removed.split(' ').chain(forged.split(' ')).collect();
-            let request = Request::post("/").version(version).header(CONTENT_TYPE, "application/grpc").header("a-twin", "1");
+            let request = Request::post("/").header(CONTENT_TYPE, media_type).header("a-twin", "1");
             let request = kept.split(' ').chain(expected.clone()).fold(request, |request, name| request.header(name, "1"));
             let found = spoofable(&request.body(()).unwrap(), sender, is_upstream, |name| name == "x-guarded");
-            assert_eq!(found, expected, "{sender:?} {version:?} {is_upstream}");
+            assert_eq!(found, expected, "{sender:?} {media_type} {is_upstream}");
         }
     }
 }

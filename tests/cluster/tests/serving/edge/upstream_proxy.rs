@@ -145,6 +145,9 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
             let answer = raw::send(&node.http, request.body("a".into()).unwrap()).await.unwrap();
             let passed: Vec<&str> = answer.body.lines().filter(|line| line.contains('_')).collect();
             assert_eq!(passed.join(", "), "app.build_id: 0, user_id: 0", "{name}");
+            let request = Request::post("/").header("host", format!("{name}.localhost")).header("content-type", "application/grpc");
+            let request = request.header("via", "1.1 proxy").header("x_user", "0").body("a".into()).unwrap();
+            assert_eq!(raw::send(&node.http, request).await.unwrap().body.contains("x_user"), name == "grpc", "{name}");
             let answer = send(node, name, "GET /forged").await;
             assert_eq!((answer.status, answer.header("x-shoal-refused"), answer.header("x-large").len()), (200, "", 50_000));
         }
