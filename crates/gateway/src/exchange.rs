@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::{
     balance::{endpoint::EndpointState, queue::ComponentState},
-    connection::Connection,
+    connection::{Connection, spelling::Spelling},
     host,
     idle_timeout::Activity,
     limits::SOCKET_RECHECK_AFTER,
@@ -51,6 +51,7 @@ pub(crate) struct Exchange {
     /// As sent, for the access log. The host of an absolute target has precedence.
     pub(crate) host: Option<HeaderValue>,
     pub(crate) version: Version,
+    pub(crate) spelling: Spelling,
     /// The `Accept` header.
     pub(crate) accept: Option<HeaderValue>,
     pub(crate) trace: RequestTrace,
@@ -115,6 +116,7 @@ impl Exchange {
             id,
             client,
             version: request.version,
+            spelling: Spelling::default(),
             accept: request.headers.get(http::header::ACCEPT).cloned(),
             trace,
             started,

@@ -88,7 +88,7 @@ fn prepare<B>(request: &mut Request<B>, route: &Route, exchange: &Exchange) {
         set_forwarded_headers(headers, Peer { ip: connection.peer.ip(), text: &connection.peer_text, proto, trusted });
     }
     if route.rule.is_upstream {
-        headers.extend(connection.spelling().map(|names| (SPELLING_HEADER, names)));
+        headers.extend(exchange.spelling.names().and_then(|names| Some((SPELLING_HEADER, HeaderValue::from_bytes(names).ok()?))));
     }
     headers.insert(X_REQUEST_ID, exchange.id.header().clone());
     trace::insert_headers(headers, &exchange.trace);

@@ -119,7 +119,9 @@ fn release(read_state: &mut ReadState, connection: &Connection, bytes: &[u8], cx
             }
             ScanStep::Body(length) => released.bytes += length,
             ScanStep::Incomplete => break,
-            ScanStep::Refuse(HeadFault::Bad(BadRequest::Unescaped(_))) if let Some(escaped) = escape_query(&bytes[released.bytes..]) => {
+            ScanStep::Refuse(HeadFault::Bad(BadRequest::Unescaped(_) | BadRequest::RequestLine))
+                if let Some(escaped) = escape_query(&bytes[released.bytes..]) =>
+            {
                 *scanner = Scanner::default();
                 released.escaped = Some(escaped);
                 break;

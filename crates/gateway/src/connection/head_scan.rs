@@ -292,10 +292,12 @@ pub(crate) fn escape_query(bytes: &[u8]) -> Option<Vec<u8>> {
     let end = target_start + memchr(b' ', &bytes[target_start..])?;
     let start = memchr(b'?', &bytes[..end])?;
     let mut escaped = bytes[..start].to_vec();
+    let is_utf_8 = str::from_utf8(&bytes[start..end]).is_ok();
     for byte in &bytes[start..end] {
-        match byte {
-            b'"' | b'<' | b'>' => escaped.extend_from_slice(format!("%{byte:02X}").as_bytes()),
-            _ => escaped.push(*byte),
+        if matches!(byte, b'"' | b'<' | b'>') || !(byte.is_ascii() || is_utf_8) {
+            escaped.extend_from_slice(format!("%{byte:02X}").as_bytes());
+        } else {
+            escaped.push(*byte);
         }
     }
     (escaped.len() > end).then(|| [&escaped, &bytes[end..]].concat())

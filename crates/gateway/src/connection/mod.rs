@@ -68,9 +68,7 @@ pub(crate) struct Connection {
 /// waits to release the next.
 #[derive(Debug, Default)]
 struct PendingHead {
-    facts: Option<HeadFacts>,
-    /// It stays until the next head.
-    spelling: Spelling,
+    facts: Option<(HeadFacts, Spelling)>,
     waker: Option<Waker>,
 }
 
@@ -159,24 +157,17 @@ impl Connection {
 
     /// Stores the scan result of the head that hyper reads next.
     pub(crate) fn set_head_facts(&self, facts: HeadFacts, spelling: Spelling) {
-        let mut head = self.next_head.lock().unwrap_or_else(PoisonError::into_inner);
-        head.spelling = spelling;
-        let before = head.facts.replace(facts);
+        let before = self.next_head.lock().unwrap_or_else(PoisonError::into_inner).facts.replace((facts, spelling));
         debug_assert!(before.is_none(), "a head was released before the service took the last one");
     }
 
     /// The scan result of the head that hyper has just read.
-    pub(crate) fn take_head_facts(&self) -> Option<HeadFacts> {
+    pub(crate) fn take_head_facts(&self) -> Option<(HeadFacts, Spelling)> {
         let mut head = self.next_head.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(waker) = head.waker.take() {
             waker.wake();
         }
         head.facts.take()
-    }
-
-    /// The value of [`spelling::SPELLING_HEADER`] for the newest request.
-    pub(crate) fn spelling(&self) -> Option<HeaderValue> {
-        HeaderValue::from_bytes(self.next_head.lock().unwrap_or_else(PoisonError::into_inner).spelling.names()?).ok()
     }
 
     pub(crate) fn request_started(&self) {

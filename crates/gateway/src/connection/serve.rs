@@ -336,7 +336,8 @@ impl<T: Stack> hyper::service::Service<Request<Incoming>> for StackService<T> {
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let connection = &self.connection;
-        let facts = if connection.is_h1() { connection.take_head_facts().unwrap_or(HEAD_MISMATCH) } else { HeadFacts::default() };
+        let scanned = connection.is_h1().then(|| connection.take_head_facts().unwrap_or((HEAD_MISMATCH, Default::default())));
+        let (facts, spelling) = scanned.unwrap_or_default();
         let given = request.headers().get(X_REQUEST_ID).filter(|_| connection.peer_trusted);
         let time = SystemTime::now();
         let id = given.and_then(RequestId::accept).unwrap_or_else(|| RequestId::new(time));
@@ -344,7 +345,9 @@ impl<T: Stack> hyper::service::Service<Request<Incoming>> for StackService<T> {
         let waits = connection.is_h1() && request.headers().contains_key(header::EXPECT) && !request.body().is_end_stream();
         let (mut parts, body) = request.into_parts();
         session::offer(&mut parts.extensions, connection, &self.stack);
-        let exchange = Arc::new(Exchange::new(id, time, connection.clone(), &parts));
+        let mut exchange = Exchange::new(id, time, connection.clone(), &parts);
+        exchange.spelling = spelling;
+        let exchange = Arc::new(exchange);
         *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&exchange);
         let request = Request::from_parts(parts, RequestBody::new(body, waits, exchange.clone()));
         self.stack.clone().oneshot(ReceivedRequest { request, facts, exchange })

@@ -72,8 +72,8 @@ async fn read_by_hyper(stream: Vec<u8>, piece: usize) -> (Vec<String>, usize) {
     let without = Mutex::new(0);
     let answer = |request: Request<Incoming>| {
         match connection.take_head_facts() {
-            Some(HeadFacts { fault: None }) => seen.lock().expect("one thread").push(request.uri().to_string()),
-            Some(HeadFacts { fault: Some(_) }) => {}
+            Some((HeadFacts { fault: None }, _)) => seen.lock().expect("one thread").push(request.uri().to_string()),
+            Some(_) => {}
             None => *without.lock().expect("one thread") += 1,
         }
         async {
@@ -175,6 +175,8 @@ async fn escapes_queries_that_hyper_would_reject_and_leaves_bodies_alone() {
         let (targets, _) = read_by_hyper(format!("{request}{request}{LAST}").into_bytes(), piece).await;
         assert_eq!(targets, [escaped, escaped, "/last"]);
     }
+    let latin_1 = [b"GET /?a=\xe9 HTTP/1.1\r\n\r\n", LAST.as_bytes()].concat();
+    assert_eq!(read_by_hyper(latin_1, 64).await.0, ["/?a=%E9", "/last"]);
 }
 
 /// Accepts bytes and never flushes them, like TLS over a socket whose peer reads nothing.
