@@ -6,7 +6,7 @@ use std::{
 };
 
 use gateway::ReplayBody;
-use http::{HeaderValue, Method, Request, Response};
+use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use model::{Code, upstream::Protocol};
 use runtime::TargetError;
@@ -29,6 +29,7 @@ pub struct Call {
     pub host: Option<HeaderValue>,
     pub protocol: Protocol,
     pub is_tunnel: bool,
+    pub is_head: bool,
     /// It is a GET, HEAD or OPTIONS request without a body.
     pub is_repeatable: bool,
     /// The least available server that may get it.
@@ -43,7 +44,7 @@ pub struct Call {
 
 pub enum ConnectionSlot {
     Idle(Connection),
-    New(ConnectionPermit),
+    New { permit: ConnectionPermit, is_last_choice: bool },
 }
 
 type Sent = Result<(Response<Incoming>, Connection), SendError>;
@@ -58,7 +59,8 @@ impl Call {
     /// Whether the server should close the connection after its response.
     pub fn is_single_use(&self) -> bool {
         let is_last = match self.reuse.unreserved {
-            Reuse::Shared => !self.is_repeatable,
+            // Careless servers send a body after the response to HEAD.
+            Reuse::Shared => !self.is_repeatable || self.is_head,
             Reuse::Client(_) | Reuse::Handshake(_) => false,
             Reuse::Never => true,
         };
@@ -100,7 +102,7 @@ impl Call {
         let mut connection = match slot {
             ConnectionSlot::Idle(connection) => connection,
             // Boxed, because the state of a TLS handshake is large.
-            ConnectionSlot::New(permit) => match Box::pin(server.connect(self.protocol)).await {
+            ConnectionSlot::New { permit, is_last_choice } => match Box::pin(server.connect(self.protocol, is_last_choice)).await {
                 Ok(mut connection) => {
                     counters.connections.fetch_add(1, Relaxed);
                     if self.is_repeatable && self.protocol == Protocol::Http1 {
@@ -108,18 +110,17 @@ impl Call {
                     }
                     connection.with_permit(permit)
                 }
-                Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
+                Err((_, error)) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
         };
         if self.is_single_use() {
             connection.socket.set_single_use();
         }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
-        let is_head = request.method() == Method::HEAD;
         let response = connection.send(request, self.spelling.clone()).await?;
         headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Invalid })?;
         connection.reuse = self.reuse.after(&connection.reuse, &response);
-        if self.protocol == Protocol::Http1 && headers::may_precede_stray_body(&response, is_head) {
+        if self.protocol == Protocol::Http1 && headers::may_precede_stray_body(&response) {
             connection.expire();
         }
         Ok((response, connection))

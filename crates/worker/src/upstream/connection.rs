@@ -115,8 +115,8 @@ impl Connection {
         self.reuse == Reuse::Shared && self.expires_at.is_some_and(|time| now >= time)
     }
 
-    /// Makes sure that closing the connection does not discard the end of an upload, even if a later request is cancelled.
-    pub fn protect_upload(&mut self) {
+    /// Makes an HTTP/2 connection shut down in order when it is dropped. The end of an upload then survives a later cancellation.
+    pub fn close_gracefully(&mut self) {
         if matches!(self.sender, Sender::Http2(_)) {
             self.guard.ending = Ending::Flush(self.socket.clone());
         }
@@ -166,8 +166,10 @@ impl Connection {
         {
             return;
         }
-        if let Sender::Http1(sender) = &mut self.sender {
-            let _ = timeout(IDLE_TIMEOUT, sender.ready()).await;
+        // If the connection becomes ready, the server waits for another request and will not close it.
+        if let Sender::Http1(sender) = &mut self.sender
+            && matches!(timeout(IDLE_TIMEOUT, sender.ready()).await, Ok(Err(_)))
+        {
             drop(self.guard);
             let _ = timeout(SERVER_CLOSE_TIMEOUT, self.socket.read_u8()).await;
         }

@@ -77,10 +77,13 @@ pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::R
 /// Asks the server to close the connection after its response, unless a part of the body is still missing: a server that responds
 /// early would then not read that part.
 pub fn ask_to_close(request: &mut Request<Upload>) {
-    let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-    if request.body().is_end_stream() || length == Some(request.body().peeked_bytes()) {
+    if request.body().is_end_stream() || content_length(request) == Some(request.body().peeked_bytes()) {
         request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
+}
+
+pub fn content_length(request: &Request<Upload>) -> Option<usize> {
+    request.headers().get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
 /// Sets the host of `request` to `host`, or without one to the host of `target`.
@@ -118,8 +121,8 @@ pub fn check_response<B>(response: &Response<B>, is_tunnel: bool) -> Result<(), 
 
 /// Whether `response` must have no body, but suggests that a careless server may send a body anyway. The next client on the
 /// connection would receive that body as its response.
-pub fn may_precede_stray_body<B>(response: &Response<B>, is_head: bool) -> bool {
+pub fn may_precede_stray_body<B>(response: &Response<B>) -> bool {
     let headers = response.headers();
     let declares_body = || headers.contains_key(TRANSFER_ENCODING) || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0");
-    is_head || (matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) && declares_body())
+    matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) && declares_body()
 }

@@ -8,13 +8,17 @@ use tokio::time::Instant;
 
 use super::limits::{AVOID_FOR, FAILURES_MAX};
 
-/// In order of preference.
+/// A server gets a request only if no server with an earlier state can take it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Availability {
     Up,
-    /// It gets a request only if no server that is up can take it.
+    /// Its checks get no response, but requests do.
+    Busy,
+    /// Connections or requests have failed.
     Avoided,
-    /// It fails its checks, and gets a request only if no node has a better server.
+    /// Its checks get no response. From here on, a server gets a request only if no instance has a better server.
+    Unresponsive,
+    /// Its checks get an error status.
     Unhealthy,
     /// It gets no requests. That always takes failed checks, so no client can take a service down.
     Down,
@@ -33,8 +37,9 @@ pub enum CheckFailure {
 #[derive(Debug, Default)]
 pub struct ServerHealth {
     has_been_checked: bool,
-    /// Consecutive failed checks that count against the server.
     failed_checks: u32,
+    /// The failed checks since the last good response, for as long as that response outweighs them.
+    outweighed_checks: Option<u32>,
     last_failure: Option<CheckFailure>,
     /// Set once enough checks have failed.
     check_error: Option<TargetError>,
@@ -48,11 +53,14 @@ pub struct ServerHealth {
 
 impl ServerHealth {
     pub fn availability(&self) -> Availability {
+        let is_answering = self.outweighed_checks.is_some();
         match self.last_failure.filter(|_| self.check_error.is_some()) {
-            Some(CheckFailure::NoConnection) => Availability::Down,
-            Some(CheckFailure::NoResponse) if self.failed_requests >= FAILURES_MAX => Availability::Down,
-            Some(_) => Availability::Unhealthy,
-            None if self.request_error.is_some() => Availability::Avoided,
+            _ if self.check_error.as_ref().is_some_and(|error| error.code == Code::E0525) => Availability::Down,
+            Some(CheckFailure::ErrorStatus) => Availability::Unhealthy,
+            Some(CheckFailure::NoResponse) if !is_answering && self.failed_requests < FAILURES_MAX => Availability::Unresponsive,
+            Some(_) if !is_answering => Availability::Down,
+            _ if self.request_error.is_some() => Availability::Avoided,
+            Some(_) => Availability::Busy,
             None => Availability::Up,
         }
     }
@@ -72,26 +80,26 @@ impl ServerHealth {
             self.request_error = None;
         }
         self.has_been_checked = true;
-        self.forget_failed_checks();
+        self.failed_checks = 0;
+        self.check_error = None;
     }
 
     pub fn check_failed(&mut self, failure: CheckFailure, error: TargetError, unhealthy_after: u32) {
         self.failed_checks = self.failed_checks.saturating_add(1);
         self.last_failure = Some(failure);
+        self.outweighed_checks = self.outweighed_checks.map(|checks| checks + 1).filter(|checks| *checks < unhealthy_after);
         if !self.has_been_checked || self.check_error.is_some() || self.failed_checks >= unhealthy_after || error.code == Code::E0525 {
             self.check_error = Some(error);
         }
         self.has_been_checked = true;
     }
 
-    /// A good response outweighs checks that got no response, but not the server's own verdict or an egress rule.
     pub fn request_answered(&mut self, status: StatusCode) {
         self.responses += 1;
         self.failed_requests = 0;
         self.request_error = None;
-        let is_denied = self.check_error.as_ref().is_some_and(|error| error.code == Code::E0525);
-        if !status.is_server_error() && self.last_failure != Some(CheckFailure::ErrorStatus) && !is_denied {
-            self.forget_failed_checks();
+        if !status.is_server_error() {
+            self.outweighed_checks = Some(0);
         }
     }
 
@@ -109,12 +117,6 @@ impl ServerHealth {
         self.request_error = Some(error);
         self.avoided_until = None;
     }
-
-    fn forget_failed_checks(&mut self) {
-        self.failed_checks = 0;
-        self.last_failure = None;
-        self.check_error = None;
-    }
 }
 
 #[cfg(test)]
@@ -122,7 +124,8 @@ mod tests {
     use super::*;
 
     /// Events are letters. A check: passed, failed to connect, was denied, timed out, or got a bad status. A request: answered, answered
-    /// with an error, lost, or refused a connection. `w` waits. The result is the state after each event, with `S` for unhealthy.
+    /// with an error, lost, or refused a connection. `w` waits. The result is the state after each event, with `N` for unresponsive
+    /// and `S` for unhealthy.
     #[track_caller]
     fn check(events: &str, expected: &str) {
         let mut health = ServerHealth::default();
@@ -141,7 +144,7 @@ mod tests {
                 _ => now += AVOID_FOR,
             }
             assert_eq!(health.error().is_none(), health.availability() == Availability::Up);
-            ['U', 'A', 'S', 'D'][health.availability() as usize]
+            ['U', 'B', 'A', 'N', 'S', 'D'][health.availability() as usize]
         });
         assert_eq!(states.collect::<String>(), expected, "{events}");
     }
@@ -158,20 +161,20 @@ mod tests {
     }
 
     #[test]
-    fn responses_outweigh_checks_without_a_response() {
-        check("pttattatt", "UUUUUUUUU");
-        check("ptttata", "UUUSUUU");
-        check("ta", "SU");
-        check("pfffa", "UUUDU");
-        check("ptetete", "UUUUUSS");
+    fn responses_keep_a_server_in_use_but_behind_servers_that_pass_their_checks() {
+        check("pttattatt", "UUUUBBBBB");
+        check("patttatttp", "UUUUNBBBNU");
+        check("ta", "NB");
+        check("pfffar", "UUUDBA");
+        check("ptetete", "UUUUUNN");
         check("psasasap", "UUUUUSSU");
     }
 
     #[test]
     fn a_server_that_accepts_connections_is_down_only_while_it_answers_nothing() {
-        check("ptttllle", "UUUSSSDS");
-        check("ptttllls", "UUUSSSDS");
-        check("ptttlllp", "UUUSSSDU");
+        check("ptttllle", "UUUNNNDN");
+        check("ptttllls", "UUUNNNDS");
+        check("ptttlllp", "UUUNNNDU");
         check("pssslll", "UUUSSSS");
     }
 }

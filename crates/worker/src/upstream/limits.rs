@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-/// For TCP and TLS together. It allows for a lost packet, and leaves time for another target. It starts again if the server
+/// For TCP. It allows for a lost packet, and leaves time for another target. It starts again if the server
 /// has answered other requests meanwhile, because a busy server accepts connections late.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The TLS handshake of a check, or of a request that another server could take. A busy server makes a handshake wait as long as a
+/// request, so at the last server only the timeout of the request applies.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The proxy times out this much before the gateway, so that its error arrives first, also through a hop.
 pub const TIMEOUT_LEAD: Duration = Duration::from_millis(100);
@@ -24,18 +28,20 @@ pub const IDLE_CONNECTIONS_MAX: usize = 128;
 /// Below the 60 s after which many firewalls and servers drop a connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long after its opening an HTTP/1 connection is shared, given the shortest time that a connection to its server has taken.
+/// How long after its opening an HTTP/1 connection is shared, given the shortest time that a TCP connection to its server has taken.
 /// A server such as Apache with prefork gives each connection a process, so a kept connection makes new connections wait, including
-/// connections from other nodes. Reconnecting takes at most 1 % of this lifetime.
+/// connections from other nodes. The round trips of reconnecting take a few percent of this lifetime.
 pub fn http1_lifetime(connect_time: Duration) -> Duration {
-    connect_time.saturating_mul(100).clamp(Duration::from_millis(250), IDLE_TIMEOUT)
+    // The kernel repeats a lost or refused attempt after a second, so such a time says nothing about the distance.
+    let round_trip = if connect_time < Duration::from_secs(1) { connect_time } else { Duration::ZERO };
+    (100 * round_trip).clamp(Duration::from_millis(250), IDLE_TIMEOUT)
 }
 
 /// For an HTTP/2 request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
 pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
 
-/// How long a request waits for the start of its body, which usually arrives together with the head.
-pub const FIRST_FRAME_WAIT: Duration = Duration::from_millis(10);
+/// How long a request waits for a small body, which usually arrives together with the head.
+pub const SMALL_BODY_WAIT: Duration = Duration::from_millis(10);
 
 /// How long a server gets to close a single-use connection first. The side that closes first blocks its port for a minute, which
 /// would limit a node to about 500 requests per second to one server.

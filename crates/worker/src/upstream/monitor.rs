@@ -113,7 +113,8 @@ async fn check(server: &Server) {
 /// Uses a new connection, so that it also tests the listener and the egress rules.
 async fn probe(server: &Server) -> Result<(), (CheckFailure, TargetError)> {
     let context = &server.target.context;
-    let connection = server.connect(context.protocol).await.map_err(|error| (CheckFailure::NoConnection, error))?;
+    let mut connection = server.connect(context.protocol, false).await?;
+    connection.close_gracefully();
     if let Some(check) = &context.check {
         let failed = |how| TargetError::new(Code::E0521, format!("the health check GET {} {how}", check.path));
         return match send_check(&server.target, connection, check).await {

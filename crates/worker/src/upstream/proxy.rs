@@ -24,7 +24,7 @@ use super::{
     connection::{Delivery, SendError},
     headers,
     health::Availability,
-    limits::{FIRST_FRAME_WAIT, PASSES_MAX, SENDS_MAX, TIMEOUT_LEAD},
+    limits::{BUFFER_BYTES_MAX, PASSES_MAX, SENDS_MAX, SMALL_BODY_WAIT, TIMEOUT_LEAD},
     monitor::Monitor,
     response::{UpstreamBody, broken_upload, call_error},
     reuse::{Reuse, ReusePolicy},
@@ -87,6 +87,7 @@ impl Proxy {
             host: request.headers().get(HOST).filter(|_| self.host_header == HostHeader::Client).cloned(),
             protocol,
             is_tunnel,
+            is_head: request.method() == Method::HEAD,
             is_repeatable: false,
             worst_server: if has_alternative { Availability::Avoided } else { Availability::Unhealthy },
             reuse,
@@ -104,12 +105,12 @@ impl Proxy {
             }
             // A guest ends even an empty body only after the head.
             if (is_read(request.method()) || request.method() == Method::DELETE) && !request.headers().contains_key(CONTENT_LENGTH) {
-                request.body_mut().peek().await;
+                request.body_mut().peek(1).await;
             }
-            let has_body_now = request.headers().contains_key(CONTENT_LENGTH) && !request.headers().contains_key(EXPECT);
+            let length_now = headers::content_length(&request).filter(|_| !request.headers().contains_key(EXPECT));
             headers::prepare(&mut request, call.protocol, is_tunnel);
-            if has_body_now && call.protocol == Protocol::Http1 {
-                let _ = tokio::time::timeout(FIRST_FRAME_WAIT, request.body_mut().peek()).await;
+            if let Some(length) = length_now.filter(|length| *length <= BUFFER_BYTES_MAX && call.protocol == Protocol::Http1) {
+                let _ = tokio::time::timeout(SMALL_BODY_WAIT, request.body_mut().peek(length.max(1))).await;
             }
             call.is_repeatable = is_read(request.method()) && request.body().is_end_stream();
             if call.is_single_use() {
@@ -134,7 +135,8 @@ impl Proxy {
             let may_share = call.may_share_connection() && last_error.is_none();
             let idle = reserved.take().or_else(|| if may_share { server.take_idle(call.is_repeatable) } else { None });
             let is_reused = idle.is_some();
-            let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.connection_permit().map(ConnectionSlot::New));
+            let new = |permit| ConnectionSlot::New { permit, is_last_choice: self.servers.is_last_choice(server, &tried) };
+            let slot = idle.map(ConnectionSlot::Idle).or_else(|| self.connection_permit().map(new));
             let Some(slot) = slot else { return Err(self.overloaded(call, retry_elsewhere(was_sent))) };
             let head = call.copy_head(&request);
             let upload = request.body().progress();
@@ -177,8 +179,8 @@ impl Proxy {
 
     fn no_server(&self, call: &Call) -> TargetError {
         let error = self.outage().unwrap_or_else(|| TargetError::new(Code::E0521, "all have failed their checks"));
-        // With an unhealthy server, the request has only been passed on to another instance.
-        if !self.servers.has_unhealthy() {
+        // Otherwise the request has only been passed on to another instance.
+        if self.servers.are_all_down() {
             self.context.log(Some(&*call.id), format!("no target is available: {}", error.message));
         }
         error

@@ -53,7 +53,7 @@ impl UpstreamBody {
     fn finish(&mut self) {
         let Some(mut connection) = self.connection.take() else { return };
         if self.upload.is_some() {
-            connection.protect_upload();
+            connection.close_gracefully();
         }
         let is_reusable = match connection.reuse {
             Reuse::Shared => self.upload.as_ref().is_none_or(|upload| upload.ended.is_cancelled()),

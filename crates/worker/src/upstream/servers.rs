@@ -26,6 +26,7 @@ use model::{
 };
 use runtime::{TargetConnector, TargetError};
 use tokio::{
+    net::TcpStream,
     sync::Notify,
     time::{Instant, timeout},
 };
@@ -34,8 +35,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     budget::ConnectionBudget,
     connection::{Connection, closed_early},
-    health::{Availability, ServerHealth},
-    limits::{CONNECT_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY, http1_lifetime},
+    health::{Availability, CheckFailure, ServerHealth},
+    limits::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY, http1_lifetime},
     reuse::Reuse,
 };
 use crate::clock;
@@ -79,7 +80,7 @@ pub struct Server {
     pub target: Arc<Target>,
     pub address: IpAddr,
     in_flight: AtomicUsize,
-    /// The shortest time that a connection has taken. Longer times include waiting for the server.
+    /// The shortest time that a TCP connection has taken.
     connect_micros: AtomicU64,
     health: Mutex<ServerHealth>,
     /// Each with the end of its last response, the newest last.
@@ -164,13 +165,19 @@ impl ServerSet {
         target.context.changed.notify_one();
     }
 
-    pub fn has_unhealthy(&self) -> bool {
-        self.servers.load().iter().any(|server| server.health().availability() == Availability::Unhealthy)
+    /// Whether no server other than `chosen` and the `tried` servers is up.
+    pub fn is_last_choice(&self, chosen: &Arc<Server>, tried: &[Arc<Server>]) -> bool {
+        let is_other = |server: &&Arc<Server>| !tried.iter().chain([chosen]).any(|other| Arc::ptr_eq(other, server));
+        self.servers.load().iter().filter(is_other).all(|server| server.health().availability() != Availability::Up)
     }
 
-    /// Whether at least one server of `target` is up.
+    pub fn are_all_down(&self) -> bool {
+        self.servers.load().iter().all(|server| server.health().availability() == Availability::Down)
+    }
+
+    /// Whether at least one server of `target` is up or busy.
     pub fn is_up(&self, target: &Arc<Target>) -> bool {
-        self.of_target(target).iter().any(|server| server.health().availability() == Availability::Up)
+        self.of_target(target).iter().any(|server| server.health().availability() <= Availability::Busy)
     }
 
     /// The error of the lookup of `target`, or of its first server that is not up.
@@ -192,22 +199,32 @@ impl Server {
         }
     }
 
-    pub async fn connect(&self, protocol: Protocol) -> Result<Connection, TargetError> {
-        let mut connect = pin!(async {
-            let started_at = Instant::now();
-            let stream = self.target.context.connector.connect(&self.target.url, self.address, protocol).await?;
-            self.connect_micros.fetch_min(started_at.elapsed().as_micros() as u64, Relaxed);
-            Connection::handshake(stream, protocol).await.map_err(|_| closed_early())
-        });
-        let connected = loop {
+    /// With `is_last_choice`, the caller limits the time of the handshake.
+    pub async fn connect(&self, protocol: Protocol, is_last_choice: bool) -> Result<Connection, (CheckFailure, TargetError)> {
+        let failed = |error: TargetError| {
+            self.update_health(|health| health.connect_failed(error.clone()));
+            (CheckFailure::NoConnection, error)
+        };
+        let tcp = self.connect_tcp().await.map_err(failed)?;
+        let handshake = self.target.context.connector.handshake(&self.target.url, tcp, protocol);
+        let stream = if is_last_choice { Ok(handshake.await) } else { timeout(HANDSHAKE_TIMEOUT, handshake).await };
+        let stream = stream.map_err(|_| (CheckFailure::NoResponse, TargetError::new(Code::E0521, "the TLS handshake timed out")))?;
+        Connection::handshake(stream.map_err(failed)?, protocol).await.map_err(|_| failed(closed_early()))
+    }
+
+    async fn connect_tcp(&self) -> Result<TcpStream, TargetError> {
+        let started_at = Instant::now();
+        let mut connect = pin!(self.target.context.connector.connect(&self.target.url, self.address));
+        let tcp = loop {
             let responses = self.health().responses;
             match timeout(CONNECT_TIMEOUT, &mut connect).await {
-                Ok(connected) => break connected,
+                Ok(connected) => break connected?,
                 Err(_) if self.health().responses > responses => {}
-                Err(_) => break Err(TargetError::new(Code::E0521, "the connection timed out")),
+                Err(_) => return Err(TargetError::new(Code::E0521, "the connection timed out")),
             }
         };
-        connected.inspect_err(|error| self.update_health(|health| health.connect_failed(error.clone())))
+        self.connect_micros.fetch_min(started_at.elapsed().as_micros() as u64, Relaxed);
+        Ok(tcp)
     }
 
     /// Closes a new HTTP/1 connection as soon as it is idle after [`http1_lifetime`].

@@ -1,6 +1,7 @@
 //! The body of a request to a server, and its progress, from which the timeout counts.
 
 use std::{
+    collections::VecDeque,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -20,7 +21,8 @@ pub struct Upload(Option<Box<Source>>);
 
 struct Source {
     body: RequestBody,
-    peeked: Option<Result<Frame<Bytes>, BodyError>>,
+    peeked: VecDeque<Result<Frame<Bytes>, BodyError>>,
+    peeked_bytes: usize,
     progress: Progress,
 }
 
@@ -46,28 +48,32 @@ impl Upload {
             return Self::default();
         }
         let progress = Progress { state: Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))), ended: CancellationToken::new() };
-        Self(Some(Box::new(Source { body, peeked: None, progress })))
+        Self(Some(Box::new(Source { body, peeked: VecDeque::new(), peeked_bytes: 0, progress })))
     }
 
     pub fn progress(&self) -> Option<Progress> {
         self.0.as_ref().map(|source| source.progress.clone())
     }
 
-    /// Waits until it is known whether the body is empty.
-    pub async fn peek(&mut self) {
+    /// Reads ahead until it has `bytes`, or the data has ended. Cancel safe.
+    pub async fn peek(&mut self, bytes: usize) {
         let Some(source) = &mut self.0 else { return };
-        loop {
-            source.peeked = source.body.frame().await;
-            if !matches!(&source.peeked, Some(Ok(frame)) if frame.data_ref().is_some_and(Bytes::is_empty)) {
-                break;
+        while source.peeked_bytes < bytes
+            && let Some(frame) = source.body.frame().await
+        {
+            let length = frame.as_ref().ok().and_then(Frame::data_ref).map(Bytes::len);
+            if length != Some(0) {
+                source.peeked.push_back(frame);
             }
+            let Some(length) = length else { break };
+            source.peeked_bytes += length;
         }
-        self.0.take_if(|source| source.peeked.is_none());
+        self.0.take_if(|source| source.peeked.is_empty());
     }
 
     /// The bytes that [`Self::peek`] has read.
     pub fn peeked_bytes(&self) -> usize {
-        self.0.as_ref().and_then(|source| source.peeked.as_ref()?.as_ref().ok()?.data_ref()).map_or(0, Bytes::len)
+        self.0.as_ref().map_or(0, |source| source.peeked_bytes)
     }
 }
 
@@ -105,7 +111,7 @@ impl Body for Upload {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(source) = &mut self.0 else { return Poll::Ready(None) };
-        let polled = match source.peeked.take() {
+        let polled = match source.peeked.pop_front() {
             Some(frame) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut source.body).poll_frame(cx),
         };
@@ -118,10 +124,10 @@ impl Body for Upload {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|source| source.peeked.is_none() && source.body.is_end_stream())
+        self.0.as_ref().is_none_or(|source| source.peeked.is_empty() && source.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().filter(|source| source.peeked.is_none()).map(|source| source.body.size_hint()).unwrap_or_default()
+        self.0.as_ref().filter(|source| source.peeked.is_empty()).map(|source| source.body.size_hint()).unwrap_or_default()
     }
 }

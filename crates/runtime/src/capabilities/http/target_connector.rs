@@ -83,17 +83,25 @@ impl TargetConnector {
     /// Connects to `address`, to which `target` has resolved.
     ///
     /// # Errors
-    /// The address is not allowed or not reachable, or the TLS handshake fails.
-    pub async fn connect(&self, target: &UpstreamTarget, address: IpAddr, protocol: Protocol) -> Result<EgressStream, TargetError> {
+    /// The address is not allowed or not reachable.
+    pub async fn connect(&self, target: &UpstreamTarget, address: IpAddr) -> Result<TcpStream, TargetError> {
         let destination = destination(target);
         self.connector.check_address(&destination, address).await.map_err(target_error)?;
         let unreachable = |error| target_error(ConnectError::Connect(error));
         let tcp = TcpStream::connect((address.to_canonical(), destination.port)).await.map_err(unreachable)?;
         tcp.set_nodelay(true).map_err(unreachable)?;
+        Ok(tcp)
+    }
+
+    /// Completes a connection from [`Self::connect`], with TLS if `target` needs it. Unlike TCP, this waits for the server's process.
+    ///
+    /// # Errors
+    /// The TLS handshake fails.
+    pub async fn handshake(&self, target: &UpstreamTarget, tcp: TcpStream, protocol: Protocol) -> Result<EgressStream, TargetError> {
         if !target.is_https() {
             return Ok(EgressStream::plain(tcp, None));
         }
-        let name = self.tls.server_name.clone().unwrap_or(destination.host);
+        let name = self.tls.server_name.clone().unwrap_or_else(|| target.host());
         let name = ServerName::try_from(name).map_err(|error| TargetError::new(Code::E0522, error.to_string()))?;
         let (config, alpn) = match protocol {
             Protocol::Http1 => (&self.http1_config, &b"http/1.1"[..]),

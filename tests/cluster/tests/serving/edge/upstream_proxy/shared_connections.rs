@@ -1,4 +1,4 @@
-//! Requests that follow each other on an HTTP/2 connection, and requests that the target turns away.
+//! Requests that follow each other on an HTTP/2 connection, and requests that the target turns away or keeps waiting.
 
 use super::*;
 
@@ -35,4 +35,25 @@ async fn uploads_survive_other_clients_and_only_unprocessed_writes_are_sent_agai
         run(&mut early, &[Write(500_000), Finish]).await;
         eventually("the whole upload", || async { (target.count(&format!("{line} read 500005")) == 1).then_some(()) }).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_waits_for_the_tls_handshake_of_its_only_target() {
+    let (tls, ca) = targets::tls("127.0.0.1");
+    let target = Target::start(tls).await;
+    let node = Node::start().await;
+    let web = json!({
+        "upstream": {"targets": [format!("https://{}", target.address)], "tls": {"ca": ca}},
+        "health": {"http": {"path": "/", "timeout": "30s", "unhealthyAfter": 1}},
+        "routes": [{"host": "web.localhost", "timeout": "5m"}],
+    });
+    node.apply(&app(&[("web", web)])).expect(0);
+    let process = target.state.process.lock().await;
+    let mut early = start_exchange(&node, "web", Version::HTTP_11, "POST /count", ("content-length", "1")).await;
+    run(&mut early, &[Write(1)]).await;
+    node.until_says("why shop", "the TLS handshake timed out").await;
+    drop(process);
+    assert_eq!(send(&node, "web", "POST /").await.status, 200);
+    run(&mut early, &[Head, ReadAll]).await;
+    assert_eq!(early.transcript(), "200 length=1 1");
 }

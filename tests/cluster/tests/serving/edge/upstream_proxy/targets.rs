@@ -45,6 +45,8 @@ pub struct Target {
 #[derive(Default)]
 pub struct State {
     pub is_sick: AtomicBool,
+    /// TLS handshakes wait while a test holds it, as they do for a process of a busy server.
+    pub process: tokio::sync::Mutex<()>,
     /// Requests to `/hang` whose connection is open.
     pub hanging: AtomicUsize,
     request_lines: Mutex<Vec<String>>,
@@ -98,6 +100,7 @@ async fn accept(stream: TcpStream, kind: Kind, state: Arc<State>) -> io::Result<
         Kind::Http1 => serve(stream, false, state).await,
         Kind::Http2 => serve(stream, true, state).await,
         Kind::Tls(acceptor) => {
+            drop(state.process.lock().await);
             let stream = acceptor.accept(stream).await?;
             let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
             serve(stream, is_http2, state).await;
