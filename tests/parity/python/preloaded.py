@@ -36,6 +36,7 @@ def draw() -> dict[str, object]:
         "Random()": unseeded.random(),
         "secrets": secrets.token_hex(),
         "pool": (pool or os.urandom(16)).hex(),
+        "sqlite": sqlite3.connect(":memory:").execute("select random()").fetchone()[0],
         "uuid": uuid.uuid4().hex,
         "tempfile": tempfile.mkdtemp(),
         "ssl": ssl.RAND_bytes(16).hex(),

@@ -1,4 +1,4 @@
-"""CPython's headers, and the sources of its modules `_ssl` and `_hashlib`."""
+"""CPython's headers, and the sources of its modules `_ssl`, `_hashlib` and `_sqlite3`."""
 
 import re
 import shutil
@@ -12,11 +12,13 @@ from .releases import Release
 HEADERS = Release("3.14.0", "2299dae542d395ce3883aca00d3c910307cd68e0b2f7336098c8e7b7eee9f3e9", ("Include/",))
 HEADERS_DIGEST = "cfb5d8ba286989dc8b263058083b42f1b6fc3da9f75554f4cb1c17fbcf2e16e3"
 
+MODULE_PARTS = "_sqlite/ _ssl _hashopenssl clinic/_ssl clinic/_hashopenssl hashlib.h socketmodule.h"
+
 # The modules come from the release in Debian 13, because no stable distribution mirrors the source of CPython 3.14.0.
 MODULES = Release(
     "3.13.5",
     "93e583f243454e6e9e4588ca2c2662206ad961659863277afcdb96801647d640",
-    ("LICENSE", *(f"Modules/{name}" for name in "_ssl _hashopenssl clinic/_ssl clinic/_hashopenssl hashlib.h socketmodule.h".split())),
+    ("LICENSE", *(f"Modules/{name}" for name in MODULE_PARTS.split())),
 )
 
 # Both archives together have 47 MB. conda-forge's package and index are larger than the archive that they replace.
@@ -24,6 +26,9 @@ MEGABYTES = 75
 
 # Adaptations to CPython 3.14, and to an OpenSSL without threads and sockets.
 PORT = {
+    "Modules/_sqlite/connection.c": {
+        '#include "pycore_pyerrors.h"': '#include "pycore_unicodeobject.h"\n{anchor}',
+    },
     "Modules/_hashopenssl.c": {
         "#ifndef OPENSSL_THREADS": "#if 0",
         "return _Py_HashBytes(": "return Py_HashBuffer(",
@@ -37,6 +42,14 @@ PORT = {
         'addbool(m, "HAS_SNI", 1);': '{anchor} addbool(m, "HAS_PHA", 1);',
     },
 }
+
+SQLITE_FLAGS = [
+    # The interpreter has a built-in module with the usual name.
+    "-DPyInit__sqlite3=PyInit__shoal_sqlite3",
+    # CPython 3.14 has renamed this function.
+    "-D_PyImport_GetModuleAttrString=PyImport_ImportModuleAttrString",
+    "-DPY_SQLITE_HAVE_SERIALIZE",
+]
 
 # Bugs that CPython fixed after 3.13.5.
 FIXES = {

@@ -2,7 +2,7 @@
 
 #include <Python.h>
 
-#include <errno.h>
+#include "error_number.h"
 
 static PyObject *read_file(const char *path) {
     PyObject *open = PyImport_ImportModuleAttrString("builtins", "open");
@@ -16,17 +16,6 @@ static PyObject *read_file(const char *path) {
     Py_XDECREF(file);
     Py_XDECREF(open);
     return content;
-}
-
-/* Clears the exception and returns its `errno`. */
-static int take_error_number(void) {
-    PyObject *error = PyErr_GetRaisedException();
-    PyObject *attribute = error ? PyObject_GetAttrString(error, "errno") : NULL;
-    int number = attribute ? PyLong_AsInt(attribute) : 0;
-    Py_XDECREF(attribute);
-    Py_XDECREF(error);
-    PyErr_Clear();
-    return number > 0 ? number : EIO;
 }
 
 /* A stream that owns a copy of `content`. */

@@ -131,12 +131,6 @@ def package_data() -> Any:
     )
 
 
-def sqlite() -> Any:
-    import sqlite3
-
-    return sqlite3.connect(":memory:").execute("select json_array(1, 2)").fetchall()
-
-
 def pools() -> Any:
     import asyncio
     from concurrent.futures import ThreadPoolExecutor
@@ -194,17 +188,6 @@ def numeric_hosts() -> Any:
         return socket.getaddrinfo("localhost", 1, flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
         return socket.getaddrinfo("127.0.0.1", 1, flags=socket.AI_NUMERICHOST)[0][4]
-
-
-def sqlite_file() -> Any:
-    import contextlib
-    import sqlite3
-
-    def read(name: str, **options: Any) -> Any:
-        with contextlib.closing(sqlite3.connect(name, **options)) as connection:
-            return connection.execute("select word from words").fetchall()
-
-    return read("words.db"), read("file:words.db?mode=ro", uri=True)
 
 
 def error_page() -> Any:

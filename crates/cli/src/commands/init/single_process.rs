@@ -33,6 +33,11 @@ const JAVASCRIPT: &[Sign] = &[
 const PYTHON: &[Sign] = &[
     Sign { words: &["AsyncIOScheduler(", "@repeat_every", "aiocron"], unless: &[], finding: SCHEDULER },
     Sign { words: &["sessions.backends.cache\"", "sessions.backends.cache'"], unless: &["redis", "memcached"], finding: SESSIONS },
+    Sign {
+        words: &["connect(\":memory:", "connect(':memory:", "sqlite3.connect(\"/tmp/", "sqlite3.connect('/tmp/"],
+        unless: &[],
+        finding: DATA,
+    },
 ];
 
 const GO: &[Sign] = &[
@@ -179,6 +184,8 @@ mod tests {
             (Javascript, "useEffect(() => setInterval(draw, 1000));", None),
             (Python, "items: dict[int, str] = {}\ndef put(id):\n    items[id] = 1", Some(DATA)),
             (Python, "count = 0\ndef visit():\n    global count", Some(DATA)),
+            (Python, "db = sqlite3.connect(':memory:')", Some(DATA)),
+            (Python, "db = sqlite3.connect('words.db')", None),
             (Python, "_cache = {}\ndef get(id):\n    _cache[id] = 1", None),
             (Python, "APPS = []\nif DEBUG:\n    APPS.append('toolbar')", None),
             (Python, "asyncio.create_task(f())\nwhile True:\n    await asyncio.sleep(1)", Some(SCHEDULER)),

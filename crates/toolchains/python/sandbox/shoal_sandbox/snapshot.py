@@ -46,10 +46,11 @@ def prepare() -> None:
         part.install()
     for name in ("net.tls", "threads"):
         importlib.import_module(f"{__package__}.{name}").install()
-    for name in (*(f"{__package__}.{part}" for part in ("http.clients", "libc", "sqlite", "program", "compiler")), *PRELOADED):
+    for name in (*(f"{__package__}.{part}" for part in ("http.clients", "libc", "program", "compiler")), *PRELOADED):
         importlib.import_module(name)
     fork = importlib.import_module(f"{__package__}.fork")
     fork.install()
+    importlib.import_module(f"{__package__}.sqlite").install()
     sys.meta_path.append(modules.NativeFinder)
     for name in ("importing", "functions"):
         importlib.import_module(f"{__package__}.missing.{name}").install()

@@ -66,8 +66,9 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
     let _redis = Server(redis.stdout(Stdio::null()).spawn().unwrap());
     let install = "test -x .venv/bin/pip || python3 -m venv .venv; .venv/bin/pip install --quiet --no-compile -r requirements.txt";
     run(Command::new("sh").args(["-c", install]).current_dir(project)).expect(0);
-    let words = "import sqlite3; sqlite3.connect('words.db').executescript(\"CREATE TABLE IF NOT EXISTS words AS SELECT 'hi' AS word\")";
-    run(tool(project, "python").args(["-c", words])).expect(0);
+    let script = "PRAGMA journal_mode = WAL; CREATE TABLE IF NOT EXISTS words AS SELECT 'hi' AS word";
+    let words = format!("import sqlite3; words = sqlite3.connect('words.db'); words.executescript({script:?}); words.close()");
+    run(tool(project, "python").args(["-c", &words])).expect(0);
     shoal(project, "componentize server:app --preload").expect(0);
 
     for &interface in interfaces {

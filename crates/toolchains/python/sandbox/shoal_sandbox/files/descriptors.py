@@ -1,7 +1,6 @@
 """Open files: the calls of `os` that take a descriptor, and `open` on top of them."""
 
 import builtins
-import contextlib
 import errno
 import io
 import itertools
@@ -9,7 +8,7 @@ import os
 import posix
 import time
 import tokenize
-from collections.abc import Buffer, Callable, Iterator
+from collections.abc import Buffer, Callable
 from typing import Any
 
 from ..patching import replace
@@ -29,38 +28,32 @@ class OpenFile:
         self.position = 0
 
     def read(self, length: int) -> bytes:
-        if not self.flags & os.O_RDONLY:
-            raise failure(errno.EBADF, None)
-        piece = bytes(self.data[self.position : self.position + length])
+        piece = self.pread(length, self.position)
         self.position += len(piece)
         return piece
 
     def write(self, data: Buffer) -> int:
-        piece = bytes(data)
-        if self.flags & os.O_APPEND:
-            self.position = len(self.data)
-        content = self.changeable()
-        content.extend(bytes(max(0, self.position - len(content))))
-        content[self.position : self.position + len(piece)] = piece
-        self.position += len(piece)
-        return len(piece)
+        length = self.pwrite(data, self.position)
+        self.position = len(self.data) if self.flags & os.O_APPEND else self.position + length
+        return length
 
     def pread(self, length: int, offset: int) -> bytes:
-        with self.at(offset):
-            return self.read(length)
+        if offset < 0:
+            raise failure(errno.EINVAL, None)
+        if not self.flags & os.O_RDONLY:
+            raise failure(errno.EBADF, None)
+        return bytes(self.data[offset : offset + length])
 
     def pwrite(self, data: Buffer, offset: int) -> int:
-        with self.at(offset):
-            return self.write(data)
-
-    @contextlib.contextmanager
-    def at(self, offset: int) -> Iterator[None]:
-        position = self.position
-        self.lseek(offset, os.SEEK_SET)
-        try:
-            yield
-        finally:
-            self.position = position
+        if offset < 0:
+            raise failure(errno.EINVAL, None)
+        piece = bytes(data)
+        content = self.changeable()
+        if self.flags & os.O_APPEND:
+            offset = len(content)
+        content.extend(bytes(max(0, offset - len(content))))
+        content[offset : offset + len(piece)] = piece
+        return len(piece)
 
     def lseek(self, offset: int, whence: int) -> int:
         position = offset + (0, self.position, len(self.data))[whence]
@@ -93,13 +86,14 @@ class OpenFile:
 
 
 class NullDevice(OpenFile):
-    def write(self, data: Buffer) -> int:
+    def pwrite(self, data: Buffer, offset: int) -> int:
         return memoryview(data).nbytes
 
 
 opened: dict[int, OpenFile] = {}
 numbers = itertools.count(FIRST_DESCRIPTOR, 2)
 host_close = os.close
+host_open_descriptor = os.open
 
 
 def register(file: OpenFile) -> int:
