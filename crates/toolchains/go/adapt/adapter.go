@@ -19,7 +19,9 @@ type adapter struct {
 	tags     []string
 	// Names that other packages need from a package, and that its files for wasip1 lack.
 	required map[string][]string
-	// Set when `required` grows.
+	// Why the packages that were translated from C cannot run.
+	portFailure error
+	// Set when `required` or `portFailure` changes.
 	mustRepeat bool
 	loaded     map[string]*types.Package
 	changes    map[*types.Package]change
@@ -91,7 +93,7 @@ func (a *adapter) load(path string) (*types.Package, error) {
 	case listed.Standard || listed.Dir == "":
 		err = fmt.Errorf("%s does not exist for wasip1", path)
 	case isTranslated(path):
-		a.loaded[path], err = a.omitCode(listed)
+		a.loaded[path], err = a.adaptTranslated(listed)
 	default:
 		a.loaded[path], err = a.adapt(listed)
 	}
@@ -99,8 +101,11 @@ func (a *adapter) load(path string) (*types.Package, error) {
 }
 
 func (a *adapter) check(listed *listing, sources []source) (*checked, error) {
-	load := func(path string) (*types.Package, error) { return a.load(listed.resolve(path)) }
-	return check(listed.ImportPath, sources, types.Config{Importer: importerFunc(load)})
+	return check(listed.ImportPath, sources, types.Config{Importer: a.importerFor(listed)})
+}
+
+func (a *adapter) importerFor(listed *listing) importerFunc {
+	return func(path string) (*types.Package, error) { return a.load(listed.resolve(path)) }
 }
 
 func (a *adapter) adapt(listed *listing) (*types.Package, error) {

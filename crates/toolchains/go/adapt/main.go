@@ -57,5 +57,9 @@ func run(overlayFile, target string) error {
 			fmt.Printf("adapted %s: %s\n", change.listed.displayName(), change.summary)
 		}
 	}
+	if adapter.portFailure != nil {
+		const remedy = "run `go get modernc.org/sqlite@v1.55.0`, or use another database"
+		fmt.Printf("warning: opening an SQLite database will fail, because Shoal does not support this version of %v; %s\n", adapter.portFailure, remedy)
+	}
 	return overlay.write(overlayFile)
 }

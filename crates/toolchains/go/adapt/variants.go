@@ -90,23 +90,27 @@ func (a *adapter) preferLinux(listed *listing, working variant, selections [][]s
 
 // selectFiles returns the names of the files for each of the platforms.
 func (a *adapter) selectFiles(listed *listing) [][]string {
-	all := slices.Sorted(slices.Values(slices.Concat(listed.GoFiles, listed.IgnoredGoFiles)))
 	var selections [][]string
 	for _, platform := range platforms {
-		context := build.Default
-		context.GOOS, context.GOARCH, context.CgoEnabled = platform.system, platform.architecture, false
-		context.BuildTags = a.tags
-		context.OpenFile = func(path string) (io.ReadCloser, error) { return os.Open(actualPath(path)) }
-		if platform.architecture != "wasm" {
-			// The usual tags that deselect assembly.
-			context.BuildTags = slices.Concat(a.tags, []string{"purego", "noasm"})
-		}
-		selections = append(selections, slices.DeleteFunc(slices.Clone(all), func(name string) bool {
-			matches, _ := context.MatchFile(listed.Dir, name)
-			return !matches || strings.HasSuffix(name, "_test.go")
-		}))
+		selections = append(selections, a.filesFor(listed, platform))
 	}
 	return selections
+}
+
+func (a *adapter) filesFor(listed *listing, platform platform) []string {
+	context := build.Default
+	context.GOOS, context.GOARCH, context.CgoEnabled = platform.system, platform.architecture, false
+	context.BuildTags = a.tags
+	context.OpenFile = func(path string) (io.ReadCloser, error) { return os.Open(actualPath(path)) }
+	if platform.architecture != "wasm" {
+		// The usual tags that deselect assembly.
+		context.BuildTags = slices.Concat(a.tags, []string{"purego", "noasm"})
+	}
+	all := slices.Sorted(slices.Values(slices.Concat(listed.GoFiles, listed.IgnoredGoFiles)))
+	return slices.DeleteFunc(all, func(name string) bool {
+		matches, _ := context.MatchFile(listed.Dir, name)
+		return !matches || strings.HasSuffix(name, "_test.go")
+	})
 }
 
 // hasOwnMistake reports an error in a file that was written for wasip1. Other files must not hide it.
@@ -118,8 +122,16 @@ func hasOwnMistake(original *checked, selections [][]string) bool {
 	})
 }
 
-// checkSelection checks files after making Go select them, and with the shim in place of package syscall.
 func (a *adapter) checkSelection(listed *listing, names []string) (*checked, error) {
+	sources, err := readSelection(listed, names)
+	if err != nil {
+		return nil, err
+	}
+	return a.check(listed, sources)
+}
+
+// readSelection changes files so that Go selects them, and puts the shim in place of package syscall.
+func readSelection(listed *listing, names []string) ([]source, error) {
 	sources, err := listed.read(names)
 	if err != nil {
 		return nil, err
@@ -143,7 +155,7 @@ func (a *adapter) checkSelection(listed *listing, names []string) (*checked, err
 		}
 		headers.sources, headers.files = append(headers.sources, source), append(headers.files, file)
 	}
-	return a.check(listed, headers.edited(edits))
+	return headers.edited(edits), nil
 }
 
 // unconstrainedName renames a file, because a name such as file_linux.go is a build constraint too.

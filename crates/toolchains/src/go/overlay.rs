@@ -26,8 +26,8 @@ const AUTHORITIES_FILE: &str = "crypto/x509/shoal_authorities.go";
 
 /// Go takes a package for one of its own only if the directory exists.
 const OWN_PACKAGE: [&str; 3] = ["src", "internal", "shoal"];
-/// Likewise. The adapter supplies its content.
-const SHIM_PACKAGE: &str = "src/shoal/syscall";
+/// Likewise, below src/shoal. Only adapted packages import them, and the adapter supplies the content of `syscall`.
+const ADAPTER_PACKAGES: [&str; 2] = ["syscall", "linux"];
 
 pub struct Overlay {
     /// The unpacked sources of the toolchain.
@@ -59,9 +59,11 @@ impl Overlay {
                 fs::create_dir_all(path.parent().unwrap_or(directory))?;
                 fs::write(path, text)?;
             }
-            let shim = directory.join("root").join(SHIM_PACKAGE);
-            fs::create_dir_all(&shim)?;
-            fs::write(shim.join("doc.go"), "package syscall\n")?;
+            for name in ADAPTER_PACKAGES {
+                let package = directory.join("root/src/shoal").join(name);
+                fs::create_dir_all(&package)?;
+                fs::write(package.join("doc.go"), format!("package {name}\n"))?;
+            }
             Ok(mirror(&go.root, &directory.join("root"), &OWN_PACKAGE)?)
         })?;
         let root = directory.join("root");

@@ -16,8 +16,9 @@ const UNSUPPORTED: [(&str, &str); 5] = [
     ("github.com/gorilla/websocket", WEBSOCKETS),
     ("github.com/coder/websocket", WEBSOCKETS),
     ("nhooyr.io/websocket", WEBSOCKETS),
-    ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
-    ("modernc.org/sqlite", "needs Linux, so opening a database will fail; use PostgreSQL, or run the program behind an `upstream`"),
+    ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use modernc.org/sqlite, PostgreSQL or an `upstream`"),
+    // The drivers of modernc and glebarez both import it.
+    ("modernc.org/sqlite/lib", "can write databases only in /tmp, which is lost when a sandbox ends; keep lasting data in PostgreSQL"),
 ];
 
 /// It compiles for WASI, but needs its files for Linux. go/adapt/variants.go gives the reason.

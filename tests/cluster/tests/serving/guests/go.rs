@@ -245,36 +245,20 @@ fn modules_without_files_for_wasi_are_adapted_and_mistakes_are_not() {
     }
 }
 
-/// Like the real module, it has files only for Linux, and makes a system call while it is initialized.
-const TRANSLATED: [(&str, &str); 3] = [
-    ("libc/go.mod", "module modernc.org/libc\n\ngo 1.24\n"),
-    (
-        "libc/libc_linux_amd64.go",
-        r#"package libc
-        import ("sync"; "syscall")
-        const EBUSY = 16
-        type TLS struct{ lock sync.Mutex }
-        func init() { syscall.Syscall(9, 0, 0, 0); panic("no memory was mapped") }
-        func Patch() { NewTLS() }
-        func NewTLS() *TLS { return new(TLS) }"#,
-    ),
-    (
-        "main.go",
-        r#"package main
-        import "modernc.org/libc"
-        func init() { libc.Patch() }
-        func open() (*libc.TLS, error) { return libc.NewTLS(), nil }
-        func main() { _, err := open(); println(libc.EBUSY, err.Error()) }"#,
-    ),
-];
-
-#[test]
-fn code_that_was_translated_from_c_is_omitted_and_its_callers_fail() {
-    let Some(project) = project_with(&TRANSLATED) else { return };
-    let edit = ["mod", "edit", "-require=modernc.org/libc@v1.0.0", "-replace=modernc.org/libc=./libc"];
-    run(Command::new("go").args(edit).current_dir(project.path())).expect(0);
-    let said = shoal(project.path(), "componentize .").expect(0).err;
-    assert!(said.contains("adapted the main package: these fail when called: main.open\n"), "{said}");
-    let (component, message) = (fs::read(project.path().join("app.wasm")).unwrap(), b"no memory was mapped");
-    assert!(!component.windows(message.len()).any(|part| part == message));
+#[tokio::test(flavor = "multi_thread")]
+async fn sqlite_gets_its_system_calls_and_a_program_with_an_unsupported_version_still_starts() {
+    let Some(_) = project_with(&[]) else { return };
+    let (project, _turn) = parity::copy_of("tests/parity/go_translated");
+    let node = parity::node_with_code("go_translated").await;
+    let check = |warns: bool, expected: &str| {
+        let said = shoal(&project, "componentize .").expect(0).err;
+        assert_eq!(said.contains("warning: opening an SQLite database will fail"), warns, "{said}");
+        run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml"))).expect(0);
+        let ran = node.run("job run translated").expect(0);
+        assert!(ran.out.contains(expected) || ran.err.contains(expected), "{ran:?}");
+    };
+    check(false, "all calls work");
+    fs::write(project.join("libc/fast_linux.go"), "package libc\n\nfunc inAssembly()\n\nfunc init() { inAssembly() }\n").unwrap();
+    check(true, "started without SQLite: a sandbox cannot call main.run");
+    parity::keep_code(&node, "go_translated");
 }

@@ -1,5 +1,7 @@
 package runtime
 
+import "unsafe"
+
 // The goroutine of the host's call while others run, and when the next timer was due as they ended.
 var (
 	shoalCaller guintptr
@@ -43,3 +45,23 @@ func ShoalExit(code int32) { exit(code) }
 
 // ShoalKeepsRunning reports whether the node keeps waking the program between requests.
 func ShoalKeepsRunning() bool { return gogetenv("SHOAL_KEEP_RUNNING") != "" }
+
+// ShoalAllocatePages returns zeroed pages outside of the garbage-collected heap, or nil.
+func ShoalAllocatePages(bytes uintptr) (start unsafe.Pointer) {
+	// Growing the stack of a goroutine may need the same lock.
+	systemstack(func() {
+		lock(&memlock)
+		start = memAlloc(bytes)
+		unlock(&memlock)
+	})
+	return start
+}
+
+// ShoalFreePages takes back any range of the pages of ShoalAllocatePages.
+func ShoalFreePages(start unsafe.Pointer, bytes uintptr) {
+	systemstack(func() {
+		lock(&memlock)
+		memFree(start, bytes)
+		unlock(&memlock)
+	})
+}
