@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{percent_decode, percent_decode_str};
 use serde_json::Value;
 
 /// A shorter value, such as `1`, would also match ordinary text.
@@ -14,8 +14,8 @@ const PATTERN_BYTES_MIN: usize = 4;
 /// A field of a structured value is a credential if its name contains one of these words.
 const CREDENTIAL_WORDS: [&str; 8] = ["pass", "pwd", "secret", "token", "key", "sig", "auth", "credential"];
 
-/// All but the unreserved characters of RFC 3986.
-const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// A segment of a URL's path is a token from this length on. A segment with only lower-case letters needs twice the length.
+const PATH_TOKEN_BYTES_MIN: usize = 8;
 
 /// Replaces secret values, and the credentials inside them, with `***`. The default replaces nothing.
 #[derive(Clone, Default)]
@@ -39,29 +39,45 @@ impl Redactor {
 
     /// Call this before `text` is shortened or otherwise changed, because a fragment of a value is not recognized.
     pub fn redact(&self, text: &str) -> String {
+        let mut found: Vec<(usize, usize)> = self.find(text.as_bytes()).collect();
+        // Encoders differ in the characters that they escape, and only a form has `+` for a space.
+        for (_, plus) in [('%', b'+'), ('+', b' ')].into_iter().filter(|(mark, _)| text.contains(*mark)) {
+            let (bytes, offsets) = decoded(text.as_bytes(), plus);
+            found.extend(self.find(&bytes).map(|(start, end)| (offsets[start], offsets[end])));
+        }
+        found.sort_unstable();
         let mut redacted = String::with_capacity(text.len());
         let mut done = 0;
-        for (at, prefix) in text.as_bytes().windows(PATTERN_BYTES_MIN).enumerate() {
-            let matches = self.patterns.get(prefix).into_iter().flatten().filter(|pattern| text[at..].starts_with(*pattern));
-            let Some(length) = matches.map(String::len).max() else { continue };
-            if at >= done {
-                redacted.extend([&text[done..at], "***"]);
+        for (start, end) in found {
+            if start >= done {
+                redacted.extend([&text[done..start], "***"]);
             }
-            done = done.max(at + length);
+            done = done.max(end);
         }
         redacted + &text[done..]
+    }
+
+    /// The start and the end of the longest pattern at each position.
+    fn find(&self, text: &[u8]) -> impl Iterator<Item = (usize, usize)> {
+        text.windows(PATTERN_BYTES_MIN).enumerate().filter_map(move |(at, prefix)| {
+            let matches = self.patterns.get(prefix)?.iter().filter(|pattern| text[at..].starts_with(pattern.as_bytes()));
+            Some((at, at + matches.map(String::len).max()?))
+        })
     }
 
     fn add_value(&mut self, value: &str) {
         for line in value.lines() {
             self.add_spellings(line.trim());
             self.add_credentials(line);
+            if line.contains(',') && line.split(',').all(is_list_item) {
+                line.split(',').for_each(|item| self.add_spellings(item.trim()));
+            }
         }
     }
 
     fn add_credentials(&mut self, line: &str) {
         let token = line.strip_prefix("Bearer ").or_else(|| line.strip_prefix("Basic "));
-        for credential in url_passwords(line).chain(named_credentials(line)).chain(token) {
+        for credential in url_passwords(line).chain(path_tokens(line)).chain(named_credentials(line)).chain(token) {
             self.add_spellings(credential);
             self.add_spellings(&percent_decode_str(credential).decode_utf8_lossy());
         }
@@ -77,7 +93,7 @@ impl Redactor {
         }
     }
 
-    /// Adds `text` as it appears plainly, in a host name, in a URL, in a string literal and in Base64.
+    /// Adds `text` as it appears plainly, in a host name, in a string literal and in Base64.
     fn add_spellings(&mut self, text: &str) {
         if text.len() < PATTERN_BYTES_MIN {
             return;
@@ -86,7 +102,6 @@ impl Redactor {
         for pattern in [
             text.to_owned(),
             text.to_ascii_lowercase(),
-            utf8_percent_encode(text, URL_ESCAPED).to_string(),
             literal[1..literal.len() - 1].to_owned(),
             data_encoding::BASE64_NOPAD.encode(text.as_bytes()),
         ] {
@@ -99,6 +114,33 @@ impl fmt::Debug for Redactor {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Redactor(…)")
     }
+}
+
+/// Decodes percent escapes, and reads `+` as `plus`. Also returns the offset in `text` of each byte and of the end.
+fn decoded(text: &[u8], plus: u8) -> (Vec<u8>, Vec<usize>) {
+    let (mut bytes, mut offsets, mut at) = (Vec::new(), vec![0], 0);
+    while let Some(&byte) = text.get(at) {
+        let escape = text.get(at..at + 3).filter(|escape| byte == b'%' && escape[1..].iter().all(u8::is_ascii_hexdigit));
+        bytes.push(escape.and_then(|escape| percent_decode(escape).next()).unwrap_or(if byte == b'+' { plus } else { byte }));
+        at += escape.map_or(1, <[u8]>::len);
+        offsets.push(at);
+    }
+    (bytes, offsets)
+}
+
+/// Whether `text` between commas is a value of its own, and not a part of a URL, a connection string or JSON.
+fn is_list_item(text: &str) -> bool {
+    !text.contains("://") && !text.trim().trim_end_matches('=').contains(['=', '"'])
+}
+
+/// Finds the tokens in the path of an HTTP URL, such as the URL of a webhook.
+fn path_tokens(line: &str) -> impl Iterator<Item = &str> {
+    let urls = line.split("https://").skip(1).chain(line.split("http://").skip(1));
+    let segments = urls.filter_map(|url| url.split(['?', '#', ' ', ',', '"', '\'']).next()).flat_map(|url| url.split('/').skip(1));
+    segments.filter(|segment| {
+        let is_word = segment.bytes().all(|byte| byte.is_ascii_lowercase());
+        segment.len() >= if is_word { 2 * PATH_TOKEN_BYTES_MIN } else { PATH_TOKEN_BYTES_MIN }
+    })
 }
 
 /// Finds the password in `[SCHEME://]USER:PASSWORD@HOST`, and the token in `SCHEME://TOKEN@HOST`.
@@ -125,7 +167,7 @@ fn named_credentials(line: &str) -> impl Iterator<Item = &str> {
         done = at + 1 + value.len();
         Some(value)
     });
-    values.flat_map(|value| value.split(',').take(1).chain([value]))
+    values.flat_map(|value| value.split(',').take(1).chain(value.split(',').skip(1).take_while(|item| is_list_item(item))).chain([value]))
 }
 
 fn names_credential(name: &str) -> bool {
@@ -153,6 +195,10 @@ mod tests {
             (&["user: shop\npassword: abcd", "Bearer efgh"], "shop abcd efgh", "shop *** ***"),
             (&[r#"{"user":"shop","private_key":"line1\nline2"}"#], "shop line2", "shop ***"),
             (&["A \"b\""], r#"a "b", A%20%22b%22, A \"b\", QSAiYiI="#, "***, ***, ***, ***="),
+            (&["pg://shop:a^b!#€@db"], "a%5Eb!%23€, a^b%21#%e2%82%ac, 5%20%", "***, ***, 5%20%"),
+            (&["a b+c", "50%25"], "a+b%2Bc, a%20b+c, 50%25, 50%2525", "***, ***, ***, ***"),
+            (&["https://hooks.test/services/T0/Abcdefg1?a=b"], "hooks.test: /services/T0/Abcdefg1", "hooks.test: /services/T0/***"),
+            (&["abcd, efgh==", "keys=ijkl,mnop", "main,password=qrst"], "abcd efgh== mnop main", "*** *** *** main"),
             (&["abcde", "cdefg", "€€"], "€abcdefg €€", "€*** ***"),
         ] {
             assert_eq!(Redactor::new(values.iter().copied()).redact(text), expected, "{values:?}");
@@ -161,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_value_remains(value in "(key|://|[a€:=@%'\" ;]){0,12}", around in "[a€ ]{0,4}") {
+        fn no_value_remains(value in "(key|://|[a€:=@%'\" ;]){0,12}", around in "[a€ %+]{0,4}") {
             let value = format!("ab{value}cd");
             let redacted = Redactor::new([value.as_str()]).redact(&format!("{around}{value}{around}"));
             assert!(!redacted.contains("ab") && !redacted.contains("cd"), "{redacted}");

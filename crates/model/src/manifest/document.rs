@@ -10,7 +10,7 @@ use super::{
     job::for_job,
     objects,
     places::Places,
-    resources, upstream, vars,
+    resources, secret_keys, upstream, vars,
     walk::{Walk, merge_key},
     wording::near,
 };
@@ -151,6 +151,9 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
     let values = walk(document, kind, spec, &mut found);
     let asked = Some(build_object(kind, document, &values, &mut found));
     tidy(&mut found, about_vars, &substituted.failed);
+    if kind == Kind::Secret {
+        found.iter_mut().for_each(|problem| secret_keys::conceal(problem, document, ""));
+    }
     let asked = asked.filter(|_| found.is_empty());
     problems.append(&mut found);
     Outcome { asked, vars: substituted.declared }

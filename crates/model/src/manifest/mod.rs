@@ -21,6 +21,7 @@ mod resources;
 mod rollout;
 mod route_warnings;
 mod schedules;
+mod secret_keys;
 mod temporary_paths;
 mod upstream;
 mod vars;

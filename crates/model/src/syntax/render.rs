@@ -38,7 +38,8 @@ fn render_problem(problem: &Problem, source: &impl Fn(&str) -> Option<String>, c
 
 fn snippet(span: &Span, text: &str, label: &str) -> Option<Snippet<'static, Annotation<'static>>> {
     let index = (span.line as usize).saturating_sub(1);
-    let is_header = |line: &str| ["apiVersion:", "kind:", "metadata:"].iter().any(|field| line.starts_with(field));
+    let is_header =
+        |line: &str| ["apiVersion:", "kind:", "metadata:"].iter().any(|field| line.starts_with(field)) && !line.contains("spec:");
     let line = printable(text.lines().nth(index).filter(|line| is_header(line) || !is_in_secret(text, index))?);
     let offset = |column: usize| line.char_indices().nth(column.saturating_sub(1)).map_or(line.len(), |(at, _)| at);
     let range = offset(span.column as usize)..offset(span.column as usize + span.width as usize);
@@ -51,7 +52,7 @@ fn is_in_secret(text: &str, index: usize) -> bool {
     let is_separator = |line: &str| line == "---" || line.starts_with("--- ");
     let start = text.lines().take(index + 1).enumerate().filter(|(_, line)| is_separator(line)).last().map_or(0, |(at, _)| at);
     let mut document = text.lines().enumerate().skip(start).take_while(|(at, line)| *at == start || !is_separator(line));
-    document.any(|(_, line)| line.replace([' ', '"', '\''], "").contains("kind:Secret"))
+    document.any(|(_, line)| line.replace([' ', '"', '\''], "").to_ascii_lowercase().contains("kind:secret"))
 }
 
 /// Control characters must not reach a terminal from a file; a tab becomes one space so that columns still meet.

@@ -195,8 +195,9 @@ impl<'a> Reader<'a> {
                 }
                 None => self.stop(Problem::new(Code::E0101, "an alias is used inside its own anchor"), &place),
             },
-            Event::UnresolvedAlias(name) => {
-                self.stop(Problem::new(Code::E0101, format!("the alias `*{name}` has no preceding anchor `&{name}`")), &place)
+            // The name may be an unquoted password.
+            Event::UnresolvedAlias(_) => {
+                self.stop(Problem::new(Code::E0101, "an alias has no preceding anchor").help("quote a value that starts with `*`"), &place)
             }
             Event::DocumentEnd => {
                 self.anchors.clear();

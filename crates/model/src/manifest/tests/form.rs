@@ -113,11 +113,12 @@ fn yaml_syntax_error_has_line() {
     check(
         "apiVersion: *version\n",
         expect![[r#"
-        error[E0101]: the alias `*version` has no preceding anchor `&version`
+        error[E0101]: an alias has no preceding anchor
          --> app.yaml:1:13
           |
         1 | apiVersion: *version
           |             ^^^^^^^^
+          = help: quote a value that starts with `*`
     "#]],
     );
     check(

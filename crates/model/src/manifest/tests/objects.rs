@@ -105,6 +105,19 @@ fn rejects_invalid_config_data() {
 }
 
 #[test]
+fn problems_quote_no_value_of_a_secret() {
+    let entries =
+        ["a: *Hunter2 ", "a: {Hunter2}", "a: {Hunter2: b}", "a:Hunter2", "a=Hunter2", "a: b,Hunter2", "a=Hunter2: b", "a: b,a.Hunter2"];
+    let documents = entries.map(|entry| document("Secret", &format!("{{data: {{{entry}}}}}")));
+    let one_line = "{apiVersion: shoal.dev/v1, kind: secret, spec: {data: {a: Hunter2}}}".to_owned();
+    for text in documents.into_iter().chain([one_line, document("Secret", "{data: a,Hunter2}")]) {
+        let problems = parse(&text, "app.yaml", &vars(&[])).expect_err(&text);
+        let output = format!("{}{problems:?}", render(&problems, |_| Some(text.clone()), false));
+        assert!(!output.contains("Hunter2") && output.contains("--> app.yaml:"), "{output}");
+    }
+}
+
+#[test]
 fn secret_debug_output_hides_values() {
     check(
         &document("Secret", "{data: {password: hunter2, key: {fromFile: ./key}}}"),
