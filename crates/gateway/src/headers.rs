@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
+pub(crate) use model::routing::header_name::is_internal_header;
+use model::routing::header_name::{is_controlled, is_forwarding, is_hop_by_hop};
 
 use crate::{
     limits::FORWARDED_HOPS_MAX,
@@ -15,40 +17,6 @@ pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-i
 
 /// RFC 9209.
 pub(crate) const PROXY_STATUS: HeaderName = HeaderName::from_static("proxy-status");
-
-/// Whether a header is valid for a single connection only (RFC 9110, section 7.6.1).
-fn is_hop_by_hop(name: &str) -> bool {
-    matches!(
-        name,
-        "connection"
-            | "keep-alive"
-            | "proxy-connection"
-            | "proxy-authenticate"
-            | "proxy-authorization"
-            | "te"
-            | "transfer-encoding"
-            | "upgrade"
-            | "http2-settings"
-    )
-}
-
-/// Whether a header describes the client, so that it is accepted only from trusted proxies.
-fn is_forwarding(name: &str) -> bool {
-    name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
-}
-
-/// Whether common servers take a header as a statement of their proxy, although this gateway never sets it.
-pub(crate) fn is_proxy_claim(name: &str) -> bool {
-    let is_address =
-        matches!(name, "client-ip" | "x-client-ip" | "true-client-ip" | "x-cluster-client-ip" | "x-forwarded" | "forwarded-for");
-    is_address
-        || matches!(name, "front-end-https" | "x-url-scheme" | "x-original-url" | "x-rewrite-url" | "x-sendfile-type" | "x-accel-mapping")
-}
-
-/// Whether a header is reserved for gateways. Clients and guests must not set it.
-pub(crate) fn is_internal_header(name: &str) -> bool {
-    name.starts_with("x-shoal-")
-}
 
 /// Removes every header for which `is_removed` is true. One pass over the existing names is cheaper than a lookup of each
 /// possible one.
@@ -79,13 +47,6 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
         }
     }
     remove_headers(headers, is_hop_by_hop);
-}
-
-/// Whether the gateway sets or checks a request header, so that a client must not be able to pass it by another way.
-pub(crate) fn is_controlled(name: &str) -> bool {
-    let is_framing = matches!(name, "host" | "content-length" | "content-type" | "authorization" | "x-request-id" | "proxy");
-    let is_override = matches!(name, "x-http-method-override" | "x-http-method" | "x-method-override");
-    is_framing || is_override || is_hop_by_hop(name) || is_forwarding(name) || is_proxy_claim(name) || is_internal_header(name)
 }
 
 /// Removes request trailers that a component might treat as headers.

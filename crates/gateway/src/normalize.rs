@@ -19,6 +19,7 @@ use crate::{
     host,
     https_redirect::{HTTP_PORT, HTTPS_PORT},
     limits::{HEADERS_MAX, URI_BYTES_MAX},
+    policy::header_names,
     refusal::{BadRequest, Refusal},
     request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest, SocketPhase},
 };
@@ -52,7 +53,7 @@ where
     }
 }
 
-/// Normalizes `parts`: origin-form target, one `Host`, one `Cookie`, no header that is reserved for
+/// Normalizes `parts`: origin-form target, one `Host`, one `Cookie`, no header name with an underscore or reserved for
 /// gateways. Returns host and path for routing.
 pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPath, Refusal> {
     if let Some(fault) = facts.fault {
@@ -74,6 +75,7 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     let host = normalize_host(parts)?;
     let path = check_target(parts)?;
     remove_headers(&mut parts.headers, is_internal_header);
+    header_names::set_aside(parts);
     if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
         parts.headers.insert("x-shoal-attempt", (*attempt).into());
     }

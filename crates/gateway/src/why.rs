@@ -168,6 +168,7 @@ fn explain_policy(policy: &Policy, answer: &mut WhyAnswer) {
         spec.cors.as_ref().map(|cors| format!("pages from {} may call it", cors.origins.join(", "))),
         (!spec.response_headers.is_empty())
             .then(|| format!("responses get {}", list(&spec.response_headers.keys().map(String::as_str).collect()))),
+        (!spec.allow_headers.is_empty()).then(|| format!("requests keep {}", spec.allow_headers.join(", "))),
         spec.compress.then(|| "text is compressed".to_owned()),
         spec.hash_by.as_ref().map(|value| format!("`{value}` chooses the instance")),
         spec.websocket.then(|| "it accepts WebSockets".to_owned()),

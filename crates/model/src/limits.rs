@@ -53,6 +53,9 @@ pub const RATE_EVERY_MAX: Millis = Millis(86_400_000);
 /// Most origins of `cors`, and most exposed headers: each request looks through the origins.
 pub const CORS_ENTRIES_MAX: usize = 256;
 
+/// Names in `allowHeaders` of a route. The gateway searches the list for each ambiguous header of a request.
+pub const ALLOWED_HEADERS_MAX: usize = 64;
+
 /// Longest value in `responseHeaders`: a long Content-Security-Policy fits, and proxies refuse more.
 pub const HEADER_VALUE_BYTES_MAX: usize = 8 << 10;
 

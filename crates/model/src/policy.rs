@@ -25,6 +25,9 @@ pub struct RoutePolicy {
     /// Which other sites may call it from a browser.
     #[serde(skip_serializing_if = "is_empty")]
     pub cors: Option<Cors>,
+    /// The ambiguous names of request headers that pass, in lower case.
+    #[serde(skip_serializing_if = "is_empty")]
+    pub allow_headers: Vec<String>,
     /// Set on every response, by lower-case name.
     #[serde(skip_serializing_if = "is_empty")]
     pub response_headers: BTreeMap<String, String>,
@@ -151,13 +154,20 @@ impl RoutePolicy {
         *self == Self::default()
     }
 
+    /// The request headers that `rateLimit.by` and `hashBy` name.
+    pub fn key_headers(&self) -> impl Iterator<Item = String> {
+        let values = self.rate_limit.iter().map(|limit| &limit.by).chain(&self.hash_by);
+        values.filter_map(|text| if let Ok(RequestValue::Header(name)) = text.parse() { Some(name) } else { None })
+    }
+
     /// The fields that are set, as a manifest names them.
     pub fn fields(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let Self { auth, rate_limit, cors, response_headers, redirect, compress, hash_by, websocket } = self;
+        let Self { auth, rate_limit, cors, allow_headers, response_headers, redirect, compress, hash_by, websocket } = self;
         let fields = [
             ("auth", auth.is_some()),
             ("rateLimit", rate_limit.is_some()),
             ("cors", cors.is_some()),
+            ("allowHeaders", !allow_headers.is_empty()),
             ("responseHeaders", !response_headers.is_empty()),
             ("redirect", redirect.is_some()),
             ("compress", *compress),

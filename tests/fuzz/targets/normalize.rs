@@ -63,6 +63,6 @@ fn check_normal_form(parts: &Parts, host: &str, path: &str) {
     assert!(path.starts_with('/') && !path.contains("//") && !path.split('/').any(|element| matches!(element, "." | "..")), "{parts:?}");
     assert!(!host.bytes().any(|byte| byte.is_ascii_uppercase() || byte.is_ascii_whitespace()), "{host:?}");
     assert!(["host", "cookie"].iter().all(|name| parts.headers.get_all(*name).iter().count() <= 1), "{parts:?}");
-    assert!(!parts.headers.keys().any(|name| name.as_str().starts_with("x-shoal-")), "{parts:?}");
+    assert!(!parts.headers.keys().any(|name| name.as_str().contains('_') || name.as_str().starts_with("x-shoal-")), "{parts:?}");
     assert!(!(parts.headers.contains_key("content-length") && parts.headers.contains_key("transfer-encoding")), "{parts:?}");
 }

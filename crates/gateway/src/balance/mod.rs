@@ -101,7 +101,7 @@ fn is_only_attempt(routed: &RoutedRequest, permit: &Permit) -> bool {
 }
 
 fn admit(mut routed: RoutedRequest, permit: &Permit, waited: Duration) -> AdmittedRequest {
-    header_names::remove_spoofable(&mut routed);
+    header_names::keep_allowed(&mut routed);
     let RoutedRequest { request, exchange, route, deadline, .. } = routed;
     let target = permit.endpoint().target.clone();
     exchange.set_endpoint(permit.endpoint().clone());

@@ -169,7 +169,7 @@ fn delimiter(content_type: &str) -> Option<String> {
         let is_clear = match lower.split_once('=') {
             Some(("boundary", _)) => boundary.replace(plain_boundary(word)?).is_none(),
             // Parsers search the whole header for such words, even inside of other parameters.
-            _ if lower.contains("boundary") || is_multipart && lower.contains("urlencoded") => false,
+            _ if may_name_boundary(&lower) || is_multipart && lower.contains("urlencoded") => false,
             Some(("charset", name)) => extends_ascii(name),
             _ => !lower.contains("charset"),
         };
@@ -177,18 +177,24 @@ fn delimiter(content_type: &str) -> Option<String> {
             return None;
         }
     }
-    let is_clear = !content_type.contains(',') && is_multipart == boundary.is_some();
+    // PHP takes the next value after the first occurrence of the word, and searches for it in lower case first.
+    let first = content_type.find("boundary").or_else(|| content_type.to_ascii_lowercase().find("boundary"));
+    let is_first = first.is_none_or(|at| content_type[at + "boundary".len()..].starts_with('='));
+    let is_clear = is_first && !content_type.contains(',') && is_multipart == boundary.is_some();
     is_clear.then(|| boundary.map(|boundary| format!("--{boundary}")).unwrap_or_default())
+}
+
+fn may_name_boundary(parameter: &str) -> bool {
+    parameter.starts_with("boundary") || parameter.split_once("boundary").is_some_and(|(_, rest)| rest.contains('='))
 }
 
 /// The value of the `parameter` for the boundary, if all parsers read it alike.
 fn plain_boundary(parameter: &str) -> Option<&str> {
-    let (name, value) = parameter.split_once('=')?;
+    let (_, value) = parameter.split_once('=')?;
     let value = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value);
     let is_plain = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"'()+_-./:=<>@*".contains(&byte));
     let lower = value.to_ascii_lowercase();
-    // PHP searches for the name in lower case first.
-    let hides_parameter = lower.contains("boundary=") || lower.contains("charset=") || name != "boundary" && value.contains("boundary");
+    let hides_parameter = lower.contains("boundary=") || lower.contains("charset=");
     (is_plain && !hides_parameter).then_some(value)
 }
 
@@ -206,7 +212,9 @@ fn may_name_method(head: &[u8]) -> bool {
     let is_field_name = |at: usize, mark: &str| {
         let next = head.get(positions[at + mark.len() - 1] + 1);
         let is_longer = next.is_some_and(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(byte));
-        !is_longer && !head[..positions[at]].ends_with(b"filename")
+        let word_end = text[..at].iter().rposition(u8::is_ascii_alphabetic).map_or(0, |last| last + 1);
+        let is_name = mark.starts_with(':') || text[..word_end].ends_with(b"name");
+        is_name && !is_longer && !head[..positions[at]].ends_with(b"filename")
     };
     ["=_method", "=.method", ":_method"].into_iter().any(|mark| memmem::find_iter(&text, mark).any(|at| is_field_name(at, mark)))
         || [";name*", ";name==?"].iter().any(|mark| memmem::find(&text, mark.as_bytes()).is_some())
@@ -248,6 +256,9 @@ mod tests {
         for name in ["name=\"_method\"\r\nA: b", "name=_method x", "filename=\"; name=_method;\"", "a=file\r\nname=_method"] {
             check(MULTIPART, &multipart(name, "delete"), false);
         }
+        for name in ["name==_method", "name = '.method'", "filename=\"a; name=_method (1).txt\""] {
+            check(MULTIPART, &multipart(name, "delete"), false);
+        }
         check(FORM, "_method%00x=delete", false);
         for name in ["name=\"_method\"", "NAME=_method", "name=\"_m\\ethod\"", "name*=utf-8''%5Fmethod", "\r\nContent-ID: _method"] {
             check(MULTIPART, &multipart(name, "delete"), false);
@@ -278,6 +289,9 @@ mod tests {
         for parameters in ["type=boundary; a=b; boundary=c", "BOUNDARY=boundary; a=b", "boundary=a; charset =utf-16", "boundary=\"a;b\""] {
             check(&format!("multipart/form-data; {parameters}"), "a=b", false);
         }
+        for parameters in ["a=Boundary; b=c; BOUNDARY=d", "boundary=a; b=\"Boundary =c\"", "boundary=a; boundary*0=b"] {
+            check(&format!("multipart/form-data; {parameters}"), "a=b", false);
+        }
         check(MULTIPART, &multipart("name=a", "b").replace('\r', ""), false);
         check(MULTIPART, &multipart("name=a", "b").repeat(2), false);
         check(MULTIPART, "x--FormBoundary7\r\nA\r\n--FormBoundary7\r\n\r\nContent-ID: _method\r\n\r\ndelete", false);
@@ -298,6 +312,11 @@ mod tests {
         for parameter in ["charset=latin1", "charset=\"ISO8859_1\"", r#"start-info="application/soap+xml; action=\"urn:a#b\"""#] {
             check(&format!("{MULTIPART}; {parameter}"), &multipart("name=a", "delete"), true);
             check(&format!("{MULTIPART}; {parameter}"), &multipart("name=_method", "delete"), false);
+        }
+        for parameters in ["action=\"urn:GetBoundary\"; boundary=FormBoundary7", "boundary=FormBoundary7; action=\"urn:boundary\""] {
+            let content_type = format!("multipart/related; {parameters}");
+            check(&content_type, &multipart("name=a; filename=\"a=_method (1).txt\"", "delete"), true);
+            check(&content_type, &multipart("name=_method", "delete"), false);
         }
         check("application/json", "_method=delete", true);
     }

@@ -76,6 +76,11 @@ enum Alias<'a> {
     NamedScript(Script<'a>),
     /// Without an `index.php` that a guard names and the request omits.
     OmittedScript(Script<'a>),
+    /// Without both scripts: the request names another script than the `index.php` of a guard.
+    OtherScript {
+        named: Script<'a>,
+        omitted: Script<'a>,
+    },
 }
 
 /// The guard of a request that has taken `route`. During a release the other revision's guard applies if this revision has none.
@@ -201,8 +206,11 @@ impl<'a> Contest<'a> {
         let script = if self.is_upstream { Script::find(path) } else { None };
         let named = script.and_then(|script| Some((Alias::NamedScript(script), script.remove_from(path)?.into())));
         let omitted = index_scripts.iter().filter(move |script| script.remove_from(path).is_none());
+        let other = omitted
+            .clone()
+            .filter_map(move |&omitted| Some((Alias::OtherScript { named: script?, omitted }, script?.remove_from(path)?.into())));
         let omitted = omitted.map(move |script| (Alias::OmittedScript(*script), path.into()));
-        [(Alias::None, path.into())].into_iter().chain(page).chain(named).chain(omitted)
+        [(Alias::None, path.into())].into_iter().chain(page).chain(named).chain(omitted).chain(other)
     }
 
     /// Whether the taken route spells out the suffix of the path. Under an alias, a route that the request could have taken counts too.
@@ -388,6 +396,9 @@ impl<'a> Claim<'a> {
             Alias::NamedScript(script) => (script, self.exact),
             // `/shop/index.php` serves `/shop/`, but perhaps nothing else in that directory. `apply` warns about the rest.
             Alias::OmittedScript(script) => (script, self.exact || script.is_last_in(&self.path)),
+            Alias::OtherScript { named, omitted } => {
+                return self.shortened(Alias::NamedScript(named)).or_else(|| self.shortened(Alias::OmittedScript(omitted)));
+            }
         };
         Some(Self { path: script.remove_from(&self.path)?.into(), exact, ..*self })
     }

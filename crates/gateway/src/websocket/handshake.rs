@@ -27,7 +27,10 @@ use crate::{
     error::BoxError,
     headers::{remove_headers, strip_hop_by_hop},
     host, normalize,
-    policy::auth::{BEARER_PROTOCOL, bearer_of_authorization, offered_protocols},
+    policy::{
+        auth::{BEARER_PROTOCOL, bearer_of_authorization, offered_protocols},
+        header_names,
+    },
     refusal::{Refusal, SocketRefusal},
     request::{HostAndPath, RoutedRequest, SocketDraw},
     table::Route,
@@ -253,7 +256,7 @@ pub(super) fn copy_head<B>(request: &Request<B>, method: Method) -> Request<()> 
     let mut head = Request::new(());
     *head.method_mut() = method;
     *head.uri_mut() = request.uri().to_string().parse::<Uri>().unwrap_or_else(|_| request.uri().clone());
-    *head.headers_mut() = request.headers().iter().map(|(name, value)| (name.clone(), detached(value))).collect();
+    *head.headers_mut() = header_names::with_hidden(request).map(|(name, value)| (name.clone(), detached(value))).collect();
     if let Some(draw) = request.extensions().get::<SocketDraw>() {
         head.extensions_mut().insert(*draw);
     }

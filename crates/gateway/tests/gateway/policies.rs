@@ -212,6 +212,13 @@ async fn redirect_keeps_the_rest_of_the_path_and_the_query() {
 }
 
 #[tokio::test]
+async fn a_name_with_an_underscore_passes_only_if_it_is_listed_and_evades_no_policy() {
+    let bench = start(policy(json!({"allowHeaders": ["user_id", "x_tenant"], "hashBy": "header:x-tenant"}), Credentials::Missing));
+    let reply = send(&bench, "GET /see\nUser_Id: 7\nX_Tenant: a\nX_Other: b").await;
+    assert_eq!(reply.body.lines().filter(|line| line.contains('_')).collect::<Vec<_>>(), ["user_id: 7"]);
+}
+
+#[tokio::test]
 async fn a_declared_content_encoding_is_not_set_on_errors_and_prevents_compression() {
     let bench = start(with_keys(json!({"responseHeaders": {"content-encoding": "br"}, "compress": true}), &["ada"]));
     for (path, key, expected) in [("/page", "ada-key", Some("br")), ("/page", "wrong", None), ("/trap", "ada-key", None)] {

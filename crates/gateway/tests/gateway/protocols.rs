@@ -108,7 +108,7 @@ async fn detects_http_2_by_its_preface() {
     assert_eq!(response.version(), Version::HTTP_2);
     assert!(response.headers().contains_key("x-request-id"));
     let seen = text(response).await;
-    assert!(seen.starts_with("GET /see?x HTTP/1.1\nhost: hello.localhost\n") && seen.contains("x_under"), "{seen}");
+    assert!(seen.starts_with("GET /see?x HTTP/1.1\nhost: hello.localhost\n") && !seen.contains("x_under"), "{seen}");
     let refused = ask(&mut sender, request("/").uri("http://other.localhost/").body(empty()).expect("a request")).await;
     assert_eq!(refused.status(), StatusCode::NOT_FOUND);
     assert!(!refused.headers().contains_key("connection"));

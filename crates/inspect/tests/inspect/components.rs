@@ -33,6 +33,7 @@ fn component(routed: bool) -> Component {
         redirect: None,
         compress: false,
         hash_by: None,
+        allow_headers: Vec::new(),
         websocket: false,
     };
     Component { routes: if routed { vec![route] } else { Vec::new() }, ..support::component() }

@@ -102,6 +102,7 @@ fn normalize(route: &mut Route) {
     route.methods.dedup();
     route.headers = lower_case_names(std::mem::take(&mut route.headers));
     route.response_headers = lower_case_names(std::mem::take(&mut route.response_headers));
+    route.allow_headers.iter_mut().for_each(|name| name.make_ascii_lowercase());
     route.https = route.https.filter(|_| !route.has_needless_https());
     route.cors.iter_mut().flat_map(|cors| &mut cors.origins).for_each(|origin| *origin = normal_origin(origin));
 }

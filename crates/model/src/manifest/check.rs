@@ -61,6 +61,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     components.iter().for_each(|(name, component)| check.link_names(name.as_str(), &component.links));
     check.neighbors(app);
     check.collisions(app);
+    check.allowed_headers(app);
     check.findings
 }
 

@@ -2,11 +2,16 @@
 
 use super::finding::{Check, clip};
 use crate::{
-    Code, limits,
+    Code,
+    app::App,
+    limits,
     policy::{Auth, Cors, Jwt, RateLimit, RequestValue, Url, is_token},
     problem::Problem,
     quantity::Millis,
-    routing::route::{Route, RouteTls},
+    routing::{
+        header_name,
+        route::{Route, RouteTls},
+    },
 };
 
 /// The field below the route, what is wrong with it, and the remedy.
@@ -29,11 +34,45 @@ impl Check {
             .chain(route.hash_by.as_ref().and_then(|text| request_value(route, "hashBy", text)))
             .chain(websocket(route))
             .chain(parameters(route));
+        self.route_faults(component, path, faults);
+    }
+
+    pub(super) fn allowed_headers(&mut self, app: &App) {
+        let restricted = app.routes().filter(|(.., route)| route.auth.is_some() || route.rate_limit.is_some());
+        let matched: Vec<&String> = restricted.flat_map(|(.., route)| route.headers.keys()).collect();
+        for (component, index, route) in app.routes() {
+            let listed = 0..route.allow_headers.len().min(limits::ALLOWED_HEADERS_MAX + 1);
+            let faults = listed.filter_map(|at| allowed_header(route, at, &matched));
+            self.route_faults(component.as_str(), &format!("spec.components.{component}.routes[{index}]"), faults);
+        }
+    }
+
+    fn route_faults(&mut self, component: &str, path: &str, faults: impl Iterator<Item = Fault>) {
         for (field, message, help) in faults {
             let problem = Problem::new(Code::E0106, format!("{message} in a route of component `{component}`"));
             self.add(problem.label("invalid").help(help), format!("{path}.{field}"));
         }
     }
+}
+
+/// `matched` are the headers that select a route with `auth` or `rateLimit`.
+fn allowed_header(route: &Route, index: usize, matched: &[&String]) -> Option<Fault> {
+    let name = &route.allow_headers[index];
+    let keys: Vec<String> = route.policy().key_headers().collect();
+    let (what, help) = if index == limits::ALLOWED_HEADERS_MAX {
+        (format!("exceeds the limit of {index} names"), "list fewer names")
+    } else if !is_token(name) || name.contains('*') || name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        ("is not a header name".to_owned(), "write a whole name like user_id")
+    } else if header_name::is_reserved(name) {
+        ("is a header that the gateway controls".to_owned(), "remove it: a client could use it to bypass the gateway's checks")
+    } else if !header_name::is_ambiguous(name) {
+        ("has no effect".to_owned(), "remove it: names with only letters, digits and `-` always pass")
+    } else {
+        let checked = keys.iter().chain(matched.iter().copied()).find(|checked| header_name::evades(name, checked))?;
+        let help = "remove it: `headers`, `rateLimit.by` and `hashBy` would not see the value that the component receives";
+        (format!("bypasses the check of the header `{}`", clip(checked)), help)
+    };
+    Some(fault(&format!("allowHeaders[{index}]"), format!("`{}` in `allowHeaders` {what}", clip(name)), help))
 }
 
 fn automatic_tls(route: &Route) -> Option<Fault> {

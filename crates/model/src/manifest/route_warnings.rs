@@ -6,7 +6,7 @@ use crate::{
     policy::Url,
     problem::Problem,
     routing::{
-        path_pattern,
+        header_name, path_pattern,
         route::Route,
         route_overlap::{answering, shared_requests},
         script::Script,
@@ -27,9 +27,9 @@ pub(super) fn of(app: &App) -> Vec<Problem> {
     let guarded: Vec<&Route> = routes(app).filter(|route| route.auth.is_some()).collect();
     for_routes(app, |component, route| {
         let opened = open_below(&[app], &guarded, route).or_else(|| open_by_alias(app, component, route));
-        let opened = opened.or_else(|| open_by_script(app, component, route));
+        let opened = opened.or_else(|| open_by_script(app, component, route)).or_else(|| open_without_index(app, component, route));
         let found = [opened, unguarded_alias(app, route), literal_parameter(route), public_cache(route), redirect_loop(app, route)];
-        found.into_iter().flatten().chain(exposed_triggers(app, component, route)).collect()
+        found.into_iter().flatten().chain(hidden_header(route)).chain(exposed_triggers(app, component, route)).collect()
     })
 }
 
@@ -100,6 +100,31 @@ fn open_by_script(app: &App, component: &Component, route: &Route) -> Option<War
     let is_bypassed = |guarded: &&Route| shared_requests(&short, guarded).iter().any(|probe| app.route_for(probe) == Some(guarded));
     let depth = |route: &Route| path_pattern::elements(&route.path).count();
     routes(app).filter(|other| other.auth.is_some() && depth(other) <= depth(&short)).find(is_bypassed).map(opened)
+}
+
+/// An open `/admin/users` or `/app.php/admin` is an exception to a guard on `/index.php/admin`.
+fn open_without_index(app: &App, component: &Component, route: &Route) -> Option<Warning> {
+    if !route.is_open() || component.upstream.is_none() {
+        return None;
+    }
+    let path = route.rewrite.as_ref().unwrap_or(&route.path);
+    let short =
+        Route { path: Script::find(path).and_then(|script| script.remove_from(path)).unwrap_or_else(|| path.clone()), ..route.clone() };
+    routes(app).filter(|other| other.auth.is_some()).find_map(|guarded| {
+        let script = Script::find(&guarded.path).filter(|script| script.is_index())?;
+        let exact = guarded.exact || script.is_last_in(&guarded.path);
+        let alias = Route { path: script.remove_from(&guarded.path)?, exact, ..guarded.clone() };
+        // The first route wins a tie, as the route that a request has taken does in the gateway.
+        let wins = |probe: &Route| answering([&short, &alias].into_iter().chain(routes(app)), probe) == Some(&short);
+        shared_requests(&short, &alias).iter().any(wins).then(|| opened(guarded))
+    })
+}
+
+fn hidden_header(route: &Route) -> Option<Warning> {
+    let policy = route.policy();
+    let name = route.headers.keys().cloned().chain(policy.key_headers()).find(|name| header_name::is_hidden_from_routes(name))?;
+    let text = format!("never sees the header `{name}`, because names with an underscore are removed before routing");
+    Some(Warning { code: Code::E0438, text, help: "write the name with `-`, in the route and in its clients" })
 }
 
 /// An upstream receives a [`possible_alias`] of the guarded `route` without its `auth`. A route for that very path is deliberate.
@@ -245,6 +270,13 @@ mod tests {
             ("|AUTH, path: /admin.php, exact: true", upstream, "does not guard `/admin.php/*`"),
             ("AUTH, path: /admin|path: /index.php/admin", upstream, "is open to anybody"),
             ("AUTH, path: /admin|path: /index.php", upstream, ""),
+            ("AUTH, path: /index.php/admin|path: /admin", upstream, "is open to anybody"),
+            ("AUTH, path: /index.php/admin|path: /admin/users", upstream, "is open to anybody"),
+            ("AUTH, path: /index.php/admin|path: /app.php/admin", upstream, "is open to anybody"),
+            ("AUTH, path: /index.php/admin, methods: [DELETE]|path: /admin", upstream, ""),
+            ("AUTH, path: /index.php/admin|path: /admin", "", ""),
+            ("|AUTH, headers: {x_role: a}", "", "never sees the header `x_role`"),
+            ("rateLimit: {requests: 1, by: 'header:tenant_id'}", "", "never sees the header `tenant_id`"),
             ("path: /a, redirect: /b|path: /b, redirect: /a", "", "redirect loop"),
             ("path: /a, redirect: /b|path: /b, redirect: /c", "", ""),
         ] {

@@ -1,5 +1,6 @@
 //! Routes: their fields, path matching, and conflicts between routes.
 
+pub mod header_name;
 pub mod path;
 pub mod path_pattern;
 pub mod route;

@@ -44,6 +44,8 @@ record! {
         "rateLimit": record_of!(RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
         /// Which other sites may call it from a browser. The gateway answers preflights.
         "cors": record_of!(CORS) => optional cors: Option<Cors>,
+        /// Request headers that the component receives although their names have an underscore or other punctuation, such as `user_id`.
+        "allowHeaders": Shape::List(&Shape::Text) => optional allow_headers: Vec<String>,
         /// Headers set on every response, replacing the component's values. Caching headers are not set on errors. An empty value removes the header.
         "responseHeaders": Shape::Map(&Shape::Raw) => optional response_headers: BTreeMap<String, String>,
         /// Answer 308 with this URL or path, followed by the rest of the request's path and its query.
@@ -185,6 +187,7 @@ impl Route {
             auth: self.auth.clone(),
             rate_limit: self.rate_limit.clone(),
             cors: self.cors.clone(),
+            allow_headers: self.allow_headers.clone(),
             response_headers: self.response_headers.clone(),
             redirect: self.redirect.clone(),
             compress: self.compress,

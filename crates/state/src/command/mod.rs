@@ -168,6 +168,9 @@ pub const STARTS_SCHEMA: u32 = 18;
 /// The first schema whose nodes accept `content-encoding` in `responseHeaders` of a route.
 pub const CONTENT_ENCODING_SCHEMA: u32 = 18;
 
+/// The first schema whose nodes know `allowHeaders` of a route.
+pub const ALLOW_HEADERS_SCHEMA: u32 = 18;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -12,9 +12,9 @@ use model::{
 use crate::{
     State,
     command::{
-        BOOKING_SCHEMA, CONTENT_ENCODING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, KEEP_RUNNING_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA,
-        REBALANCE_SCHEMA, REGIONS_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
-        UPSTREAM_SCHEMA,
+        ALLOW_HEADERS_SCHEMA, BOOKING_SCHEMA, CONTENT_ENCODING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, KEEP_RUNNING_SCHEMA, LINKS_SCHEMA,
+        PLACEMENT_SCHEMA, REBALANCE_SCHEMA, REGIONS_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, SOURCES_SCHEMA,
+        STORE_SCHEMA, UPSTREAM_SCHEMA,
     },
 };
 
@@ -77,6 +77,7 @@ const SUBMITTED: &[SubmittedFeature] = &[
     ("links.store.reads", REGIONS_SCHEMA, |one| one.component.links.store.values().any(|link| link.reads.is_some())),
     // An older node refuses the field even if it is false.
     ("reuse.keepRunning", KEEP_RUNNING_SCHEMA, |one| one.component.reuse.as_ref().is_some_and(|reuse| reuse.keep_running.is_some())),
+    ("routes.allowHeaders", ALLOW_HEADERS_SCHEMA, |one| one.component.routes.iter().any(|route| !route.allow_headers.is_empty())),
     ("routes.responseHeaders.content-encoding", CONTENT_ENCODING_SCHEMA, |one| {
         one.component.routes.iter().any(|route| route.response_headers.contains_key("content-encoding"))
     }),

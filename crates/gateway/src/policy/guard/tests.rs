@@ -205,7 +205,8 @@ fn a_script_is_removed_from_routes_as_from_requests() {
     let (open, closed) = ("/ kind=upstream", "/ kind=upstream auth=users");
     for (guard, guarded, public) in [
         ("/index.php/admin", "/admin /ADMIN/x /admin.json /admin/a.php/b /index.php/admin.json", "/ /index.php /index.php/x /admins"),
-        ("/shop/index.php/admin", "/shop/admin", "/admin /shop/x /index.php/admin"),
+        ("/index.php/admin", "/app.php/admin /app.php/admin/x /app.php/admin.json", "/app.php /app.php/ /app.php/x"),
+        ("/shop/index.php/admin", "/shop/admin /shop/app.php/admin", "/admin /shop/x /index.php/admin"),
         ("/shop/index.php", "/shop /shop/ /shop/index.php/x", "/ /shop/a.css /shop/login.php"),
         ("/ exact", "/index.php /index.php/", "/contact.php /index.php/x"),
         ("/wp-login.php", "/wp-login.php/x", "/ /x /index.php/x"),
@@ -216,6 +217,8 @@ fn a_script_is_removed_from_routes_as_from_requests() {
     check(&[closed, "/index.php/admin kind=upstream auth=staff"], &[("staff", "/index.php/admin/x"), ("400", "/admin")]);
     check(&[closed, "/index.php kind=upstream", "/admin kind=upstream auth=staff"], &[("staff", "/index.php/admin")]);
     check(&[open, "/admin kind=upstream auth=staff", "/other.php/admin/x kind=upstream"], &[("staff", "/index.php/admin/x")]);
+    let routes = [closed, "/index.php/admin kind=upstream auth=users", "/remote.php kind=upstream"];
+    check(&routes, &[("open", "/remote.php/ /remote.php/dav"), ("users", "/remote.php/admin")]);
     check(&["/", "/index.php/admin auth=staff"], &[("open", "/admin")]);
 }
 

@@ -21,6 +21,7 @@ fn refused_fields(text: &str, prefix: &str) -> Vec<String> {
 fn policies_are_normalized_printed_and_read_again() {
     let app = app(r#"[{host: a.example, tls: auto, https: redirect, auth: {jwt: {issuer: "https://id.example/realm/", audience: 42}},
         rateLimit: {requests: 100, every: 1m, by: caller}, cors: {origins: ["HTTPS://Shop.example:443/", "capacitor://localhost"]},
+        allowHeaders: [User_Id],
         responseHeaders: {X-Frame-Options: DENY, Server: "", Content-Encoding: br}, compress: true, hashBy: "cookie:cart", websocket: true},
         {host: www.a.example, tls: auto, redirect: "https://a.example", compress: false, websocket: false}]"#);
     let printed = to_yaml(&app);
@@ -57,6 +58,13 @@ fn refuses_policies_that_cannot_work() {
         ("rateLimit: {requests: 1, every: 2d}", "rateLimit.every"),
         ("rateLimit: {requests: 1, by: caller}", "rateLimit.by"),
         ("hashBy: 'header:'", "hashBy"),
+        ("allowHeaders: [User_Id, app.version, SCRIPT_NAME]", "allowHeaders[2]"),
+        ("allowHeaders: [x_forwarded.for]", "allowHeaders[0]"),
+        ("allowHeaders: [x-user]", "allowHeaders[0]"),
+        ("allowHeaders: ['x_*']", "allowHeaders[0]"),
+        ("allowHeaders: [x_tenant], rateLimit: {requests: 1, by: 'header:X-Tenant'}", "allowHeaders[0]"),
+        ("allowHeaders: [x_tenant], hashBy: 'header:x_tenant'", "allowHeaders[0]"),
+        ("allowHeaders: [x_role]}, {host: a.example, headers: {x-role: a}, auth: {apiKeys: {secret: a}}", "allowHeaders[0]"),
         ("cors: {origins: []}", "cors"),
         ("cors: {origins: ['*'], credentials: true}", "cors.origins[0]"),
         ("cors: {origins: [shop.example]}", "cors.origins[0]"),

@@ -83,6 +83,7 @@ fn route(index: usize) -> impl Strategy<Value = Route> {
             redirect: None,
             compress: exact,
             hash_by: None,
+            allow_headers: Vec::new(),
             websocket: false,
             https,
             idle_timeout: Millis(idle_timeout),

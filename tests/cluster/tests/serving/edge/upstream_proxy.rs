@@ -142,12 +142,15 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
             let metadata = ["user_id", "x_forwarded_for", "x_shoal_caller", "x_shoal.caller", "x_original_uri", "tenant_id", "tenant-id"];
             let request = metadata.into_iter().fold(Request::post("/"), |request, name| request.header(name, "0"));
             let request = request.header("host", format!("{name}.localhost")).header("app.build_id", "0");
+            let request = request.header("content-type", "application/grpc").header("script_name", "/a");
             let answer = raw::send(&node.http, request.body("a".into()).unwrap()).await.unwrap();
             let passed: Vec<&str> = answer.body.lines().filter(|line| line.contains('_')).collect();
-            assert_eq!(passed.join(", "), "app.build_id: 0, user_id: 0", "{name}");
+            assert_eq!(passed.join(", "), if name == "grpc" { "app.build_id: 0, user_id: 0" } else { "" }, "{name}");
             let request = Request::post("/").header("host", format!("{name}.localhost")).header("content-type", "application/grpc");
-            let request = request.header("via", "1.1 proxy").header("x_user", "0").body("a".into()).unwrap();
-            assert_eq!(raw::send(&node.http, request).await.unwrap().body.contains("x_user"), name == "grpc", "{name}");
+            let request =
+                request.header("connection", "content-type").header("x_user", "0").header("x-amz-meta-a_b", "0").body("a".into()).unwrap();
+            let seen = raw::send(&node.http, request).await.unwrap().body;
+            assert!(seen.contains("x-amz-meta-a_b") && !seen.contains("x_user"), "{name}: {seen}");
             let answer = send(node, name, "GET /forged").await;
             assert_eq!((answer.status, answer.header("x-shoal-refused"), answer.header("x-large").len()), (200, "", 50_000));
         }

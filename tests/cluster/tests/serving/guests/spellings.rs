@@ -181,11 +181,12 @@ async fn check_forms(gateway: &str, path: &str) {
     for (method, key, expected) in
         [("patch", "open", "x-guard: open"), ("delete", "open", "1.1 401"), ("delete", "staff", "x-guard: staff")]
     {
-        let upload = part("name=a; filename=\"_methods.py\"", "import os") + &part("name=_method", method) + "--b--\r\n";
+        let upload = part("name=a; filename=\"_methods.py\"", "import os") + &part("name=b; filename=\"a=_method (1).txt\"", "delete");
+        let upload = upload + &part("name=_method", method) + "--b--\r\n";
         for (content_type, body) in [
             ("application/x-www-form-urlencoded; charset=latin1", format!("_method={method}")),
             ("application/x-www-form-urlencoded\r\nContent-Encoding: identity", format!("_method={method}")),
-            ("multipart/form-data; boundary=b; action=\"urn:a#b\"", upload),
+            ("multipart/form-data; boundary=b; action=\"urn:a#GetBoundary\"", upload),
         ] {
             let answer = post(gateway, path, &(format!("Content-Type: {content_type}"), body), key).await;
             assert!(answer.contains(expected), "{content_type} with {method}: {answer}");
@@ -222,6 +223,7 @@ async fn no_spelling_or_method_override_passes_a_guard_in_php() {
         for path in routes.iter_mut().filter_map(|route| route.get_mut("path")) {
             *path = json!(format!("{in_routes}{}", path.as_str().unwrap()));
         }
+        routes.iter_mut().for_each(|route| route["allowHeaders"] = json!(["user_id"]));
         routes.push(route(json!({"headers": {"x-role": "root"}}), "root"));
         deploy(&node, &json!({"old": {"upstream": {"targets": [format!("http://{native}")]}, "routes": routes}}));
         let answer = post(&node.http, "/", &("X_Role: root\r\nuser_id: 7".to_owned(), String::new()), "open").await;
