@@ -40,54 +40,40 @@ pub(crate) fn public(context: &Arc<ServerContext>) -> Router {
         // An upload has no deadline, only a limit for pauses.
         let has_deadline = !matches!(operation.request, Content::Bytes);
         let while_diverged = if policy.data == Data::Process { Callers::All } else { Callers::None };
-        (Route { path: operation.path, handler, has_deadline, while_diverged }, Some(policy))
+        Route { path: operation.path, handler, policy: Some(policy), has_deadline, while_diverged }
     });
     router(context, routes)
 }
 
 /// The node protocol for the local worker.
 pub(crate) fn node(context: &Arc<ServerContext>) -> Router {
-    internal_router(context, internal::node_routes()).layer(Extension(node::Worker(context.replica.node)))
+    router(context, internal::node_routes()).layer(Extension(node::Worker(context.replica.node)))
 }
 
 /// The peer port: the node protocol for workers, the public API for forwarded requests, and the protocol between servers.
 pub(crate) fn peer(context: &Arc<ServerContext>) -> Router {
-    let node = internal_router(context, internal::node_routes());
+    let node = router(context, internal::node_routes());
     let public = public(context);
-    let own = internal_router(context, internal::peer_routes());
+    let own = router(context, internal::peer_routes());
     let context = context.clone();
     Router::new().fallback(move |Extension(caller): Extension<Caller>, mut request: Request| async move {
         let from = peer::PeerCaller(caller);
         request.extensions_mut().insert(from);
         // Before the body is read: it would take memory for any caller.
-        if let Err(error) = from.check_membership(&context).and_then(|()| from.may_call(request.uri().path())) {
-            return error.into_response();
-        }
+        from.check_membership(&context)?;
+        from.may_call(request.uri().path())?;
         let mut request = if from.is_anonymous() { request.map(limit_anonymous_body) } else { request };
-        let path = request.uri().path();
-        let answered = if path.starts_with("/node/") {
-            match from.worker() {
-                Ok(worker) => {
-                    request.extensions_mut().insert(node::Worker(worker.node));
-                    node.oneshot(request).await
-                }
-                Err(error) => return error.into_response(),
-            }
+        let router = if request.uri().path().starts_with("/node/") {
+            request.extensions_mut().insert(node::Worker(from.worker()?.node));
+            node
         } else if let Some(rest) = request.uri().path_and_query().and_then(|path| path.as_str().strip_prefix(FORWARD_PATH)) {
-            let uri = rest.parse();
-            let server = from.server();
-            match (uri, server) {
-                (Ok(uri), Ok(_)) => {
-                    *request.uri_mut() = uri;
-                    public.oneshot(request).await
-                }
-                (_, Err(error)) => return error.into_response(),
-                (Err(_), _) => return ApiError::new(Code::E0408, "the forwarded path is not valid", "").into_response(),
-            }
+            from.server()?;
+            *request.uri_mut() = rest.parse().map_err(|_| ApiError::new(Code::E0408, "the forwarded path is not valid", ""))?;
+            public
         } else {
-            own.oneshot(request).await
+            own
         };
-        answered.unwrap_or_else(|never| match never {})
+        Ok::<_, ApiError>(router.oneshot(request).await.unwrap_or_else(|never| match never {}))
     })
 }
 
@@ -97,16 +83,12 @@ fn limit_anonymous_body(body: Body) -> Body {
 }
 
 pub(crate) fn metrics(context: &Arc<ServerContext>) -> Router {
-    internal_router(context, internal::metrics_routes())
+    router(context, internal::metrics_routes())
 }
 
-fn internal_router(context: &Arc<ServerContext>, routes: Vec<Route>) -> Router {
-    router(context, routes.into_iter().map(|route| (route, None)))
-}
-
-fn router(context: &Arc<ServerContext>, routes: impl Iterator<Item = (Route, Option<EndpointPolicy>)>) -> Router {
+fn router(context: &Arc<ServerContext>, routes: impl IntoIterator<Item = Route>) -> Router {
     let mut router = Router::new();
-    for (Route { path, handler, has_deadline, while_diverged }, policy) in routes {
+    for Route { path, handler, policy, has_deadline, while_diverged } in routes {
         let middleware = Middleware { context: context.clone(), policy, has_deadline, while_diverged };
         router = router.route(path, handler.layer(from_fn(move |request, next| middleware.clone().run(request, next))));
     }
@@ -132,7 +114,6 @@ fn method_router<T: 'static>(
 #[derive(Clone)]
 struct Middleware {
     context: Arc<ServerContext>,
-    /// Internal routes have no policy: they need neither a token nor forwarding.
     policy: Option<EndpointPolicy>,
     has_deadline: bool,
     while_diverged: Callers,

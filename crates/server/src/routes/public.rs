@@ -68,12 +68,7 @@ pub(super) fn endpoints() -> impl Iterator<Item = Endpoint> {
 
 fn app_endpoints() -> Vec<Endpoint> {
     const APP: &str = "/v1/namespaces/{namespace}/apps/{app}";
-    const REVISIONS: &str = "/v1/namespaces/{namespace}/apps/{app}/revisions";
-    const UNDO: &str = "/v1/namespaces/{namespace}/apps/{app}/undo";
     const TRIGGERS: &str = "/v1/namespaces/{namespace}/apps/{app}/triggers";
-    const ROLLOUT: &str = "/v1/namespaces/{namespace}/apps/{app}/rollout";
-    const SCALE: &str = "/v1/namespaces/{namespace}/apps/{app}/scale";
-    const WATCH: &str = "/v1/namespaces/{namespace}/apps/{app}/watch";
     vec![
         endpoint(Method::GET, "/v1/apps", VIEWER, Read, State, apps::list)
             .summary("List apps in pages: pass `next` as `after` for the next one")
@@ -84,15 +79,15 @@ fn app_endpoints() -> Vec<Endpoint> {
             .summary("Delete an app")
             .query(shape::<apps::By>())
             .response(Json(shape::<v1::DeleteAnswer>())),
-        endpoint(Method::GET, REVISIONS, VIEWER, Read, State, apps::revisions)
+        endpoint(Method::GET, "/v1/namespaces/{namespace}/apps/{app}/revisions", VIEWER, Read, State, apps::revisions)
             .summary("List an app's revisions, the newest first")
             .response(List(shape::<v1::RevisionView>())),
-        endpoint(Method::POST, UNDO, DEPLOYER, Write, State, apps::undo)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/apps/{app}/undo", DEPLOYER, Write, State, apps::undo)
             .summary("Go back to an earlier revision")
             .query(shape::<v1::DataCheck>())
             .request(Json(shape::<v1::UndoRequest>()))
             .response(Json(shape::<v1::ObjectAnswer>())),
-        endpoint(Method::POST, ROLLOUT, DEPLOYER, Write, State, apps::steer)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/apps/{app}/rollout", DEPLOYER, Write, State, apps::steer)
             .summary("Promote, pause, resume or abort a release")
             .request(Json(shape::<v1::SteerRequest>()))
             .response(Json(shape::<v1::Steered>())),
@@ -103,44 +98,39 @@ fn app_endpoints() -> Vec<Endpoint> {
             .summary("Run a cron trigger now")
             .request(Json(shape::<v1::TriggerRequest>()))
             .response(Json(shape::<v1::Triggered>())),
-        endpoint(Method::POST, SCALE, DEPLOYER, Write, State, apps::scale)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/apps/{app}/scale", DEPLOYER, Write, State, apps::scale)
             .summary("Scale components")
             .request(Json(shape::<v1::ScaleRequest>()))
             .response(Json(shape::<v1::ObjectAnswer>())),
-        endpoint(Method::GET, WATCH, VIEWER, Read, State, apps::watch)
+        endpoint(Method::GET, "/v1/namespaces/{namespace}/apps/{app}/watch", VIEWER, Read, State, apps::watch)
             .summary("Watch an app's status")
             .response(Lines(shape::<v1::WatchEvent>())),
     ]
 }
 
 fn job_endpoints() -> Vec<Endpoint> {
-    const JOB: &str = "/v1/namespaces/{namespace}/jobs/{job}";
-    const RUNS: &str = "/v1/namespaces/{namespace}/jobs/{job}/runs";
-    const OUTPUT: &str = "/v1/namespaces/{namespace}/jobs/{job}/output";
-    const DETACH: &str = "/v1/namespaces/{namespace}/jobs/{job}/detach";
-    const CANCEL: &str = "/v1/namespaces/{namespace}/jobs/{job}/cancel";
     vec![
         endpoint(Method::GET, "/v1/jobs", VIEWER, Read, State, apps::list_jobs)
             .summary("List Jobs in pages: pass `next` as `after` for the next one")
             .query(shape::<apps::Page>())
             .response(List(shape::<v1::AppView>())),
-        endpoint(Method::GET, JOB, VIEWER, Read, State, jobs::read)
+        endpoint(Method::GET, "/v1/namespaces/{namespace}/jobs/{job}", VIEWER, Read, State, jobs::read)
             .summary("Read a Job with its runs; use the app endpoints to watch and delete it")
             .response(Json(shape::<v1::AppView>())),
-        endpoint(Method::POST, RUNS, DEPLOYER, Write, State, jobs::run)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/jobs/{job}/runs", DEPLOYER, Write, State, jobs::run)
             .summary("Start a run of a Job")
             .query(shape::<v1::RunQuery>())
             .request(Json(shape::<v1::RunRequest>()))
             .response(Json(shape::<v1::RunView>())),
-        endpoint(Method::POST, OUTPUT, DEPLOYER, LocalRead, Live, jobs::output)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/jobs/{job}/output", DEPLOYER, LocalRead, Live, jobs::output)
             .summary("Acknowledge and read output of an attached run")
             .request(Json(shape::<v1::OutputRequest>()))
             .response(Json(shape::<v1::RunOutput>())),
-        endpoint(Method::POST, DETACH, DEPLOYER, Write, State, jobs::detach)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/jobs/{job}/detach", DEPLOYER, Write, State, jobs::detach)
             .summary("Detach a run from its reader")
             .request(Json(shape::<v1::CancelRequest>()))
             .response(Json(shape::<v1::RunView>())),
-        endpoint(Method::POST, CANCEL, DEPLOYER, Write, State, jobs::cancel)
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/jobs/{job}/cancel", DEPLOYER, Write, State, jobs::cancel)
             .summary("Cancel a run of a Job")
             .request(Json(shape::<v1::CancelRequest>()))
             .response(Json(shape::<v1::RunView>())),
@@ -255,8 +245,6 @@ fn member_endpoints() -> Vec<Endpoint> {
 }
 
 fn token_endpoints() -> Vec<Endpoint> {
-    const JOIN_TOKEN: &str = "/v1/join-tokens/{id}";
-    const TOKEN: &str = "/v1/tokens/{id}";
     vec![
         endpoint(Method::POST, "/v1/join-tokens", ADMIN, Write, State, tokens::create_join_token)
             .summary("Create a join token")
@@ -265,7 +253,7 @@ fn token_endpoints() -> Vec<Endpoint> {
         endpoint(Method::GET, "/v1/join-tokens", ADMIN, Read, State, tokens::join_tokens)
             .summary("List join tokens")
             .response(List(shape::<v1::JoinTokenView>())),
-        endpoint(Method::DELETE, JOIN_TOKEN, ADMIN, Write, State, tokens::revoke_join_token)
+        endpoint(Method::DELETE, "/v1/join-tokens/{id}", ADMIN, Write, State, tokens::revoke_join_token)
             .summary("Revoke a join token")
             .response(Json(shape::<v1::WriteAnswer>())),
         endpoint(Method::POST, "/v1/tokens", ADMIN, Write, State, tokens::create_api_token)
@@ -275,7 +263,7 @@ fn token_endpoints() -> Vec<Endpoint> {
         endpoint(Method::GET, "/v1/tokens", ADMIN, Read, State, tokens::api_tokens)
             .summary("List API tokens")
             .response(List(shape::<v1::ApiTokenView>())),
-        endpoint(Method::DELETE, TOKEN, ADMIN, Write, State, tokens::revoke_api_token)
+        endpoint(Method::DELETE, "/v1/tokens/{id}", ADMIN, Write, State, tokens::revoke_api_token)
             .summary("Revoke an API token")
             .response(Json(shape::<v1::WriteAnswer>())),
         endpoint(Method::GET, v1::LOGIN_PATH, ANYONE, LocalRead, State, login::providers)
