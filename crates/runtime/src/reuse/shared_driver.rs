@@ -30,7 +30,6 @@ use super::{
     free,
     idle_cpu::IdleCpuBudget,
     machine::{Phase, Refusal, SandboxId},
-    policy::ReusePolicy,
     pool::{Reusable, SharedRequest},
     report,
     shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
@@ -44,7 +43,6 @@ use crate::{
     lifecycle::wake,
     limits,
     lingering::Displaced,
-    logs::SandboxLog,
     program::Program,
     request::Scheme,
 };
@@ -121,8 +119,8 @@ impl DriverRun {
         let holding = host.memory.holding();
         host.set_trace_lookup(Arc::clone(shared_sandbox) as _);
         let requests = AtomicU32::new(warm.requests);
-        let driven = DrivenSandbox { requests: &requests, born: warm.born, log: shared_sandbox.meter.log() };
-        let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, driven).await;
+        let born = warm.born;
+        let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, &requests, born).await;
         let ran = holding.unless_revoked(std::pin::pin!(warm.sandbox.store.run_concurrent(run))).await;
         let ran = ran.map_err(wasmtime::Error::from).flatten().flatten();
         warm.requests = requests.into_inner();
@@ -153,13 +151,13 @@ impl DriverRun {
         report(&self.program, |machine, now| machine.failed(self.id, Refusal::Start(error.clone()), now));
     }
 
-    /// Polls the guest and gives it requests until it has nothing to do.
-    async fn drive(&self, service: &Service, accessor: &Accessor<HostState>, warm: DrivenSandbox<'_>) -> wasmtime::Result<()> {
+    /// Polls the guest and gives it requests until it has nothing to do. Closes the sandbox after its last request.
+    async fn drive(&self, service: &Service, accessor: &Accessor<HostState>, requests: &AtomicU32, born: Instant) -> wasmtime::Result<()> {
         let handle: Func = *service.wasi_http_handler().func_handle().func();
         let pool = &self.program.reuse;
         let shared_sandbox = &self.shared_sandbox;
         if self.is_spare.load(Relaxed) {
-            Box::pin(self.run_top_level(service, accessor, &warm)).await?;
+            Box::pin(self.run_top_level(service, accessor)).await?;
             self.is_spare.store(false, Relaxed);
             report(&self.program, |machine, _| machine.enters(self.id, Phase::Shared(Arc::clone(shared_sandbox))));
         }
@@ -184,9 +182,14 @@ impl DriverRun {
                 if may_take && let Some(job) = pool.take_request(self.id.home, shared_sandbox) {
                     // A guest may still work for an answered request; its log lines must not get the id of this one.
                     let is_alone = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
-                    warm.log.set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
+                    shared_sandbox
+                        .meter
+                        .log()
+                        .set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
                     if let Some(request) = self.begin_request(service, accessor, job)? {
-                        warm.count(&pool.policy, shared_sandbox);
+                        if pool.policy.is_expired(requests.fetch_add(1, Relaxed).saturating_add(1), born) {
+                            shared_sandbox.close();
+                        }
                         running.push(request);
                     }
                     continue;
@@ -204,10 +207,11 @@ impl DriverRun {
     }
 
     /// Starts the program of a spare sandbox with the wake request, so that no client is bound to this start.
-    async fn run_top_level(&self, service: &Service, accessor: &Accessor<HostState>, warm: &DrivenSandbox<'_>) -> wasmtime::Result<()> {
+    async fn run_top_level(&self, service: &Service, accessor: &Accessor<HostState>) -> wasmtime::Result<()> {
         let (answer, answered) = oneshot::channel();
         let pending = PendingRequest::new(wake::START_REQUEST_ID.into(), None);
-        warm.log.set_request(Some(Arc::clone(&pending.request_id)), None);
+        let log = self.shared_sandbox.meter.log();
+        log.set_request(Some(Arc::clone(&pending.request_id)), None);
         let job = SharedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
         let Some(request) = self.begin_request(service, accessor, job)? else { return Ok(()) };
         let answered = futures_util::future::try_join(request, async { Ok(answered.await.is_ok()) });
@@ -218,7 +222,7 @@ impl DriverRun {
             answered = answered => return answered.map(drop),
             () = drained => {}
             () = self.program.shared.ending.cancelled() => {}
-            () = tokio::time::sleep(self.program.timeout) => drop(self.program.timeout_error(self.program.timeout, true, warm.log)),
+            () = tokio::time::sleep(self.program.timeout) => drop(self.program.timeout_error(self.program.timeout, true, log)),
         }
         self.shared_sandbox.drain();
         Ok(())
@@ -272,23 +276,6 @@ impl DriverRun {
             self.shared_sandbox.end(task);
             Ok(())
         }))
-    }
-}
-
-/// The driver's view of its sandbox.
-struct DrivenSandbox<'a> {
-    requests: &'a AtomicU32,
-    born: Instant,
-    log: &'a SandboxLog,
-}
-
-impl DrivenSandbox<'_> {
-    /// Counts a request and closes the sandbox after its last one.
-    fn count(&self, policy: &ReusePolicy, shared_sandbox: &SharedSandbox) {
-        let requests = self.requests.fetch_add(1, Relaxed).saturating_add(1);
-        if policy.is_expired(requests, self.born) {
-            shared_sandbox.close();
-        }
     }
 }
 

@@ -123,7 +123,7 @@ impl SharedSandbox {
         if self.has_started() && self.summoned_micros.load(SeqCst) == NOT_SUMMONED {
             self.summoned_micros.fetch_min(self.micros_at(Instant::now()), SeqCst);
         }
-        self.wake();
+        self.waker.wake();
     }
 
     fn micros_at(&self, now: Instant) -> u64 {
@@ -168,10 +168,6 @@ impl SharedSandbox {
         self.in_flight().saturating_sub(self.waiters.load(SeqCst))
     }
 
-    fn wake(&self) {
-        self.waker.wake();
-    }
-
     /// The guest starts a request.
     pub(super) fn begin(&self, task: GuestTaskId, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
@@ -202,7 +198,7 @@ impl SharedSandbox {
 
     pub(super) fn remove_waiter(&self) {
         if self.waiters.fetch_sub(1, SeqCst) == 1 || self.last_use.is_some() {
-            self.wake();
+            self.waker.wake();
         }
     }
 
@@ -213,7 +209,7 @@ impl SharedSandbox {
     pub(super) fn drain(&self) {
         self.close();
         self.draining.store(true, SeqCst);
-        self.wake();
+        self.waker.wake();
     }
 
     pub(super) fn abort(&self) {
