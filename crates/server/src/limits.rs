@@ -219,6 +219,10 @@ pub const ISSUER_FETCH_PAUSE: Duration = Duration::from_secs(2);
 /// The timeout of a fetch. A login may wait for two fetches within `HANDLER_MAX`.
 pub const ISSUER_FETCH_MAX: Duration = Duration::from_secs(8);
 
+/// The lifetime of an API token if an earlier rule could not be evaluated because UserInfo was unavailable. It leaves a user without
+/// a refresh token enough time for a deploy.
+pub const FALLBACK_LOGIN_TTL_MS_MAX: u64 = 5 * 60_000;
+
 /// Concurrent UserInfo requests. Any user of an issuer can trigger such a request.
 pub const USER_INFO_FETCHES_MAX: usize = 16;
 

@@ -1,7 +1,11 @@
 //! The login of a person. The context holds the first API token, so older releases can still read the context file. The refresh
 //! token and the current API token are in a login file that is named after the first token.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    io::{self, Write},
+    pin::pin,
+    time::{Duration, SystemTime},
+};
 
 use api::{
     client::{Client, Token},
@@ -23,6 +27,9 @@ const REFRESHES_PER_LIFETIME: u64 = 4;
 
 /// How long a command with a valid API token waits for the metadata of the provider.
 const EARLY_DISCOVERY_MAX: Duration = Duration::from_secs(3);
+
+/// How long a command waits for a refresh before it tells the user.
+const SILENT_REFRESH_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct PersonLogin {
     file_name: String,
@@ -153,7 +160,7 @@ impl SavedLogin {
     async fn refresh(&mut self, provider: &Provider, file: &LoginFile) -> Result<Grant, ErrorDetail> {
         let missing = || ErrorDetail::new(Code::E0423, "the provider issued no refresh token (most need the scope `offline_access`)", "");
         let refresh_token = self.refresh_token.clone().ok_or_else(missing)?;
-        let grant = provider.refresh(refresh_token).await?;
+        let grant = wait_for_refresh(provider.refresh(refresh_token), &self.provider.issuer, io::stderr()).await?;
         // The previous refresh token is now invalid, even if the exchange fails.
         if grant.refresh_token.is_some() {
             self.refresh_token.clone_from(&grant.refresh_token);
@@ -183,6 +190,20 @@ impl SavedLogin {
     }
 }
 
+/// A slow refresh cannot be abandoned, because its response may contain the only valid refresh token.
+async fn wait_for_refresh<T>(refresh: impl Future<Output = T>, issuer: &str, mut notes: impl Write) -> T {
+    let mut refresh = pin!(refresh);
+    if let Ok(result) = tokio::time::timeout(SILENT_REFRESH_MAX, &mut refresh).await {
+        return result;
+    }
+    let _ = writeln!(
+        notes,
+        "note: waiting for {} to refresh your login; if you interrupt, you may have to log in again",
+        issuer.escape_debug()
+    );
+    refresh.await
+}
+
 fn file_name(first_token: &Token) -> Option<String> {
     first_token.digest().map(|digest| format!("person-{}", digest.hex()))
 }
@@ -193,4 +214,18 @@ fn now_seconds() -> u64 {
 
 fn no_id_token() -> ErrorDetail {
     ErrorDetail::new(Code::E0423, "the provider issued no ID token", "allow the scope `openid` for the client")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_slow_refresh_is_announced() {
+        for (delay, is_announced) in [(SILENT_REFRESH_MAX / 2, false), (SILENT_REFRESH_MAX * 10, true)] {
+            let mut notes = Vec::new();
+            wait_for_refresh(tokio::time::sleep(delay), "https://id.example", &mut notes).await;
+            assert_eq!(notes.starts_with(b"note: waiting for https://id.example "), is_announced);
+        }
+    }
 }

@@ -3,7 +3,6 @@
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
-use web_token::Unverified;
 
 /// The claims that name the client to which a token was issued: in OpenID Connect, RFC 9068, Okta and Entra ID.
 const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
@@ -33,8 +32,7 @@ impl Identity {
             hashes.iter().any(|hash| BASE64URL_NOPAD.encode(&hash[..hash.len() / 2]) == expected.trim_end_matches('='))
         } else {
             // The issuer verifies the access token.
-            let claims = Unverified::parse(access_token.trim().as_bytes()).map(|token| token.claims.to_json()).unwrap_or_default();
-            issued_to(&claims).is_none_or(|named| scalar(named).as_deref() == Some(client))
+            issued_to(&payload(access_token).unwrap_or_default()).is_none_or(|named| scalar(named).as_deref() == Some(client))
         };
         if belongs { Ok(()) } else { Err("the access token was not issued with the ID token".to_owned()) }
     }
@@ -64,6 +62,16 @@ impl Identity {
     }
 }
 
+/// The claims of a JWT with any algorithm and any claims. The issuer may accept other spellings of Base64, so they must not hide the client.
+fn payload(token: &str) -> Option<Value> {
+    let mut base64 = BASE64URL_NOPAD.specification();
+    base64.check_trailing_bits = false;
+    let mut text = token.split('.').nth(1)?.replace('+', "-").replace('/', "_");
+    text.retain(|symbol| base64.symbols.contains(symbol));
+    let bytes = base64.encoding().expect("the alphabet is unchanged").decode(text.as_bytes()).ok()?;
+    serde_json::from_str(&String::from_utf8_lossy(&bytes)).ok()
+}
+
 fn lacks(claims: &Value, name: &str) -> bool {
     find_claim(claims, name).is_none_or(Value::is_null) || name == "email" && claims["email_verified"].is_null()
 }
@@ -84,5 +92,29 @@ pub(super) fn scalar(value: &Value) -> Option<String> {
         Value::String(text) => Some(text.clone()),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use data_encoding::{BASE64, BASE64URL};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_client_of_any_jwt_access_token_is_checked() {
+        let identity = Identity::new(json!({"sub": "7"}));
+        for encoding in [BASE64URL_NOPAD, BASE64URL, BASE64] {
+            for claim in CLIENT_CLAIMS {
+                let parts = [json!({"alg": "HS256"}), json!({claim: "wiki", "name": "???>>>"}), json!("signature")];
+                let token = parts.map(|part| encoding.encode(part.to_string().as_bytes())).join(".");
+                identity.check_access_token(&token, "wiki").expect(&token);
+                identity.check_access_token(&token, "shoal").expect_err(&token);
+            }
+        }
+        for opaque in ["opaque", "ya29.opaque", "a..b.c.d"] {
+            identity.check_access_token(opaque, "shoal").expect(opaque);
+        }
     }
 }

@@ -27,7 +27,10 @@ use crate::{
     context::ServerContext,
     extract::{JsonResponse, parse_json, read_json_body},
     forward::{self, LeaderRoute},
-    limits::{HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN, USER_INFO_FETCH_MAX},
+    limits::{
+        FALLBACK_LOGIN_TTL_MS_MAX, HANDLER_MAX, LOGIN_BODY_BYTES_MAX, LOGINS_PER_CONNECTION_MAX, RETRY_SECRET_BYTES_MIN,
+        USER_INFO_FETCH_MAX,
+    },
     listener::{connection_slots::ConnectionOwner, request_source::RequestSource},
     raft::quorum_contact,
 };
@@ -86,7 +89,7 @@ async fn log_in(context: &Arc<ServerContext>, request: &LoginRequest, address: &
         login::check_recovery(&id_token.claims, context.state().recovered_at(), clock::now()).map_err(refused)?;
         let _slot = context.logins.write_slots.acquire().await.expect("the semaphore is never closed");
         let now = clock::now();
-        let grant = login::grant(rule, version, &id_token, &identity, &token, now);
+        let grant = login::grant(&rule, version, &id_token, &identity, &token, now);
         let principal = Principal { name: grant.token.name.clone(), role: ApiRole::Viewer, namespace: None };
         let caller = Caller { principal, by_token: true, token: None, source_address: address.to_owned(), idempotency_key: None };
         let route = forward::leader_route(&context.replica.consensus.leadership().borrow(), is_forwarded);
@@ -122,13 +125,13 @@ fn api_token(context: &ServerContext, request: &LoginRequest, id_token: &Unverif
     Ok(ApiToken::from_seed(context.cluster_key.fingerprint(&input)))
 }
 
-/// The first rule that matches `id_token`, and whose issuer has signed it.
-async fn verified_rule<'a>(
+/// The first rule that matches `id_token`, and whose issuer has signed it, with the `ttl` that applies to this login.
+async fn verified_rule(
     context: &ServerContext,
-    rules: &'a [LoginRule],
+    rules: &[LoginRule],
     request: &LoginRequest,
     id_token: &Unverified<'_>,
-) -> Result<(&'a LoginRule, Identity), ApiError> {
+) -> Result<(LoginRule, Identity), ApiError> {
     let mut candidates = login::candidate_rules(rules, request.rule.as_ref(), &id_token.claims, clock::now()).map_err(refused)?;
     let mut signed_by: BTreeMap<_, _> = candidates.iter().map(|rule| (rule.key_source(), false)).collect();
     for (source, is_signed) in &mut signed_by {
@@ -151,7 +154,15 @@ async fn verified_rule<'a>(
     };
     match (login::matching_rule(&candidates, &identity), fetched) {
         // A rule cannot deny access, so a rule that needs no UserInfo still applies.
-        (Ok(rule), _) => Ok((rule, identity)),
+        (Ok(rule), Err(UserInfoError::Unavailable(error))) => {
+            if !context.state().has_login(&id_token.digest()) {
+                tracing::warn!(rule = %rule.name, error, "UserInfo is unavailable; a later login rule applies for a short time");
+            }
+            let mut rule = rule.clone();
+            rule.ttl.0 = rule.ttl.0.min(FALLBACK_LOGIN_TTL_MS_MAX);
+            Ok((rule, identity))
+        }
+        (Ok(rule), _) => Ok((rule.clone(), identity)),
         (Err(refusal), Ok(())) => Err(refused(refusal)),
         (Err(refusal), Err(error)) => {
             let ErrorDetail { message, help, .. } = refusal.into();

@@ -124,6 +124,11 @@ async fn user_info_counts_only_for_the_user_and_the_client_of_the_id_token() {
         claims["repository"] = Value::Null;
         let answer = exchange(&node, &json!({"idToken": issuer.token(&claims), "accessToken": access_token})).await;
         assert!(answer.status == status && answer.body.contains(text), "{claims} {access_token:?}: {answer:?}");
+        if status == 200 {
+            let expires_ms = serde_json::from_str::<api::v1::LoginAnswer>(&answer.body).unwrap().expires_at.0.0;
+            let is_short = u128::from(expires_ms) <= std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 5 * 60_000;
+            assert_eq!(is_short, access_token == Some("overloaded"), "{claims} {access_token:?}");
+        }
     }
 }
 
