@@ -3,7 +3,7 @@
 use std::{error::Error as StdError, io, sync::Arc};
 
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
@@ -19,9 +19,14 @@ use x509_cert::{
         Decode as _, Encode as _,
         oid::db::{rfc4519::COMMON_NAME, rfc5280::ID_CE_SUBJECT_ALT_NAME},
     },
+    time::Validity,
 };
 
-/// Trusted CA certificates and self-signed server certificates.
+/// A server does not say why it ends a handshake.
+const INCOMPATIBLE: &str = "the TLS handshake failed; the server must support TLS 1.3, or TLS 1.2 with ECDHE and an AEAD cipher, must not require \
+    a client certificate, and needs a key of type RSA (2048 to 8192 bits), ECDSA P-256, ECDSA P-384 or Ed25519";
+
+/// Trusted CA certificates and server certificates.
 #[derive(Debug, Clone)]
 pub struct TrustStore {
     certificates: Vec<CertificateDer<'static>>,
@@ -52,9 +57,15 @@ pub fn tls_config() -> ClientConfig {
     Verification::Full(TrustStore::system()).client_config()
 }
 
-/// If a refused certificate caused `error`: the reason and the remedy. `setting` names the trusted certificates of the connection.
-/// Unlike the messages of rustls, the text does not contain the current time.
+/// If a refused certificate or an incompatible server caused `error`: the reason and the remedy. `setting` names the trusted
+/// certificates of the connection. Unlike the messages of rustls, the text does not contain the current time.
 pub fn certificate_problem(error: &(dyn StdError + 'static), setting: &str) -> Option<String> {
+    use AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
+    if let Some(Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion) | Error::PeerIncompatible(_)) =
+        error.downcast_ref()
+    {
+        return Some(INCOMPATIBLE.to_owned());
+    }
     let Some(Error::InvalidCertificate(refusal)) = error.downcast_ref() else {
         // `source` of an I/O error skips the wrapped error.
         return match error.downcast_ref().and_then(io::Error::get_ref) {
@@ -65,6 +76,7 @@ pub fn certificate_problem(error: &(dyn StdError + 'static), setting: &str) -> O
     Some(match refusal {
         CertificateError::ExpiredContext { .. } => "its certificate has expired".to_owned(),
         CertificateError::NotValidYetContext { .. } => "its certificate is not valid yet".to_owned(),
+        CertificateError::NotValidForName => "its certificate is not valid for this host name".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!("its certificate is not signed by a trusted CA; add the CA certificate or the self-signed certificate to {setting}")
         }
@@ -139,20 +151,25 @@ impl ServerCertVerifier for Verifier {
             Verification::Disabled => return Ok(ServerCertVerified::assertion()),
         };
         let is_exact_match = store.certificates.contains(certificate);
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &store.roots, intermediates, now, self.algorithms.all) {
-            // `openssl req -x509` marks a self-signed certificate as a CA, which webpki refuses after it has checked the dates.
-            Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_exact_match => {}
-            Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_self_issued(certificate) => {
-                return Err(CertificateError::UnknownIssuer.into());
+        if is_exact_match && let Ok(parsed) = x509_cert::Certificate::from_der(certificate) {
+            check_dates(parsed.tbs_certificate.validity, now)?;
+        } else {
+            let parsed = ParsedCertificate::try_from(certificate)?;
+            match verify_server_cert_signed_by_trust_anchor(&parsed, &store.roots, intermediates, now, self.algorithms.all) {
+                // webpki reads some certificates that x509-cert does not. It refuses a CA certificate after it has checked the dates.
+                Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_exact_match => {}
+                Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_self_issued(certificate) => {
+                    return Err(CertificateError::UnknownIssuer.into());
+                }
+                verified => verified?,
             }
-            verified => verified?,
         }
         match self.verification {
             Verification::WithoutName(_) => {}
             Verification::FullWithCommonName(_) if has_only_common_name(certificate, name) => {}
             _ if is_exact_match && has_only_common_name(certificate, name) => {}
-            _ => verify_server_name(&parsed, name)?,
+            _ if is_exact_match && key_of_version_1(certificate).is_some() => return Err(CertificateError::NotValidForName.into()),
+            _ => verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?,
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -190,6 +207,14 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+fn check_dates(validity: Validity, time: UnixTime) -> Result<(), CertificateError> {
+    let [not_before, not_after] = [validity.not_before, validity.not_after].map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
+    if time < not_before {
+        return Err(CertificateError::NotValidYetContext { time, not_before });
+    }
+    if time > not_after { Err(CertificateError::ExpiredContext { time, not_after }) } else { Ok(()) }
+}
+
 /// `openssl x509 -req` before 3.2 makes such certificates, and webpki does not read them.
 fn key_of_version_1(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
     let fields = x509_cert::Certificate::from_der(certificate).ok()?.tbs_certificate;
@@ -214,7 +239,7 @@ fn has_only_common_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>)
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
     use super::*;
 
@@ -230,10 +255,10 @@ mod tests {
 
     /// Connects to `db.example` in `year`.
     #[track_caller]
-    fn check(verification: Verification, certificate: &Certificate, year: u64, expected: &str) {
+    fn check(verification: Verification, certificate: &CertificateDer<'_>, year: u64, expected: &str) {
         let verifier = Verifier { verification, algorithms: ring::default_provider().signature_verification_algorithms };
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs((year - 1970) * 365 * 86_400));
-        let outcome = match verifier.verify_server_cert(certificate.der(), &[], &"db.example".try_into().unwrap(), &[], now) {
+        let outcome = match verifier.verify_server_cert(certificate, &[], &"db.example".try_into().unwrap(), &[], now) {
             Ok(_) => "accepted".to_owned(),
             Err(error) => certificate_problem(&io::Error::other(io::Error::other(error)), "SETTING").unwrap(),
         };
@@ -254,10 +279,38 @@ mod tests {
                 let params = params(is_ca, common_name, alternative_name);
                 let [trusted, lookalike] = [(); 2].map(|()| params.self_signed(&KeyPair::generate().unwrap()).unwrap());
                 let verification = Verification::Full(TrustStore::from_pem(trusted.pem().as_bytes()));
-                check(verification.clone(), &trusted, year, expected);
-                check(verification, &lookalike, 2030, "self-signed certificate to SETTING");
+                check(verification.clone(), trusted.der(), year, expected);
+                check(verification, lookalike.der(), 2030, "self-signed certificate to SETTING");
             }
         }
+    }
+
+    #[test]
+    fn an_exact_match_may_have_any_version_and_issuer() {
+        let ca = CertifiedIssuer::self_signed(params(CA, "CA", None), KeyPair::generate().unwrap()).unwrap();
+        for version in [Version::V1, Version::V3] {
+            for (name, year, expected) in [
+                ("db.example", 2030, "accepted"),
+                ("other.example", 2030, "not valid for"),
+                ("db.example", 2050, "has expired"),
+                ("db.example", 2010, "not valid yet"),
+            ] {
+                let issued = params(IsCa::NoCa, name, None).signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
+                let mut parsed = x509_cert::Certificate::from_der(issued.der()).unwrap();
+                parsed.tbs_certificate.version = version;
+                parsed.tbs_certificate.extensions = None;
+                let certificate = CertificateDer::from(parsed.to_der().unwrap());
+                check(Verification::Full(TrustStore::empty().with_certificates([certificate.clone()])), &certificate, year, expected);
+                check(Verification::Full(TrustStore::empty()), &certificate, 2030, "certificate");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_lasting_handshake_failure_names_the_supported_keys() {
+        let problem = |alert| certificate_problem(&io::Error::other(Error::AlertReceived(alert)), "SETTING");
+        assert!(problem(AlertDescription::HandshakeFailure).unwrap().contains("P-384"));
+        assert_eq!(problem(AlertDescription::InternalError), None);
     }
 
     #[test]
@@ -276,7 +329,7 @@ mod tests {
             (Disabled, CA, None, "accepted"),
         ] {
             let certificate = params(is_ca, "db.example", alternative_name).signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
-            check(verification, &certificate, 2030, expected);
+            check(verification, certificate.der(), 2030, expected);
         }
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Connector {
     pub(super) ca_bundle: Option<TrustStore>,
 }
 
-/// Reports a refused certificate as a permanent error, which `object_store` does not retry.
+/// Reports a refused certificate or an incompatible TLS server as a permanent error, which `object_store` does not retry.
 #[derive(Debug)]
 struct Service(Client);
 
@@ -47,8 +47,9 @@ impl Connector {
             .pool_max_idle_per_host(parsed(options, Key::PoolMaxIdlePerHost, |text| text.parse().ok())?.unwrap_or(usize::MAX))
             .http2_max_frame_size(parsed(options, Key::Http2MaxFrameSize, |text| text.parse::<u32>().ok())?)
             .http2_keep_alive_while_idle(flag(options, Key::Http2KeepAliveWhileIdle)?);
+        // `object_store` parses durations with a private copy of humantime.
         for (key, set) in DURATIONS {
-            if let Some(duration) = parsed(options, key, |text| text.parse::<jiff::SignedDuration>().ok()?.try_into().ok())? {
+            if let Some(duration) = parsed(options, key, |text| humantime::parse_duration(text).ok())? {
                 builder = set(builder, duration);
             }
         }
@@ -118,6 +119,9 @@ mod tests {
         let connector = Connector { ca_bundle: Some(TrustStore::empty()) };
         for (key, valid, variable) in [
             (Key::Timeout, "2m 30s", "AWS_TIMEOUT"),
+            (Key::Timeout, "1d", "AWS_TIMEOUT"),
+            (Key::Timeout, "0", "AWS_TIMEOUT"),
+            (Key::Timeout, "1.5s 10µs 1week 1M", "AWS_TIMEOUT"),
             (Key::Http2Only, "Yes", "AWS_HTTP2_ONLY"),
             (Key::ProxyUrl, "http://127.0.0.1:1", "AWS_PROXY_URL"),
         ] {
