@@ -102,8 +102,8 @@ install_program() {
     program=$prefix/bin/shoal engines=$prefix/share/shoal/engines.tar.gz
     trap 'rm -rf "$work" "$program.$$" "$engines.$$"' EXIT
     {
-        mkdir -p "$prefix/bin" "$prefix/share/shoal" && install -m 755 "$release/shoal" "$program.$$" &&
-            install -m 644 "$release/engines.tar.gz" "$engines.$$"
+        mkdir -p "$prefix/bin" "$prefix/share/shoal" && { [ "$(id -u)" -ne 0 ] || chmod a+rx "$prefix/share/shoal"; } &&
+            install -m 755 "$release/shoal" "$program.$$" && install -m 644 "$release/engines.tar.gz" "$engines.$$"
     } || fail "cannot write to $prefix" "free some space, or choose another directory with --prefix"
     version=$("$program.$$" --version) ||
         fail "the program does not run on this machine" "it needs a recent glibc; otherwise build it from source with \`cargo install\`"

@@ -60,6 +60,7 @@ fi
 
 mv -f "$staged" "$root/usr/local/bin/shoal"
 install -D -m 644 engines.tar.gz "$root/usr/local/share/shoal/engines.tar.gz"
+chmod a+rx "$root/usr/local/share/shoal"
 install -D -m 755 uninstall.sh "$root/usr/local/sbin/shoal-uninstall"
 install -D -m 644 shoal.service "$root/etc/systemd/system/shoal.service"
 install -D -m 755 shoal-backup "$root/usr/local/sbin/shoal-backup"

@@ -126,7 +126,7 @@ fn installs_with_a_strict_umask_and_runs_nothing_in_the_temporary_directory() {
     write_program(home.path(), "tar", r#"PATH=${PATH#*:}; tar "$@" && find "$4" -type f -exec chmod a-x {} +"#);
     write_program(home.path(), "id", "echo 0");
     let path = format!("{}:{}", home.path().display(), std::env::var("PATH").unwrap());
-    for (options, prefix) in [("--prefix tools", "tools"), ("--service", "usr/local")] {
+    for (options, prefix) in [("--prefix tools", "tools"), ("--service", "usr/local")].repeat(2) {
         let mut install = Command::new("sh");
         install.args(["-c", &format!("umask 027; sh \"$0\" --from {} {options}", release.url)]);
         install.arg(process::root().join("deploy/download/get-shoal.sh")).current_dir(home.path());
@@ -134,6 +134,8 @@ fn installs_with_a_strict_umask_and_runs_nothing_in_the_temporary_directory() {
         for name in ["bin/shoal", "share", "share/shoal"] {
             assert_eq!(fs::metadata(home.path().join(prefix).join(name)).unwrap().permissions().mode() & 0o777, 0o755, "{prefix}/{name}");
         }
+        // The second installation must repair this mode.
+        fs::set_permissions(home.path().join(prefix).join("share/shoal"), fs::Permissions::from_mode(0o750)).unwrap();
     }
 }
 
