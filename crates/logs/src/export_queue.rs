@@ -8,33 +8,59 @@ use std::{
     collections::VecDeque,
     fs::{self, File},
     io::{self, BufWriter, Write as _},
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
+    time::Instant,
 };
 
 use api::v1::LogEntry;
 use tokio::sync::Notify;
 
-use crate::limits::{EXPORT_BATCH_BYTES, EXPORT_BATCH_LINES_MAX, EXPORT_BYTES_MIN, EXPORT_DISK_RESERVE_BYTES};
+use crate::limits::{EXPORT_BATCH_BYTES, EXPORT_BATCH_LINES_MAX, EXPORT_BYTES_MIN, EXPORT_DISK_RESERVE_BYTES, EXPORT_REFUSED_BATCHES_MAX};
 
 const OPEN_FILE: &str = "open.ndjson";
 
-/// A bounded queue with one consumer. When it is full or the disk reaches its reserve, the oldest batch is dropped.
+/// A bounded queue with one consumer per stage. When it is full or the disk reaches its reserve, the oldest batch of the latest stage
+/// is dropped.
 #[derive(Debug)]
 pub struct ExportQueue {
     directory: PathBuf,
     bytes_max: u64,
     disk_reserve_bytes: u64,
     files: Mutex<Files>,
-    written: Notify,
+    written: [Notify; ExportStage::ALL.len()],
+    /// Mirrors `Files::closed`, whose lock is held during disk access.
+    has_closed: [AtomicBool; ExportStage::ALL.len()],
     /// The pending lines that are in the open file.
     open_lines: AtomicU64,
     pending: AtomicU64,
     sent: AtomicU64,
     dropped: [AtomicU64; DropReason::ALL.len()],
+}
+
+/// Batches wait only for batches of the same stage. After a restart, every batch is fresh.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ExportStage {
+    /// No line was refused.
+    #[default]
+    Fresh,
+    /// The remaining lines were part of a refused request.
+    Search,
+    /// The remaining lines were refused alone.
+    Retry,
+}
+
+/// What remains to be sent of a refused batch.
+#[derive(Debug, Clone)]
+pub struct RefusedParts {
+    /// Indexes of the readable entries.
+    pub parts: Vec<Range<usize>>,
+    /// The earliest time of the next attempt.
+    pub retry_at: Instant,
 }
 
 /// Why a line will not reach the collector.
@@ -48,7 +74,7 @@ pub enum DropReason {
     Refused,
 }
 
-/// A batch that was taken from the queue. Pass it to [`ExportQueue::finish`] or [`ExportQueue::put_back`].
+/// A batch that was taken from the queue. Pass it to [`ExportQueue::finish`], [`ExportQueue::put_back`] or [`ExportQueue::set_aside`].
 #[derive(Debug, Default)]
 pub struct ExportBatch {
     sequence: u64,
@@ -56,6 +82,8 @@ pub struct ExportBatch {
     /// The lines that are already counted as sent or dropped.
     settled: u64,
     bytes: u64,
+    stage: ExportStage,
+    refused: Option<RefusedParts>,
 }
 
 /// Numbers of lines.
@@ -71,8 +99,8 @@ pub struct ExportCounts {
 
 #[derive(Debug, Default)]
 struct Files {
-    /// Oldest first.
-    closed: VecDeque<ExportBatch>,
+    /// By stage, oldest first.
+    closed: [VecDeque<ExportBatch>; ExportStage::ALL.len()],
     open: ExportBatch,
     writer: Option<BufWriter<File>>,
 }
@@ -85,19 +113,21 @@ impl ExportQueue {
         closed.sort_unstable_by_key(|batch| batch.sequence);
         let rest = fs::read(directory.join(OPEN_FILE)).unwrap_or_default();
         let sequence = closed.last().map_or(0, |batch| batch.sequence + 1);
-        let open = ExportBatch { sequence, lines: split_lines(&rest).count() as u64, settled: 0, bytes: rest.len() as u64 };
+        let open = ExportBatch { sequence, lines: split_lines(&rest).count() as u64, bytes: rest.len() as u64, ..ExportBatch::default() };
         let queue = Self {
             directory,
             bytes_max,
             disk_reserve_bytes: EXPORT_DISK_RESERVE_BYTES,
             pending: AtomicU64::new(closed.iter().map(|batch| batch.lines).sum::<u64>() + open.lines),
-            files: Mutex::new(Files { closed: closed.into(), open, writer: None }),
-            written: Notify::new(),
+            files: Mutex::new(Files { closed: [closed.into(), VecDeque::new(), VecDeque::new()], open, writer: None }),
+            written: Default::default(),
+            has_closed: Default::default(),
             open_lines: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             dropped: Default::default(),
         };
         queue.close_batch(&mut queue.lock());
+        queue.publish(&queue.lock());
         queue
     }
 
@@ -112,30 +142,36 @@ impl ExportQueue {
         self.dropped[reason as usize].load(Relaxed)
     }
 
-    /// Waits until at least one line is pending.
-    pub async fn wait_for_lines(&self) {
-        while self.pending.load(Relaxed) == 0 {
-            self.written.notified().await;
+    /// Whether lines of `stage` wait to be taken. Does not block.
+    pub fn has_lines(&self, stage: ExportStage) -> bool {
+        stage == ExportStage::Fresh && self.open_lines.load(Relaxed) > 0 || self.has_closed[stage as usize].load(Relaxed)
+    }
+
+    /// Waits until `stage` has at least one line.
+    pub async fn wait_for_lines(&self, stage: ExportStage) {
+        while !self.has_lines(stage) {
+            self.written[stage as usize].notified().await;
         }
     }
 
-    /// Waits until there is a batch that takes no further lines.
-    pub async fn wait_for_closed_batch(&self) {
-        while self.pending.load(Relaxed) <= self.open_lines.load(Relaxed) {
-            self.written.notified().await;
+    /// Waits until `stage` has a batch that takes no further lines.
+    pub async fn wait_for_closed_batch(&self, stage: ExportStage) {
+        while !self.has_closed[stage as usize].load(Relaxed) {
+            self.written[stage as usize].notified().await;
         }
     }
 
-    /// The oldest batch and its readable entries. Blocks on the disk.
+    /// The oldest batch of `stage` and its readable entries. Blocks on the disk.
     ///
     /// # Errors
     /// The file of the batch exists but cannot be read. The batch stays in the queue.
-    pub fn take(&self) -> io::Result<Option<(ExportBatch, Vec<LogEntry>)>> {
+    pub fn take(&self, stage: ExportStage) -> io::Result<Option<(ExportBatch, Vec<LogEntry>)>> {
         let mut files = self.lock();
-        if files.closed.is_empty() {
+        if stage == ExportStage::Fresh && files.closed[stage as usize].is_empty() {
             self.close_batch(&mut files);
         }
-        let Some(batch) = files.closed.pop_front() else { return Ok(None) };
+        let Some(batch) = files.closed[stage as usize].pop_front() else { return Ok(None) };
+        self.publish(&files);
         drop(files);
         match fs::read(self.path(&batch)) {
             Ok(bytes) => Ok(Some((batch, split_lines(&bytes).filter_map(|line| serde_json::from_slice(line).ok()).collect()))),
@@ -147,9 +183,26 @@ impl ExportQueue {
         }
     }
 
-    /// Returns `batch` to the front of the queue. Blocks on the disk.
+    /// Returns `batch` to the front of its stage. Blocks on the disk.
     pub fn put_back(&self, batch: ExportBatch) {
-        self.lock().closed.push_front(batch);
+        let mut files = self.lock();
+        files.closed[batch.stage as usize].push_front(batch);
+        self.publish(&files);
+    }
+
+    /// Moves `batch` to the end of the next stage. Blocks on the disk.
+    pub fn set_aside(&self, batch: ExportBatch, refused: RefusedParts) {
+        let stage = if batch.stage == ExportStage::Fresh { ExportStage::Search } else { ExportStage::Retry };
+        let mut files = self.lock();
+        let batches = &mut files.closed[stage as usize];
+        batches.push_back(ExportBatch { stage, refused: Some(refused), ..batch });
+        if batches.len() > EXPORT_REFUSED_BATCHES_MAX
+            && let Some(oldest) = batches.pop_front()
+        {
+            self.remove(oldest, DropReason::QueueFull);
+        }
+        self.publish(&files);
+        self.written[stage as usize].notify_one();
     }
 
     /// Counts further lines of `batch` as sent or refused. They stay in its file, so a restart before [`Self::finish`] sends them again.
@@ -200,7 +253,7 @@ impl ExportQueue {
             let _ = writer.flush();
         }
         if self.pending.load(Relaxed) > 0 {
-            self.written.notify_one();
+            self.written[ExportStage::Fresh as usize].notify_one();
         }
     }
 
@@ -220,21 +273,28 @@ impl ExportQueue {
         if files.open.lines == 0 {
             return;
         }
-        self.open_lines.store(0, Relaxed);
         let next = ExportBatch { sequence: files.open.sequence + 1, ..ExportBatch::default() };
         let batch = std::mem::replace(&mut files.open, next);
         match fs::rename(self.directory.join(OPEN_FILE), self.path(&batch)) {
-            Ok(()) => files.closed.push_back(batch),
+            Ok(()) => files.closed[ExportStage::Fresh as usize].push_back(batch),
             Err(_) => self.remove(batch, DropReason::Disk),
         }
-        let mut queued: u64 = files.closed.iter().map(|batch| batch.bytes).sum();
+        let mut queued: u64 = files.closed.iter().flatten().map(|batch| batch.bytes).sum();
         let free = procfs::free_disk_bytes(&self.directory).unwrap_or(u64::MAX);
         let capacity = queued.saturating_add(free).saturating_sub(self.disk_reserve_bytes).max(EXPORT_BYTES_MIN).min(self.bytes_max);
         while queued > capacity
-            && let Some(oldest) = files.closed.pop_front()
+            && let Some(oldest) = files.closed.iter_mut().rev().find_map(VecDeque::pop_front)
         {
             queued -= oldest.bytes;
             self.remove(oldest, DropReason::QueueFull);
+        }
+        self.publish(files);
+        self.open_lines.store(0, Relaxed);
+    }
+
+    fn publish(&self, files: &Files) {
+        for (has_closed, batches) in self.has_closed.iter().zip(&files.closed) {
+            has_closed.store(!batches.is_empty(), Relaxed);
         }
     }
 
@@ -261,7 +321,17 @@ impl DropReason {
     }
 }
 
+impl ExportStage {
+    /// Every stage, in order.
+    pub const ALL: [Self; 3] = [Self::Fresh, Self::Search, Self::Retry];
+}
+
 impl ExportBatch {
+    /// What the previous stage has left. A fresh batch is sent in full.
+    pub fn refused(&self) -> Option<&RefusedParts> {
+        self.refused.as_ref()
+    }
+
     /// A number for the first line. Counting up from it gives the lines of consecutive batches increasing numbers.
     pub fn position(&self) -> u64 {
         self.sequence * EXPORT_BATCH_LINES_MAX
@@ -269,7 +339,7 @@ impl ExportBatch {
 
     fn from_file(path: &Path) -> Option<Self> {
         let (sequence, lines) = path.file_name()?.to_str()?.strip_suffix(".ndjson")?.split_once('-')?;
-        Some(Self { sequence: sequence.parse().ok()?, lines: lines.parse().ok()?, settled: 0, bytes: path.metadata().ok()?.len() })
+        Some(Self { sequence: sequence.parse().ok()?, lines: lines.parse().ok()?, bytes: path.metadata().ok()?.len(), ..Self::default() })
     }
 }
 
@@ -279,8 +349,6 @@ fn split_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::Range;
-
     use super::*;
     use crate::{limits::EXPORT_BYTES_MAX, tests::line};
 
@@ -295,7 +363,7 @@ mod tests {
     fn check_export(queue: &ExportQueue, expected: Range<u64>, dropped: u64) {
         let mut numbers = Vec::new();
         let sent_before = queue.counts().sent;
-        while let Some((mut batch, entries)) = queue.take().unwrap() {
+        while let Some((mut batch, entries)) = queue.take(ExportStage::Fresh).unwrap() {
             queue.settle(&mut batch, entries.len() as u64, 0);
             queue.finish(batch);
             numbers.extend(entries.iter().filter_map(|entry| if let LogEntry::Line(line) = entry { Some(line.at.0.0) } else { None }));
@@ -310,13 +378,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let queue = ExportQueue::open(directory.path().to_owned(), EXPORT_BYTES_MAX);
         append(&queue, 0..10);
-        queue.put_back(queue.take().unwrap().unwrap().0);
+        queue.put_back(queue.take(ExportStage::Fresh).unwrap().unwrap().0);
         append(&queue, 10..20);
         check_export(&queue, 0..20, 0);
 
         append(&queue, 20..10_500);
         queue.append(b"{\"torn by a crash");
-        assert!(queue.take().unwrap().is_some());
+        assert!(queue.take(ExportStage::Fresh).unwrap().is_some());
         drop(queue);
         let queue = ExportQueue::open(directory.path().to_owned(), EXPORT_BYTES_MAX);
         append(&queue, 10_500..10_600);
@@ -329,12 +397,32 @@ mod tests {
         // Holds two batches.
         let queue = ExportQueue::open(directory.path().to_owned(), 300_000);
         append(&queue, 0..1_000);
-        let (mut partly_sent, _) = queue.take().unwrap().unwrap();
+        let (mut partly_sent, _) = queue.take(ExportStage::Fresh).unwrap().unwrap();
         queue.settle(&mut partly_sent, 100, 1);
         queue.put_back(partly_sent);
         append(&queue, 1_000..5_000);
         check_export(&queue, 3_000..5_000, 2_900);
         assert_eq!(DropReason::ALL.map(|reason| queue.dropped(reason)), [2_899, 0, 1]);
+    }
+
+    #[test]
+    fn fresh_batches_pass_refused_batches_and_displace_them_from_a_full_queue() {
+        let directory = tempfile::tempdir().unwrap();
+        // Holds two batches.
+        let queue = ExportQueue::open(directory.path().to_owned(), 300_000);
+        append(&queue, 0..2_000);
+        for (stage, waiting) in [
+            (ExportStage::Fresh, [true, true, false]),
+            (ExportStage::Search, [true, false, true]),
+            (ExportStage::Fresh, [false, true, true]),
+        ] {
+            queue.set_aside(queue.take(stage).unwrap().unwrap().0, RefusedParts { parts: Vec::new(), retry_at: Instant::now() });
+            assert_eq!(ExportStage::ALL.map(|stage| queue.has_lines(stage)), waiting);
+        }
+        append(&queue, 2_000..4_000);
+        assert_eq!(ExportStage::ALL.map(|stage| queue.has_lines(stage)), [true, false, false]);
+        check_export(&queue, 2_000..4_000, 2_000);
+        assert_eq!(queue.dropped(DropReason::QueueFull), 2_000);
     }
 
     #[test]

@@ -20,7 +20,7 @@ mod store;
 mod writer;
 
 pub use config::LogConfig;
-pub use export_queue::{DropReason, ExportBatch, ExportCounts, ExportQueue};
+pub use export_queue::{DropReason, ExportBatch, ExportCounts, ExportQueue, ExportStage, RefusedParts};
 pub use file_key::LogKind;
 pub use filter::LogFilter;
 pub use guest_queue::LogRate;

@@ -15,6 +15,9 @@ pub const EXPORT_DISK_RESERVE_BYTES: u64 = 256 << 20;
 /// Disk space that an export queue may use even within the reserve, so that a working collector still receives every line.
 pub const EXPORT_BYTES_MIN: u64 = 2 << 20;
 
+/// Refused batches per stage of an export queue. It bounds the number of small files; full batches reach `EXPORT_BYTES_MAX` first.
+pub const EXPORT_REFUSED_BATCHES_MAX: usize = 2_048;
+
 /// Lines per exported batch: the limit of Datadog's log intake.
 pub const EXPORT_BATCH_LINES_MAX: u64 = 1_000;
 

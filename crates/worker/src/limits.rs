@@ -224,13 +224,13 @@ pub const OTLP_ERROR_LOG_EVERY: Duration = Duration::from_secs(30);
 /// How long log lines are collected for a batch: the default of the OpenTelemetry SDKs.
 pub const LOG_BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Retries of a single line that a working collector refuses, to get past a faulty replica behind a load balancer.
-pub const LOG_REFUSAL_RETRIES: u32 = 2;
+/// The most parts into which a refused request is split. A line of a full batch is alone in its fourth request.
+pub const LOG_REFUSAL_PARTS_MAX: usize = 10;
 
-/// The pause after a refused request, which limits the search for refused lines to 50 failures per second.
+/// The pause after a refused request, which limits the search for refused lines and their retries to 50 failures per second each.
 pub const LOG_REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
-/// Consecutive refusals until the collector is tested. Isolating one line of a full batch takes 11 refusals.
+/// Consecutive refusals until the collector is tested.
 pub const LOG_REFUSALS_UNTESTED_MAX: u32 = 16;
 
 /// Consecutive refusals between two successful tests. Each test adds a record to the exported logs.
@@ -239,8 +239,8 @@ pub const LOG_REFUSALS_TESTED_MAX: u32 = 256;
 /// A throttled batch is split down to this fraction. More parts would make a limit on the request rate worse.
 pub const LOG_THROTTLED_PARTS_MAX: usize = 16;
 
-/// How long a batch is retried after status 429 or 500 before it is split: two windows of a rate limit per minute, and less than
-/// the queue holds.
+/// How long a batch is retried after status 429 before it is split, and how long a line waits for its last attempt after status 500:
+/// two windows of a rate limit per minute, and less than the queue holds.
 pub const LOG_THROTTLED_MAX: Duration = Duration::from_secs(120);
 
 /// Timeout for the last spans and log lines when the worker exits.

@@ -1,16 +1,18 @@
-//! Delivers one batch. A refused request is split in halves, and a line is dropped only if a working collector keeps refusing it alone.
+//! Takes one batch through one stage. A fresh batch is sent whole, the search splits refused parts down to single lines, and the
+//! retry drops the lines that a working collector refuses alone for the second time.
 //!
 //! The status does not tell whether the collector works: a wrong URL scheme causes 400 for every request, and a firewall may respond
 //! with 403 to the text of a single line. A test record distinguishes these cases.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use http::StatusCode;
+use logs::{ExportStage, RefusedParts};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     limits::{
-        LOG_REFUSAL_PAUSE, LOG_REFUSAL_RETRIES, LOG_REFUSALS_TESTED_MAX, LOG_REFUSALS_UNTESTED_MAX, LOG_THROTTLED_MAX,
+        LOG_REFUSAL_PARTS_MAX, LOG_REFUSAL_PAUSE, LOG_REFUSALS_TESTED_MAX, LOG_REFUSALS_UNTESTED_MAX, LOG_THROTTLED_MAX,
         LOG_THROTTLED_PARTS_MAX, OTLP_BACKOFF_MIN,
     },
     telemetry::otlp::client::ExportError,
@@ -26,84 +28,92 @@ pub(super) trait BatchSender {
     fn drop_lines(&mut self, lines: u64, reason: &ExportError);
 }
 
-/// The progress of a batch.
-#[derive(Default)]
+/// The progress of the current batch of a stage.
 pub(super) struct Delivery {
+    stage: ExportStage,
     lines: usize,
     /// The next part is last.
     unsent: Vec<Range<usize>>,
-    /// The lines that were refused alone in this round. They share the wait for the next round, and do not delay the other lines.
-    refused: Vec<(usize, ExportError)>,
-    round: u32,
+    /// The refused parts that this stage does not split.
+    refused: Vec<(Range<usize>, ExportError)>,
+    throttled_since: Option<Instant>,
+    /// Carries over to the next batch.
     refusals_until_test: u32,
-    overloaded_since: Option<Instant>,
 }
 
 impl Delivery {
-    pub(super) fn new(lines: usize) -> Self {
-        let unsent = Vec::from_iter((lines > 0).then_some(0..lines));
-        Self { lines, unsent, refusals_until_test: LOG_REFUSALS_UNTESTED_MAX, ..Self::default() }
+    pub(super) fn new(stage: ExportStage) -> Self {
+        Self { stage, lines: 0, unsent: Vec::new(), refused: Vec::new(), throttled_since: None, refusals_until_test: 0 }
     }
 
-    pub(super) fn lines(&self) -> usize {
-        self.lines
+    /// Begins a batch with `lines` readable lines, of which the previous stage has left `refused`.
+    pub(super) fn start(&mut self, lines: usize, refused: Option<&RefusedParts>) {
+        let unsent = match refused {
+            // The file may have been damaged since the previous stage.
+            Some(refused) => refused.parts.iter().rev().cloned().flat_map(split).filter(|part| part.end <= lines).collect(),
+            None => Vec::from_iter((lines > 0).then_some(0..lines)),
+        };
+        *self = Self { lines, unsent, refusals_until_test: self.refusals_until_test, ..Self::new(self.stage) };
     }
 
-    /// Continues until every line is sent or dropped. After an error, the caller must wait before it resumes.
-    pub(super) async fn resume(&mut self, sender: &mut impl BatchSender) -> Result<(), ExportError> {
-        loop {
-            while let Some(part) = self.unsent.pop() {
-                let Err(error) = sender.send(part.clone()).await else {
-                    self.refusals_until_test = self.refusals_until_test.max(LOG_REFUSALS_UNTESTED_MAX);
-                    continue;
-                };
-                self.record_failure(part, error, Instant::now())?;
-                sleep(LOG_REFUSAL_PAUSE).await;
-                if self.refusals_until_test == 0 {
-                    self.test_collector(sender).await?;
+    /// Returns what remains for the next stage. After an error, the caller must wait before it resumes.
+    pub(super) async fn resume(&mut self, sender: &mut impl BatchSender) -> Result<Option<RefusedParts>, ExportError> {
+        while let Some(part) = self.unsent.pop() {
+            match sender.send(part.clone()).await {
+                Ok(()) => self.refusals_until_test = self.refusals_until_test.max(LOG_REFUSALS_UNTESTED_MAX),
+                Err(error) if is_refusal(&error) => self.record_refusal(part, error, sender).await?,
+                Err(error) => {
+                    self.record_outage(part, &error);
+                    return Err(error);
                 }
             }
-            if self.refused.is_empty() {
-                return Ok(());
-            }
-            // The collector must work both before and after the retries, because an outage may end or begin in between.
-            if matches!(self.round, 0 | LOG_REFUSAL_RETRIES) {
-                self.test_collector(sender).await?;
-            }
-            if self.round == LOG_REFUSAL_RETRIES {
-                self.refused.drain(..).for_each(|(_, reason)| sender.drop_lines(1, &reason));
-                return Ok(());
-            }
-            self.start_round(self.round + 1);
-            sleep(OTLP_BACKOFF_MIN).await;
         }
+        if self.refused.is_empty() {
+            return Ok(None);
+        }
+        if self.stage != ExportStage::Fresh {
+            self.test_collector(sender).await?;
+        }
+        let delay = match self.stage {
+            ExportStage::Fresh => Duration::ZERO,
+            ExportStage::Search if self.refused.iter().any(|(_, error)| may_be_overload(error)) => LOG_THROTTLED_MAX,
+            ExportStage::Search => OTLP_BACKOFF_MIN,
+            ExportStage::Retry => {
+                self.refused.drain(..).for_each(|(_, reason)| sender.drop_lines(1, &reason));
+                return Ok(None);
+            }
+        };
+        let parts = self.refused.drain(..).map(|(part, _)| part).collect();
+        Ok(Some(RefusedParts { parts, retry_at: (Instant::now() + delay).into_std() }))
     }
 
-    /// Decides how `part` is sent again. Returns `error` unless it is a refusal, which the lines of `part` may have caused.
-    fn record_failure(&mut self, part: Range<usize>, error: ExportError, now: Instant) -> Result<(), ExportError> {
-        let mut is_lasting = || now - *self.overloaded_since.get_or_insert(now) >= LOG_THROTTLED_MAX;
-        let (is_refusal, may_split) = match error {
-            // A request that exceeds the burst size of a rate limit never passes.
-            ExportError::Status { status: StatusCode::TOO_MANY_REQUESTS, .. } => {
-                (false, is_lasting() && part.len() > self.lines.div_ceil(LOG_THROTTLED_PARTS_MAX))
-            }
-            ExportError::Status { status, .. } if !error.is_temporary_status() && status != StatusCode::REQUEST_TIMEOUT => {
-                let is_refusal = !status.is_server_error() || is_lasting();
-                (is_refusal, is_refusal && part.len() > 1)
-            }
-            _ => (false, false),
-        };
-        self.refusals_until_test = self.refusals_until_test.saturating_sub(is_refusal.into());
-        if may_split {
+    async fn record_refusal(&mut self, part: Range<usize>, error: ExportError, sender: &mut impl BatchSender) -> Result<(), ExportError> {
+        if self.refusals_until_test == 0 {
+            self.test_collector(sender).await.inspect_err(|_| self.unsent.push(part.clone()))?;
+        }
+        self.refusals_until_test -= 1;
+        if self.stage != ExportStage::Fresh {
+            sleep(if may_be_overload(&error) { OTLP_BACKOFF_MIN } else { LOG_REFUSAL_PAUSE }).await;
+        }
+        if self.stage == ExportStage::Search && part.len() > 1 {
+            self.unsent.extend(split(part));
+        } else {
+            self.refused.push((part, error));
+        }
+        Ok(())
+    }
+
+    fn record_outage(&mut self, part: Range<usize>, error: &ExportError) {
+        // A request that exceeds the burst size of a rate limit never passes.
+        if matches!(error, ExportError::Status { status: StatusCode::TOO_MANY_REQUESTS, .. })
+            && self.throttled_since.get_or_insert_with(Instant::now).elapsed() >= LOG_THROTTLED_MAX
+            && part.len() > self.lines.div_ceil(LOG_THROTTLED_PARTS_MAX)
+        {
             let middle = part.start.midpoint(part.end);
             self.unsent.extend([middle..part.end, part.start..middle]);
-        } else if is_refusal {
-            self.refused.push((part.start, error));
-            return Ok(());
         } else {
             self.unsent.push(part);
         }
-        if is_refusal { Ok(()) } else { Err(error) }
     }
 
     async fn test_collector(&mut self, sender: &mut impl BatchSender) -> Result<(), ExportError> {
@@ -113,15 +123,25 @@ impl Delivery {
         } else {
             // The refusals so far say nothing about the lines.
             self.refusals_until_test = 0;
-            self.start_round(0);
+            self.unsent.extend(self.refused.drain(..).rev().map(|(part, _)| part));
         }
         result
     }
+}
 
-    fn start_round(&mut self, round: u32) {
-        self.round = round;
-        self.unsent.extend(self.refused.drain(..).rev().map(|(line, _)| line..line + 1));
-    }
+/// Parts of 100 lines, 10 lines or a single line, in reverse order.
+fn split(part: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let size = LOG_REFUSAL_PARTS_MAX.pow((part.len() - 1).max(1).ilog(LOG_REFUSAL_PARTS_MAX));
+    part.clone().step_by(size).rev().map(move |start| start..part.end.min(start + size))
+}
+
+/// Whether the lines of the request may have caused `error`.
+pub(super) fn is_refusal(error: &ExportError) -> bool {
+    matches!(error, ExportError::Status { status, .. } if *status != StatusCode::REQUEST_TIMEOUT) && !error.is_temporary_status()
+}
+
+fn may_be_overload(refusal: &ExportError) -> bool {
+    matches!(refusal, ExportError::Status { status, .. } if status.is_server_error())
 }
 
 #[cfg(test)]
@@ -139,11 +159,16 @@ mod tests {
         requests: u32,
         received: Vec<usize>,
         dropped: u64,
+        /// The number of requests by line.
+        copies: Vec<u32>,
+        /// The time at which each stage ended.
+        ended: Vec<Duration>,
     }
 
     impl BatchSender for Collector {
         async fn send(&mut self, part: Range<usize>) -> Result<(), ExportError> {
             self.requests += 1;
+            self.copies[part.clone()].iter_mut().for_each(|copies| *copies += 1);
             assert!(self.requests < 10_000, "the delivery does not end");
             let status = StatusCode::from_u16((self.respond)(&part, self.started.elapsed().as_secs())).unwrap();
             if status != StatusCode::OK {
@@ -163,35 +188,62 @@ mod tests {
     }
 
     /// Checks that all lines but `dropped` arrive exactly once, if the collector responds with `status` whenever it `fails`.
-    async fn check(status: u16, fails: fn(&Range<usize>, u64) -> bool, dropped: Range<usize>, requests_max: u32) {
+    async fn check(status: u16, fails: fn(&Range<usize>, u64) -> bool, dropped: Range<usize>, requests_max: u32) -> Collector {
         let respond: Respond = Box::new(move |part, seconds| if fails(part, seconds) { status } else { 200 });
-        let mut collector = Collector { respond, started: Instant::now(), requests: 0, received: Vec::new(), dropped: 0 };
-        let (mut delivery, mut failures) = (Delivery::new(LINES), 0);
-        while let Err(error) = delivery.resume(&mut collector).await {
-            failures += 1;
-            sleep(error.backoff(failures)).await;
+        let mut collector = Collector {
+            respond,
+            started: Instant::now(),
+            requests: 0,
+            received: Vec::new(),
+            dropped: 0,
+            copies: vec![0; LINES],
+            ended: Vec::new(),
+        };
+        let mut refused = None;
+        for stage in ExportStage::ALL {
+            let (mut delivery, mut failures) = (Delivery::new(stage), 0);
+            delivery.start(LINES, refused.as_ref());
+            refused = loop {
+                failures += 1;
+                match delivery.resume(&mut collector).await {
+                    Ok(refused) => break refused,
+                    Err(error) => sleep(error.backoff(failures)).await,
+                }
+            };
+            collector.ended.push(collector.started.elapsed());
+            let Some(refused) = &refused else { break };
+            tokio::time::sleep_until(refused.retry_at.into()).await;
         }
         collector.received.sort_unstable();
         assert_eq!(collector.dropped, dropped.len() as u64, "{status}");
         assert_eq!(collector.received, Vec::from_iter((0..LINES).filter(|line| !dropped.contains(line))), "{status}");
         assert!(collector.requests <= requests_max, "{status}: {} requests", collector.requests);
         assert!(u64::from(collector.requests) <= 60 * (collector.started.elapsed().as_secs() + 1), "{status}: the rate is limited");
+        collector
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_line_delays_no_fresh_batch_and_its_neighbors_are_sent_at_most_four_times() {
+        for status in [400, 403, 500] {
+            let collector = check(status, |part, _| part.contains(&333), 333..334, 36).await;
+            assert_eq!(collector.ended[0], Duration::ZERO);
+            assert!(collector.ended[1] < Duration::from_secs(2));
+            assert_eq!(collector.received.iter().map(|line| collector.copies[*line]).max(), Some(4));
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_lines_that_are_refused_alone_are_dropped() {
         check(200, |_, _| false, 0..0, 1).await;
         check(413, |part, _| part.len() > 200, 0..0, 15).await;
-        check(403, |part, _| part.contains(&333), 333..334, 25).await;
-        check(403, |part, seconds| part.contains(&333) && seconds < 1, 0..0, 25).await;
-        check(500, |part, _| part.contains(&333), 333..334, 45).await;
-        check(400, |part, _| !part.is_empty() && part.start < 100, 0..100, 430).await;
-        check(400, |part, _| !part.is_empty(), 0..LINES, 4_020).await;
+        check(500, |part, seconds| part.contains(&333) && seconds < 100, 0..0, 36).await;
+        check(400, |part, _| !part.is_empty() && part.start < 100, 0..100, 230).await;
+        check(400, |part, _| !part.is_empty(), 0..LINES, 2_130).await;
     }
 
     #[tokio::test(start_paused = true)]
     async fn overload_drops_nothing() {
-        check(500, |part, seconds| !part.is_empty() && seconds < 100, 0..0, 16).await;
+        check(500, |part, seconds| !part.is_empty() && seconds < 100, 0..0, 410).await;
         check(429, |part, _| part.len() > 200, 0..0, 35).await;
         for status in [408, 429, 502, 503, 504] {
             check(status, |part, seconds| !part.is_empty() && seconds < 600, 0..0, 70).await;
@@ -204,6 +256,6 @@ mod tests {
             check(status, |_, seconds| seconds < 600, 0..0, 165).await;
         }
         // The outage begins during the retries of a line.
-        check(401, |part, seconds| seconds < 600 && (part.contains(&333) || seconds >= 1), 0..0, 165).await;
+        check(500, |part, seconds| seconds < 600 && (part.contains(&333) || seconds >= 60), 0..0, 165).await;
     }
 }

@@ -1,4 +1,5 @@
-//! Sends the batches of an export queue to the log collector, oldest first and at least once.
+//! Sends the batches of an export queue to the log collector, at least once. The stages of the queue are sent concurrently, so
+//! that fresh lines never wait for refused lines.
 
 mod delivery;
 mod protobuf;
@@ -7,8 +8,8 @@ mod records;
 use std::{ops::Range, sync::Arc};
 
 use api::v1::LogEntry;
-use logs::{ExportBatch, ExportQueue};
-use tokio::time::{sleep, timeout};
+use logs::{ExportBatch, ExportQueue, ExportStage};
+use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::delivery::{BatchSender, Delivery};
@@ -22,61 +23,93 @@ use crate::{
 };
 
 pub struct LogExporter {
+    stages: [StageExporter; ExportStage::ALL.len()],
+}
+
+struct StageExporter {
+    stage: ExportStage,
     client: CollectorClient,
     node: Arc<str>,
     queue: Arc<ExportQueue>,
-    /// The position and the progress of the batch that was put back.
-    interrupted: Option<(u64, Delivery)>,
+    /// The position and the number of lines of the batch that was put back.
+    interrupted: Option<(u64, usize)>,
     /// Failed attempts since the collector last accepted a line.
     failures: u32,
 }
 
 struct Sender<'a> {
-    exporter: &'a mut LogExporter,
+    exporter: &'a mut StageExporter,
     batch: &'a mut ExportBatch,
     entries: Arc<[LogEntry]>,
 }
 
 impl LogExporter {
     pub fn new(settings: &LogExportSettings, node: &str, queue: Arc<ExportQueue>) -> Self {
-        let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/logs", "application/x-protobuf");
-        Self { client, node: node.into(), queue, interrupted: None, failures: 0 }
+        let stages = ExportStage::ALL.map(|stage| {
+            let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/logs", "application/x-protobuf");
+            StageExporter { stage, client, node: node.into(), queue: queue.clone(), interrupted: None, failures: 0 }
+        });
+        Self { stages }
     }
 
-    /// Runs until `stop`, and then until the queue is empty or an attempt fails.
-    pub async fn run(mut self, stop: CancellationToken) {
-        while stop.run_until_cancelled(self.queue.wait_for_lines()).await.is_some() {
-            let _ = stop.run_until_cancelled(timeout(LOG_BATCH_WAIT_MAX, self.queue.wait_for_closed_batch())).await;
-            if let Err(error) = self.send_batch().await {
+    /// Runs until `stop`, and then until each stage is empty or has a failed attempt.
+    pub async fn run(self, mut stop: CancellationToken) {
+        let [fresh, search, retry] = self.stages.map(|stage| {
+            // A stage stops after the stage that feeds it.
+            let own_stop = std::mem::take(&mut stop);
+            let next_stop = stop.clone();
+            async move {
+                stage.run(own_stop).await;
+                next_stop.cancel();
+            }
+        });
+        tokio::join!(fresh, search, retry);
+    }
+}
+
+impl StageExporter {
+    async fn run(mut self, stop: CancellationToken) {
+        let mut delivery = Delivery::new(self.stage);
+        while stop.run_until_cancelled(self.queue.wait_for_lines(self.stage)).await.is_some() {
+            let _ = stop.run_until_cancelled(timeout(LOG_BATCH_WAIT_MAX, self.queue.wait_for_closed_batch(self.stage))).await;
+            if let Err(error) = self.send_batch(&mut delivery).await {
                 self.failures = self.failures.saturating_add(1);
                 self.client.log_error(&error, "log export failed and will be retried");
                 stop.run_until_cancelled(sleep(error.backoff(self.failures))).await;
             }
         }
-        while self.queue.counts().pending > 0 {
-            if let Err(error) = self.send_batch().await {
+        while self.queue.has_lines(self.stage) {
+            if let Err(error) = self.send_batch(&mut delivery).await {
                 return self.client.log_error(&error, "unsent log lines stay on disk until the next start");
             }
         }
     }
 
-    /// Sends the oldest batch, which stays in the queue after an error.
-    async fn send_batch(&mut self) -> Result<(), ExportError> {
-        let queue = self.queue.clone();
-        let Some((mut batch, entries)) = on_blocking_thread(move || queue.take()).await.map_err(ExportError::Queue)? else { return Ok(()) };
-        let mut delivery = match self.interrupted.take() {
-            Some((position, delivery)) if position == batch.position() && delivery.lines() == entries.len() => delivery,
-            _ => Delivery::new(entries.len()),
+    /// Sends the oldest batch, which stays in its stage after an error.
+    async fn send_batch(&mut self, delivery: &mut Delivery) -> Result<(), ExportError> {
+        let (queue, stage) = (self.queue.clone(), self.stage);
+        let Some((mut batch, entries)) = on_blocking_thread(move || queue.take(stage)).await.map_err(ExportError::Queue)? else {
+            return Ok(());
         };
-        let result = delivery.resume(&mut Sender { exporter: self, batch: &mut batch, entries: entries.into() }).await;
-        let queue = self.queue.clone();
-        if result.is_ok() {
-            on_blocking_thread(move || queue.finish(batch)).await;
-        } else {
-            self.interrupted = Some((batch.position(), delivery));
-            on_blocking_thread(move || queue.put_back(batch)).await;
+        let identity = (batch.position(), entries.len());
+        if self.interrupted.take() != Some(identity) {
+            delivery.start(entries.len(), batch.refused());
         }
-        result
+        if let Some(refused) = batch.refused() {
+            sleep_until(refused.retry_at.into()).await;
+        }
+        let queue = self.queue.clone();
+        let result = delivery.resume(&mut Sender { exporter: self, batch: &mut batch, entries: entries.into() }).await;
+        match result {
+            Ok(None) => on_blocking_thread(move || queue.finish(batch)).await,
+            Ok(Some(refused)) => on_blocking_thread(move || queue.set_aside(batch, refused)).await,
+            Err(error) => {
+                self.interrupted = Some(identity);
+                on_blocking_thread(move || queue.put_back(batch)).await;
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -92,7 +125,12 @@ impl BatchSender for Sender<'_> {
                 self.drop_lines(lines - error.accepted(lines), &error);
                 error.accepted(lines)
             }
-            Err(error) => return Err(error),
+            Err(error) => {
+                if delivery::is_refusal(&error) {
+                    self.exporter.client.log_error(&error, "the collector refused log lines");
+                }
+                return Err(error);
+            }
         };
         self.exporter.failures = 0;
         self.exporter.queue.settle(self.batch, sent, 0);
