@@ -117,7 +117,14 @@ impl Delivery {
     }
 
     async fn test_collector(&mut self, sender: &mut impl BatchSender) -> Result<(), ExportError> {
-        let result = sender.send_test_record().await;
+        let mut result = sender.send_test_record().await;
+        // The refused request may have used up a rate limit, and would do so again if it were repeated first.
+        let mut failures = 0;
+        while let Err(error @ ExportError::Status { status: StatusCode::TOO_MANY_REQUESTS, .. }) = &result {
+            failures += 1;
+            sleep(error.backoff(failures)).await;
+            result = sender.send_test_record().await;
+        }
         if result.is_ok() {
             self.refusals_until_test = LOG_REFUSALS_TESTED_MAX;
         } else {
@@ -187,9 +194,7 @@ mod tests {
         }
     }
 
-    /// Checks that all lines but `dropped` arrive exactly once, if the collector responds with `status` whenever it `fails`.
-    async fn check(status: u16, fails: fn(&Range<usize>, u64) -> bool, dropped: Range<usize>, requests_max: u32) -> Collector {
-        let respond: Respond = Box::new(move |part, seconds| if fails(part, seconds) { status } else { 200 });
+    async fn deliver(respond: Respond) -> Collector {
         let mut collector = Collector {
             respond,
             started: Instant::now(),
@@ -214,6 +219,12 @@ mod tests {
             let Some(refused) = &refused else { break };
             tokio::time::sleep_until(refused.retry_at.into()).await;
         }
+        collector
+    }
+
+    /// Checks that all lines but `dropped` arrive exactly once, if the collector responds with `status` whenever it `fails`.
+    async fn check(status: u16, fails: fn(&Range<usize>, u64) -> bool, dropped: Range<usize>, requests_max: u32) -> Collector {
+        let mut collector = deliver(Box::new(move |part, seconds| if fails(part, seconds) { status } else { 200 })).await;
         collector.received.sort_unstable();
         assert_eq!(collector.dropped, dropped.len() as u64, "{status}");
         assert_eq!(collector.received, Vec::from_iter((0..LINES).filter(|line| !dropped.contains(line))), "{status}");
@@ -239,6 +250,18 @@ mod tests {
         check(500, |part, seconds| part.contains(&333) && seconds < 100, 0..0, 36).await;
         check(400, |part, _| !part.is_empty() && part.start < 100, 0..100, 230).await;
         check(400, |part, _| !part.is_empty(), 0..LINES, 2_130).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_limit_of_one_request_a_second_does_not_stop_the_search() {
+        let last_second = std::cell::Cell::new(None);
+        let respond = move |part: &Range<usize>, second| match part.contains(&333) {
+            _ if last_second.replace(Some(second)) == Some(second) => 429,
+            true => 400,
+            false => 200,
+        };
+        let collector = deliver(Box::new(respond)).await;
+        assert_eq!((collector.received.len(), collector.dropped), (LINES - 1, 1));
     }
 
     #[tokio::test(start_paused = true)]
