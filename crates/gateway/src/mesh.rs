@@ -331,7 +331,9 @@ async fn handle<S: BackendService>(
     };
     permit.record_result();
     let mut response = answered.map_err(|error| {
-        let is_unread = error.retry == Retry::Unread && exchange.bytes_in.load(Ordering::Relaxed) == 0;
+        // The proxy of an upstream reads ahead, and knows whether a target has received anything.
+        let is_of_proxy = error.kind == CallErrorKind::BadGateway || error.code == Code::E0504;
+        let is_unread = error.retry == Retry::Unread && (is_of_proxy || exchange.bytes_in.load(Ordering::Relaxed) == 0);
         if is_unread { MeshError::Refused(error.code) } else { MeshError::Failed(error) }
     })?;
     if let Some(handshake) = handshake.take_if(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {

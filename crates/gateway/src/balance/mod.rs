@@ -167,7 +167,7 @@ where
         }
         let is_client_fault = body.as_ref().is_some_and(ReplayBody::is_broken);
         record_failure(&routed, &endpoint, &error, is_client_fault);
-        let is_replayable = !is_client_fault && body.as_ref().is_none_or(ReplayBody::is_replayable);
+        let is_replayable = body.as_ref().is_none_or(|body| body.rewind().is_some());
         let may_wait = routed.waiting_since.elapsed() < routed.backend.queue_wait();
         let is_repeatable = body.is_none() && is_idempotent(routed.request.method(), is_upstream);
         let failed = FailedRequest { is_repeatable, is_replayable, may_wait, is_new_endpoint, was_probe };

@@ -18,9 +18,9 @@ pub enum Availability {
     Avoided,
     /// Its checks get no response. From here on, a server gets a request only if no instance has a better server.
     Unresponsive,
-    /// Its checks get an error status.
+    /// Its checks get an error status, or neither checks nor requests get a response.
     Unhealthy,
-    /// It gets no requests. That always takes failed checks, so no client can take a service down.
+    /// It gets no requests, because its checks cannot connect.
     Down,
 }
 
@@ -58,7 +58,8 @@ impl ServerHealth {
             _ if self.check_error.as_ref().is_some_and(|error| error.code == Code::E0525) => Availability::Down,
             Some(CheckFailure::ErrorStatus) => Availability::Unhealthy,
             Some(CheckFailure::NoResponse) if !is_answering && self.failed_requests < FAILURES_MAX => Availability::Unresponsive,
-            Some(_) if !is_answering => Availability::Down,
+            Some(CheckFailure::NoResponse) if !is_answering => Availability::Unhealthy,
+            Some(CheckFailure::NoConnection) if !is_answering => Availability::Down,
             _ if self.request_error.is_some() => Availability::Avoided,
             Some(_) => Availability::Busy,
             None => Availability::Up,
@@ -171,10 +172,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_accepts_connections_is_down_only_while_it_answers_nothing() {
-        check("ptttllle", "UUUNNNDN");
-        check("ptttllls", "UUUNNNDS");
-        check("ptttlllp", "UUUNNNDU");
+    fn a_server_that_accepts_connections_is_never_down() {
+        check("ptttllle", "UUUNNNSN");
+        check("ptttllls", "UUUNNNSS");
+        check("ptttlllp", "UUUNNNSU");
         check("pssslll", "UUUSSSS");
     }
 }

@@ -249,7 +249,7 @@ async fn a_lost_read_goes_to_another_node_if_its_own_node_can_no_longer_connect(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_targets_are_taken_out_and_back_in() {
-    let (first, second, cluster) = (Target::start(Kind::Http1).await, Target::start(Kind::Http1).await, Cluster::start(1, 1).await);
+    let (first, second, cluster) = (Target::start(Kind::Http1).await, Target::start(Kind::Http1).await, Cluster::start(1, 2).await);
     let (node, mut web) = (&cluster.nodes[0], upstream("web", &[&first.address, &second.address]));
     web.1["health"] = json!({"http": {"path": "/health", "interval": "200ms", "timeout": "30s"}});
     web.1["scale"] = json!({"perNode": true});
@@ -269,12 +269,14 @@ async fn failing_targets_are_taken_out_and_back_in() {
         eventually("no target is up", || async { (metric(node, "up", &second.address).await == 0).then_some(()) }).await;
     }
     for node in cluster.nodes.iter().cycle().take(10) {
-        assert_eq!(send(node, "web", "POST /last").await.status, 200);
+        let request = Request::post("/last").header("host", "web.localhost").body("a".into()).unwrap();
+        assert_eq!(raw::send(&node.http, request).await.unwrap().status, 200);
     }
     assert_eq!(first.count("POST /last") + second.count("POST /last"), 10);
     first.state.is_sick.store(false, SeqCst);
-    until_up(node, &first.address).await;
-    until_up(&cluster.nodes[1], &first.address).await;
+    for node in &cluster.nodes {
+        until_up(node, &first.address).await;
+    }
     let address = second.stop().await;
     load.answered(40).await;
     let counts = load.finish().await;
