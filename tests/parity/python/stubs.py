@@ -29,7 +29,7 @@ CALLS: list[Callable[[], object]] = [
     lambda: ctypes.cdll.LoadLibrary("libc.so.6"),
     Node,
     lambda: mmap.mmap(-1, mmap.PAGESIZE),
-    lambda: fcntl.flock(0, fcntl.LOCK_EX | fcntl.LOCK_NB),
+    lambda: fcntl.ioctl(0, 0),
     lambda: pwd.getpwuid(0),
     lambda: bz2.compress(b""),
     lambda: zstd.compress(b""),

@@ -15,6 +15,9 @@ TRAP = b"\x03\x00\x00" + END
 # A node preloads a component whose image module also exports its memory under this name.
 PRELOAD_MARKER = "shoal-preload"
 
+# These exports tell a node that the program answers wake requests, and that it can write to a Volume.
+FEATURE_MARKERS = ("shoal-lifecycle", "shoal-volumes")
+
 Section = tuple[int, bytes]
 
 
@@ -56,14 +59,15 @@ def with_archive(component: bytes, place: int, archive: bytes, preloads: bool) -
     sections = read_sections(component)
     position = next(at for at, (kind, body) in enumerate(sections) if kind == CORE_MODULE and MEMORY in dict(read_sections(body)))
     sections[position] = CORE_MODULE, grown(sections[position][1], place, archive, preloads)
-    return write_sections(component, [*sections, lifecycle_marker(sections)])
+    return write_sections(component, [*sections, feature_markers(sections)])
 
 
-def lifecycle_marker(sections: list[Section]) -> Section:
-    """Tells a node that the program answers wake requests. Only the name matters, so it is a second name of an exported function."""
+def feature_markers(sections: list[Section]) -> Section:
+    """Only the names matter, so they are further names of an exported function."""
     exports = b"".join(body for kind, body in sections if kind == COMPONENT_EXPORT)
     item = io.BytesIO(exports.partition(name("shoal-prepare"))[2])
-    return COMPONENT_EXPORT, vector([b"\0" + name("shoal-lifecycle") + item.read(1) + number(read_number(item)) + b"\0"])
+    function = item.read(1) + number(read_number(item))
+    return COMPONENT_EXPORT, vector([b"\0" + name(marker) + function + b"\0" for marker in FEATURE_MARKERS])
 
 
 def grown(module: bytes, place: int, archive: bytes, preloads: bool) -> bytes:

@@ -16,7 +16,7 @@ from typing import Any, NoReturn, TypedDict
 from wit_world.imports import exit as host
 
 from . import fork, preload
-from .files import modules
+from .files import modules, volume
 from .files.tree import PROJECT, disk
 from .patching import after_import, replace
 from .serve import asgi, wsgi
@@ -41,6 +41,7 @@ class Entry(TypedDict):
 
 def start(archive: memoryview) -> Entry:
     notes = disk.mount(archive)
+    volume.attach()
     entry: Entry = notes["entry"]
     modules.native.update(notes["native"])
     sys.path[:] = [*entry["path"], "/python", "/packages"]

@@ -10,11 +10,12 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
-from .files.descriptors import host_open_descriptor, open_descriptor
+from .files.descriptors import open_descriptor
 from .files.tree import File, HostFile, disk, failure
+from .files.volume import host_open_descriptor
 from .patching import after_import
 
-ADVICE = "a sandbox writes databases only below /tmp, and reads them from `files` of the manifest"
+ADVICE = "a sandbox writes databases only below /tmp and in a Volume, and reads them from `files` of the manifest"
 
 # The position of `uri` among the arguments after `database`.
 URI_POSITION = 6
@@ -59,7 +60,7 @@ def read_only_file(path: str) -> File | None:
         node = disk.find(path)
     except OSError:
         return None
-    return node if isinstance(node, File) and not node.is_temporary else None
+    return node if isinstance(node, File) and not node.is_writable else None
 
 
 def immutable_uri(database: Any, is_uri: bool) -> str | None:

@@ -12,20 +12,32 @@ from collections.abc import Buffer, Callable
 from typing import Any
 
 from ..patching import replace
-from .tree import Directory, File, TemporaryFile, disk, failure, host_open, read_only
+from .tree import File, Node, TemporaryFile, disk, failure, host_open, read_only
+from .volume import VolumeFile, host_open_descriptor, packaged_failure
 
 # Lower ones belong to the C library, and sockets have the odd ones.
 FIRST_DESCRIPTOR = 1000
 STANDARD_STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
 ACCESS = os.O_RDONLY | os.O_WRONLY
 
+# Bounds the copy that the host makes of one read or write.
+TRANSFER_BYTES_MAX = 1 << 20
+
+# Taken before they are replaced.
+host_close, host_ftruncate, host_pread, host_pwrite = os.close, os.ftruncate, os.pread, os.pwrite
+
 
 class OpenFile:
-    def __init__(self, file: File, flags: int) -> None:
+    """It is used as it is for a directory, which programs open in order to lock or flush it."""
+
+    def __init__(self, file: Node, flags: int) -> None:
         self.file = file
         self.flags = flags
-        self.data = file.content()
         self.position = 0
+        # The number of its descriptors.
+        self.references = 0
+        # The operation of `flock` that it holds, or 0.
+        self.lock = 0
 
     def read(self, length: int) -> bytes:
         piece = self.pread(length, self.position)
@@ -34,43 +46,39 @@ class OpenFile:
 
     def write(self, data: Buffer) -> int:
         length = self.pwrite(data, self.position)
-        self.position = len(self.data) if self.flags & os.O_APPEND else self.position + length
+        self.position = self.size() if self.flags & os.O_APPEND else self.position + length
         return length
 
     def pread(self, length: int, offset: int) -> bytes:
         if offset < 0:
             raise failure(errno.EINVAL, None)
-        if not self.flags & os.O_RDONLY:
-            raise failure(errno.EBADF, None)
-        return bytes(self.data[offset : offset + length])
+        self.require(os.O_RDONLY)
+        return self.load(length, offset)
 
     def pwrite(self, data: Buffer, offset: int) -> int:
         if offset < 0:
             raise failure(errno.EINVAL, None)
-        piece = bytes(data)
-        content = self.changeable()
-        if self.flags & os.O_APPEND:
-            offset = len(content)
-        content.extend(bytes(max(0, offset - len(content))))
-        content[offset : offset + len(piece)] = piece
-        return len(piece)
+        self.require(os.O_WRONLY)
+        return self.store(bytes(data), self.size() if self.flags & os.O_APPEND else offset)
 
     def lseek(self, offset: int, whence: int) -> int:
-        position = offset + (0, self.position, len(self.data))[whence]
+        position = offset + (self.size() if whence == os.SEEK_END else (0, self.position)[whence])
         if position < 0:
             raise failure(errno.EINVAL, None)
         self.position = position
         return position
 
     def ftruncate(self, length: int) -> None:
-        content = self.changeable()
-        content[length:] = bytes(max(0, length - len(content)))
+        self.require(os.O_WRONLY)
+        if length < 0:
+            raise failure(errno.EINVAL, None)
+        self.resize(length)
 
     def fstat(self) -> os.stat_result:
         return self.file.status()
 
     def fsync(self) -> None:
-        """Nothing lies below memory."""
+        """Nothing lies below memory, and the node holds back responses until a Volume has stored the earlier writes."""
 
     def isatty(self) -> bool:
         return False
@@ -78,56 +86,153 @@ class OpenFile:
     def dup(self) -> int:
         return register(self)
 
+    def require(self, access: int) -> None:
+        if not self.flags & access:
+            raise failure(errno.EBADF, None)
+
+    def size(self) -> int:
+        return 0
+
+    def load(self, length: int, offset: int) -> bytes:
+        raise failure(errno.EISDIR, None)
+
+    def store(self, piece: bytes, offset: int) -> int:
+        raise failure(errno.EISDIR, None)
+
+    def resize(self, length: int) -> None:
+        raise failure(errno.EISDIR, None)
+
+    def release(self) -> None:
+        """Its last descriptor is closed."""
+
+
+class OpenMemoryFile(OpenFile):
+    def __init__(self, file: File, flags: int) -> None:
+        super().__init__(file, flags)
+        self.data = file.content()
+
+    def size(self) -> int:
+        return len(self.data)
+
+    def load(self, length: int, offset: int) -> bytes:
+        return bytes(self.data[offset : offset + length])
+
+    def store(self, piece: bytes, offset: int) -> int:
+        content = self.changeable()
+        content.extend(bytes(max(0, offset - len(content))))
+        content[offset : offset + len(piece)] = piece
+        return len(piece)
+
+    def resize(self, length: int) -> None:
+        content = self.changeable()
+        content[length:] = bytes(max(0, length - len(content)))
+
     def changeable(self) -> bytearray:
-        if not self.flags & os.O_WRONLY or not isinstance(self.data, bytearray):
+        if not isinstance(self.data, bytearray):
             raise failure(errno.EBADF, None)
         self.file.modified = time.time()
         return self.data
 
 
-class NullDevice(OpenFile):
-    def pwrite(self, data: Buffer, offset: int) -> int:
-        return memoryview(data).nbytes
+class NullDevice(OpenMemoryFile):
+    def store(self, piece: bytes, offset: int) -> int:
+        return len(piece)
+
+
+class OpenVolumeFile(OpenFile):
+    def __init__(self, path: str, flags: int) -> None:
+        self.descriptor = host_open_descriptor(path, flags & ACCESS or os.O_RDONLY)
+        super().__init__(VolumeFile(self.descriptor), flags)
+
+    def size(self) -> int:
+        return self.file.size()
+
+    def load(self, length: int, offset: int) -> bytes:
+        pieces = []
+        while length > 0 and (piece := host_pread(self.descriptor, min(length, TRANSFER_BYTES_MAX), offset)):
+            pieces.append(piece)
+            length, offset = length - len(piece), offset + len(piece)
+        return b"".join(pieces)
+
+    def store(self, piece: bytes, offset: int) -> int:
+        """Programs rarely check the result of `os.write`, so a write that ends early is an error."""
+        done = 0
+        while done < len(piece):
+            written = host_pwrite(self.descriptor, piece[done : done + TRANSFER_BYTES_MAX], offset + done)
+            if not written:
+                raise failure(errno.EIO, None)
+            done += written
+        return done
+
+    def resize(self, length: int) -> None:
+        host_ftruncate(self.descriptor, length)
+
+    def release(self) -> None:
+        host_close(self.descriptor)
 
 
 opened: dict[int, OpenFile] = {}
 numbers = itertools.count(FIRST_DESCRIPTOR, 2)
-host_close = os.close
-host_open_descriptor = os.open
 
 
 def register(file: OpenFile) -> int:
     descriptor = next(numbers)
     opened[descriptor] = file
+    file.references += 1
     return descriptor
 
 
-def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: None = None) -> int:
-    if disk.absolute(path) == os.devnull:
+def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
+    refuse_relative(dir_fd)
+    whole = disk.absolute(path)
+    if whole == os.devnull:
         return register(NullDevice(TemporaryFile(mode), flags))
     try:
         node = disk.find(path)
     except FileNotFoundError:
         if not flags & os.O_CREAT:
             raise
-        entries, name = disk.place(path)
-        node = entries[name] = TemporaryFile(mode & 0o777 & ~disk.umask)
+        parent, name = disk.place(path)
+        node = parent.create_file(name, mode & 0o777 & ~disk.umask)
     else:
         if flags & os.O_CREAT and flags & os.O_EXCL:
             raise failure(errno.EEXIST, os.fspath(path))
-    if isinstance(node, Directory) or not isinstance(node, File):
-        raise failure(errno.EISDIR, os.fspath(path))
-    if flags & os.O_WRONLY and not node.is_temporary:
-        raise read_only(path)
-    file = OpenFile(node, flags)
+    if not isinstance(node, File):
+        if flags & (os.O_WRONLY | os.O_CREAT):
+            raise failure(errno.EISDIR, os.fspath(path))
+        return register(OpenFile(node, flags))
+    if flags & os.O_DIRECTORY:
+        raise failure(errno.ENOTDIR, os.fspath(path))
+    if flags & os.O_WRONLY and not node.is_writable:
+        raise unchangeable(path)
+    file = OpenVolumeFile(whole, flags) if isinstance(node, VolumeFile) else OpenMemoryFile(node, flags)
+    descriptor = register(file)
     if flags & os.O_TRUNC and flags & os.O_WRONLY:
-        file.ftruncate(0)
-    return register(file)
+        try:
+            file.resize(0)
+        except OSError:
+            close(descriptor)
+            raise
+    return descriptor
+
+
+def refuse_relative(*directories: int | None) -> None:
+    """As CPython does on a system without `openat`. `os.supports_dir_fd` is empty."""
+    if any(directory is not None for directory in directories):
+        raise NotImplementedError("dir_fd unavailable on this platform")
+
+
+def unchangeable(path: Any) -> OSError:
+    return packaged_failure(os.fspath(path)) if disk.is_mounted(disk.absolute(path)) else read_only(path)
 
 
 def close(descriptor: int) -> None:
-    if opened.pop(descriptor, None) is None:
-        host_close(descriptor)
+    file = opened.pop(descriptor, None)
+    if file is None:
+        return host_close(descriptor)
+    file.references -= 1
+    if not file.references:
+        file.release()
 
 
 def by_descriptor(name: str) -> Callable[..., Any]:
@@ -160,6 +265,10 @@ class FileIO(io.RawIOBase):
         else:
             self.descriptor = opener(self.name, self.flags) if opener else open_descriptor(file, self.flags, 0o666)
         self.closefd = closefd
+        if (found := opened.get(self.descriptor)) and not isinstance(found.file, File):
+            self.closefd = not isinstance(file, int)
+            self.close()
+            raise failure(errno.EISDIR, self.name)
         kind = next(letter for letter in mode if letter in "rwxa")
         self.mode = f"{kind.replace('w', 'r')}b+" if "+" in mode else f"{kind}b"
         if "a" in mode and self.seekable():
@@ -187,7 +296,7 @@ class FileIO(io.RawIOBase):
 
     def readall(self) -> bytes:
         file = opened.get(self.fileno())
-        return file.read(len(file.data)) if file else super().readall()
+        return file.read(file.size()) if file else super().readall()
 
     def write(self, data: Buffer) -> int:
         return os.write(self.fileno(), data)

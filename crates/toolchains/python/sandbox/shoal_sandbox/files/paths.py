@@ -11,8 +11,9 @@ from types import GenericAlias
 from typing import Any, NoReturn, Self
 
 from ..patching import replace
-from .descriptors import opened
+from .descriptors import opened, refuse_relative, unchangeable
 from .tree import USER, Directory, Node, disk, failure, read_only
+from .volume import VolumeDirectory
 
 
 class DirEntry:
@@ -27,7 +28,7 @@ class DirEntry:
         return self.path
 
     def inode(self) -> int:
-        return self.node.inode
+        return self.node.status().st_ino
 
     def is_dir(self, *, follow_symlinks: bool = True) -> bool:
         return isinstance(self.node, Directory)
@@ -49,8 +50,9 @@ class Scan(Iterator[DirEntry]):
 
     def __init__(self, path: Any = None) -> None:
         path = "." if path is None else os.fspath(path)
-        nodes = disk.directory(path).entries.values()
-        self.entries = iter([DirEntry(path, name, node) for name, node in zip(listdir(path), nodes, strict=True)])
+        directory = disk.directory(path)
+        nodes = {os.fsencode(name) if isinstance(path, bytes) else name: directory.child(name) for name in directory.names()}
+        self.entries = iter([DirEntry(path, name, node) for name, node in nodes.items() if node])
 
     def __next__(self) -> DirEntry:
         return next(self.entries)
@@ -67,20 +69,22 @@ class Scan(Iterator[DirEntry]):
 
 def listdir(path: Any = None) -> list[Any]:
     path = "." if path is None else os.fspath(path)
-    names = list(disk.directory(path).entries)
+    names = disk.directory(path).names()
     return list(map(os.fsencode, names)) if isinstance(path, bytes) else names
 
 
-def status(path: Any, *, dir_fd: None = None, follow_symlinks: bool = True) -> os.stat_result:
+def status(path: Any, *, dir_fd: int | None = None, follow_symlinks: bool = True) -> os.stat_result:
+    refuse_relative(dir_fd)
     return os.fstat(path) if isinstance(path, int) else disk.find(path).status()
 
 
-def access(path: Any, mode: int, **_: object) -> bool:
+def access(path: Any, mode: int, *, dir_fd: int | None = None, **_: object) -> bool:
+    refuse_relative(dir_fd)
     try:
         node = disk.find(path)
     except OSError:
         return False
-    return (node.is_temporary or not mode & os.W_OK) and (isinstance(node, Directory) or not mode & os.X_OK)
+    return (node.is_writable or not mode & os.W_OK) and (isinstance(node, Directory) or not mode & os.X_OK)
 
 
 def chdir(path: Any) -> None:
@@ -88,58 +92,65 @@ def chdir(path: Any) -> None:
     disk.current = disk.absolute(path)
 
 
-def mkdir(path: Any, mode: int = 0o777, *, dir_fd: None = None) -> None:
-    if access(path, os.F_OK):
+def mkdir(path: Any, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
+    if access(path, os.F_OK, dir_fd=dir_fd):
         raise failure(errno.EEXIST, os.fspath(path))
-    entries, name = disk.place(path)
-    entries[name] = Directory.temporary(mode & 0o777 & ~disk.umask)
+    parent, name = disk.place(path)
+    parent.create_directory(name, mode & 0o777 & ~disk.umask)
 
 
-def rmdir(path: Any, *, dir_fd: None = None) -> None:
-    if disk.directory(path).entries:
+def rmdir(path: Any, *, dir_fd: int | None = None) -> None:
+    refuse_relative(dir_fd)
+    if disk.directory(path).names():
         raise failure(errno.ENOTEMPTY, os.fspath(path))
-    entries, name = disk.place(path)
-    del entries[name]
+    if disk.absolute(path) in disk.mounts:
+        raise failure(errno.EBUSY, os.fspath(path))
+    parent, name = disk.place(path)
+    parent.remove(name)
 
 
-def unlink(path: Any, *, dir_fd: None = None) -> None:
+def unlink(path: Any, *, dir_fd: int | None = None) -> None:
+    refuse_relative(dir_fd)
     if isinstance(disk.find(path), Directory):
         raise failure(errno.EISDIR, os.fspath(path))
-    entries, name = disk.place(path)
-    del entries[name]
+    parent, name = disk.place(path)
+    parent.remove(name)
 
 
-def rename(src: Any, dst: Any, *, src_dir_fd: None = None, dst_dir_fd: None = None) -> None:
+def rename(src: Any, dst: Any, *, src_dir_fd: int | None = None, dst_dir_fd: int | None = None) -> None:
+    refuse_relative(src_dir_fd, dst_dir_fd)
     node = disk.find(src)
-    old_entries, old_name = disk.place(src)
-    new_entries, new_name = disk.place(dst)
-    replaced = new_entries.get(new_name)
-    if replaced is node:
+    old_parent, old_name = disk.place(src)
+    new_parent, new_name = disk.place(dst)
+    if old_parent.device != new_parent.device:
+        raise OSError(errno.EXDEV, os.strerror(errno.EXDEV), os.fspath(src), None, os.fspath(dst))
+    if disk.absolute(dst) == disk.absolute(src):
         return
     if disk.absolute(dst).startswith(disk.absolute(src) + "/"):
         raise failure(errno.EINVAL, os.fspath(src))
-    if replaced:
+    # A Volume replaces the target in the same operation, so that no crash can lose both files.
+    if not isinstance(new_parent, VolumeDirectory) and new_parent.child(new_name):
         (rmdir if isinstance(node, Directory) else unlink)(dst)
-    new_entries[new_name] = old_entries.pop(old_name)
+    old_parent.move(old_name, new_parent, new_name)
 
 
-def changeable(path: Any) -> Node:
+def changeable(path: Any, dir_fd: int | None) -> Node:
     """`path` may be a descriptor."""
+    refuse_relative(dir_fd)
     if isinstance(path, int) and path not in opened:
         raise failure(errno.EBADF, None)
     node = opened[path].file if isinstance(path, int) else disk.find(path)
-    if not node.is_temporary:
-        raise read_only(str(path) if isinstance(path, int) else path)
+    if not node.is_writable:
+        raise read_only(str(path)) if isinstance(path, int) else unchangeable(path)
     return node
 
 
-def chmod(path: Any, mode: int, **_: object) -> None:
-    node = changeable(path)
-    node.mode = stat.S_IFMT(node.mode) | stat.S_IMODE(mode)
+def chmod(path: Any, mode: int, *, dir_fd: int | None = None, **_: object) -> None:
+    changeable(path, dir_fd).set_permissions(stat.S_IMODE(mode))
 
 
-def chown(path: Any, uid: int, gid: int, **_: object) -> None:
-    changeable(path)
+def chown(path: Any, uid: int, gid: int, *, dir_fd: int | None = None, **_: object) -> None:
+    changeable(path, dir_fd)
     if not {uid, gid} <= {-1, USER}:
         raise failure(errno.EPERM, path, "Operation not permitted: a sandbox has only one user")
 
@@ -149,8 +160,10 @@ def umask(mask: int, /) -> int:
     return previous
 
 
-def utime(path: Any, times: tuple[float, float] | None = None, *, ns: tuple[int, int] | None = None, **_: object) -> None:
-    changeable(path).modified = ns[1] / 1e9 if ns else float(times[1]) if times else time.time()
+def utime(
+    path: Any, times: tuple[float, float] | None = None, *, ns: tuple[int, int] | None = None, dir_fd: int | None = None, **_: object
+) -> None:
+    changeable(path, dir_fd).set_modified(ns[1] if ns else round(times[1] * 1e6) * 1000 if times else time.time_ns())
 
 
 def truncate(path: Any, length: int) -> None:
@@ -158,7 +171,8 @@ def truncate(path: Any, length: int) -> None:
         file.truncate(length)
 
 
-def readlink(path: Any, *, dir_fd: None = None) -> NoReturn:
+def readlink(path: Any, *, dir_fd: int | None = None) -> NoReturn:
+    refuse_relative(dir_fd)
     disk.find(path)
     raise failure(errno.EINVAL, os.fspath(path))
 

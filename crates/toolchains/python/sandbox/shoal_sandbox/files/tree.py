@@ -1,4 +1,4 @@
-"""The files and directories that a program sees. Only those below /tmp can change."""
+"""The files and directories that a program sees. Only those below /tmp and in the mounts of a Volume can change."""
 
 import errno
 import io
@@ -17,7 +17,7 @@ from ..refusals import UPSTREAM, refused
 host_open, host_listdir, host_stat = io.open, os.listdir, os.stat
 
 PROJECT = "/app"
-READ_ONLY = f"Read-only file system: a sandbox writes only below /tmp; keep data in a Store or a database, or {UPSTREAM}"
+READ_ONLY = f"Read-only file system: a sandbox writes only below /tmp and in a Volume; add a `volume`, use a database, or {UPSTREAM}"
 LENGTH_BYTES = 4
 
 # The user and the group of a program are `nobody`. Root owns the files that the program cannot change.
@@ -35,11 +35,13 @@ def read_only(path: Any) -> OSError:
 
 
 class Node:
+    device = 1
+    is_writable = False
+
     def __init__(self, mode: int) -> None:
         self.mode = mode
         self.inode = next(inodes)
         self.modified = disk.modified
-        self.is_temporary = False
 
     def size(self) -> int:
         return 0
@@ -47,9 +49,15 @@ class Node:
     def status(self) -> os.stat_result:
         seconds, nanos = int(self.modified), int(self.modified * 1e9)
         times = {f"st_{name}time": self.modified for name in "amc"} | {f"st_{name}time_ns": nanos for name in "amc"}
-        owner = USER if self.is_temporary else 0
-        fields = (self.mode, self.inode, 1, 1, owner, owner, self.size(), seconds, seconds, seconds)
+        owner = USER if self.is_writable else 0
+        fields = (self.mode, self.inode, self.device, 1, owner, owner, self.size(), seconds, seconds, seconds)
         return os.stat_result(fields, times | {"st_blksize": 4096})
+
+    def set_modified(self, nanos: int) -> None:
+        self.modified = nanos / 1e9
+
+    def set_permissions(self, permissions: int) -> None:
+        self.mode = stat.S_IFMT(self.mode) | permissions
 
 
 class File(Node):
@@ -99,7 +107,7 @@ class TemporaryFile(File):
         super().__init__()
         self.mode = stat.S_IFREG | permissions
         self.modified = time.time()
-        self.is_temporary = True
+        self.is_writable = True
         self.data = bytearray()
 
     def size(self) -> int:
@@ -121,7 +129,7 @@ class Directory(Node):
         directory = cls()
         directory.mode = stat.S_IFDIR | permissions
         directory.modified = time.time()
-        directory.is_temporary = True
+        directory.is_writable = True
         return directory
 
     @property
@@ -131,6 +139,25 @@ class Directory(Node):
             self.unpacked[name] = Directory(entry, self.blobs) if isinstance(entry, dict) else PackedFile(self.blobs, entry)
         self.index = {}
         return self.unpacked
+
+    def names(self) -> list[str]:
+        return list(self.entries)
+
+    def child(self, name: str) -> Node | None:
+        return self.entries.get(name)
+
+    def create_file(self, name: str, permissions: int) -> File:
+        file = self.entries[name] = TemporaryFile(permissions)
+        return file
+
+    def create_directory(self, name: str, permissions: int) -> None:
+        self.entries[name] = Directory.temporary(permissions)
+
+    def remove(self, name: str) -> None:
+        del self.entries[name]
+
+    def move(self, name: str, target: Directory, new_name: str) -> None:
+        target.entries[new_name] = self.entries.pop(name)
 
 
 class Disk:
@@ -142,6 +169,8 @@ class Disk:
         self.top: dict[str, Node] = {}
         # Why a path of the project is not in the component.
         self.left_out: dict[str, str] = {}
+        # The paths of the Volume.
+        self.mounts: list[str] = []
 
     def mount(self, archive: memoryview) -> dict[str, Any]:
         """Replaces all files by those of the component and of the manifest. Returns what the builder has noted about the program."""
@@ -175,7 +204,7 @@ class Disk:
         for name in names:
             if isinstance(node, File):
                 raise failure(errno.ENOTDIR, os.fspath(path))
-            node = node.entries.get(name) if isinstance(node, Directory) else None
+            node = node.child(name) if isinstance(node, Directory) else None
         if node is None:
             raise failure(errno.ENOENT, os.fspath(path), self.why_missing(whole))
         return node
@@ -188,11 +217,13 @@ class Disk:
     def why_missing(self, path: str) -> str | None:
         while path != "/":
             if path in self.left_out:
-                return (
-                    f"No such file or directory: the build has left out {path}, {self.left_out[path]}; add it with `files` in the manifest"
-                )
+                remedy = "copy it into the Volume" if self.is_mounted(path) else "add it with `files` in the manifest"
+                return f"No such file or directory: the build has left out {path}, {self.left_out[path]}; {remedy}"
             path = posixpath.dirname(path)
         return None
+
+    def is_mounted(self, whole: str) -> bool:
+        return any(f"{whole}/".startswith(f"{mount}/") for mount in self.mounts)
 
     def directory(self, path: Any) -> Directory:
         node = self.find(path)
@@ -200,17 +231,17 @@ class Disk:
             raise failure(errno.ENOTDIR, os.fspath(path))
         return node
 
-    def place(self, path: Any) -> tuple[dict[str, Node], str]:
-        """The entries of the directory of `path`, which is about to change, and its name there."""
+    def place(self, path: Any) -> tuple[Directory, str]:
+        """The directory of `path`, which is about to change, and its name there."""
         above, name = posixpath.split(self.absolute(path))
         try:
             parent = self.directory(above)
         except OSError as error:
             raise failure(error.errno or errno.ENOENT, os.fspath(path)) from None
-        if not parent.is_temporary:
+        if not parent.is_writable:
             raise read_only(path)
         parent.modified = time.time()
-        return parent.entries, name
+        return parent, name
 
 
 def add_host_files(entries: dict[str, Node], path: str) -> None:

@@ -19,7 +19,7 @@ IMPORT_FROM = dis.opmap["IMPORT_FROM"]
 PROCESSES = f"a sandbox has only one process; use a Queue or a Job, or {UPSTREAM}"
 USERS = f"a sandbox has only one user, without a name; {UPSTREAM}"
 MACHINE = "a sandbox cannot inspect its machine; use the metrics of the node"
-DESCRIPTORS = f"a sandbox has no pipes, devices or file locks; {UPSTREAM}"
+DESCRIPTORS = f"a sandbox has no pipes or devices; {UPSTREAM}"
 SIGNALS = "a sandbox receives no signals; use `asyncio.timeout`, or `resources.timeout` in the manifest"
 
 # For each module, the names by their cause and alternative.
@@ -29,7 +29,8 @@ NAMES = {
             setpgrp setpriority setsid wait wait3 wait4 waitid waitpid""",
         USERS: "chroot getgrouplist getgroups getlogin initgroups setegid seteuid setgid setgroups setregid setreuid setuid",
         MACHINE: "fstatvfs getloadavg sched_getaffinity sched_setaffinity statvfs",
-        DESCRIPTORS: "dup2 eventfd get_terminal_size lockf mkfifo mknod openpty pipe pipe2 ttyname",
+        DESCRIPTORS: "dup2 eventfd get_terminal_size mkfifo mknod openpty pipe pipe2 ttyname",
+        "a sandbox locks files with `fcntl.flock` or `fcntl.lockf`": "lockf",
     },
     "select": {"a sandbox has only `select.select`; use `selectors`": "epoll poll"},
     "shutil": {MACHINE: "disk_usage"},

@@ -9,6 +9,7 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from types import FrameType, ModuleType
 from typing import Any
 
+from ..files.tree import disk
 from ..patching import replace
 from ..refusals import callers, package_of
 from . import stubs
@@ -60,6 +61,9 @@ class Compression(ModuleType):
 
 def admit(name: str) -> None:
     global stub_imports
+    # The usual fallback is a lock file. In a Volume, it would outlive a sandbox that is killed, and block all later sandboxes.
+    if name == "fcntl" and disk.mounts:
+        return
     if has_fallback():
         raise ModuleNotFoundError(f"No module named {name!r}: {stubs.REASONS[name]}", name=name)
     stub_imports += 1

@@ -6,6 +6,8 @@ import struct
 from types import GenericAlias, ModuleType
 from typing import Any, NoReturn
 
+from ..files import locks
+from ..patching import replace
 from ..refusals import UPSTREAM, refused
 
 LIBRARIES = f"a sandbox cannot load C libraries or access their memory; use a pure Python package, or {UPSTREAM}"
@@ -21,7 +23,7 @@ REASONS = {
     "ctypes.util": LIBRARIES,
     "ctypes.wintypes": LIBRARIES,
     "curses": TERMINAL,
-    "fcntl": f"a sandbox has no file locks or devices; lock in a database, or {UPSTREAM}",
+    "fcntl": f"a sandbox has no devices, and only `flock` and `lockf` work on its files; {UPSTREAM}",
     "grp": USERS,
     "lzma": COMPRESSION,
     "mmap": f"a sandbox cannot map files or share memory; read the file, or {UPSTREAM}",
@@ -37,8 +39,8 @@ REASONS = {
 # Constants that top-level code computes with. Flags have the values of Linux.
 CONSTANTS: dict[str, dict[str, int]] = {
     "ctypes": {"RTLD_LOCAL": 0, "RTLD_GLOBAL": 256, "DEFAULT_MODE": 0},
-    "fcntl": {"LOCK_SH": 1, "LOCK_EX": 2, "LOCK_NB": 4, "LOCK_UN": 8, "FD_CLOEXEC": 1, "F_GETFD": 1, "F_SETFD": 2}
-    | {"F_GETFL": 3, "F_SETFL": 4},
+    "fcntl": {"LOCK_SH": locks.LOCK_SH, "LOCK_EX": locks.LOCK_EX, "LOCK_NB": locks.LOCK_NB, "LOCK_UN": locks.LOCK_UN}
+    | {"FD_CLOEXEC": 1, "F_GETFD": 1, "F_SETFD": 2, "F_GETFL": 3, "F_SETFL": 4},
     "mmap": {"ACCESS_DEFAULT": 0, "ACCESS_READ": 1, "ACCESS_WRITE": 2, "ACCESS_COPY": 3, "PROT_READ": 1, "PROT_WRITE": 2, "PROT_EXEC": 4}
     | {"MAP_SHARED": 1, "MAP_PRIVATE": 2, "MAP_ANON": 32, "MAP_ANONYMOUS": 32, "PAGESIZE": 1 << 16, "ALLOCATIONGRANULARITY": 1 << 16},
     "resource": {"RLIM_INFINITY": -1, "RUSAGE_SELF": 0, "RUSAGE_CHILDREN": -1},
@@ -142,6 +144,8 @@ def fill(module: ModuleType) -> None:
     members.update(CONSTANTS.get(module.__name__, {}), __getattr__=functools.partial(member, module))
     if module.__name__ == "ctypes":
         members.update(ctypes_members())
+    if module.__name__ == "fcntl":
+        replace(module, flock=locks.flock, lockf=locks.lockf)
     if module.__name__ == "ctypes.util":
         # As on a system where the library is not installed.
         members["find_library"] = lambda name: None
