@@ -18,7 +18,7 @@ const UNSUPPORTED: [(&str, &str); 5] = [
     ("nhooyr.io/websocket", WEBSOCKETS),
     ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use modernc.org/sqlite, PostgreSQL or an `upstream`"),
     // The drivers of modernc and glebarez both import it.
-    ("modernc.org/sqlite/lib", "can write databases only in /tmp, which is lost when a sandbox ends; keep lasting data in PostgreSQL"),
+    ("modernc.org/sqlite/lib", "keeps its databases only in a Volume; add their directory to the `paths` of a `volume`"),
 ];
 
 /// It compiles for WASI, but needs its files for Linux. go/adapt/variants.go gives the reason.

@@ -11,6 +11,8 @@ type shoalFile struct {
 	allowed rights
 	appends bool
 	offset  int64
+	// Set for a directory above a mount.
+	path string
 	// The entries of a directory as fd_readdir returns them, from when the listing began.
 	entries [][]byte
 }
@@ -19,6 +21,7 @@ var shoalFiles = map[int32]*shoalFile{shoalTemporary: {node: shoalNewNode(true)}
 
 func fd_close(fd int32) Errno {
 	if shoalFiles[fd] == nil {
+		delete(shoalMountedFiles, fd)
 		return native_fd_close(fd)
 	}
 	delete(shoalFiles, fd)
@@ -65,6 +68,9 @@ func Read(fd int, buffer []byte) (int, error) {
 	if read := shoalLent[fd]; read != nil {
 		return read(buffer)
 	}
+	if mounted := shoalMountedFiles[int32(fd)]; mounted != nil {
+		return mounted.read(fd, buffer)
+	}
 	file := shoalFiles[int32(fd)]
 	if file == nil {
 		return native_Read(fd, buffer)
@@ -85,6 +91,9 @@ func Write(fd int, bytes []byte) (int, error) {
 		if ShoalWriteOutput != nil {
 			return ShoalWriteOutput(native_Write, fd, bytes)
 		}
+	}
+	if mounted := shoalMountedFiles[int32(fd)]; mounted != nil {
+		return mounted.write(fd, bytes)
 	}
 	file := shoalFiles[int32(fd)]
 	if file == nil {
@@ -109,10 +118,18 @@ func Pwrite(fd int, bytes []byte, offset int64) (int, error) {
 	if file := shoalFiles[int32(fd)]; file != nil {
 		return file.writeAt(bytes, offset)
 	}
+	if shoalMountedFiles[int32(fd)] != nil {
+		return shoalWriteAll(fd, bytes, offset)
+	}
 	return native_Pwrite(fd, bytes, offset)
 }
 
 func fd_seek(fd int32, distance filedelta, whence uint32, position *filesize) Errno {
+	if mounted := shoalMountedFiles[fd]; mounted != nil {
+		errno := mounted.seek(fd, distance, whence)
+		*position = filesize(mounted.offset)
+		return errno
+	}
 	file := shoalFiles[fd]
 	if file == nil {
 		return native_fd_seek(fd, distance, whence, position)
@@ -126,8 +143,10 @@ func fd_seek(fd int32, distance filedelta, whence uint32, position *filesize) Er
 	return 0
 }
 
+// fd_sync has nothing to do in a Volume, because the node holds back responses until earlier writes are stored. The adapter
+// would refuse a directory.
 func fd_sync(fd int32) Errno {
-	if shoalFiles[fd] == nil {
+	if shoalFiles[fd] == nil && shoalMountedFiles[fd] == nil {
 		return native_fd_sync(fd)
 	}
 	return 0

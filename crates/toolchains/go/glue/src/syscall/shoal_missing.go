@@ -54,7 +54,7 @@ func shoalNoteMissing(fd int32, path *byte, length size, errno Errno) Errno {
 func shoalNoteUnwritable(name string) {
 	if !shoalHasStarted {
 		shoalMissingPaths, shoalUnwritable = nil, shoalPrintable(stringslite.TrimSuffix(name, "/"))
-		runtime.ShoalHint = "hint: only /tmp is writable, and it ends with the sandbox; a program that needs a disk belongs behind an `upstream`\n"
+		runtime.ShoalHint = "hint: " + shoalDiskRemedy + "\n"
 	}
 }
 

@@ -28,11 +28,13 @@ func preparePath(path string) (int32, *byte, size) {
 	if isAbs(path) {
 		directory = "/"
 	}
-	rest, isBelow := stringslite.CutPrefix(joinPath(directory, path)+"/", "/tmp/")
+	whole := joinPath(directory, path)
+	fd := int32(shoalTemporary)
+	rest, isBelow := stringslite.CutPrefix(whole+"/", "/tmp/")
 	if !isBelow {
-		return native_preparePath(path)
+		fd, rest = shoalPreopenOf(whole)
 	}
-	return shoalTemporary, unsafe.StringData(rest), size(len(rest))
+	return fd, unsafe.StringData(rest), size(len(rest))
 }
 
 // shoalIsHosts says whether the host has the descriptor.
@@ -47,7 +49,7 @@ func shoalNameOf(fd int32, path *byte, length size) string {
 		}
 	}
 	if fd == shoalNowhere {
-		return "/" + name
+		return joinPath("/", name)
 	}
 	return name
 }
@@ -79,7 +81,22 @@ func shoalOpen(file *shoalFile, opened *int32) Errno {
 }
 
 func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflags, allowed, inherited rights, flags fdflags, opened *int32) Errno {
+	fd, path, length = shoalResolve(fd, path, length)
+	if shoalIsMounted(fd) {
+		errno := shoalInMount(path, length, func() Errno {
+			// This file keeps its own position, and every write is already ordered.
+			return native_path_open(fd, lookup, path, length, open, allowed, inherited, 0, opened)
+		})
+		if errno == 0 {
+			shoalMountedFiles[*opened] = &shoalMountedFile{appends: flags&FDFLAG_APPEND != 0}
+		}
+		return errno
+	}
 	if fd < shoalTemporary {
+		if name, node := shoalParentAt(fd, path, length); node != nil && open&OFLAG_CREATE == 0 && allowed&RIGHT_FD_WRITE == 0 {
+			shoalAddHostEntries(node, fd, path, length)
+			return shoalOpen(&shoalFile{node: node, allowed: allowed, path: name}, opened)
+		}
 		errno := ENOENT
 		if shoalIsHosts(fd) {
 			errno = native_path_open(fd, lookup, path, length, open, allowed, inherited, flags, opened)
@@ -116,7 +133,15 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 }
 
 func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, stat unsafe.Pointer) Errno {
+	fd, path, length = shoalResolve(fd, path, length)
+	if shoalIsMounted(fd) {
+		return shoalInMount(path, length, func() Errno { return native_path_filestat_get(fd, lookup, path, length, stat) })
+	}
 	if fd < shoalTemporary {
+		if _, node := shoalParentAt(fd, path, length); node != nil {
+			*(*Stat_t)(stat) = node.stat()
+			return 0
+		}
 		errno := ENOENT
 		if shoalIsHosts(fd) {
 			errno = native_path_filestat_get(fd, lookup, path, length, stat)
@@ -136,6 +161,13 @@ func path_filestat_get(fd int32, lookup lookupflags, path *byte, length size, st
 }
 
 func path_create_directory(fd int32, path *byte, length size) Errno {
+	fd, path, length = shoalResolve(fd, path, length)
+	if shoalIsMounted(fd) {
+		return shoalInMount(path, length, func() Errno { return native_path_create_directory(fd, path, length) })
+	}
+	if _, node := shoalParentAt(fd, path, length); node != nil {
+		return EEXIST
+	}
 	if shoalIsHosts(fd) {
 		return shoalRefuseWrite(fd, path, length, native_path_create_directory(fd, path, length))
 	}
@@ -152,6 +184,10 @@ func path_create_directory(fd int32, path *byte, length size) Errno {
 }
 
 func path_remove_directory(fd int32, path *byte, length size) Errno {
+	fd, path, length = shoalResolve(fd, path, length)
+	if shoalIsMounted(fd) {
+		return shoalInMount(path, length, func() Errno { return native_path_remove_directory(fd, path, length) })
+	}
 	if shoalIsHosts(fd) {
 		return shoalRefuseWrite(fd, path, length, native_path_remove_directory(fd, path, length))
 	}
@@ -171,6 +207,10 @@ func path_remove_directory(fd int32, path *byte, length size) Errno {
 }
 
 func path_unlink_file(fd int32, path *byte, length size) Errno {
+	fd, path, length = shoalResolve(fd, path, length)
+	if shoalIsMounted(fd) {
+		return shoalInMount(path, length, func() Errno { return native_path_unlink_file(fd, path, length) })
+	}
 	if shoalIsHosts(fd) {
 		return shoalRefuseWrite(fd, path, length, native_path_unlink_file(fd, path, length))
 	}
@@ -186,6 +226,14 @@ func path_unlink_file(fd int32, path *byte, length size) Errno {
 }
 
 func path_rename(fd int32, path *byte, length size, newFd int32, newPath *byte, newLength size) Errno {
+	isMounted, isNewMounted := shoalIsMounted(fd), shoalIsMounted(newFd)
+	switch {
+	case isMounted && isNewMounted:
+		rename := func() Errno { return native_path_rename(fd, path, length, newFd, newPath, newLength) }
+		return shoalInMount(path, length, func() Errno { return shoalInMount(newPath, newLength, rename) })
+	case isMounted || isNewMounted:
+		return EXDEV
+	}
 	if shoalIsHosts(fd) && shoalIsHosts(newFd) {
 		return shoalRefuseWrite(newFd, newPath, newLength, native_path_rename(fd, path, length, newFd, newPath, newLength))
 	}
@@ -221,3 +269,31 @@ func shoalMissing(errno Errno) Errno {
 	}
 	return errno
 }
+
+func UtimesNano(path string, times []Timespec) error {
+	// The value of os.Chtimes for a time that stays as it is.
+	const omitted = -2
+	var stat Stat_t
+	if err := Stat(path, &stat); err != nil {
+		return err
+	}
+	fd, name, length := preparePath(path)
+	if shoalIsMounted(fd) {
+		return native_UtimesNano(path, times)
+	}
+	_, _, node, _ := shoalFind(fd, name, length)
+	if node == nil {
+		return shoalRefuseWrite(fd, name, length, EROFS)
+	}
+	if times[1].Nsec != omitted {
+		node.modified = uint64(TimespecToNsec(times[1]))
+	}
+	return nil
+}
+
+// Chown changes nothing, as Chmod: files have neither owners nor permissions.
+func Chown(path string, _, _ int) error { return Stat(path, new(Stat_t)) }
+
+func Fchown(fd, _, _ int) error { return Fstat(fd, new(Stat_t)) }
+
+func Lchown(path string, uid, gid int) error { return Chown(path, uid, gid) }

@@ -8,7 +8,7 @@ const (
 	shoalActionBytesMax       = 200
 
 	shoalProcessRemedy = "a program that starts processes belongs behind an `upstream`"
-	shoalDiskRemedy    = "only /tmp is writable, and it ends with the sandbox; a program that needs a disk belongs behind an `upstream`"
+	shoalDiskRemedy    = "only /tmp is writable, and it ends with the sandbox; to keep files, add their directory to the `paths` of a `volume`"
 	shoalSystemRemedy  = "a program that needs this part of the operating system belongs behind an `upstream`"
 )
 
@@ -94,19 +94,11 @@ func RawSyscall6(trap, _, _, _, _, _, _ uintptr) (uintptr, uintptr, Errno) {
 	return Syscall(trap, 0, 0, 0)
 }
 
-func Link(_, _ string) error { return shoalRefuseFileFeature("create links") }
+func Link(_, _ string) error { return shoalRefuseLinks() }
 
-func Symlink(_, _ string) error { return shoalRefuseFileFeature("create links") }
+func Symlink(_, _ string) error { return shoalRefuseLinks() }
 
-func UtimesNano(string, []Timespec) error { return shoalRefuseFileFeature("set the times of a file") }
-
-func Chown(string, int, int) error { return shoalRefuseFileFeature("set the owner of a file") }
-
-func Fchown(_, uid, gid int) error { return Chown("", uid, gid) }
-
-func Lchown(path string, uid, gid int) error { return Chown(path, uid, gid) }
-
-func shoalRefuseFileFeature(action string) error {
-	ShoalRefuse(action, "a program that needs a disk belongs behind an `upstream`")
+func shoalRefuseLinks() error {
+	ShoalRefuse("create links", "a program that needs links between files belongs behind an `upstream`")
 	return ENOSYS
 }
