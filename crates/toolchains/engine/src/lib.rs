@@ -7,6 +7,7 @@ mod compression;
 mod crypto;
 mod interpreter;
 mod io;
+mod mounts;
 mod preload;
 mod snapshot;
 mod system;

@@ -4,7 +4,7 @@ use std::{cell::RefCell, ffi::CString, sync::Once};
 
 use rquickjs::{CatchResultExt, Function};
 
-use crate::{binding::Bytes, compression, crypto, interpreter, io, preload, system, text};
+use crate::{binding::Bytes, compression, crypto, interpreter, io, mounts, preload, system, text};
 
 /// Bytes, or the text of an error.
 #[repr(C)]
@@ -40,8 +40,16 @@ extern "C" fn shoal_evaluate() -> Box<Reply> {
     static INSTALLED: Once = Once::new();
     let host = interpreter::host();
     INSTALLED.call_once(|| {
-        let parts =
-            [interpreter::install, system::install, text::install, compression::install, crypto::install, io::install, preload::install];
+        let parts = [
+            interpreter::install,
+            system::install,
+            mounts::install,
+            text::install,
+            compression::install,
+            crypto::install,
+            io::install,
+            preload::install,
+        ];
         parts.iter().for_each(|install| install(&host));
     });
     let [bytecode, data] = ARGUMENTS.take().try_into().expect("two arguments");

@@ -12,6 +12,9 @@ const MEMORY_KIND = 2;
 const INSTANCE_SORT = 0x12;
 export const PAGE_BYTES = 1 << 16;
 
+/** These exports tell a node that the program answers wake requests, and that it can write to a Volume. */
+const FEATURE_MARKERS = ["shoal-lifecycle", "shoal-volumes"];
+
 const join = (...parts: Part[]): Buffer => Buffer.concat(parts.map((part) => (Array.isArray(part) ? Buffer.from(part) : part)));
 const number = (value: number): number[] => (value < 128 ? [value] : [(value & 127) | 128, ...number(value >>> 7)]);
 const name = (text: string | Uint8Array): Buffer => join(number(text.length), Buffer.from(text));
@@ -75,17 +78,18 @@ export function withImage(component: Uint8Array, memory: Uint8Array, preload: bo
     [COMPONENT.module, image(memory, preload)],
     [COMPONENT.instance, firstModuleAlone],
     ...shifted,
-    [COMPONENT.export, lifecycleMarker(sections)],
+    [COMPONENT.export, featureMarkers(sections)],
     [COMPONENT.custom, producers],
   ]);
 }
 
-/** Tells a node that the program answers wake requests. Only the name matters, so it is a second name of an exported function. */
-function lifecycleMarker(sections: Section[]): Buffer {
+/** Only the names matter, so they are further names of an exported function. */
+function featureMarkers(sections: Section[]): Buffer {
   const exports = join(...sections.filter(([id]) => id === COMPONENT.export).map(([, content]) => content));
   const known = name("shoal-memory");
   const item = new Cursor(exports.subarray(exports.indexOf(known) + known.length));
-  return join([1, 0], name("shoal-lifecycle"), item.take(1), number(item.number()), [0]);
+  const exported = join(item.take(1), number(item.number()));
+  return join([FEATURE_MARKERS.length], ...FEATURE_MARKERS.map((marker) => join([0], name(marker), exported, [0])));
 }
 
 /** With one segment, which a node maps copy-on-write. A second name of the memory asks the node to preload the program. */

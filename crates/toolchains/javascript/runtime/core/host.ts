@@ -85,6 +85,21 @@ interface System {
   readDirectory(path: string): string[];
 }
 
+/** The mounts of a Volume. A path is relative to its handle and normalized. The empty path names the handle itself. */
+interface Mounts {
+  mounts(): [path: string, mount: Handle<"file">][];
+  fileOpen(mount: Handle<"file">, path: string, creates: boolean): Handle<"file">;
+  fileRead(file: Handle<"file">, start: number, length: number): Bytes;
+  fileWrite(file: Handle<"file">, start: number, bytes: Input): void;
+  fileResize(file: Handle<"file">, size: number): void;
+  fileStatus(file: Handle<"file">, path: string): [isDirectory: boolean, size: number, modifiedMs: number, inode: number, links: number];
+  fileSetTimes(file: Handle<"file">, path: string, accessedMs: number, modifiedMs: number): void;
+  fileList(mount: Handle<"file">, path: string): string[];
+  fileMakeDirectory(mount: Handle<"file">, path: string): void;
+  fileRemove(mount: Handle<"file">, path: string, isDirectory: boolean): void;
+  fileRename(mount: Handle<"file">, path: string, newMount: Handle<"file">, newPath: string): void;
+}
+
 interface Text {
   encode(text: string, encoding: string): Bytes;
   decode(bytes: Uint8Array, encoding: string): string;
@@ -187,6 +202,6 @@ interface Cryptography {
   checkChain(session: Handle<"tls">, authoritiesPem: string, trustsPublic: boolean): void;
 }
 
-declare const __host: Hooks & Interpreter & System & Text & Io & Cryptography;
+declare const __host: Hooks & Interpreter & System & Mounts & Text & Io & Cryptography;
 export const host = __host;
 host.assets = new Map();

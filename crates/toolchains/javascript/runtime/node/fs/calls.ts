@@ -2,8 +2,10 @@
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { coded, define, type Failure } from "../../core/support.ts";
+import { PACKED, READ_ONLY } from "./changes.ts";
 import { ERRORS, type Inode, S_IFDIR, S_IFREG } from "./inodes.ts";
-import { isTemporary, READ_ONLY } from "./tree.ts";
+import { placeOf } from "./mounts.ts";
+import { isTemporary } from "./tree.ts";
 
 export type Options = {
   encoding?: BufferEncoding;
@@ -36,19 +38,21 @@ export function locate(name: unknown): string {
 }
 
 function hint(code: string, file: string | undefined): string {
-  if (code === "ENOENT" && file && !isTemporary(file)) return " (a component has only the `files` of its manifest)";
-  return code === "EROFS" ? ` (${READ_ONLY})` : code === "ENOSPC" ? " (/tmp counts toward `resources.memory`)" : "";
+  const isMounted = !!file && !!placeOf(file);
+  if (code === "ENOENT" && file && !isMounted && !isTemporary(file)) return " (a component has only the `files` of its manifest)";
+  if (code === "ENOSPC") return isMounted ? " (the Volume has reached its `maxBytes`)" : " (/tmp counts toward `resources.memory`)";
+  return code === "EROFS" ? ` (${isMounted ? PACKED : READ_ONLY})` : "";
 }
 
-/** Gives a failure of `work` the form that it has in Node.js. */
-export function described<Result>(syscall: string, file: string | undefined, work: () => Result): Result {
+/** Gives a failure of `work` the form that it has in Node.js, which names the `file` of a call but not the file behind a descriptor. */
+export function described<Result>(syscall: string, file: string | undefined, work: () => Result, affected = file): Result {
   try {
     return work();
   } catch (error) {
     const { code = "", message } = error as Failure;
     if (!Object.hasOwn(ERRORS, code) || Object(error).syscall) throw error;
     const details = { errno: -ERRORS[code as keyof typeof ERRORS][0], syscall, ...(file && { path: file }) };
-    throw Object.assign(coded(code, `${message}, ${syscall}${file ? ` '${file}'` : ""}${hint(code, file)}`), details);
+    throw Object.assign(coded(code, `${message}, ${syscall}${file ? ` '${file}'` : ""}${hint(code, affected)}`), details);
   }
 }
 
@@ -58,14 +62,15 @@ export function attempt<Result>(syscall: string, name: unknown, work: (file: str
 }
 
 export class Stats {
-  readonly dev = 0;
+  readonly dev: number;
   readonly ino: number;
   readonly nlink: number;
   readonly size: number;
   readonly mode: number;
   declare readonly mtimeMs: number;
 
-  constructor({ isDirectory, ino, nlink, size, mode, modifiedMs, accessedMs = modifiedMs }: Inode) {
+  constructor({ isDirectory, dev = 0, ino, nlink, size, mode, modifiedMs, accessedMs = modifiedMs }: Inode) {
+    this.dev = dev;
     this.ino = ino;
     this.nlink = nlink;
     this.size = size;

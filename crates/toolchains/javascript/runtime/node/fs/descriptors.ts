@@ -1,11 +1,12 @@
 /** Open files. The descriptors 1 and 2 are the standard streams. */
-import path from "node:path";
 import { printBytes } from "../../core/output.ts";
 import { coded, view } from "../../core/support.ts";
 import { toBytes } from "../buffer.ts";
 import { attempt, constants, described, modeOf, type Options, statsOf } from "./calls.ts";
-import { failure, type Inode, MemoryFile, MemoryInode } from "./inodes.ts";
-import { exists, find, generated, parentOf, writable } from "./tree.ts";
+import { createFile, writable } from "./changes.ts";
+import { failure, type Inode, type WritableInode } from "./inodes.ts";
+import { type Place, placeOf, VolumeInode } from "./mounts.ts";
+import { exists, find, generated } from "./tree.ts";
 import { notify } from "./watchers.ts";
 
 type Open = { file: string; inode: Inode; flags: number; position: number };
@@ -28,15 +29,20 @@ function flagsOf(given: string | number): number {
   return creation | (given.includes("x") ? O_EXCL : 0) | (given.includes("+") ? O_RDWR : creation && O_WRONLY);
 }
 
+/** An open file of a Volume must survive a change of its name. */
+function held<Kind extends Inode>(file: string, inode: Kind): Kind | VolumeInode {
+  return inode instanceof VolumeInode && !inode.isDirectory ? VolumeInode.open(placeOf(file) as Place) : inode;
+}
+
 function openInode(file: string, flags: number, mode: number): Inode {
   if (flags & O_CREAT && !exists(file)) {
-    parentOf(file).add(path.basename(file), new MemoryFile(mode & ~UMASK));
+    const created = createFile(file, mode & ~UMASK);
     notify("rename", file);
-    return find(file);
+    return created;
   }
   if (flags & O_CREAT && flags & O_EXCL) throw failure("EEXIST");
-  if (!(flags & (O_WRONLY | O_RDWR))) return find(file);
-  const inode = writable(file);
+  if (!(flags & (O_WRONLY | O_RDWR))) return held(file, find(file));
+  const inode = held(file, writable(file));
   if (inode.isDirectory) throw failure("EISDIR");
   if (flags & O_TRUNC) {
     inode.truncate(0);
@@ -45,18 +51,19 @@ function openInode(file: string, flags: number, mode: number): Inode {
   return inode;
 }
 
-function using<Result>(syscall: string, descriptor: number, work: (open: Open) => Result): Result {
-  return described(syscall, undefined, () => {
-    const open = descriptors.get(descriptor);
+export function using<Result>(syscall: string, descriptor: number, work: (open: Open) => Result): Result {
+  const open = descriptors.get(descriptor);
+  const checked = (): Result => {
     if (!open) throw failure("EBADF");
     return work(open);
-  });
+  };
+  return described(syscall, undefined, checked, open?.file);
 }
 
-function changing(syscall: string, descriptor: number, work: (inode: MemoryFile, open: Open) => void): void {
+function changing(syscall: string, descriptor: number, work: (inode: WritableInode, open: Open) => void): void {
   using(syscall, descriptor, (open) => {
-    if (!(open.inode instanceof MemoryFile && open.flags & (O_WRONLY | O_RDWR))) throw failure("EBADF");
-    work(open.inode, open);
+    if (!(open.inode.isWritable && open.flags & (O_WRONLY | O_RDWR))) throw failure("EBADF");
+    work(open.inode as WritableInode, open);
     notify("change", open.file);
   });
 }
@@ -95,22 +102,23 @@ export function writeBytes(descriptor: number, bytes: Uint8Array, position?: num
 
 /** The changes that apply both to a path and to a descriptor. */
 export const ATTRIBUTES = {
-  chmod(inode: MemoryInode, mode: number | string): void {
-    inode.mode = modeOf(mode);
+  chmod(inode: WritableInode, mode: number | string): void {
+    inode.setMode(modeOf(mode));
   },
   /** A sandbox has one user. */
   chown(): void {},
-  utimes(inode: MemoryInode, ...times: unknown[]): void {
-    [inode.accessedMs, inode.modifiedMs] = times.map((time) => (time instanceof Date ? time.getTime() : Number(time) * 1000));
+  utimes(inode: WritableInode, ...times: unknown[]): void {
+    const [accessedMs, modifiedMs] = times.map((time) => (time instanceof Date ? time.getTime() : Number(time) * 1000));
+    inode.setTimes(accessedMs, modifiedMs);
   },
-} as Record<string, (inode: MemoryInode, ...values: unknown[]) => void>;
+} as Record<string, (inode: WritableInode, ...values: unknown[]) => void>;
 
 export const BY_DESCRIPTOR = {
   ...Object.fromEntries(
     Object.entries(ATTRIBUTES).map(([name, change]) => [
       `f${name}`,
       (descriptor: number, ...values: unknown[]) =>
-        using(`f${name}`, descriptor, ({ inode, file }) => change(inode instanceof MemoryInode ? inode : writable(file), ...values)),
+        using(`f${name}`, descriptor, ({ inode, file }) => change(inode.isWritable ? (inode as WritableInode) : writable(file), ...values)),
     ]),
   ),
   open(name: unknown, given?: string | number | null, mode?: number | string | null): number {

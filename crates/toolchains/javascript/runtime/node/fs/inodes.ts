@@ -15,7 +15,9 @@ export const ERRORS = {
   ENOENT: [2, "no such file or directory"],
   EIO: [5, "i/o error"],
   EBADF: [9, "bad file descriptor"],
+  EBUSY: [16, "resource busy or locked"],
   EEXIST: [17, "file already exists"],
+  EXDEV: [18, "cross-device link not permitted"],
   ENOTDIR: [20, "not a directory"],
   EISDIR: [21, "illegal operation on a directory"],
   EINVAL: [22, "invalid argument"],
@@ -30,6 +32,9 @@ export const failure = (code: keyof typeof ERRORS): Failure => coded(code, `${co
 
 export interface Inode {
   readonly isDirectory: boolean;
+  readonly isWritable?: boolean;
+  /** 0 if it is absent. */
+  readonly dev?: number;
   readonly ino: number;
   readonly nlink: number;
   readonly size: number;
@@ -40,6 +45,13 @@ export interface Inode {
   read(start: number, length: number): Bytes;
 }
 
+export interface WritableInode extends Inode {
+  write(start: number, bytes: Uint8Array): void;
+  truncate(size: number): void;
+  setMode(mode: number): void;
+  setTimes(accessedMs: number, modifiedMs: number): void;
+}
+
 let lastNumber = 0;
 
 function requireRoom(bytes: number): void {
@@ -48,7 +60,8 @@ function requireRoom(bytes: number): void {
   if (!host.hasRoom(bytes + SPARE_BYTES)) throw failure("ENOSPC");
 }
 
-export abstract class MemoryInode {
+abstract class MemoryInode {
+  readonly isWritable = true;
   readonly ino = ++lastNumber;
   nlink = 0;
   mode: number;
@@ -58,9 +71,17 @@ export abstract class MemoryInode {
   constructor(mode: number) {
     this.mode = mode;
   }
+
+  setMode(mode: number): void {
+    this.mode = mode;
+  }
+
+  setTimes(accessedMs: number, modifiedMs: number): void {
+    [this.accessedMs, this.modifiedMs] = [accessedMs, modifiedMs];
+  }
 }
 
-export class MemoryDirectory extends MemoryInode implements Inode {
+export class MemoryDirectory extends MemoryInode implements WritableInode {
   readonly isDirectory = true;
   readonly size = 0;
   readonly entries = new Map<string, MemoryFile | MemoryDirectory>();
@@ -82,10 +103,16 @@ export class MemoryDirectory extends MemoryInode implements Inode {
   read(): never {
     throw failure("EISDIR");
   }
+  write(): never {
+    throw failure("EISDIR");
+  }
+  truncate(): never {
+    throw failure("EISDIR");
+  }
 }
 
 /** In chunks, so that growing never needs twice the memory. A missing or short chunk reads as zeros. */
-export class MemoryFile extends MemoryInode implements Inode {
+export class MemoryFile extends MemoryInode implements WritableInode {
   readonly isDirectory = false;
   size = 0;
   #chunks = new Map<number, Uint8Array>();

@@ -4,9 +4,11 @@ import { host } from "../../core/host.ts";
 import { coded, refuseOptions, unsupported } from "../../core/support.ts";
 import { encoded, toBytes } from "../buffer.ts";
 import { attempt, constants, locate, modeOf, type Options, optionsOf, Stats, statsOf } from "./calls.ts";
+import { createDirectory, link, move, remove as removeTree, writable } from "./changes.ts";
 import { ATTRIBUTES, BY_DESCRIPTOR, readBytes, UMASK, withDescriptor, writeBytes } from "./descriptors.ts";
-import { failure, MemoryDirectory, MemoryInode } from "./inodes.ts";
-import { exists, find, list, parentOf, writable } from "./tree.ts";
+import { failure } from "./inodes.ts";
+import { placeOf } from "./mounts.ts";
+import { exists, find, list } from "./tree.ts";
 import { notify } from "./watchers.ts";
 
 type CopyOptions = Options & { errorOnExist?: boolean; filter?(source: string, target: string): unknown };
@@ -36,37 +38,25 @@ function makeDirectory(file: string, mode: number, isRecursive = false): string 
   if (isRecursive && exists(file) && find(file).isDirectory) return undefined;
   if (exists(file)) throw failure("EEXIST");
   const first = isRecursive && !exists(path.dirname(file)) ? makeDirectory(path.dirname(file), mode, true) : file;
-  parentOf(file).add(path.basename(file), new MemoryDirectory(mode & ~UMASK));
+  createDirectory(file, mode & ~UMASK);
   notify("rename", file);
   return isRecursive ? first : undefined;
 }
 
-function remove(file: string): void {
-  const inode = writable(file);
-  const parent = parentOf(file);
-  for (const name of inode.isDirectory ? [...inode.entries.keys()] : []) remove(path.join(file, name));
-  parent.remove(path.basename(file));
-  notify("rename", file);
-}
+const remove = (file: string): void => removeTree(file, (removed) => notify("rename", removed));
 
 function rename(source: string, target: string): void {
-  const [inode, from, to] = [writable(source), parentOf(source), parentOf(target)];
-  const replaced = to.entries.get(path.basename(target));
-  if (replaced === inode) return;
-  if (target.startsWith(`${source}/`)) throw failure("EINVAL");
-  if (replaced && replaced.isDirectory !== inode.isDirectory) throw failure(replaced.isDirectory ? "EISDIR" : "ENOTDIR");
-  if (replaced?.isDirectory && replaced.entries.size > 0) throw failure("ENOTEMPTY");
-  to.add(path.basename(target), inode);
-  from.remove(path.basename(source));
-  for (const file of [source, target]) notify("rename", file);
+  move(source, target);
+  for (const file of source === target ? [] : [source, target]) notify("rename", file);
 }
 
 function copyFile(source: unknown, target: unknown, flags = 0): void {
   const inode = attempt("copyfile", source, find);
   const isExclusive = flags & constants.COPYFILE_EXCL;
   if (inode.isDirectory) attempt("copyfile", source, () => inode.read(0, 0));
-  if (!isExclusive && exists(locate(target)) && find(locate(target)) === inode) return;
-  withDescriptor(target, { flag: isExclusive ? "wx" : "w", mode: inode instanceof MemoryInode ? inode.mode : 0o644 }, (descriptor) => {
+  const replaced = exists(locate(target)) ? find(locate(target)) : undefined;
+  if (!isExclusive && replaced?.isWritable && replaced.dev === inode.dev && replaced.ino === inode.ino) return;
+  withDescriptor(target, { flag: isExclusive ? "wx" : "w", mode: inode.isWritable ? inode.mode : 0o644 }, (descriptor) => {
     for (let at = 0; at < inode.size; at += COPY_BYTES) writeBytes(descriptor, inode.read(at, COPY_BYTES));
   });
 }
@@ -117,7 +107,8 @@ export const BY_PATH = {
   realpath: (name: unknown) => stat(name) && locate(name),
   access: (name: unknown, mode = 0): void =>
     attempt("access", name, (file) => {
-      if (!(find(file) instanceof MemoryInode) && mode & constants.W_OK) throw failure("EROFS");
+      const { isWritable, isDirectory } = find(file);
+      if (!isWritable && !(isDirectory && placeOf(file)) && mode & constants.W_OK) throw failure("EROFS");
     }),
   mkdir(name: unknown, given?: Options | number | string): string | undefined {
     const options = typeof given === "object" ? given : { mode: given };
@@ -154,10 +145,8 @@ export const BY_PATH = {
     withDescriptor(name, { flag: "r+" }, (descriptor) => BY_DESCRIPTOR.ftruncate(descriptor, size)),
   link: (source: unknown, target: unknown): void =>
     attempt("link", source, (file) => {
-      const [inode, name] = [writable(file), locate(target)];
-      if (inode.isDirectory || exists(name)) throw failure(inode.isDirectory ? "EPERM" : "EEXIST");
-      parentOf(name).add(path.basename(name), inode);
-      notify("rename", name);
+      link(file, locate(target));
+      notify("rename", locate(target));
     }),
   symlink(): never {
     throw unsupported("fs.symlink", "copy the file, or use fs.link");

@@ -1,14 +1,16 @@
-/** The file system has three layers: `/tmp` in memory, the `files` of the manifest, and the files that the build has packed. */
+/**
+ * The file system has four layers: `/tmp` in memory, the mounts of a Volume, the `files` of the manifest, and the files that the build has
+ * packed. A mount overlays the packed directory of the same path.
+ */
 import path from "node:path";
 import { unpackedAsset } from "../../core/codec.ts";
 import { type Bytes, host } from "../../core/host.ts";
 import { type Failure, PROJECT, warnOnce } from "../../core/support.ts";
 import { performance } from "../process.ts";
 import { failure, type Inode, MemoryDirectory, type MemoryFile } from "./inodes.ts";
+import { inVolume, mountPaths, type Place, placeOf } from "./mounts.ts";
 
 const TEMPORARY = "/tmp";
-const NAME_LENGTH_MAX = 255;
-export const READ_ONLY = "a sandbox writes only below /tmp; keep data in a Store or a database, or run the program behind an `upstream`";
 
 type Packed = { sizes: Map<string, number>; directories: Map<string, Set<string>> };
 
@@ -18,7 +20,6 @@ export const generated = new Map<string, () => string | string[]>();
 let temporary: MemoryDirectory | undefined;
 let packed: Packed | undefined;
 let omitted: Set<string> | undefined;
-let hasRefusedWrite = false;
 
 export const isTemporary = (file: string): boolean => file === TEMPORARY || file.startsWith(`${TEMPORARY}/`);
 
@@ -26,7 +27,7 @@ function packedFiles(): Packed {
   if (packed) return packed;
   const sizes = new Map<string, number>(JSON.parse(host.decode(unpackedAsset("packed files") as Bytes, "utf8")));
   const directories = new Map([[PROJECT, new Set<string>()]]);
-  for (let file of [PROJECT, TEMPORARY, ...sizes.keys()]) {
+  for (let file of [PROJECT, TEMPORARY, ...mountPaths(), ...sizes.keys()]) {
     for (; file !== "/"; file = path.dirname(file))
       directories.set(path.dirname(file), (directories.get(path.dirname(file)) ?? new Set<string>()).add(path.basename(file)));
   }
@@ -34,7 +35,9 @@ function packedFiles(): Packed {
   return packed;
 }
 
-function inMemory(file: string): MemoryFile | MemoryDirectory | undefined {
+export const isPacked = (file: string): boolean => packedFiles().sizes.has(file) || packedFiles().directories.has(file);
+
+export function inMemory(file: string): MemoryFile | MemoryDirectory | undefined {
   if (!isTemporary(file)) return undefined;
   temporary ??= Object.assign(new MemoryDirectory(0o1777), { nlink: 1 });
   let inode: MemoryFile | MemoryDirectory | undefined = temporary;
@@ -67,6 +70,8 @@ function inComponent(file: string): Inode | undefined {
 export function find(file: string): Inode {
   const written = inMemory(file);
   if (written) return written;
+  const place = placeOf(file);
+  if (place) return inMount(file, place);
   try {
     return readOnly(...host.stat(file), (start, length) => host.readFile(file, start, length));
   } catch (error) {
@@ -77,13 +82,25 @@ export function find(file: string): Inode {
   }
 }
 
+/** The Volume has priority, so that a new release never hides data. */
+function inMount(file: string, place: Place): Inode {
+  const [stored, packedInode] = [inVolume(place), inComponent(file)];
+  if (stored && packedInode && !(stored.isDirectory && packedInode.isDirectory))
+    warnOnce(`both the Volume and the component have ${file}; the program sees the copy in the Volume`);
+  const found = stored ?? packedInode;
+  if (found) return found;
+  warnIfOmitted(file);
+  throw failure("ENOENT");
+}
+
 /** Programs often take a missing file for normal, as `express.static` does, and would give other answers than in Node.js without a trace. */
 function warnIfOmitted(file: string): void {
   omitted ??= new Set(JSON.parse(host.decode(host.assets.get("omitted paths") as Bytes, "utf8")));
   for (let place = file; place.length > PROJECT.length; place = place.slice(0, place.lastIndexOf("/"))) {
     if (!omitted.delete(place) || exists(place)) continue;
     const entry = `{from: .${place.slice(PROJECT.length)}, to: ${place}}`;
-    warnOnce(`the program looks for ${place}, which the project has but the component does not: add ${entry} to \`files\``);
+    const remedy = placeOf(place) ? "copy it into the Volume, or add it to `shoal.include` in package.json" : `add ${entry} to \`files\``;
+    warnOnce(`the program looks for ${place}, which the project has but the component does not: ${remedy}`);
   }
 }
 
@@ -99,30 +116,11 @@ export function list(directory: string): string[] {
   if (!find(directory).isDirectory) throw failure("ENOTDIR");
   const written = inMemory(directory) as MemoryDirectory | undefined;
   const names = [...(written?.entries.keys() ?? []), ...(packedFiles().directories.get(directory) ?? generated.get(directory)?.() ?? [])];
+  const place = placeOf(directory);
   try {
-    names.push(...host.readDirectory(directory));
+    for (const name of place ? host.fileList(...place) : host.readDirectory(directory)) names.push(name);
   } catch (error) {
     if ((error as Failure).code !== "ENOENT") throw error;
   }
   return [...new Set(names)].sort();
-}
-
-function refuseWrite(file: string): never {
-  if (!hasRefusedWrite) warnOnce(`the program cannot write ${file}: ${READ_ONLY}`);
-  hasRefusedWrite = true;
-  throw failure("EROFS");
-}
-
-/** An existing file or directory that the program may change. */
-export function writable(file: string): MemoryFile | MemoryDirectory {
-  return inMemory(file) ?? (find(file) && refuseWrite(file));
-}
-
-/** The directory in which the program may create or remove `file`. */
-export function parentOf(file: string): MemoryDirectory {
-  if (!isTemporary(path.dirname(file))) refuseWrite(file);
-  if (path.basename(file).length > NAME_LENGTH_MAX) throw failure("ENAMETOOLONG");
-  const parent = writable(path.dirname(file));
-  if (!parent.isDirectory) throw failure("ENOTDIR");
-  return parent;
 }

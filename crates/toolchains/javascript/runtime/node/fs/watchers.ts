@@ -1,4 +1,4 @@
-/** Only the program changes files, and only below /tmp. A watcher of any other path is valid and never fires. */
+/** Only the program changes files, and only below /tmp and in a Volume. A watcher of any other path is valid and never fires. */
 import { EventEmitter } from "node:events";
 import path from "node:path";
 import { nextTick } from "../../core/loop.ts";
