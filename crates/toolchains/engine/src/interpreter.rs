@@ -50,7 +50,7 @@ fn retain(live: qjs::JSValue) -> Value<'static> {
     unsafe { Value::from_raw(context(), qjs::JS_DupValue(context().as_raw().as_ptr(), live)) }
 }
 
-fn hook(name: &str) -> Function<'static> {
+pub fn hook(name: &str) -> Function<'static> {
     HOST.with(|host| host.get(name)).expect("the runtime has set its hooks")
 }
 

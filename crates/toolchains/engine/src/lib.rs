@@ -10,6 +10,7 @@ mod io;
 mod mounts;
 mod preload;
 mod snapshot;
+mod sqlite;
 mod system;
 mod text;
 

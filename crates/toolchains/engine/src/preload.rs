@@ -8,7 +8,7 @@ use wit_bindgen::rt::async_support;
 
 use crate::{
     binding::{Object, Text, export},
-    interpreter, system,
+    interpreter, sqlite, system,
 };
 
 const PAGE_BYTES: usize = 1 << 16;
@@ -41,6 +41,7 @@ extern "C" fn prepare() -> i32 {
         interpreter::call("prepare", ());
         let obstacle = outcome.await.expect("the sender is dropped only by sending");
         system::close_handles();
+        sqlite::reseed();
         let text = obstacle.as_ref().map_or("", |text| &text.0);
         // SAFETY: the arguments are a flattened `result<_, string>`, which the host copies during the call.
         unsafe { return_from_prepare(obstacle.is_some(), text.as_ptr(), text.len()) }

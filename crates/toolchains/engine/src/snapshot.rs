@@ -4,7 +4,7 @@ use std::{cell::RefCell, ffi::CString, sync::Once};
 
 use rquickjs::{CatchResultExt, Function};
 
-use crate::{binding::Bytes, compression, crypto, interpreter, io, mounts, preload, system, text};
+use crate::{binding::Bytes, compression, crypto, interpreter, io, mounts, preload, sqlite, system, text};
 
 /// Bytes, or the text of an error.
 #[repr(C)]
@@ -49,6 +49,7 @@ extern "C" fn shoal_evaluate() -> Box<Reply> {
             crypto::install,
             io::install,
             preload::install,
+            sqlite::install,
         ];
         parts.iter().for_each(|install| install(&host));
     });

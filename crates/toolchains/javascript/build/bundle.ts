@@ -17,6 +17,7 @@ import { Discovery } from "./discovery.ts";
 import { origins } from "./origins.ts";
 import { withCompiledHashing } from "./passwords.ts";
 import { inSandbox, packageOf } from "./paths.ts";
+import { withCompiledSqlite } from "./sqlite.ts";
 import { Script } from "./syntax.ts";
 import { TABLE, Table } from "./table.ts";
 import { requireAvailable, unavailableModules } from "./unavailable.ts";
@@ -80,7 +81,7 @@ function withoutSourceMap(path: string, source: string): string {
   return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
 }
 
-const CHANGES = [withPlainRequire, withCompiledHashing, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
+const CHANGES = [withPlainRequire, withCompiledHashing, withCompiledSqlite, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
 
 /** For all passes of the bundler, by path. */
 const located = new Map<string, Promise<OnLoadResult | undefined>>();

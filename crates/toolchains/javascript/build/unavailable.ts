@@ -5,6 +5,7 @@ import { basename, join } from "node:path";
 import type { Metafile, OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from "esbuild";
 import { hashesPasswords } from "./passwords.ts";
 import { dependenciesOf, installedIn, type Manifest, manifestOf, packageName, packageOf } from "./paths.ts";
+import { BETTER_SQLITE_REMEDY, isBetterSqlite } from "./sqlite.ts";
 
 const NAMESPACE = "unavailable";
 
@@ -12,16 +13,15 @@ const NAMESPACE = "unavailable";
 export const UNCHECKED = "unchecked";
 
 const NATIVE = "is a native addon, which no sandbox can load";
-const DATABASE = "keep data in PostgreSQL, with `pg`, or in a Store";
 const WAYS_AROUND: Record<string, string> = {
-  "better-sqlite3": DATABASE,
-  sqlite3: DATABASE,
+  "better-sqlite3": BETTER_SQLITE_REMEDY,
+  sqlite3: "use better-sqlite3 or `node:sqlite`",
 };
 
 function isNative(file: string): boolean {
   const root = packageOf(file);
   if (file.endsWith(".node") || !root || !existsSync(join(root, "package.json"))) return file.endsWith(".node");
-  if (hashesPasswords(root)) return false;
+  if (hashesPasswords(root) || isBetterSqlite(root)) return false;
   return (
     ["binding.gyp", "src/binding.gyp"].some((name) => existsSync(join(root, name))) ||
     /"napi":/.test(readFileSync(join(root, "package.json"), "utf8"))

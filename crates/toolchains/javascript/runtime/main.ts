@@ -14,6 +14,7 @@ import { listening, Server, serveNode } from "./node/http/server.ts";
 import { builtinModule, loader } from "./node/modules.ts";
 import { addons } from "./node/passwords/index.ts";
 import { beginProcess, process } from "./node/process.ts";
+import { betterSqlite3 } from "./node/sqlite/better.ts";
 import { Console, standardStreams, util } from "./node/util.ts";
 import { serveFetch } from "./web/serve.ts";
 import "./intl/index.ts";
@@ -43,7 +44,7 @@ tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
-Object.assign(host, { addons, warn: warnOnce, unsupported });
+Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported });
 Object.assign(host, { addModules: loader.add.bind(loader), loader: loader.of.bind(loader), newModule: loader.newModule.bind(loader) });
 
 function crash(error: unknown): never {

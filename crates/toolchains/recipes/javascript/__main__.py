@@ -5,6 +5,7 @@ from pathlib import Path
 
 from recipes.workshop import Rust, Workshop, Zig, announce, arguments, main, require, say
 
+from . import sqlite
 from .project import LOCK, Project
 
 WHAT = "the JavaScript engine"
@@ -15,7 +16,7 @@ def build(shop: Workshop, result: Path) -> None:
     # Rust links build scripts with `cc`.
     require("cargo", "rustc", "cc")
     rust = Rust(shop)
-    announce(WHAT, megabytes=Zig.megabytes(shop) + rust.megabytes() + CRATES_MEGABYTES, minutes=5)
+    announce(WHAT, megabytes=Zig.megabytes(shop) + rust.megabytes() + CRATES_MEGABYTES + sqlite.MEGABYTES, minutes=6)
     zig = Zig(shop)
     project = Project(rust)
     say("  engine")

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from recipes.workshop import TARGET, Rust, Zig, synchronize, write_if_changed
 
-from . import quickjs
+from . import quickjs, sqlite
 
 SOURCE = Path(__file__).resolve().parents[2] / "engine"
 LOCK = "javascript"
@@ -29,5 +29,6 @@ class Project:
         self.rust.install_target()
         self.rust.fetch(self.manifest)
         variables = self.rust.variables(zig, self.target) | {"RQUICKJS_SYS_NO_WASI_SDK": "1", "RUSTC_WORKSPACE_WRAPPER": wrapper}
-        options = [f"--crate-type={crate_type}", "--", "-Clink-arg=--component-type=src/preload.wit", *flags]
+        linked = ["-Clink-arg=--component-type=src/preload.wit", f"-Clink-arg={sqlite.build(self.rust, zig)}"]
+        options = [f"--crate-type={crate_type}", "--", *linked, *flags]
         self.rust.cargo("rustc", "--release", "--locked", f"--target={TARGET}", *options, directory=self.directory, variables=variables)

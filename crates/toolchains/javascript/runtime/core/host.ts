@@ -49,6 +49,8 @@ interface Hooks {
   addModules(files: Record<string, BundledModule>, names: Record<string, { require?: string; import?: string }>): void;
   /** What the build puts in place of the native code of packages. */
   addons: Record<string, object>;
+  /** A system call of SQLite. `data` is the bytes to write, or the length of the result. A negative result is an error number of WASI. */
+  sqliteFile(name: string, file: string | number, number: number, data: Bytes | number): Input | number;
   warn(message: string): void;
   unsupported(what: string, remedy: string): Error;
 }
@@ -202,6 +204,40 @@ interface Cryptography {
   checkChain(session: Handle<"tls">, authoritiesPem: string, trustsPublic: boolean): void;
 }
 
-declare const __host: Hooks & Interpreter & System & Mounts & Text & Io & Cryptography;
+/** An integer that a number cannot hold exactly is always a `bigint`. */
+export type SqliteValue = null | number | bigint | string | Uint8Array;
+
+/** A connection is closed by `sqliteClose`, or soon after nothing refers to it or to its statements. */
+interface Sqlite {
+  sqliteOpen(path: string, flags: number): Handle<"database">;
+  sqliteClose(database: Handle<"database">): void;
+  sqliteExecute(database: Handle<"database">, sql: string): void;
+  sqliteConfigure(database: Handle<"database">, option: number, isOn: boolean): void;
+  sqliteInTransaction(database: Handle<"database">): boolean;
+  sqliteLocation(database: Handle<"database">, schema: string): string | undefined;
+  sqliteChanges(database: Handle<"database">): [latest: number, total: number, lastRow: number | bigint];
+  /** Returns the number of pages. */
+  sqliteBackup(source: Handle<"database">, from: string, target: Handle<"database">, into: string): number;
+  sqliteSerialize(database: Handle<"database">, schema: string): Bytes;
+  sqliteDeserialize(database: Handle<"database">, bytes: Uint8Array, isReadOnly: boolean): void;
+  sqliteDefine(
+    database: Handle<"database">,
+    signature: [name: string, kind: "scalar" | "aggregate" | "window", arity: number, flags: number],
+    wantsBigint: boolean,
+    work: (values: SqliteValue[], phase: number, group: number) => SqliteValue,
+  ): void;
+  sqlitePrepare(database: Handle<"database">, sql: string): [first: Handle<"statement"> | undefined, rest: string];
+  /** Resets the statement first. */
+  sqliteBind(statement: Handle<"statement">, values: SqliteValue[]): void;
+  /** After the last row or an error, the statement is reset. */
+  sqliteStep(statement: Handle<"statement">, wantsBigint: boolean): SqliteValue[] | undefined;
+  sqliteReset(statement: Handle<"statement">): void;
+  sqliteIsReadOnly(statement: Handle<"statement">): boolean;
+  sqliteParameters(statement: Handle<"statement">): (string | undefined)[];
+  sqliteColumns(statement: Handle<"statement">, property: number): (string | undefined)[];
+  sqliteExpanded(statement: Handle<"statement">): string | undefined;
+}
+
+declare const __host: Hooks & Interpreter & System & Mounts & Text & Io & Cryptography & Sqlite;
 export const host = __host;
 host.assets = new Map();

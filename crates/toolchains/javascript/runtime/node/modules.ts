@@ -22,6 +22,7 @@ import { http, https } from "./http/index.ts";
 import { Loader } from "./loader.ts";
 import { heapStatistics, perfHooks } from "./monitoring.ts";
 import { net } from "./net.ts";
+import { sqlite } from "./sqlite/index.ts";
 import { consumers, events, stream } from "./stream.ts";
 import { timerPromises, timers } from "./timers.ts";
 import { tls } from "./tls/index.ts";
@@ -105,6 +106,8 @@ const MODULES: Record<string, object> = {
     platform: () => process.platform,
     arch: () => process.arch,
   },
+  // Without the prefix, this is the name of a package.
+  "node:sqlite": sqlite,
   "path/posix": path,
   perf_hooks: perfHooks,
   "stream/consumers": consumers,
@@ -118,7 +121,7 @@ const MODULES: Record<string, object> = {
 };
 
 export function builtinModule(given: string): object | undefined {
-  const name = given.replace(/^node:/, "");
+  const name = Object.hasOwn(MODULES, given) ? given : given.replace(/^node:/, "");
   return Object.hasOwn(MODULES, name) ? MODULES[name] : undefined;
 }
 
