@@ -60,7 +60,7 @@ pub use balance::{
     remote::{RemoteEndpoints, RemoteNode},
     room::Room,
 };
-pub use body::{BodyError, ReplayBody, RequestBody};
+pub use body::{BodyError, ReplayBody, RequestBody, Transfer};
 pub use certificates::{CertificatePair, CertificateSet, PrivateKeyPem};
 pub use config::{BindError, Config, Handle};
 pub use connection::{
@@ -77,7 +77,7 @@ pub use ipnet::IpNet as Cidr;
 pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
-pub use policy::{Policy, auth::Credentials, header_names::remove_grpc_metadata, issuer_keys::IssuerKeys};
+pub use policy::{Policy, auth::Credentials, header_names::keep_for_target, issuer_keys::IssuerKeys};
 pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelRequest, TunnelTarget};
 pub use route_limits::TIMEOUT_HEADER;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};

@@ -77,7 +77,7 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     remove_headers(&mut parts.headers, is_internal_header);
     header_names::set_aside(parts);
     if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
-        parts.headers.insert("x-shoal-attempt", (*attempt).into());
+        parts.headers.insert(DeliveryAttempt::HEADER, (*attempt).into());
     }
     check_expect(&parts.headers)?;
     let socket = parts.extensions.get::<SocketPhase>();

@@ -40,7 +40,7 @@ fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
     let Some(host) = host::normalize(host) else { return Some("what follows /.shoal/ready/ is not a host".to_owned()) };
     let mut routes: Vec<&Arc<Route>> = live.table.routes_of(&host).collect();
     if !path.is_empty() {
-        let found = live.table.find(RouteQuery { host: &host, path, method: &Method::GET, headers: &HeaderMap::new() });
+        let found = live.table.find(RouteQuery { host: &host, path, method: &Method::GET, headers: &HeaderMap::new(), hidden: None });
         routes = if let RouteMatch::Route(route) = found { vec![route] } else { Vec::new() };
     }
     if routes.is_empty() {

@@ -22,7 +22,7 @@ pub(crate) struct Running<'a> {
 
 pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, sent_path, method, route, key }: Running<'_>) -> bool {
     let headers = route.headers.iter().cloned().collect();
-    let (app, query) = (&route.rule.component.app, RouteQuery { host, path, method, headers: &headers });
+    let (app, query) = (&route.rule.component.app, RouteQuery { host, path, method, headers: &headers, hidden: None });
     let release = table.releases.get(app);
     let tables = [table].into_iter().chain(release.map(|release| &release.second));
     let found = tables.filter_map(|table| if let RouteMatch::Route(route) = table.find(query) { Some(route) } else { None });

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{Method, Request, Uri, uri::Scheme};
+use http::{HeaderName, Method, Request, Uri, uri::Scheme};
 use model::id::{AppId, ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::{
     connection::head_scan::HeadFacts,
     exchange::Exchange,
     live_table::Backend,
-    policy::guard::Access,
+    policy::{guard::Access, header_names},
     release::counts::{Counter, Outstanding},
     release::mark::ReleaseMark,
     release::stall::Drawn,
@@ -64,7 +64,13 @@ impl HostAndPath {
     /// What routes match of `request`.
     pub(crate) fn query<'a, B>(&'a self, request: &'a Request<B>) -> RouteQuery<'a> {
         let method = if self.is_socket { &Method::GET } else { request.method() };
-        RouteQuery { host: &self.host, path: self.path(request.uri()), method, headers: request.headers() }
+        RouteQuery {
+            host: &self.host,
+            path: self.path(request.uri()),
+            method,
+            headers: request.headers(),
+            hidden: header_names::hidden(request),
+        }
     }
 }
 
@@ -219,6 +225,11 @@ pub struct Link {
 /// `x-shoal-attempt`; neither a client nor a guest can set that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeliveryAttempt(pub u32);
+
+impl DeliveryAttempt {
+    /// The header that the instance receives, also on another node.
+    pub const HEADER: HeaderName = HeaderName::from_static("x-shoal-attempt");
+}
 
 /// The body of a message, so that another revision can get it too. An extension of the request.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -21,7 +21,11 @@ use model::{
     id::{AppId, ComponentId, RevisionNumber},
     release::ReleaseRule,
     rollout::Split,
-    routing::{path_pattern as pattern, route::SiteFacts},
+    routing::{
+        header_name::{collides, is_ambiguous, is_hidden_from_routes},
+        path_pattern as pattern,
+        route::SiteFacts,
+    },
 };
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
@@ -241,8 +245,10 @@ pub struct RouteQuery<'a> {
     pub path: &'a str,
     /// The method.
     pub method: &'a Method,
-    /// All headers.
+    /// The headers, except for `hidden`.
     pub headers: &'a HeaderMap,
+    /// The headers with an underscore in their names, which normalization has set aside.
+    pub hidden: Option<&'a HeaderMap>,
 }
 
 /// The result of routing a request.
@@ -259,7 +265,7 @@ pub enum RouteMatch<'t> {
 impl RoutingTable {
     /// Finds the route for `query`.
     pub fn find(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
-        self.find_by(query, |route| route.matches_headers(query.headers))
+        self.find_by(query, |route| route.matches_headers(query))
     }
 
     /// Finds the route of the request that the preflight `query` announces, which has the names of its headers and no values.
@@ -267,10 +273,10 @@ impl RoutingTable {
         let is_announced = |route: &Route| route.headers.iter().all(|(name, _)| cors::may_send(query.headers, name));
         let allows = |route: &Route| route.allows_origin(query.headers) && is_announced(route);
         let allows_cookies = |route: &Route| allows(route) && route.cors().is_some_and(|cors| cors.credentials);
-        match self.find_by(query, |route| route.matches_headers(query.headers) || allows_cookies(route)) {
+        match self.find_by(query, |route| route.matches_headers(query) || allows_cookies(route)) {
             // Its answer is good for a request with any headers.
             RouteMatch::Route(route) if allows_cookies(route) => RouteMatch::Route(route),
-            _ => self.find_by(query, |route| route.matches_headers(query.headers) || allows(route)),
+            _ => self.find_by(query, |route| route.matches_headers(query) || allows(route)),
         }
     }
 
@@ -450,8 +456,16 @@ impl Route {
         self.methods.is_empty() || self.methods.contains(method)
     }
 
-    pub(crate) fn matches_headers(&self, headers: &HeaderMap) -> bool {
-        self.headers.iter().all(|(name, value)| headers.get_all(name).iter().any(|given| given == value))
+    /// A guard on a name such as `x_role` matches every spelling that a server may read as that name. A route without `auth` never
+    /// matches a name with an underscore: it would exempt the request from a guard because of a header that is then removed.
+    pub(crate) fn matches_headers(&self, query: RouteQuery<'_>) -> bool {
+        self.headers.iter().all(|(name, value)| {
+            if self.guard().is_some() && is_ambiguous(name.as_str()) {
+                let mut sent = query.headers.iter().chain(query.hidden.into_iter().flatten());
+                return sent.any(|(spelling, given)| given == value && (spelling == name || collides(spelling.as_str(), name.as_str())));
+            }
+            query.headers.get_all(name).iter().any(|given| given == value) && !is_hidden_from_routes(name.as_str())
+        })
     }
 
     /// Compared from left to right, the highest wins. Equal ranks on one path are a conflict that apply refuses; here

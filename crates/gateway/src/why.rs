@@ -95,7 +95,7 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     };
     answer.step("host", Code::E0501, known)?;
     let headers = HeaderMap::new();
-    let query = RouteQuery { host: &host, path: &path, method, headers: &headers };
+    let query = RouteQuery { host: &host, path: &path, method, headers: &headers, hidden: None };
     let found = match live.table.find(query) {
         RouteMatch::Route(route) => Ok((describe(route), route)),
         RouteMatch::MethodNotAllowed(methods) => {

@@ -303,11 +303,11 @@ impl<'a> Contest<'a> {
 
     /// A guard claims the path that clients request. A route to the same program claims the path that the program receives.
     fn claims(&self, route: &'a Route) -> [Option<Claim<'a>>; 2] {
-        let RouteQuery { host, headers, .. } = self.access.query;
+        let query = self.access.query;
         if route.rule.revision != self.revision && route.rule.component.app == self.taken.rule.component.app
             || ptr::eq(route, self.taken)
-            || !route.matches_host(host)
-            || !route.matches_headers(headers)
+            || !route.matches_host(query.host)
+            || !route.matches_headers(query)
         {
             return [None, None];
         }

@@ -1,20 +1,28 @@
 //! Decides which request headers with ambiguous names reach a component. Normalization sets aside every name with an underscore, so that
-//! routes and policies never see it. When the route is final, only the names on an allow list return.
+//! only routes with `auth` see it. When the route is final, only the names on an allow list return.
+//!
+//! gRPC metadata is only for HTTP/2 targets, and only the proxy knows the protocol. The proxy never relies on the gRPC label of a request,
+//! which a client can have removed on the way. Either side of a hop may run 0.4, so each kind of name has a form that fails closed there.
 
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Request,
-    header::{CONNECTION, CONTENT_TYPE},
-    request::Parts,
+use http::{HeaderMap, HeaderName, HeaderValue, Request, header::CONTENT_TYPE, request::Parts};
+use model::{
+    routing::header_name::{collides, is_ambiguous, is_hidden_from_routes, is_proxy_claim, is_reserved, replaces_path},
+    upstream::Protocol,
 };
-use model::routing::header_name::{collides, evades, is_ambiguous, is_hidden_from_routes, is_proxy_claim, is_reserved, replaces_path};
 
 use crate::{
-    headers::{elements, remove_headers},
+    headers::remove_headers,
     request::{Link, RoutedRequest},
 };
 
 /// User-defined metadata of object stores, which the signature of a request covers.
 const METADATA_PREFIXES: [&str; 4] = ["x-amz-meta-", "x-goog-meta-", "x-ms-meta-", "x-object-meta-"];
+
+/// Tells the proxy which names with an underscore the route allows. A gateway of 0.4 passes such names only as gRPC metadata.
+const ALLOWED_HEADER: HeaderName = HeaderName::from_static("x-shoal-allowed");
+
+/// Precedes the name of gRPC metadata that has no underscore. For an HTTP/1 target, a proxy of 0.4 removes only names with an underscore.
+const GRPC_PREFIX: &str = "x-shoal-grpc_";
 
 #[derive(Clone)]
 struct Hidden(HeaderMap);
@@ -42,12 +50,17 @@ pub(crate) fn set_aside(parts: &mut Parts) {
     }
 }
 
-/// The headers of `request` including those that are set aside, for a copy that is normalized again.
-pub(crate) fn with_hidden<B>(request: &Request<B>) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
-    request.headers().iter().chain(request.extensions().get::<Hidden>().into_iter().flat_map(|hidden| &hidden.0))
+/// The headers that [`set_aside`] has taken from `request`.
+pub(crate) fn hidden<B>(request: &Request<B>) -> Option<&HeaderMap> {
+    request.extensions().get::<Hidden>().map(|hidden| &hidden.0)
 }
 
-/// Call it when the route is final, and before the headers that `Connection` names are removed.
+/// The headers of `request` including those that are set aside, for a copy that is normalized again.
+pub(crate) fn with_hidden<B>(request: &Request<B>) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+    request.headers().iter().chain(hidden(request).into_iter().flatten())
+}
+
+/// Call it when the route is final.
 pub(crate) fn keep_allowed(routed: &mut RoutedRequest) {
     let RoutedRequest { request, address, exchange, route, .. } = routed;
     let sender = match request.extensions().get::<Link>() {
@@ -61,19 +74,25 @@ pub(crate) fn keep_allowed(routed: &mut RoutedRequest) {
         let live = exchange.connection.gateway.publisher.live();
         let of_app = live.table.apps.get(&route.rule.component.app).into_iter().flat_map(|app| &app.guarded);
         let mut matched = of_app.chain(live.table.guarded_routes(&address.host)).flat_map(|guarded| &guarded.headers);
-        matched.any(|(own, _)| evades(name, own.as_str()))
+        matched.any(|(own, _)| collides(name, own.as_str()))
             || policy.is_some_and(|policy| policy.key_headers().any(|key| collides(name, &key)))
     };
     let listed = policy.map(|policy| policy.allow_headers.as_slice()).unwrap_or_default();
     Filter { sender, is_upstream: route.rule.is_upstream, listed }.apply(request, evades_policy);
 }
 
-/// For a request to an HTTP/1 target, whose protocol only the proxy knows. Any client can label a request as gRPC, but such a target is
-/// not a gRPC server, and may merge names.
-pub fn remove_grpc_metadata<B>(request: &mut Request<B>) {
-    let is_grpc = is_labeled_grpc(request.headers());
-    // A gateway of release 0.4 passes `script_name` as metadata, even if it then removes the label.
-    remove_headers(request.headers_mut(), |name| is_ambiguous(name) && (is_grpc && !is_object_metadata(name) || is_reserved(name)));
+/// For the proxy of an upstream: leaves gRPC metadata only to a target with HTTP/2. Any client can label a request as gRPC, but an HTTP/1
+/// target is not a gRPC server, and may merge names.
+pub fn keep_for_target(headers: &mut HeaderMap, protocol: Protocol) {
+    let allowed = headers.remove(ALLOWED_HEADER);
+    let is_listed =
+        |name: &str| allowed.iter().flat_map(|names| names.as_bytes().split(|byte| *byte == b' ')).any(|own| own == name.as_bytes());
+    let is_for_target = |name: &str| protocol == Protocol::Http2 || is_listed(name) || is_object_metadata(name);
+    if protocol == Protocol::Http2 {
+        rename(headers, |name| name.strip_prefix(GRPC_PREFIX).map(str::to_owned));
+    }
+    // A gateway of 0.4 passes even `script_name` as metadata.
+    remove_headers(headers, |name| is_ambiguous(name) && (is_reserved(name) || is_hidden_from_routes(name) && !is_for_target(name)));
 }
 
 impl Filter<'_> {
@@ -89,10 +108,23 @@ impl Filter<'_> {
         for name in removed {
             headers.remove(name);
         }
+        if self.is_upstream && headers.keys().any(|name| is_ambiguous(name.as_str())) {
+            self.mark_for_proxy(headers);
+        }
+    }
+
+    /// The counterpart of [`keep_for_target`].
+    fn mark_for_proxy(self, headers: &mut HeaderMap) {
+        let allowed = self.listed.iter().filter(|name| is_hidden_from_routes(name) && headers.contains_key(name.as_str()));
+        let allowed = allowed.map(String::as_str).collect::<Vec<_>>().join(" ");
+        headers.extend(HeaderValue::try_from(allowed).ok().filter(|names| !names.is_empty()).map(|names| (ALLOWED_HEADER, names)));
+        rename(headers, |name| {
+            (is_ambiguous(name) && !is_hidden_from_routes(name) && !self.allows(name)).then(|| format!("{GRPC_PREFIX}{name}"))
+        });
     }
 
     fn passes(self, name: &str, headers: &HeaderMap, evades_policy: impl Fn(&str) -> bool) -> bool {
-        let Self { sender, is_upstream, listed } = self;
+        let Self { sender, is_upstream, .. } = self;
         // WSGI, the only CGI-style interface of a guest, confuses only the underscore.
         if !is_upstream && !is_hidden_from_routes(name) {
             return true;
@@ -100,10 +132,25 @@ impl Filter<'_> {
         if !is_ambiguous(name) {
             return (sender == Sender::TrustedProxy || !is_proxy_claim(name)) && (sender == Sender::Component || !replaces_path(name));
         }
-        let is_allowed = listed.iter().any(|own| own == name)
-            || is_upstream && (is_object_metadata(name) || is_grpc_metadata(name, headers))
-            || sender == Sender::Component && !is_hidden_from_routes(name);
+        let is_allowed = self.allows(name) || is_upstream && is_grpc_metadata(name, headers);
         is_allowed && !is_reserved(name) && !headers.keys().any(|other| collides(name, other.as_str())) && !evades_policy(name)
+    }
+
+    /// Whether the ambiguous `name` may pass with any protocol.
+    fn allows(self, name: &str) -> bool {
+        self.listed.iter().any(|own| own == name)
+            || self.is_upstream && is_object_metadata(name)
+            || self.sender == Sender::Component && !is_hidden_from_routes(name)
+    }
+}
+
+fn rename(headers: &mut HeaderMap, new_name: impl Fn(&str) -> Option<String>) {
+    let renamed: Vec<_> = headers.iter().filter_map(|(name, value)| Some((new_name(name.as_str())?, value.clone()))).collect();
+    remove_headers(headers, |name| new_name(name).is_some());
+    for (name, value) in renamed {
+        if let Ok(name) = HeaderName::try_from(name) {
+            headers.append(name, value);
+        }
     }
 }
 
@@ -112,13 +159,8 @@ fn is_object_metadata(name: &str) -> bool {
 }
 
 fn is_grpc_metadata(name: &str, headers: &HeaderMap) -> bool {
-    // `remove_grpc_metadata` must see the label too.
-    let loses_label = || elements(headers, CONNECTION).any(|named| named.eq_ignore_ascii_case("content-type"));
-    is_labeled_grpc(headers) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) && !loses_label()
-}
-
-fn is_labeled_grpc(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+    let is_labeled = headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+    is_labeled && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
 #[cfg(test)]
@@ -136,7 +178,6 @@ mod tests {
         for (sender, media_type, is_upstream, kept, removed) in [
             (Sender::Client, text, true, "x-amz-meta-user_id", "x_user app.version x_amz_meta_a client-ip x-original-uri"),
             (Sender::Client, grpc, true, "x_user app.version", "x~other x.shoal.caller script.name"),
-            (Sender::Client, grpc, true, "connection", "x_user app.version"),
             (Sender::Client, grpc, false, "app.version client-ip x-original-url", "x_user x-amz-meta-user_id"),
             (Sender::Component, text, true, "app.version x-original-uri", "x_user x.shoal.caller client-ip"),
             (Sender::TrustedProxy, text, true, "client-ip remote-user", "x_user app.version x-original-url"),
@@ -148,9 +189,42 @@ mod tests {
             set_aside(&mut parts);
             assert!(parts.headers.keys().all(|name| !name.as_str().contains('_')));
             let (mut request, filter) = (Request::from_parts(parts, ()), Filter { sender, is_upstream, listed: &listed });
-            filter.apply(&mut request, |name| evades(name, "x-guarded"));
+            filter.apply(&mut request, |name| collides(name, "x-guarded"));
+            if is_upstream {
+                keep_for_target(request.headers_mut(), Protocol::Http2);
+            }
             assert_eq!(request.headers().keys().map(HeaderName::as_str).collect::<BTreeSet<_>>(), expected, "{sender:?} {media_type}");
             assert_eq!(request.headers().get_all("user_id").iter().count(), 2);
         }
+    }
+
+    #[test]
+    fn an_http1_target_receives_no_grpc_metadata_with_any_release_on_either_side_of_a_hop() {
+        let names = ["user_id", "app.version", "x-amz-meta-a_b", "x_user", "x.role", "script_name"];
+        let request = names.into_iter().fold(Request::post("/"), |request, name| request.header(name, "1"));
+        let (mut parts, ()) = request.header(CONTENT_TYPE, "application/grpc").body(()).unwrap().into_parts();
+        // The client has also sent `Connection: content-type`.
+        let mut from_0_4 = parts.headers.clone();
+        remove_headers(&mut from_0_4, |name| !name.contains('_'));
+        set_aside(&mut parts);
+        let mut request = Request::from_parts(parts, ());
+        Filter { sender: Sender::Client, is_upstream: true, listed: &["user_id".to_owned(), "app.version".to_owned()] }
+            .apply(&mut request, |_| false);
+        let mut from_0_5 = request.headers().clone();
+        from_0_5.remove(CONTENT_TYPE);
+        let received = |sent: &HeaderMap, proxy: &dyn Fn(&mut HeaderMap)| {
+            let mut headers = sent.clone();
+            proxy(&mut headers);
+            let names = headers.keys().map(HeaderName::as_str).filter(|name| is_ambiguous(name));
+            Vec::from_iter(names.collect::<BTreeSet<_>>()).join(" ")
+        };
+        let http1 = |headers: &mut HeaderMap| keep_for_target(headers, Protocol::Http1);
+        let http2 = |headers: &mut HeaderMap| keep_for_target(headers, Protocol::Http2);
+        let http1_of_0_4 = |headers: &mut HeaderMap| remove_headers(headers, |name| name.contains('_'));
+        assert_eq!(received(&from_0_5, &http1), "app.version user_id x-amz-meta-a_b");
+        assert_eq!(received(&from_0_4, &http1), "x-amz-meta-a_b");
+        assert_eq!(received(&from_0_5, &http1_of_0_4), "app.version");
+        assert_eq!(received(&from_0_5, &http2), "app.version user_id x-amz-meta-a_b x.role x_user");
+        assert_eq!(received(&from_0_4, &http2), "user_id x-amz-meta-a_b x_user");
     }
 }

@@ -59,7 +59,7 @@ fn ask(table: &RoutingTable, request: &str) -> String {
     };
     let headers: HeaderMap = words.map(header).collect();
     let path = format!("/{path}");
-    match table.find(RouteQuery { host, path: &path, method: &method, headers: &headers }) {
+    match table.find(RouteQuery { host, path: &path, method: &method, headers: &headers, hidden: None }) {
         RouteMatch::Route(route) => match route.rewritten(&path) {
             Some(path) => format!("{} {path}", route.rule.component),
             None => route.rule.component.to_string(),
@@ -173,7 +173,8 @@ fn rewrites_keep_the_rest_of_the_path_as_sent() {
     let table = table(&[("a/root", "r/ rewrite=/all"), ("a/strip", "h/strip rewrite=/"), ("a/deep", "h/v1/x rewrite=/api/")]);
     let check = |host: &str, sent: &str, expected: &str| {
         let path = model::routing::path::normal(sent).expect("a path");
-        let RouteMatch::Route(route) = table.find(RouteQuery { host, path: &path, method: &Method::GET, headers: &HeaderMap::new() })
+        let RouteMatch::Route(route) =
+            table.find(RouteQuery { host, path: &path, method: &Method::GET, headers: &HeaderMap::new(), hidden: None })
         else {
             panic!("no route for {sent}")
         };
@@ -291,7 +292,7 @@ proptest! {
         for name in given.chars() {
             headers.insert(HeaderName::from_bytes(name.to_string().as_bytes()).expect("a name"), HeaderValue::from_static("1"));
         }
-        let ask = RouteQuery { host, path, method: &method, headers: &headers };
+        let ask = RouteQuery { host, path, method: &method, headers: &headers, hidden: None };
         let answer = match table.find(ask) {
             RouteMatch::Route(route) => route.rule.component.to_string(),
             RouteMatch::MethodNotAllowed(_) => "405".to_owned(),
@@ -326,7 +327,7 @@ fn a_response_varies_by_the_headers_of_the_routes_that_compete_for_its_request()
     let table = table(&[("a/b", "h/"), ("c/d", "h/api v=2"), ("a/b", "h/api/x t=1"), ("a/b", "h/api/own"), ("a/b", "h/ methods=PUT w=1")]);
     for (path, expected) in [("/", None), ("/api", Some("v")), ("/api/x", Some("t, v")), ("/api/own", None)] {
         for headers in [HeaderMap::new(), HeaderMap::from_iter([(HeaderName::from_static("v"), HeaderValue::from(2))])] {
-            let query = RouteQuery { host: "h", path, method: &Method::GET, headers: &headers };
+            let query = RouteQuery { host: "h", path, method: &Method::GET, headers: &headers, hidden: None };
             let RouteMatch::Route(route) = table.find(query) else { panic!("{path} has a route") };
             assert_eq!(table.vary(route, query), expected.map(HeaderValue::from_static), "{path} {headers:?}");
         }

@@ -219,6 +219,33 @@ async fn a_name_with_an_underscore_passes_only_if_it_is_listed_and_evades_no_pol
 }
 
 #[tokio::test]
+async fn a_guard_on_a_name_with_an_underscore_covers_every_spelling() {
+    let mut builder = TableBuilder::new();
+    let open = rule("hello/web", 1);
+    let matching = |name: &str, policy| RouteRule { headers: vec![(name.to_owned(), "admin".to_owned())], policy, ..open.clone() };
+    let (component, revision) = (open.component.clone(), open.revision);
+    builder.instances(Instances { component, revision, queue_length: 2, queue_wait: DEADLINE, endpoints: one_endpoint(9) });
+    let guarded = matching("x_role", with_keys(json!({"allowHeaders": ["x_role"]}), &["ada"]));
+    for rule in [matching("x_debug", None), guarded, open] {
+        builder.route(rule).expect("a valid route");
+    }
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    for (headers, status) in [
+        ("X_Role: admin", 401),
+        ("X-Role: admin", 401),
+        ("X.Role: admin", 401),
+        ("X_Role: guest\nX_Role: admin", 401),
+        ("X_Role: admin\nX_Debug: admin", 401),
+        ("X_Role: guest", 200),
+        ("X-Rule: admin", 200),
+    ] {
+        assert_eq!(send(&bench, &format!("GET /see\n{headers}")).await.status, status, "{headers}");
+    }
+    let seen = send(&bench, "GET /see\nX_Role: admin\nX-Api-Key: ada-key").await.body;
+    assert!(seen.contains("x_role: admin") && seen.contains("x-shoal-caller: ada"), "{seen}");
+}
+
+#[tokio::test]
 async fn a_declared_content_encoding_is_not_set_on_errors_and_prevents_compression() {
     let bench = start(with_keys(json!({"responseHeaders": {"content-encoding": "br"}, "compress": true}), &["ada"]));
     for (path, key, expected) in [("/page", "ada-key", Some("br")), ("/page", "wrong", None), ("/trap", "ada-key", None)] {

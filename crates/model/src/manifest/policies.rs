@@ -39,10 +39,10 @@ impl Check {
 
     pub(super) fn allowed_headers(&mut self, app: &App) {
         let restricted = app.routes().filter(|(.., route)| route.auth.is_some() || route.rate_limit.is_some());
-        let matched: Vec<&String> = restricted.flat_map(|(.., route)| route.headers.keys()).collect();
+        let restricted: Vec<&Route> = restricted.map(|(.., route)| route).collect();
         for (component, index, route) in app.routes() {
             let listed = 0..route.allow_headers.len().min(limits::ALLOWED_HEADERS_MAX + 1);
-            let faults = listed.filter_map(|at| allowed_header(route, at, &matched));
+            let faults = listed.filter_map(|at| allowed_header(route, at, &restricted));
             self.route_faults(component.as_str(), &format!("spec.components.{component}.routes[{index}]"), faults);
         }
     }
@@ -55,8 +55,8 @@ impl Check {
     }
 }
 
-/// `matched` are the headers that select a route with `auth` or `rateLimit`.
-fn allowed_header(route: &Route, index: usize, matched: &[&String]) -> Option<Fault> {
+/// `restricted` are the routes with `auth` or `rateLimit`.
+fn allowed_header(route: &Route, index: usize, restricted: &[&Route]) -> Option<Fault> {
     let name = &route.allow_headers[index];
     let keys: Vec<String> = route.policy().key_headers().collect();
     let (what, help) = if index == limits::ALLOWED_HEADERS_MAX {
@@ -68,7 +68,9 @@ fn allowed_header(route: &Route, index: usize, matched: &[&String]) -> Option<Fa
     } else if !header_name::is_ambiguous(name) {
         ("has no effect".to_owned(), "remove it: names with only letters, digits and `-` always pass")
     } else {
-        let checked = keys.iter().chain(matched.iter().copied()).find(|checked| header_name::evades(name, checked))?;
+        // A route with `auth` sees the name that it matches.
+        let matched = restricted.iter().flat_map(|other| other.headers.keys().filter(move |own| other.auth.is_none() || *own != name));
+        let checked = keys.iter().chain(matched).find(|checked| header_name::evades(name, checked))?;
         let help = "remove it: `headers`, `rateLimit.by` and `hashBy` would not see the value that the component receives";
         (format!("bypasses the check of the header `{}`", clip(checked)), help)
     };

@@ -122,7 +122,8 @@ fn open_without_index(app: &App, component: &Component, route: &Route) -> Option
 
 fn hidden_header(route: &Route) -> Option<Warning> {
     let policy = route.policy();
-    let name = route.headers.keys().cloned().chain(policy.key_headers()).find(|name| header_name::is_hidden_from_routes(name))?;
+    let matched = route.headers.keys().filter(|_| route.auth.is_none());
+    let name = matched.cloned().chain(policy.key_headers()).find(|name| header_name::is_hidden_from_routes(name))?;
     let text = format!("never sees the header `{name}`, because names with an underscore are removed before routing");
     Some(Warning { code: Code::E0438, text, help: "write the name with `-`, in the route and in its clients" })
 }
@@ -275,7 +276,8 @@ mod tests {
             ("AUTH, path: /index.php/admin|path: /app.php/admin", upstream, "is open to anybody"),
             ("AUTH, path: /index.php/admin, methods: [DELETE]|path: /admin", upstream, ""),
             ("AUTH, path: /index.php/admin|path: /admin", "", ""),
-            ("|AUTH, headers: {x_role: a}", "", "never sees the header `x_role`"),
+            ("|headers: {x_role: a}", "", "never sees the header `x_role`"),
+            ("path: /a, AUTH, headers: {x_role: a}, allowHeaders: [x_role]", "", ""),
             ("rateLimit: {requests: 1, by: 'header:tenant_id'}", "", "never sees the header `tenant_id`"),
             ("path: /a, redirect: /b|path: /b, redirect: /a", "", "redirect loop"),
             ("path: /a, redirect: /b|path: /b, redirect: /c", "", ""),

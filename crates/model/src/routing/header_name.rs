@@ -71,13 +71,13 @@ pub fn collides(one: &str, other: &str) -> bool {
     one.len() == other.len() && one != other && hyphenated(one).eq(hyphenated(other))
 }
 
-/// Whether routes and their policies never see the header `name`.
+/// Whether policies, and routes without `auth`, never see the header `name`.
 #[inline]
 pub fn is_hidden_from_routes(name: &str) -> bool {
     name.contains('_')
 }
 
-/// Whether a server may read `name` as the header `checked`, although a route that checks that header does not see `name`.
+/// Whether a server may read `name` as the header `checked`, although a policy that checks that header does not see `name`.
 pub fn evades(name: &str, checked: &str) -> bool {
     collides(name, checked) || name == checked && is_hidden_from_routes(name)
 }

@@ -31,10 +31,8 @@ pub fn is_loop(headers: &HeaderMap) -> bool {
 pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: bool) {
     let (is_empty, has_length) = (request.body().is_end_stream(), request.body().size_hint().exact().is_some());
     request.extensions_mut().clear();
-    if protocol == Protocol::Http1 {
-        gateway::remove_grpc_metadata(request);
-    }
     let headers = request.headers_mut();
+    gateway::keep_for_target(headers, protocol);
     // The gateway answers `Expect` when the upload is first read.
     for name in [EXPECT, PROXY, DIRECTORY_HEADER] {
         headers.remove(name);

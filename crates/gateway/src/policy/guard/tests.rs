@@ -46,7 +46,7 @@ fn judge<T>(table: &RoutingTable, request: &str, decide: impl FnOnce(&Route, Acc
     let method = method.split('>').next().unwrap();
     let (is_socket, path, headers) = (method == "SOCKET", model::routing::path::normal(sent_path).unwrap(), HeaderMap::new());
     let method = if is_socket { Method::GET } else { method.parse().unwrap() };
-    let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers };
+    let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers, hidden: None };
     let RouteMatch::Route(route) = table.find(query) else { panic!("{request} has no route") };
     decide(route, Access { query, sent_path, is_socket, overrides: &overrides })
 }
