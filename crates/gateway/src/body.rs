@@ -94,6 +94,17 @@ pub struct RequestBody {
     pause: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 
+/// A request and its response, for the proxy of an upstream.
+#[derive(Debug)]
+pub struct Transfer(Arc<Exchange>);
+
+impl Transfer {
+    /// Names the target of the next attempt, as in [`crate::RouteRule::targets`], for [`crate::Handle::abort_transfers`].
+    pub fn set_target(&self, target: Arc<str>) {
+        *self.0.upstream_target.lock().unwrap_or_else(PoisonError::into_inner) = Some(target);
+    }
+}
+
 impl RequestBody {
     /// Readable once the limits of its route are set. `waits` is true when the client sends it only after
     /// `100 Continue`.
@@ -151,6 +162,11 @@ impl RequestBody {
     /// A component with few `others` in flight has not filled the buffers of the node, so its upload does not wait for them.
     pub(crate) fn set_other_requests(&mut self, others: u64) {
         self.may_pause = others >= UNPAUSED_REQUESTS;
+    }
+
+    /// The transfer that this body belongs to, even if the body is empty.
+    pub fn transfer(&self) -> Transfer {
+        Transfer(self.exchange.clone())
     }
 
     /// A shared handle to a body that the client sends after `100 Continue`.

@@ -289,6 +289,12 @@ impl Handle {
         requests
     }
 
+    /// Like [`Self::abort_requests`] for the instance of an upstream, but only for the [transfers](crate::Transfer) to `removed_targets`.
+    pub fn abort_transfers(&self, target: &Target, removed_targets: Vec<String>) {
+        self.shared.publisher.abort_transfers(target, removed_targets);
+        self.shared.aborts.notify_waiters();
+    }
+
     /// The counters of one instance; `None` when neither the current table nor a request under way has it.
     pub fn endpoint_stats(&self, target: &Target) -> Option<EndpointStats> {
         self.shared.publisher.endpoint_stats(target)

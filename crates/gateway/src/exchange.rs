@@ -85,6 +85,8 @@ pub(crate) struct Exchange {
     first_endpoint: OnceLock<Arc<EndpointState>>,
     /// The endpoint of the last retry.
     retry_endpoint: OnceLock<Mutex<Arc<EndpointState>>>,
+    /// The target of the last attempt of an upstream's proxy on this node.
+    pub(crate) upstream_target: Mutex<Option<Arc<str>>>,
     body_fault: AtomicU8,
     body_fault_waker: AtomicWaker,
 }
@@ -141,6 +143,7 @@ impl Exchange {
             form: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
+            upstream_target: Mutex::default(),
             body_fault: AtomicU8::new(0),
             body_fault_waker: AtomicWaker::new(),
         }
@@ -162,9 +165,18 @@ impl Exchange {
         }
     }
 
-    /// Whether its instance was stopped and its requests are aborted.
+    /// Whether its instance was stopped and has aborted it.
     pub(crate) fn is_aborted(&self) -> bool {
-        self.endpoint().is_some_and(|endpoint| endpoint.is_aborted())
+        self.endpoint().is_some_and(|endpoint| self.is_aborted_by(&endpoint))
+    }
+
+    /// Whether `endpoint` has aborted all of its requests, or the transfers to the target of this request.
+    pub(crate) fn is_aborted_by(&self, endpoint: &EndpointState) -> bool {
+        endpoint.is_aborted()
+            || endpoint.removed_targets().is_some_and(|removed| {
+                let own = self.upstream_target.lock().unwrap_or_else(PoisonError::into_inner);
+                removed.iter().any(|target| own.as_deref() == Some(target.as_str()))
+            })
     }
 
     pub(crate) fn host_text(&self) -> &str {

@@ -326,7 +326,7 @@ async fn handle<S: BackendService>(
     let answered = tokio::select! {
         biased;
         answered = backend.oneshot(request) => answered,
-        () = aborted(gateway, &endpoint) => Err(CallError::instance_stopped()),
+        () = aborted(&exchange, &endpoint) => Err(CallError::instance_stopped()),
         () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
     };
     permit.record_result();
@@ -343,7 +343,7 @@ async fn handle<S: BackendService>(
     // A guest could otherwise cause retries, or report a false load.
     remove_headers(response.headers_mut(), is_internal_header);
     let response = match reject_informational(response) {
-        Ok(response) => response.map(|body| ResponseBody::Guest { inner: GuestBody::new(body, permit, Duration::MAX, exchange) }),
+        Ok(response) => response.map(|body| ResponseBody::Guest { inner: GuestBody::new(body, permit, Duration::MAX, exchange.clone()) }),
         Err(Refusal::Failed(error)) => return Err(error.into()),
         Err(refusal) => return Err(call_error(CallErrorKind::Failed, refusal.code(), "not a response").into()),
     };
@@ -352,7 +352,7 @@ async fn handle<S: BackendService>(
         tokio::select! {
             biased;
             () = poll_fn(|cx| trailers_only::poll_first_frame(&mut response, cx)) => {}
-            () = aborted(gateway, &endpoint) => {}
+            () = aborted(&exchange, &endpoint) => {}
             () = sleep_until(deadline) => {}
         }
     }
@@ -486,12 +486,12 @@ fn prepare(
     (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited, may_return: false }, exchange)
 }
 
-/// Ready when the instance is stopped and its requests are aborted.
-async fn aborted(gateway: &GatewayState, endpoint: &EndpointState) {
+/// Ready when the instance is stopped and has aborted the request.
+async fn aborted(exchange: &Exchange, endpoint: &EndpointState) {
     loop {
         // Created before the check, so that no abort is missed in between.
-        let next = gateway.aborts.notified();
-        if endpoint.is_aborted() {
+        let next = exchange.connection.gateway.aborts.notified();
+        if exchange.is_aborted_by(endpoint) {
             return;
         }
         next.await;

@@ -274,6 +274,13 @@ impl Publisher {
         endpoint.in_flight()
     }
 
+    /// Does nothing when the current table has the instance.
+    pub(crate) fn abort_transfers(&self, target: &Target, removed_targets: Vec<String>) {
+        if let Some(endpoint) = self.registry().endpoint(target).filter(|endpoint| endpoint.withdrawn_at() > 0) {
+            endpoint.abort_transfers(removed_targets);
+        }
+    }
+
     /// Wakes queued requests without a new table: other state that they check has changed.
     pub(crate) fn wake_waiters(&self) {
         self.changed.send_replace(());

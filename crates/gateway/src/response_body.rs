@@ -163,7 +163,7 @@ where
             return Poll::Ready(Some(Err(error)));
         }
         let polled = match this.permit {
-            Some(permit) if permit.endpoint().is_aborted() => Poll::Ready(Some(Err(GuestBodyError::InstanceStopped))),
+            Some(permit) if this.exchange.is_aborted_by(permit.endpoint()) => Poll::Ready(Some(Err(GuestBodyError::InstanceStopped))),
             _ => this.inner.poll_frame(cx).map_err(|error| GuestBodyError::Broken(error.into())),
         };
         match polled {

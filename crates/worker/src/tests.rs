@@ -102,6 +102,9 @@ impl RequestHandler for Echo {
             retry: Retry::No,
         };
         let (parts, body) = asked.request.into_parts();
+        if let Some(target) = parts.headers.get("x-target") {
+            body.transfer().set_target(target.to_str().unwrap().into());
+        }
         Ok(Response::new(match parts.uri.path() {
             "/endless" => {
                 let frames = stream::iter([Ok(Frame::data(name))]).chain(stream::pending());

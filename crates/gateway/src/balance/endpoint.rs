@@ -60,6 +60,8 @@ pub(crate) struct EndpointState {
     requests_total: AtomicU64,
     /// The instance is stopped, and its requests are aborted.
     aborted: AtomicBool,
+    /// The instance is a stopped upstream, and only its requests to these targets are aborted.
+    removed_targets: ArcSwapOption<Vec<String>>,
     /// `None` for an instance of this process.
     node: Option<Arc<NodeHealth>>,
     /// `None` in this region.
@@ -131,6 +133,7 @@ impl EndpointState {
             in_flight: InFlight::default(),
             requests_total: 0.into(),
             aborted: false.into(),
+            removed_targets: ArcSwapOption::empty(),
             node,
             region: None,
             load: RemoteLoad::default(),
@@ -144,6 +147,9 @@ impl EndpointState {
     /// Applies a newer table. An instance that is in it serves again, also after it was stopped.
     pub(crate) fn update(&self, capacity: u32) {
         self.aborted.store(false, Ordering::Relaxed);
+        if self.removed_targets.load().is_some() {
+            self.removed_targets.store(None);
+        }
         self.capacity.store(capacity, Ordering::Relaxed);
         if self.withdrawn_at.swap(0, Ordering::SeqCst) > 0 {
             self.drain_changed.notify_waiters();
@@ -200,6 +206,16 @@ impl EndpointState {
 
     pub(crate) fn is_aborted(&self) -> bool {
         self.aborted.load(Ordering::Relaxed)
+    }
+
+    /// Aborts its requests to these targets of an upstream, in place of the targets of the last call.
+    pub(crate) fn abort_transfers(&self, removed_targets: Vec<String>) {
+        self.removed_targets.store(Some(Arc::new(removed_targets)));
+    }
+
+    /// `None` unless it has left the table, so that other requests take no lock to compare their target.
+    pub(crate) fn removed_targets(&self) -> Option<Arc<Vec<String>>> {
+        (self.withdrawn_at() > 0).then(|| self.removed_targets.load_full()).flatten()
     }
 
     /// Marks it as removed from the table.

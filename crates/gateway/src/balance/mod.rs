@@ -369,7 +369,7 @@ where
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.project() {
-            BalanceProjection::Local { permit: Some(permit), .. } if permit.endpoint().is_aborted() => {
+            BalanceProjection::Local { permit: Some(permit), exchange, .. } if exchange.is_aborted_by(permit.endpoint()) => {
                 Poll::Ready(Err(Refusal::Failed(CallError::instance_stopped())))
             }
             BalanceProjection::Local { call, permit, idle, exchange } => {

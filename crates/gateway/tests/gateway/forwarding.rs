@@ -253,6 +253,28 @@ async fn aborts_forwarded_requests_of_a_stopped_instance() {
 }
 
 #[tokio::test]
+async fn aborts_only_the_transfers_to_a_removed_target() {
+    let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
+    let mut removed = [edge.connect().await, there.connect().await];
+    let mut kept = [edge.connect().await, there.connect().await];
+    for (clients, path) in [(&mut removed, "/wait?target=removed"), (&mut kept, "/wait?target=kept")] {
+        for client in clients {
+            client.send(get(path)).await;
+        }
+    }
+    wait_until("four transfers", || there.calls() == 4).await;
+    there.handle.publish(table(&[], |_| {}));
+    there.handle.abort_transfers(&bench_target(), vec!["removed".to_owned()]);
+    for client in &mut removed {
+        assert_eq!(client.reply().await.status_and_code(), "504 E0505");
+    }
+    there.stub.gate.as_ref().expect("a gate").add_permits(2);
+    for client in &mut kept {
+        assert_eq!(client.reply().await.body, "waited");
+    }
+}
+
+#[tokio::test]
 async fn drain_finishes_forwarded_requests() {
     let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
     let mut client = edge.connect().await;

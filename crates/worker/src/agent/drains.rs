@@ -1,13 +1,16 @@
 //! The instances that left the routing table and finish their requests. Owns when these are cut; waits for events only,
 //! because a drain may last for days.
 //!
-//! The transfers of an upstream need no sandbox. They outlast their instance for as long as its app has the same targets.
+//! The transfers of an upstream need no sandbox. Each outlasts its instance for as long as the app has the target of that transfer.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use api::node::Wanted;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use model::{id::PlacementId, upstream::Upstream};
+use model::{
+    id::PlacementId,
+    upstream::{Upstream, UpstreamTarget},
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -34,12 +37,20 @@ struct Drain {
     terms: watch::Sender<Terms>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct Terms {
     /// When the instance stops although it has requests. `None` while it is marked as moved.
     cut_at: Option<Instant>,
-    /// The requests continue after the instance has stopped.
-    keeps_transfers: bool,
+    cut: Cut,
+}
+
+/// The requests that end with the instance.
+#[derive(Clone, Default, PartialEq)]
+enum Cut {
+    #[default]
+    All,
+    /// Only the transfers to these targets. The app still has other targets of the upstream.
+    Targets(Vec<String>),
 }
 
 enum Event {
@@ -92,22 +103,15 @@ impl Drains {
         }
     }
 
-    /// Cancels the transfers that a stopped instance has left, once one of their targets is removed.
+    /// Cancels the transfers that a stopped instance has left, each when its target is removed.
     fn follow_transfers(&mut self, placement: PlacementId) {
         let Some(drain) = self.drains.remove(&placement).filter(|drain| drain.upstream.is_some()) else { return };
         let gateway = self.gateway.clone();
         let target = drain.target.clone();
-        let mut terms = drain.terms.subscribe();
+        let terms = drain.terms.subscribe();
         self.drains.insert(placement, drain);
         self.running.push(Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = gateway.drained(&target) => {}
-                _ = terms.wait_for(|terms| !terms.keeps_transfers) => {
-                    let requests = gateway.abort_requests(&target);
-                    tracing::warn!(component = %target.component, requests, "a target was removed; the remaining transfers are cancelled");
-                }
-            }
+            drain_transfers(&gateway, &target, terms).await;
             Event::TransfersEnded(placement)
         }));
     }
@@ -117,19 +121,22 @@ impl Drain {
     fn update(&self, placement: PlacementId, state: &AssignmentState, from_now: Instant) {
         let is_moved = state.placements().get(&placement).is_some_and(|local| local.is_moved);
         let app = state.apps().get(&self.target.component.app);
-        let keeps_transfers = app.zip(self.upstream.as_ref()).is_some_and(|(app, upstream)| has_targets(app, upstream));
-        self.terms.send_modify(|terms| *terms = Terms { cut_at: cut_time(terms.cut_at, is_moved, from_now), keeps_transfers });
+        let cut = app.zip(self.upstream.as_ref()).map_or(Cut::All, |(app, upstream)| cut_of(app, upstream));
+        self.terms.send_modify(|terms| *terms = Terms { cut_at: cut_time(terms.cut_at, is_moved, from_now), cut });
     }
 }
 
-/// Whether every target of `upstream` is still behind a route of `app`, or behind an instance on this node.
-fn has_targets(app: &AppAssignment, upstream: &Upstream) -> bool {
-    upstream.targets.iter().all(|target| {
-        let url = target.to_string();
-        let running = app.programs.iter().filter(|program| program.placements.iter().any(|placement| placement.wanted == Wanted::Run));
-        app.all_routes().any(|route| route.targets.contains(&url))
-            || running.filter_map(|program| program.upstream.as_ref()).any(|upstream| upstream.targets.contains(target))
-    })
+fn cut_of(app: &AppAssignment, upstream: &Upstream) -> Cut {
+    let removed: Vec<String> = upstream.targets.iter().filter(|target| !has_target(app, target)).map(ToString::to_string).collect();
+    if removed.len() == upstream.targets.len() { Cut::All } else { Cut::Targets(removed) }
+}
+
+/// Whether `target` is behind a route of `app`, or behind an instance on this node.
+fn has_target(app: &AppAssignment, target: &UpstreamTarget) -> bool {
+    let url = target.to_string();
+    let running = app.programs.iter().filter(|program| program.placements.iter().any(|placement| placement.wanted == Wanted::Run));
+    app.all_routes().any(|route| route.targets.contains(&url))
+        || running.filter_map(|program| program.upstream.as_ref()).any(|upstream| upstream.targets.contains(target))
 }
 
 /// When requests are cut: the drain timeout runs from the moment at which the instance stops without being moved.
@@ -147,7 +154,7 @@ async fn drain(gateway: &gateway::Handle, target: &gateway::Target, mut terms: w
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => break,
         }
     }
-    if terms.borrow().keeps_transfers {
+    if terms.borrow().cut != Cut::All {
         return;
     }
     let requests = gateway.abort_requests(target);
@@ -159,6 +166,24 @@ async fn drain(gateway: &gateway::Handle, target: &gateway::Target, mut terms: w
         "the drain timeout of an instance has expired; its requests are cancelled"
     );
     gateway.drained(target).await;
+}
+
+async fn drain_transfers(gateway: &gateway::Handle, target: &gateway::Target, mut terms: watch::Receiver<Terms>) {
+    let mut applied = Cut::Targets(Vec::new());
+    loop {
+        applied = tokio::select! {
+            biased;
+            () = gateway.drained(target) => return,
+            changed = terms.wait_for(|terms| terms.cut != applied) => changed.map(|terms| terms.cut.clone()).unwrap_or_default(),
+        };
+        let Cut::Targets(removed) = &applied else { break };
+        gateway.abort_transfers(target, removed.clone());
+        if !removed.is_empty() {
+            tracing::warn!(component = %target.component, targets = ?removed, "the transfers to removed targets are cancelled");
+        }
+    }
+    let requests = gateway.abort_requests(target);
+    tracing::warn!(component = %target.component, requests, "all targets were removed; the remaining transfers are cancelled");
 }
 
 #[cfg(test)]

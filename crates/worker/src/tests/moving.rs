@@ -47,32 +47,42 @@ async fn stream_of_a_moved_instance_is_reported_and_lasts_until_it_ends_or_the_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transfer_of_an_upstream_outlasts_its_instance_until_a_target_is_removed() {
-    let url = "http://127.0.0.1:81";
-    let assigned = |generation, wanted, routed: &str| {
-        let upstream = serde_json::from_value(serde_json::json!({"targets": [url]})).unwrap();
+async fn transfer_of_an_upstream_outlasts_its_instance_until_its_own_target_is_removed() {
+    let urls = ["http://127.0.0.1:81", "http://127.0.0.1:82", "http://127.0.0.1:83"];
+    let assigned = |generation, wanted, routed: &[&str]| {
+        let upstream = serde_json::from_value(serde_json::json!({"targets": urls})).unwrap();
         let mut assignment = serving(generation, vec![api::node::AssignedProgram { upstream, ..place("hello/web", 1, 1, wanted) }], 1);
         assignment.programs[0].has_known_targets = true;
-        assignment.routes[0].targets = vec![routed.to_owned()];
+        assignment.routes[0].targets = routed.iter().map(ToString::to_string).collect();
         Some(assignment.into())
     };
-    let directory = tempfile::tempdir().unwrap();
-    let mut control = ControlPlaneStub::listen(directory.path());
-    let worker = WorkerFixture::start(directory.path(), Arc::default()).await;
-    control.assign.send_replace(assigned(1, Wanted::Run, url));
-    control.wait_for_phase(1, Phase::Ready).await;
-    let (pieces, mut body) = tokio::sync::mpsc::channel::<&'static str>(1);
-    let frame = |piece: &'static str| Ok::<_, std::convert::Infallible>(http_body::Frame::data(bytes::Bytes::from(piece)));
-    let frames = futures_util::stream::poll_fn(move |cx| body.poll_recv(cx).map(|piece| piece.map(frame)));
-    let request = http::Request::post("/echo").header("host", "hello.localhost").body(http_body_util::StreamBody::new(frames)).unwrap();
-    let (mut response, _driver) = worker.send(request).await;
-
-    control.assign.send_replace(assigned(2, Wanted::Stop, url));
-    control.wait_for_phase(1, Phase::Stopped).await;
-    pieces.send("later").await.unwrap();
-    assert_eq!(timeout(DEADLINE, response.frame()).await.expect("a frame").unwrap().unwrap().into_data().unwrap(), "later");
-
-    control.assign.send_replace(assigned(3, Wanted::Stop, "http://127.0.0.1:82"));
-    assert!(timeout(DEADLINE, response.frame()).await.expect("an end").expect("no whole body").is_err());
-    worker.end().await;
+    // The first target is removed with the instance, or later.
+    for removed_at_stop in [0, 1] {
+        let directory = tempfile::tempdir().unwrap();
+        let mut control = ControlPlaneStub::listen(directory.path());
+        let worker = WorkerFixture::start(directory.path(), Arc::default()).await;
+        control.assign.send_replace(assigned(1, Wanted::Run, &urls));
+        control.wait_for_phase(1, Phase::Ready).await;
+        let mut transfers = Vec::new();
+        for url in urls {
+            let (pieces, mut body) = tokio::sync::mpsc::channel::<&'static str>(1);
+            let frame = |piece: &'static str| Ok::<_, Infallible>(Frame::data(Bytes::from(piece)));
+            let frames = stream::poll_fn(move |cx| body.poll_recv(cx).map(|piece| piece.map(frame)));
+            let request = http::Request::post("/echo").header("host", "hello.localhost").header("x-target", url);
+            transfers.push((pieces, worker.send(request.body(StreamBody::new(frames)).unwrap()).await));
+        }
+        for removed in removed_at_stop..=urls.len() {
+            control.assign.send_replace(assigned(2 + removed as u64, Wanted::Stop, &urls[removed..]));
+            control.wait_for_phase(1, Phase::Stopped).await;
+            if removed > 0 {
+                let (_pieces, (mut response, _driver)) = transfers.remove(0);
+                assert!(timeout(DEADLINE, response.frame()).await.expect("an end").expect("no whole body").is_err());
+            }
+            for (pieces, (response, _)) in &mut transfers {
+                pieces.send("later").await.unwrap();
+                assert_eq!(timeout(DEADLINE, response.frame()).await.expect("a frame").unwrap().unwrap().into_data().unwrap(), "later");
+            }
+        }
+        worker.end().await;
+    }
 }
