@@ -1,4 +1,4 @@
-//! Limits the connections of all upstreams of a node, so that slow targets leave file descriptors and memory to other apps.
+//! Shares a resource of the node among its upstreams, so that slow targets and slow clients leave file descriptors and memory to other apps.
 
 use std::sync::{
     Arc,
@@ -7,34 +7,34 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The connections of one upstream.
-pub struct ConnectionBudget {
+/// The connections or the buffers of one upstream.
+pub struct Budget {
     node: Arc<Semaphore>,
     open: Arc<AtomicUsize>,
 }
 
-pub struct ConnectionPermit {
+pub struct Permit {
     _node: OwnedSemaphorePermit,
     open: Arc<AtomicUsize>,
 }
 
-impl ConnectionBudget {
+impl Budget {
     pub fn new(node: Arc<Semaphore>) -> Self {
         Self { node, open: Arc::default() }
     }
 
     /// An upstream gets a permit only while it holds fewer than the node has left, which leaves some to other upstreams.
-    pub fn try_acquire(&self) -> Option<ConnectionPermit> {
+    pub fn try_acquire(&self) -> Option<Permit> {
         if self.open.load(Relaxed) >= self.node.available_permits() {
             return None;
         }
         let node = self.node.clone().try_acquire_owned().ok()?;
         self.open.fetch_add(1, Relaxed);
-        Some(ConnectionPermit { _node: node, open: self.open.clone() })
+        Some(Permit { _node: node, open: self.open.clone() })
     }
 }
 
-impl Drop for ConnectionPermit {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.open.fetch_sub(1, Relaxed);
     }
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn an_upstream_takes_at_most_half_of_what_the_others_leave() {
         let node = Arc::new(Semaphore::new(16));
-        let budgets = [(); 3].map(|()| ConnectionBudget::new(node.clone()));
+        let budgets = [(); 3].map(|()| Budget::new(node.clone()));
         for _ in 0..2 {
             let held = budgets.each_ref().map(|budget| std::iter::from_fn(|| budget.try_acquire()).collect::<Vec<_>>());
             assert_eq!(held.map(|permits| permits.len()), [8, 4, 2]);

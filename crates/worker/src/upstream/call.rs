@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use gateway::ReplayBody;
+use gateway::{ReplayBody, Transfer};
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use model::{Code, upstream::Protocol};
@@ -13,7 +13,7 @@ use runtime::TargetError;
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    budget::ConnectionPermit,
+    budget::Permit,
     connection::{Connection, Delivery, SendError},
     headers,
     health::Availability,
@@ -25,6 +25,7 @@ use super::{
 
 pub struct Call {
     pub id: Arc<str>,
+    pub transfer: Transfer,
     /// `None` stands for the host of the target.
     pub host: Option<HeaderValue>,
     pub protocol: Protocol,
@@ -44,7 +45,7 @@ pub struct Call {
 
 pub enum ConnectionSlot {
     Idle(Connection),
-    New { permit: ConnectionPermit, is_last_choice: bool },
+    New { permit: Permit, is_last_choice: bool },
 }
 
 type Sent = Result<(Response<Incoming>, Connection), SendError>;
@@ -88,6 +89,7 @@ impl Call {
     }
 
     pub async fn attempt(&self, server: &Arc<Server>, slot: ConnectionSlot, request: Request<Upload>) -> Sent {
+        self.transfer.set_target(server.target.name.clone());
         let upload = request.body().progress();
         tokio::select! {
             biased;

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    budget::ConnectionPermit,
+    budget::Permit,
     limits::{BUFFER_BYTES_MAX, HEAD_BYTES_MAX, HEADERS_MAX, IDLE_TIMEOUT, SERVER_CLOSE_TIMEOUT, WINDOW_BYTES},
     reuse::Reuse,
     socket::Socket,
@@ -36,7 +36,7 @@ pub struct Connection {
     expires_at: Option<Instant>,
     guard: TaskGuard,
     /// A check needs none.
-    _permit: Option<ConnectionPermit>,
+    _permit: Option<Permit>,
 }
 
 enum Sender {
@@ -93,7 +93,7 @@ impl Connection {
         Ok(Self { sender, socket, reuse: Reuse::Shared, expires_at: None, guard, _permit: None })
     }
 
-    pub fn with_permit(self, permit: ConnectionPermit) -> Self {
+    pub fn with_permit(self, permit: Permit) -> Self {
         Self { _permit: Some(permit), ..self }
     }
 

@@ -43,6 +43,21 @@ pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
 /// How long a request waits for a small body, which usually arrives together with the head.
 pub const SMALL_BODY_WAIT: Duration = Duration::from_millis(10);
 
+/// The largest body of unknown length that is buffered to find its length: the default of `client_max_body_size` in nginx.
+pub const UPLOAD_BYTES_MAX: usize = 1 << 20;
+
+/// The memory of a node for these bodies. One upstream gets at most half: 32 of the largest bodies, or 2,048 small bodies.
+pub const NODE_UPLOAD_BYTES_MAX: usize = 64 << 20;
+
+/// The unit in which that memory is allocated and counted. Most bodies fit into one block.
+pub const UPLOAD_BLOCK_BYTES: usize = 16 << 10;
+
+/// After such a pause a body is streamed, because its client may be waiting for the response. It allows for a lost packet on a slow network.
+pub const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Ends the buffering of a stream that never pauses, such as live audio. The largest body arrives within this time at 1 Mbit/s.
+pub const UPLOAD_BUFFERING_MAX: Duration = Duration::from_secs(10);
+
 /// How long a server gets to close a single-use connection first. The side that closes first blocks its port for a minute, which
 /// would limit a node to about 500 requests per second to one server.
 pub const SERVER_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);

@@ -3,6 +3,7 @@
 //! checks them. Must never connect except through [`runtime::TargetConnector`], which enforces the egress rules.
 
 mod budget;
+mod buffer;
 mod call;
 mod connection;
 mod headers;

@@ -154,7 +154,7 @@ mod tests {
     use tokio::{net::TcpListener, sync::Semaphore};
 
     use super::*;
-    use crate::upstream::{budget::ConnectionBudget, health::Availability, servers::UpstreamContext};
+    use crate::upstream::{budget::Budget, health::Availability, servers::UpstreamContext};
 
     struct NoGuests;
 
@@ -171,7 +171,8 @@ mod tests {
             protocol: Protocol::Http1,
             check: None,
             check_host: None,
-            budget: ConnectionBudget::new(Arc::new(Semaphore::new(0))),
+            connections: Budget::new(Arc::new(Semaphore::new(0))),
+            upload_memory: Budget::new(Arc::new(Semaphore::new(0))),
             connector: runtime.target_connector(egress, Default::default()),
             logs: Arc::new(LogStore::start(LogConfig::new(directory.to_owned(), "node".to_owned(), LogRate::standard())).unwrap()),
             changed: Arc::default(),

@@ -7,7 +7,7 @@ use futures_util::future::select_all;
 use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, LocalRequest, ReplayBody, Retry, TIMEOUT_HEADER, TunnelRequest};
 use http::{
     Method, Request, Response,
-    header::{CONTENT_LENGTH, EXPECT, HOST},
+    header::{CONTENT_LENGTH, EXPECT, HOST, TRAILER},
 };
 use http_body::Body as _;
 use model::{
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    budget::ConnectionPermit,
+    budget::Permit,
     call::{Call, ConnectionSlot},
     connection::{Delivery, SendError},
     headers,
@@ -80,10 +80,12 @@ impl Proxy {
         }
         let protocol = if is_tunnel { Protocol::Http1 } else { self.context.protocol };
         let replay = (protocol == Protocol::Http2 && !request.body().is_end_stream()).then(|| ReplayBody::record(request.body_mut()));
+        let transfer = request.body().transfer();
         let mut request = request.map(Upload::new);
         let has_alternative = request.headers_mut().remove(ALTERNATIVE_HEADER).is_some();
         let mut call = Call {
             id: request_id.text().clone(),
+            transfer,
             host: request.headers().get(HOST).filter(|_| self.host_header == HostHeader::Client).cloned(),
             protocol,
             is_tunnel,
@@ -103,10 +105,7 @@ impl Proxy {
                 self.context.log(Some(&*call.id), error.to_string());
                 return Err(call_error(error, Retry::No));
             }
-            // A guest ends even an empty body only after the head.
-            if (is_read(request.method()) || request.method() == Method::DELETE) && !request.headers().contains_key(CONTENT_LENGTH) {
-                request.body_mut().peek(1).await;
-            }
+            self.find_length(&mut request, &call).await?;
             let length_now = headers::content_length(&request).filter(|_| !request.headers().contains_key(EXPECT));
             headers::prepare(&mut request, call.protocol, is_tunnel);
             if let Some(length) = length_now.filter(|length| *length <= BUFFER_BYTES_MAX && call.protocol == Protocol::Http1) {
@@ -120,6 +119,28 @@ impl Proxy {
             call.replay.inspect(ReplayBody::discard_buffer);
             answered
         }
+    }
+
+    /// Reads a body of unknown length ahead, to see whether it is empty, and to give its length to an HTTP/1 target.
+    async fn find_length(&self, request: &mut Request<Upload>, call: &Call) -> Result<(), CallError> {
+        if request.headers().contains_key(CONTENT_LENGTH) {
+            return Ok(());
+        }
+        // A guest ends even an empty body only after the head.
+        if is_read(request.method()) || request.method() == Method::DELETE {
+            request.body_mut().peek(1).await;
+        }
+        let is_unknown = !request.body().is_end_stream() && request.body().size_hint().exact().is_none();
+        if !is_unknown || call.protocol != Protocol::Http1 || call.is_tunnel || request.headers().contains_key(TRAILER) {
+            return Ok(());
+        }
+        // Without a server the request goes to another node, and the gateway keeps less of a body for that than the buffer holds.
+        if self.after_first_checks(|| self.servers.has_any(call.worst_server).then_some(())).await.is_some()
+            && let Some(length) = request.body_mut().buffer(&self.context.upload_memory).await.map_err(|_| broken_upload())?
+        {
+            request.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
+        Ok(())
     }
 
     async fn send_with_retries(&self, mut request: Request<Upload>, call: &Call) -> Result<Response<UpstreamBody>, CallError> {
@@ -187,9 +208,9 @@ impl Proxy {
     }
 
     /// An idle connection gives up its permit for a request that needs a new connection.
-    fn connection_permit(&self) -> Option<ConnectionPermit> {
+    fn connection_permit(&self) -> Option<Permit> {
         loop {
-            if let Some(permit) = self.context.budget.try_acquire() {
+            if let Some(permit) = self.context.connections.try_acquire() {
                 return Some(permit);
             }
             self.servers.close_any_idle()?;
@@ -202,11 +223,15 @@ impl Proxy {
         CallError { kind: CallErrorKind::Overloaded, code: Code::E0504, message, retry }
     }
 
-    /// Without a server it waits for the first checks: a program that replaces another gets requests at once.
     async fn pick(&self, tried: &[Arc<Server>], worst: Availability) -> Option<Lease> {
+        self.after_first_checks(|| self.servers.pick(tried, worst)).await
+    }
+
+    /// Until `find` succeeds, it waits for the first checks: a program that replaces another gets requests at once.
+    async fn after_first_checks<T>(&self, find: impl Fn() -> Option<T>) -> Option<T> {
         loop {
-            if let Some(lease) = self.servers.pick(tried, worst) {
-                return Some(lease);
+            if let Some(found) = find() {
+                return Some(found);
             }
             let mut checks = Vec::new();
             for target in &self.targets {
@@ -215,7 +240,7 @@ impl Proxy {
                 }
             }
             if checks.is_empty() {
-                return self.servers.pick(tried, worst);
+                return find();
             }
             let _ = select_all(checks).await;
         }

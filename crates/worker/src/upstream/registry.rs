@@ -25,8 +25,8 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
-    budget::ConnectionBudget,
-    limits::{REPORT_INTERVAL_MIN, node_connections_max},
+    budget::Budget,
+    limits::{NODE_UPLOAD_BYTES_MAX, REPORT_INTERVAL_MIN, UPLOAD_BLOCK_BYTES, node_connections_max},
     proxy::Proxy,
     servers::{ServerSet, Target, TargetCounters, UpstreamContext},
 };
@@ -49,13 +49,15 @@ pub struct Upstreams {
     proxies: Arc<Mutex<Proxies>>,
     changed: Arc<Notify>,
     connections: Arc<Semaphore>,
+    upload_memory: Arc<Semaphore>,
     logs: Arc<LogStore>,
 }
 
 impl Upstreams {
     pub fn new(logs: Arc<LogStore>) -> Self {
         let connections = Arc::new(Semaphore::new(node_connections_max(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX))));
-        Self { proxies: Arc::default(), connections, changed: Arc::default(), logs }
+        let upload_memory = Arc::new(Semaphore::new(NODE_UPLOAD_BYTES_MAX / UPLOAD_BLOCK_BYTES));
+        Self { proxies: Arc::default(), connections, upload_memory, changed: Arc::default(), logs }
     }
 
     /// Starts the proxy of `assigned`, which checks its targets until it is dropped.
@@ -66,7 +68,8 @@ impl Upstreams {
             protocol: upstream.protocol,
             check: assigned.health.as_ref().map(|health| health.http.clone()),
             check_host: assigned.health_host.as_ref().and_then(|host| host.parse().ok()),
-            budget: ConnectionBudget::new(self.connections.clone()),
+            connections: Budget::new(self.connections.clone()),
+            upload_memory: Budget::new(self.upload_memory.clone()),
             connector: runtime.target_connector(assigned.egress.clone(), upstream.tls.clone()),
             logs: self.logs.clone(),
             changed: self.changed.clone(),

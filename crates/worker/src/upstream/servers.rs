@@ -33,7 +33,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    budget::ConnectionBudget,
+    budget::Budget,
     connection::{Connection, closed_early},
     health::{Availability, CheckFailure, ServerHealth},
     limits::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, IDLE_TIMEOUT_WITHOUT_RETRY, http1_lifetime},
@@ -49,7 +49,9 @@ pub struct UpstreamContext {
     pub check: Option<HttpCheck>,
     /// The `Host` of checks, in place of the host of the target.
     pub check_host: Option<HeaderValue>,
-    pub budget: ConnectionBudget,
+    pub connections: Budget,
+    /// In blocks of [`super::limits::UPLOAD_BLOCK_BYTES`].
+    pub upload_memory: Budget,
     pub connector: TargetConnector,
     pub logs: Arc<LogStore>,
     /// Notified when the error of a target changes.
@@ -59,6 +61,8 @@ pub struct UpstreamContext {
 pub struct Target {
     pub context: Arc<UpstreamContext>,
     pub url: UpstreamTarget,
+    /// `url` as routes list it.
+    pub name: Arc<str>,
     pub authority: HeaderValue,
     /// Why it has no servers.
     pub lookup_error: ArcSwapOption<TargetError>,
@@ -118,6 +122,7 @@ impl Target {
         let authority = HeaderValue::try_from(url.authority()).expect("the host of an egress rule is ASCII");
         Self {
             context,
+            name: url.to_string().into(),
             url,
             authority,
             lookup_error: ArcSwapOption::empty(),
@@ -137,6 +142,11 @@ impl ServerSet {
         let usable = ranked.filter(|(availability, _)| *availability <= worst);
         let (_, server) = usable.min_by_key(|(availability, server)| (*availability, server.in_flight.load(Relaxed)))?;
         Some(Lease::new(server))
+    }
+
+    /// Whether [`Self::pick`] would find a server for a new request.
+    pub fn has_any(&self, worst: Availability) -> bool {
+        self.servers.load().iter().any(|server| server.health().availability() <= worst)
     }
 
     /// The newest connection that is reserved for `claim`, and its server. Older connections belong to abandoned handshakes.

@@ -15,6 +15,8 @@ use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::{budget::Budget, buffer};
+
 /// Empty by default.
 #[derive(Default)]
 pub struct Upload(Option<Box<Source>>);
@@ -71,7 +73,17 @@ impl Upload {
         self.0.take_if(|source| source.peeked.is_empty());
     }
 
-    /// The bytes that [`Self::peek`] has read.
+    /// Reads ahead within the limits of [`buffer::read`], and returns the length if that was the whole body.
+    pub async fn buffer(&mut self, memory: &Budget) -> Result<Option<usize>, BodyError> {
+        let buffered = buffer::read(self, memory).await?;
+        let Some(source) = &mut self.0 else { return Ok(Some(0)) };
+        source.peeked = buffered.frames.into_iter().map(Ok).chain(source.peeked.drain(..)).collect();
+        source.peeked_bytes = source.peeked.iter().flatten().filter_map(Frame::data_ref).map(Bytes::len).sum();
+        *source.progress.state.lock().unwrap_or_else(PoisonError::into_inner) = UploadState::AwaitsServer(Instant::now());
+        Ok(buffered.is_complete.then_some(source.peeked_bytes))
+    }
+
+    /// The bytes that were read ahead.
     pub fn peeked_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |source| source.peeked_bytes)
     }

@@ -150,7 +150,7 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
             let request =
                 request.header("connection", "content-type").header("x_user", "0").header("x-amz-meta-a_b", "0").body("a".into()).unwrap();
             let seen = raw::send(&node.http, request).await.unwrap().body;
-            assert!(seen.contains("x-amz-meta-a_b") && !seen.contains("x_user"), "{name}: {seen}");
+            assert!(seen.contains("x-amz-meta-a_b") && seen.contains("x_user") == (name == "grpc"), "{name}: {seen}");
             let answer = send(node, name, "GET /forged").await;
             assert_eq!((answer.status, answer.header("x-shoal-refused"), answer.header("x-large").len()), (200, "", 50_000));
         }
@@ -169,6 +169,30 @@ async fn streams_pass_in_every_protocol_directly_through_a_hop_and_over_a_link()
 
     let _impostor = Target::start_at(secure.stop().await, targets::tls("old.test").0).await;
     eventually("E0522", || async { (summary(&send(&cluster.nodes[1], "tls", "GET /").await) == "502 E0522").then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_gets_a_length_unless_it_is_large_has_trailers_or_pauses() {
+    const MIB: usize = 1 << 20;
+    let (target, cluster) = (Target::start(Kind::Http1).await, Cluster::start(1, 1).await);
+    cluster.nodes[0].apply(&app(&[on_first_node(upstream("web", &[&target.address]))])).expect(0);
+    let exchanges: [Exchange; 5] = [
+        ("POST /length", ANY, &[Write(3), Finish, Head, ReadAll], " 3/3"),
+        ("POST /length", ANY, &[Write(MIB), Finish, Head, ReadAll], " 1048576/1048576"),
+        ("POST /length", ANY, &[Write(MIB + 1), Finish, Head, ReadAll], " none/1048577"),
+        ("POST /length", ("trailer", "x-sum"), &[Write(3), Trailer, Head, ReadAll], " none/3"),
+        ("POST /echo", ANY, &[Write(1), Head, Read(1), Write(2), Read(3), Finish, ReadAll], "200 x*3"),
+    ];
+    for node in &cluster.nodes {
+        until_served(node, "web").await;
+        for version in [Version::HTTP_11, Version::HTTP_2] {
+            for (line, header, steps, expected) in exchanges {
+                let mut client = start_exchange(node, "web", version, line, header).await;
+                run(&mut client, steps).await;
+                assert!(client.transcript().ends_with(expected), "{version:?} {steps:?}: {}", client.transcript());
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

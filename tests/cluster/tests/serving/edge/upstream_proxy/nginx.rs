@@ -13,14 +13,20 @@ use super::manifest::{Component, app, on_first_node, upstream};
 /// The request line, further headers, and the body.
 type Exchange<'a> = (&'a str, &'a str, &'a str);
 
-const EQUAL: [Exchange; 19] = [
+const CHUNKED: &str = "Transfer-Encoding: chunked\r\n";
+
+const EQUAL: [Exchange; 23] = [
     ("GET /a%20b/c;d?x=%2F&y", "Cookie: a=1; b=2\r\nAccept: a/b\r\nAccept: c/d\r\nAuthorization: Basic eDp5\r\n", ""),
     ("GET /", "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: other.example\r\n", ""),
     ("GET /", "X_Forwarded_For: 192.0.2.1\r\nKeep-Alive: timeout=5\r\n", ""),
     ("GET /", "Content-Length: 5\r\n", "query"),
     ("POST /", "Content-Length: 0\r\n", ""),
     ("PUT /", "Content-Length: 3\r\nExpect: 100-continue\r\n", "a=1"),
-    ("POST /count", "Transfer-Encoding: chunked\r\n", "3\r\na=1\r\n0\r\n\r\n"),
+    ("POST /count", CHUNKED, "3\r\na=1\r\n0\r\n\r\n"),
+    ("POST /length", CHUNKED, "3\r\na=1\r\n4\r\n&b=2\r\n0\r\n\r\n"),
+    ("POST /length", CHUNKED, "0\r\n\r\n"),
+    ("GET /length", CHUNKED, "3\r\na=1\r\n0\r\n\r\n"),
+    ("PUT /length", "Transfer-Encoding: chunked\r\nExpect: 100-continue\r\n", "3\r\na=1\r\n0\r\n\r\n"),
     ("DELETE /", "", ""),
     ("GET /login", "", ""),
     ("HEAD /", "", ""),
@@ -38,7 +44,7 @@ const EQUAL: [Exchange; 19] = [
 /// Differences that docs/reference/upstreams.md lists, with a part of gunicorn's response through Shoal and through nginx.
 const DELIBERATE: [(Exchange, &str, &str); 2] = [
     (("GET /?a={\"b\":1}", "", ""), "/?a={%22b%22:1}", "/?a={\"b\":1}"),
-    (("POST /length", "Transfer-Encoding: chunked\r\n", "3\r\na=1\r\n0\r\n\r\n"), "none", "3"),
+    (("POST /length", "Transfer-Encoding: chunked\r\nTrailer: X-Sum\r\n", "3\r\na=1\r\n0\r\nX-Sum: 1\r\n\r\n"), "none", "3"),
 ];
 
 #[derive(Debug, PartialEq)]
@@ -112,12 +118,15 @@ async fn real_servers_behave_as_they_do_behind_nginx() {
     cluster.nodes[0].apply(&app(&servers.all.each_ref().map(component))).expect(0);
     let proxies = [cluster.nodes[0].http.as_str(), &cluster.nodes[1].http, &servers.nginx];
     let upload = "x".repeat(900_000);
+    // nginx accepts 1 MiB by default.
+    let chunks = format!("8000\r\n{}\r\n", &upload[..0x8000]).repeat(32) + "0\r\n\r\n";
+    let large = [("PUT /", "Content-Length: 900000\r\n", upload.as_str()), ("PUT /", CHUNKED, &chunks), ("PUT /length", CHUNKED, &chunks)];
     for Server { name, .. } in &servers.all {
         let host = format!("{name}.localhost");
         for proxy in proxies {
             eventually(name, || async { raw::get(proxy, &host, "/").await.ok().filter(|answer| answer.status == 200) }).await;
         }
-        for request in EQUAL.into_iter().chain([("PUT /", "Content-Length: 900000\r\n", upload.as_str())]) {
+        for request in EQUAL.into_iter().chain(large) {
             let expected = exchange(&servers.nginx, name, request).await;
             for node in &cluster.nodes {
                 assert_eq!(exchange(&node.http, name, request).await, expected, "{name}: {} {:?}", request.0, request.1);

@@ -132,6 +132,10 @@ async fn respond(
     let (response, text) = match head.uri.path() {
         "/echo" => return Ok(response.header("trailer", "x-sum").body(body.boxed()).unwrap()),
         "/count" => (response, body.collect().await.map_or(0, |body| body.to_bytes().len()).to_string()),
+        "/length" => {
+            let length = head.headers.get("content-length").map_or("none", |value| value.to_str().unwrap());
+            (response, format!("{length}/{}", body.collect().await.unwrap().to_bytes().len()))
+        }
         "/early" => {
             tokio::spawn(async move {
                 let bytes = body.collect().await.map_or(0, |body| body.to_bytes().len());
