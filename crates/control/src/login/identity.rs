@@ -20,10 +20,11 @@ impl Identity {
         Self { id_token, user_info: Value::Null }
     }
 
-    /// UserInfo can differ between clients, so a user must not substitute the access token of another application.
+    /// UserInfo can differ between clients, so it counts only with an access token that is known to belong to `client`. A user could
+    /// otherwise bring the roles of another application.
     ///
     /// # Errors
-    /// One of the tokens shows that `access_token` was not issued to `client` together with the ID token.
+    /// Neither token shows that `access_token` was issued to `client`.
     pub fn check_access_token(&self, access_token: &str, client: &str) -> Result<(), String> {
         let belongs = if let Some(expected) = self.id_token["at_hash"].as_str() {
             // The hash function depends on the signature algorithm (OpenID Connect Core, section 3.1.3.6).
@@ -32,7 +33,9 @@ impl Identity {
             hashes.iter().any(|hash| BASE64URL_NOPAD.encode(&hash[..hash.len() / 2]) == expected.trim_end_matches('='))
         } else {
             // The issuer verifies the access token.
-            issued_to(&payload(access_token).unwrap_or_default()).is_none_or(|named| scalar(named).as_deref() == Some(client))
+            let claims = payload(access_token).unwrap_or_default();
+            let named = issued_to(&claims).ok_or("the ID token has no `at_hash`, and the access token does not name its client")?;
+            scalar(named).as_deref() == Some(client)
         };
         if belongs { Ok(()) } else { Err("the access token was not issued with the ID token".to_owned()) }
     }
@@ -62,14 +65,12 @@ impl Identity {
     }
 }
 
-/// The claims of a JWT with any algorithm and any claims. The issuer may accept other spellings of Base64, so they must not hide the client.
+/// The claims of a signed JWT with any algorithm. The whole text must be that JWT, because an issuer may ignore what surrounds a token.
 fn payload(token: &str) -> Option<Value> {
-    let mut base64 = BASE64URL_NOPAD.specification();
-    base64.check_trailing_bits = false;
-    let mut text = token.split('.').nth(1)?.replace('+', "-").replace('/', "_");
-    text.retain(|symbol| base64.symbols.contains(symbol));
-    let bytes = base64.encoding().expect("the alphabet is unchanged").decode(text.as_bytes()).ok()?;
-    serde_json::from_str(&String::from_utf8_lossy(&bytes)).ok()
+    let parts = token.split('.').map(|part| BASE64URL_NOPAD.decode(part.trim_end_matches('=').as_bytes()).ok());
+    let [header, claims, _signature] = <[Vec<u8>; 3]>::try_from(parts.collect::<Option<Vec<_>>>()?).ok()?;
+    serde_json::from_slice::<Value>(&header).ok()?.get("alg")?;
+    serde_json::from_slice(&claims).ok()
 }
 
 fn lacks(claims: &Value, name: &str) -> bool {
@@ -97,24 +98,32 @@ pub(super) fn scalar(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use data_encoding::{BASE64, BASE64URL};
+    use data_encoding::BASE64URL;
     use serde_json::json;
 
     use super::*;
 
     #[test]
-    fn the_client_of_any_jwt_access_token_is_checked() {
+    fn an_access_token_counts_only_if_it_is_known_to_belong_to_the_client() {
         let identity = Identity::new(json!({"sub": "7"}));
-        for encoding in [BASE64URL_NOPAD, BASE64URL, BASE64] {
+        for encoding in [BASE64URL_NOPAD, BASE64URL] {
+            let jwt =
+                |claims| [json!({"alg": "HS256"}), claims, json!("signature")].map(|part| encoding.encode(part.to_string().as_bytes()));
             for claim in CLIENT_CLAIMS {
-                let parts = [json!({"alg": "HS256"}), json!({claim: "wiki", "name": "???>>>"}), json!("signature")];
-                let token = parts.map(|part| encoding.encode(part.to_string().as_bytes())).join(".");
+                let token = jwt(json!({claim: "wiki", "name": "???>>>"})).join(".");
                 identity.check_access_token(&token, "wiki").expect(&token);
                 identity.check_access_token(&token, "shoal").expect_err(&token);
             }
-        }
-        for opaque in ["opaque", "ya29.opaque", "a..b.c.d"] {
-            identity.check_access_token(opaque, "shoal").expect(opaque);
+            let [header, claims, signature] = jwt(json!({"azp": "shoal"}));
+            for unbound in [
+                "opaque".to_owned(),
+                jwt(json!({"aud": "shoal"})).join("."),
+                format!("abcd.{claims}.{signature}"),
+                format!("{header}.{claims}.{signature} opaque"),
+                format!("{header}.{claims}.{signature}.abcd.abcd"),
+            ] {
+                assert!(identity.check_access_token(&unbound, "shoal").expect_err(&unbound).contains("no `at_hash`"));
+            }
         }
     }
 }

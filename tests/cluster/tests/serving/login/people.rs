@@ -104,22 +104,28 @@ async fn user_info_counts_only_for_the_user_and_the_client_of_the_id_token() {
         .map(|(name, claim)| rule(name, &issuer.url, &format!("claims: {{{claim}}}, deviceFlow: {{}}")));
     node.apply(&cluster_manifest(&rules.join(", "))).expect(0);
     let [for_shoal, for_wiki] = ["shoal", "wiki"].map(|client| issuer.token(&json!({"azp": client})));
-    let at_hash = data_encoding::BASE64URL_NOPAD.encode(&model::id::Digest::of(b"valid").0[..16]);
+    let hashed = |mut claims: Value, access_token: &str| {
+        claims["at_hash"] = json!(data_encoding::BASE64URL_NOPAD.encode(&model::id::Digest::of(access_token.as_bytes()).0[..16]));
+        claims
+    };
+    let (user, guest) = (json!({"sub": "7"}), json!({"sub": "7", "roles": "guest"}));
     for (mut claims, access_token, status, text) in [
-        (json!({"sub": "7", "at_hash": at_hash}), Some("valid"), 200, "staff:7"),
-        (json!({"sub": "7", "at_hash": at_hash}), Some("other"), 401, "not issued with the ID token"),
-        (json!({"sub": "7"}), Some(for_shoal.as_str()), 200, "staff:7"),
-        (json!({"sub": "7"}), Some(for_wiki.as_str()), 401, "not issued with the ID token"),
-        (json!({"sub": "8"}), Some("valid"), 401, "`sub` differs"),
-        (json!({"sub": "7"}), Some("anonymous"), 401, "`sub` differs"),
-        (json!({"sub": "7"}), Some("ungrouped"), 401, "deviceFlow.scopes"),
-        (json!({"sub": "7"}), Some("revoked"), 401, "answers 401"),
-        (json!({"sub": "7"}), Some("two\r\nlines"), 401, "invalid characters"),
-        (json!({"sub": "7"}), Some("overloaded"), 503, "try again"),
-        (json!({"sub": "7"}), None, 401, "no access token"),
-        (json!({"sub": "7", "roles": "guest"}), Some("valid"), 200, "staff:7"),
-        (json!({"sub": "7", "roles": "guest"}), Some("overloaded"), 200, "guests:7"),
-        (json!({"sub": "7", "roles": "guest"}), None, 200, "guests:7"),
+        (hashed(user.clone(), "valid"), Some("valid"), 200, "staff:7"),
+        (hashed(user.clone(), "valid"), Some("other"), 401, "not issued with the ID token"),
+        (user.clone(), Some(for_shoal.as_str()), 200, "staff:7"),
+        (user.clone(), Some(for_wiki.as_str()), 401, "not issued with the ID token"),
+        (user.clone(), Some("valid"), 401, "no `at_hash`"),
+        (hashed(json!({"sub": "8"}), "valid"), Some("valid"), 401, "`sub` differs"),
+        (hashed(user.clone(), "anonymous"), Some("anonymous"), 401, "`sub` differs"),
+        (hashed(user.clone(), "ungrouped"), Some("ungrouped"), 401, "deviceFlow.scopes"),
+        (hashed(user.clone(), "revoked"), Some("revoked"), 401, "answers 401"),
+        (hashed(user.clone(), "two\r\nlines"), Some("two\r\nlines"), 401, "invalid characters"),
+        (hashed(user.clone(), "overloaded"), Some("overloaded"), 503, "try again"),
+        (user.clone(), None, 401, "no access token"),
+        (hashed(guest.clone(), "valid"), Some("valid"), 200, "staff:7"),
+        (hashed(guest.clone(), "overloaded"), Some("overloaded"), 200, "guests:7"),
+        (guest.clone(), Some("valid"), 200, "guests:7"),
+        (guest.clone(), None, 200, "guests:7"),
     ] {
         claims["repository"] = Value::Null;
         let answer = exchange(&node, &json!({"idToken": issuer.token(&claims), "accessToken": access_token})).await;
@@ -130,6 +136,10 @@ async fn user_info_counts_only_for_the_user_and_the_client_of_the_id_token() {
             assert_eq!(is_short, access_token == Some("overloaded"), "{claims} {access_token:?}");
         }
     }
+    // An outage grants nothing new: the user can choose the later rule at any time.
+    let id_token = issuer.token(&hashed(json!({"sub": "7", "roles": "guest", "repository": null}), "valid"));
+    let answer = exchange(&node, &json!({"idToken": id_token, "accessToken": "valid", "rule": "guests"})).await;
+    assert!(answer.status == 200 && answer.body.contains("guests:7"), "{answer:?}");
 }
 
 /// Makes the saved login ten minutes older.
