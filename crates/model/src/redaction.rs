@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    ops::Range,
 };
 
 use percent_encoding::{percent_decode, percent_decode_str};
@@ -10,6 +11,12 @@ use serde_json::Value;
 
 /// A shorter value, such as `1`, would also match ordinary text.
 const PATTERN_BYTES_MIN: usize = 4;
+
+/// The shortest fragment of a value that is recognized. Shorter fragments would match ordinary words, such as `password` in `password123`.
+const FRAGMENT_BYTES: usize = 12;
+
+/// Fragments are indexed for this much of a value: enough for a private key, and little of a certificate bundle.
+const FRAGMENTED_BYTES_MAX: usize = 4 << 10;
 
 /// A field of a structured value is a credential if its name contains one of these words.
 const CREDENTIAL_WORDS: [&str; 8] = ["pass", "pwd", "secret", "token", "key", "sig", "auth", "credential"];
@@ -22,6 +29,8 @@ const PATH_TOKEN_BYTES_MIN: usize = 8;
 pub struct Redactor {
     /// The patterns are indexed by their first bytes, because a certificate bundle has thousands of lines.
     patterns: BTreeMap<Vec<u8>, BTreeSet<String>>,
+    /// Each with the part that is secret. The rest of a fragment may be the user or the host of a URL.
+    fragments: BTreeMap<[u8; FRAGMENT_BYTES], Range<u8>>,
 }
 
 impl Redactor {
@@ -37,7 +46,7 @@ impl Redactor {
         redactor
     }
 
-    /// Call this before `text` is shortened or otherwise changed, because a fragment of a value is not recognized.
+    /// Call this before `text` is shortened or otherwise changed, because a short fragment of a value is not recognized.
     pub fn redact(&self, text: &str) -> String {
         let mut found: Vec<(usize, usize)> = self.find(text.as_bytes()).collect();
         // Encoders differ in the characters that they escape, and only a form has `+` for a space.
@@ -49,6 +58,8 @@ impl Redactor {
         let mut redacted = String::with_capacity(text.len());
         let mut done = 0;
         for (start, end) in found {
+            // A fragment may begin or end inside a character.
+            let (start, end) = (text.floor_char_boundary(start), text.ceil_char_boundary(end));
             if start >= done {
                 redacted.extend([&text[done..start], "***"]);
             }
@@ -57,12 +68,17 @@ impl Redactor {
         redacted + &text[done..]
     }
 
-    /// The start and the end of the longest pattern at each position.
+    /// The start and the end of the longest pattern at each position, and of the secret part of each fragment.
     fn find(&self, text: &[u8]) -> impl Iterator<Item = (usize, usize)> {
-        text.windows(PATTERN_BYTES_MIN).enumerate().filter_map(move |(at, prefix)| {
+        let patterns = text.windows(PATTERN_BYTES_MIN).enumerate().filter_map(move |(at, prefix)| {
             let matches = self.patterns.get(prefix)?.iter().filter(|pattern| text[at..].starts_with(pattern.as_bytes()));
             Some((at, at + matches.map(String::len).max()?))
-        })
+        });
+        let fragments = text.windows(FRAGMENT_BYTES).enumerate().filter_map(move |(at, fragment)| {
+            let secret = self.fragments.get(fragment)?;
+            Some((at + usize::from(secret.start), at + usize::from(secret.end)))
+        });
+        patterns.chain(fragments)
     }
 
     fn add_value(&mut self, value: &str) {
@@ -73,11 +89,26 @@ impl Redactor {
                 line.split(',').for_each(|item| self.add_spellings(item.trim()));
             }
         }
+        value[..value.floor_char_boundary(FRAGMENTED_BYTES_MAX)].lines().for_each(|line| self.add_fragments(line.trim()));
+    }
+
+    /// Only the credentials of a structured line are secret, and all of any other line.
+    fn add_fragments(&mut self, line: &str) {
+        let credentials: BTreeSet<&str> = credentials(line).filter(|credential| credential.len() >= PATTERN_BYTES_MIN).collect();
+        let is_structured = !credentials.is_empty() || ["://", "\":", ": "].iter().any(|mark| line.contains(mark));
+        let mut is_secret = vec![!is_structured; line.len()];
+        for (at, credential) in credentials.into_iter().flat_map(|credential| line.match_indices(credential)) {
+            is_secret[at..at + credential.len()].fill(true);
+        }
+        for (fragment, is_secret) in line.as_bytes().windows(FRAGMENT_BYTES).zip(is_secret.windows(FRAGMENT_BYTES)) {
+            if let Some((first, last)) = is_secret.iter().position(|byte| *byte).zip(is_secret.iter().rposition(|byte| *byte)) {
+                self.fragments.insert(fragment.try_into().expect("a window has that length"), first as u8..last as u8 + 1);
+            }
+        }
     }
 
     fn add_credentials(&mut self, line: &str) {
-        let token = line.strip_prefix("Bearer ").or_else(|| line.strip_prefix("Basic "));
-        for credential in url_passwords(line).chain(path_tokens(line)).chain(named_credentials(line)).chain(token) {
+        for credential in credentials(line) {
             self.add_spellings(credential);
             self.add_spellings(&percent_decode_str(credential).decode_utf8_lossy());
         }
@@ -131,6 +162,11 @@ fn decoded(text: &[u8], plus: u8) -> (Vec<u8>, Vec<usize>) {
 /// Whether `text` between commas is a value of its own, and not a part of a URL, a connection string or JSON.
 fn is_list_item(text: &str) -> bool {
     !text.contains("://") && !text.trim().trim_end_matches('=').contains(['=', '"'])
+}
+
+fn credentials(line: &str) -> impl Iterator<Item = &str> {
+    let token = line.strip_prefix("Bearer ").or_else(|| line.strip_prefix("Basic "));
+    url_passwords(line).chain(path_tokens(line)).chain(named_credentials(line)).chain(token)
 }
 
 /// Finds the tokens in the path of an HTTP URL, such as the URL of a webhook.
@@ -202,6 +238,27 @@ mod tests {
             (&["abcde", "cdefg", "€€"], "€abcdefg €€", "€*** ***"),
         ] {
             assert_eq!(Redactor::new(values.iter().copied()).redact(text), expected, "{values:?}");
+        }
+    }
+
+    #[test]
+    fn removes_long_fragments_but_no_words_and_no_hosts() {
+        let key = "sk_live_4eC39HqLyjWDarjtT1zdp7dc";
+        let url = "postgres://shop:Tr0ub4dor-and-3@db.example.com/orders";
+        let json = format!(r#"{{"endpoint":"api.example.com","key":"{key}"}}"#);
+        for (value, text, expected) in [
+            (key, "invalid key 'sk_live_4eC39HqL...'", "invalid key '***...'"),
+            (key, "near 39HqLyjWDarj, ends with arjtT1zdp7dc", "near ***, ends with ***"),
+            (key, "keys start with sk_live_", "keys start with sk_live_"),
+            (url, "cannot parse postgres://shop:Tr0u…", "cannot parse postgres://shop:***…"),
+            (url, "no host nd-3@db.example.com", "no host ***@db.example.com"),
+            (url, "postgres://shop@db.example.com/orders is down", "postgres://shop@db.example.com/orders is down"),
+            (&json, "api.example.com refuses sk_live_4eC39", "api.example.com refuses ***"),
+            ("correct horse battery staple", "?q=correct+horse%20bat", "?q=***"),
+            ("password123", "password authentication failed", "password authentication failed"),
+            ("äääääääää", "Ťääääääö", "***"),
+        ] {
+            assert_eq!(Redactor::new([value]).redact(text), expected, "{value}");
         }
     }
 

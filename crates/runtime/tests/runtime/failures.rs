@@ -39,6 +39,16 @@ async fn redacts_the_lines_of_the_host() {
 }
 
 #[tokio::test]
+async fn redacts_the_error_of_a_guest() {
+    // The guest quotes the whole first value, and the start of the second value.
+    for (value, expected) in [("to fail", "asked ***"), ("asked to fail, and more", "\"***"), ("another value", "asked to fail")] {
+        let (error, host) = crash("error", ProgramConfig { redactor: Redactor::new([value]), ..config() }).await;
+        assert!(matches!(error, SandboxError::GuestError { .. }) && error.to_string().contains(expected), "{value}: {error}");
+        assert!(host.iter().all(|line| line.contains(expected)), "{value}: {host:?}");
+    }
+}
+
+#[tokio::test]
 async fn logs_panic_message() {
     let bench = TestRuntime::new();
     let error = fetch(&bench.sample("crash"), "/?how=panic").await.unwrap_err();

@@ -136,10 +136,14 @@ async fn credentials_and_certificates_come_from_the_secret() {
     refused(node.apply(&plain.replace("postgres://", "postgres://ann:word@")), "they belong in the Secret");
     let wrong = format!("{}---\n{plain}", SECRET.replace("password: secret", "password: wrong"));
     node.apply(&wrong).expect(0);
-    until_described(&node, "password authentication failed").await;
+    // The database quotes the user, which is a value of the Secret too.
+    until_described(&node, "password authentication failed for user ***").await;
     let warned = || Some(node.apply(&wrong).expect(0).err).filter(|err| err.contains("password authentication failed"));
     let warning = eventually("a warning of `apply`", || async { warned() }).await;
     assert!(warning.contains("warning[E0441]") && warning.contains("`shoal describe store data`"), "{warning}");
+    for text in [warning, node.run("events").expect(0).out, node.log()] {
+        assert!(!text.replace('\\', "").contains("user \"shoal\""), "{text}");
+    }
     node.apply(SECRET).expect(0);
     until_set(&node, "plain").await;
     refused(node.shoal(&["delete", "secret", "db", "--yes"]), "Store `");

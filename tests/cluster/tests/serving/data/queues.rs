@@ -33,6 +33,28 @@ async fn until_logged(node: &Node, text: &str) {
     eventually(text, || async { node.shoal(&["logs", "orders"]).out.contains(text).then_some(()) }).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_masks_the_value_that_was_rotated_during_its_delivery() {
+    let node = Node::start().await;
+    node.apply(&(orders("{replicas: 1}", "retries: 0") + CONSUMER_SECRET)).expect(0);
+    let publish = async |body| assert_eq!(queue::request(&node.http, "POST", "/orders", &[], body).await.expect("an answer").status, 202);
+    publish("poison 6000 400").await;
+    eventually("the delivery", || async {
+        let metrics = raw::get(&node.metrics, "localhost", "/metrics").await.ok()?.body;
+        let is_delivery = |line: &str| line.starts_with("shoal_gateway_requests_in_flight") && line.contains("consumer");
+        metrics.lines().any(|line| is_delivery(line) && line.ends_with(" 1")).then_some(())
+    })
+    .await;
+    node.write("url", "smtp://shop:rotated@mail");
+    node.run("secret set mail --from-file url=url").expect(0);
+    until_messages(&node, "dead", 1).await;
+    publish("harmless 0 400").await;
+    until_messages(&node, "dead", 2).await;
+    let peeked = node.run("queue peek shop/dead").expect(0).out;
+    assert!(peeked.contains("cannot handle ***") && peeked.contains("cannot handle harmless"), "{peeked}");
+    assert!(!node.run("logs orders").expect(0).out.contains("cannot handle poison"));
+}
+
 async fn a_message_is_delivered_retried_and_dead_lettered(backend: &mut Backend) {
     let cluster = Cluster::start(1, 1).await;
     backend.serve(&cluster.nodes[0]);
