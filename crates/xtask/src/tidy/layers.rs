@@ -8,9 +8,10 @@ use serde_json::Value;
 use super::offence::Offence;
 
 /// From the bottom up; a crate may know only crates of layers below its own.
-const LAYERS: [(&str, &[&str]); 7] = [
+const LAYERS: [(&str, &[&str]); 8] = [
     ("domain", &["model", "atomic_file", "site", "worlds"]),
     ("foundation", &["state", "storage", "inspect", "certificates", "transport", "procfs", "outbound", "web_token"]),
+    ("files", &["volume"]),
     ("engines", &["scheduler", "consensus", "runtime", "gateway", "api", "registry", "providers"]),
     ("control", &["bootstrap", "control", "logs", "toolchains"]),
     ("services", &["server", "worker", "cli"]),
@@ -28,7 +29,7 @@ const OWNERS: [(&str, &[&str]); 19] = [
     ("openraft-rt*", &["consensus", "simulation"]),
     ("raft-log", &["consensus"]),
     ("codeq", &["consensus"]),
-    ("bincode", &["consensus", "state", "storage"]),
+    ("bincode", &["consensus", "state", "storage", "volume"]),
     ("wasmparser", &["inspect"]),
     ("axum", &["server", "worker"]),
     ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound", "providers"]),

@@ -1,0 +1,35 @@
+//! A file system inside one bucket, with one owner at a time. The invariants are in docs/design/volumes.md.
+//!
+//! Start with [`Volume::attach`], which takes the bucket over. A [`Handle`] reads and changes files in a cache, and a task commits the
+//! changes in order. Whoever sends output must first pass the gate with a [`Ticket`]. This crate knows neither guests nor the control plane.
+
+mod attach;
+mod cache;
+mod commit;
+mod error;
+mod files;
+mod format;
+mod gate;
+mod handle;
+mod journal;
+mod limits;
+mod planted;
+mod shared;
+mod snapshot;
+mod tree;
+mod volume;
+
+pub use crate::{
+    attach::Grant,
+    error::{FileError, Loss},
+    files::{OpenOptions, Position},
+    gate::{Output, Passage, Ticket},
+    handle::Handle,
+    limits::Limits,
+    snapshot::{Contents, Snapshot, SnapshotError},
+    tree::{DirectoryEntry, Metadata},
+    volume::{Usage, Volume},
+};
+
+#[cfg(test)]
+mod tests;
