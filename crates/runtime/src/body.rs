@@ -26,7 +26,7 @@ use crate::{
 
 /// A response body. Polling it runs the guest; dropping it early abandons the request. A guest that still works after the
 /// end of its response continues in its own task, for a limited time and together with a limited number of others.
-pub struct SandboxBody {
+pub(crate) struct SandboxBody {
     guest: Option<GuestTask>,
     body: WasiBody,
     /// Set when the sandbox is shared.

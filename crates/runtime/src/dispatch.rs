@@ -3,7 +3,10 @@
 use std::{error::Error, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::{Either, ready};
+use futures_util::{
+    TryFutureExt as _,
+    future::{Either, ready},
+};
 use http_body::Body;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -17,6 +20,7 @@ use crate::{
     preload::state::Attempt,
     program::Program,
     request::{OwnSandbox, RequestContext},
+    response_body::ResponseBody,
     reuse::{self, policy::SandboxMode},
 };
 
@@ -25,6 +29,24 @@ impl Program {
     /// sandbox: dropping either ends it. A shared sandbox continues without the request. If nothing has to wait, the
     /// request is in its sandbox when this function returns.
     pub fn handle<B>(
+        self: &Arc<Self>,
+        request: http::Request<B>,
+        context: RequestContext,
+    ) -> impl Future<Output = Result<http::Response<ResponseBody>, SandboxError>> + Send + use<B>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let response = self.dispatch(request, context);
+        match self.volume.as_ref().map(|volume| volume.volume().clone()) {
+            None => Either::Left(response.map_ok(ResponseBody::direct)),
+            // Boxed, so that the future of other programs does not grow.
+            Some(volume) => Either::Right(Box::pin(response.and_then(|response| ResponseBody::gated(response, volume)))),
+        }
+    }
+
+    /// The response has not passed the gate of a Volume, so it must not leave the node.
+    pub(crate) fn dispatch<B>(
         self: &Arc<Self>,
         mut request: http::Request<B>,
         context: RequestContext,
@@ -87,7 +109,15 @@ impl Program {
     {
         let own = request.extensions().get::<OwnSandbox>();
         while own.is_some_and(|own| own.evicts_idle) && self.reuse.evict_oldest() {}
-        let mode = if own.is_some() { SandboxMode::Fresh } else { self.reuse.policy.mode };
+        let mode = match own {
+            // The only sandbox of a Volume is in the pool, which does not report the start of a request.
+            Some(own) if self.volume.is_some() => {
+                own.started.get_or_init(|| ());
+                self.reuse.policy.mode
+            }
+            Some(_) => SandboxMode::Fresh,
+            None => self.reuse.policy.mode,
+        };
         match mode {
             SandboxMode::Fresh => self.handle_fresh(request, context, limit),
             SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, limit),

@@ -210,6 +210,14 @@ pub enum SandboxError {
         /// Maximum number of sandboxes per instance.
         sandboxes: u32,
     },
+    /// The instance no longer has its Volume.
+    #[error("the instance has lost its Volume: {reason}{}", if *has_begun { "; the last changes may or may not be stored" } else { "" })]
+    VolumeLost {
+        /// The cause.
+        reason: String,
+        /// The guest has run.
+        has_begun: bool,
+    },
     /// The sandbox cannot start.
     #[error("starting a sandbox: {reason}")]
     Start {
@@ -250,6 +258,8 @@ impl SandboxError {
             Self::HostLimit { .. } => Code::E0312,
             Self::Ended { .. } => Code::E0314,
             Self::NodeMemory { .. } => Code::E0315,
+            Self::VolumeLost { has_begun: true, .. } => Code::E0431,
+            Self::VolumeLost { has_begun: false, .. } => Code::E0444,
             Self::BadRequest { .. } => Code::E0507,
         }
     }

@@ -38,6 +38,7 @@ use crate::{
     memory_limit::Unused,
     meter::CpuMeter,
     request::Scheme,
+    volumes::turn::unless_interrupted,
 };
 
 /// The handler of a linked component.
@@ -189,8 +190,9 @@ impl HandlerInstance {
     /// # Errors
     /// The guest trapped or exited.
     pub(crate) async fn handle_request(&self, store: &mut Store<HostState>, incoming: IncomingRequest) -> wasmtime::Result<()> {
-        let holding = store.data().memory.holding();
-        holding.unless_revoked(std::pin::pin!(self.call(store, incoming))).await?
+        let (holding, interruption) = (store.data().memory.holding(), store.data().interruption());
+        let call = std::pin::pin!(self.call(store, incoming));
+        holding.unless_revoked(std::pin::pin!(unless_interrupted(interruption, call))).await??
     }
 
     async fn call(&self, store: &mut Store<HostState>, incoming: IncomingRequest) -> wasmtime::Result<()> {

@@ -40,6 +40,7 @@ mod program;
 mod program_config;
 mod request;
 mod request_mark;
+mod response_body;
 mod reuse;
 mod room;
 mod runtime;
@@ -47,8 +48,8 @@ mod sandbox;
 mod settings;
 mod shared_state;
 mod task;
+mod volumes;
 
-pub use body::SandboxBody;
 pub use capabilities::http::{
     stream::EgressStream,
     target_connector::{TargetConnector, TargetError},
@@ -64,7 +65,9 @@ pub use metrics::{Histogram, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics};
 pub use program::Program;
 pub use program_config::ProgramConfig;
 pub use request::{OwnSandbox, RequestContext, Scheme, Trace};
+pub use response_body::ResponseBody;
 pub use room::{InstanceLimits, InstanceRoom, SandboxUsage};
 pub use runtime::{Code, Runtime};
 pub use settings::{Allocator, DirtyPages, Settings, SystemRequirements};
 pub use task::Task;
+pub use volumes::{SharedVolume, VolumeMounts};

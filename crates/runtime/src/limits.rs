@@ -201,6 +201,21 @@ pub(crate) const HOST_CALL_WITH_BUCKETS_BYTES_MAX: usize = 2 * storage::limits::
 /// Handles per guest: a request with headers and streams needs about ten.
 pub(crate) const HANDLES_MAX: usize = 10_000;
 
+/// The same for a component with a Volume, which has a single sandbox. A program may write a whole file in one call.
+pub(crate) const HOST_CALL_WITH_VOLUME_BYTES_MAX: usize = 64 << 20;
+
+/// Bytes of one write to the stream of a file in a Volume.
+pub(crate) const FILE_WRITE_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of a response, or of the lines of a task, that are read ahead while they wait for a Volume. Most pages fit.
+pub(crate) const GATED_BYTES_MAX: usize = 256 << 10;
+
+/// How often a sandbox that waits for a Volume tries to end the sandbox that has it.
+pub(crate) const VOLUME_TURN_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How long the last requests of a replaced program may keep its successor from the Volume, as in a release.
+pub(crate) const VOLUME_HANDOVER_MAX: Duration = Duration::from_secs(2);
+
 /// Host resources per guest. Parallel outgoing requests need some hundred. JavaScript drops resources at garbage
 /// collection, so the 128 requests of a reused sandbox may leave a thousand.
 pub(crate) const RESOURCES_MAX: usize = 2_000;

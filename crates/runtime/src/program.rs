@@ -29,6 +29,7 @@ use crate::{
     reuse::{policy::ReusePolicy, pool::SandboxPool},
     sandbox::Sandbox,
     shared_state::SharedState,
+    volumes::turn::ProgramVolume,
 };
 
 /// Memory settings of a program's sandboxes.
@@ -62,6 +63,7 @@ pub struct Program {
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
     pub(crate) spin: Option<model::spin::Spin>,
+    pub(crate) volume: Option<Arc<ProgramVolume>>,
 }
 
 impl Program {
@@ -95,12 +97,12 @@ impl Program {
         let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let age_max = config.reuse.as_ref().and_then(|reuse| reuse.max_age.as_ref()).map(|age| age.duration());
-        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, redactor, .. } = config;
+        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, redactor, volume, .. } = config;
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, redactor, failures: FailureLog::default() });
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
         let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
         let reuse = Arc::new(SandboxPool::new(policy, shared.reuse_idle_timeout, preload.clone(), Arc::clone(&metrics)));
-        let lingering = LingeringSandboxes::default();
+        let volume = volume.map(|mounts| Arc::new(ProgramVolume { mounts, pool: Arc::downgrade(&reuse), retired: shared.ending.clone() }));
         Ok(Self {
             handler,
             preload,
@@ -114,10 +116,11 @@ impl Program {
             reuse,
             memory_budget,
             after_response,
-            lingering,
+            lingering: LingeringSandboxes::default(),
             share,
             log,
             spin,
+            volume,
         })
     }
 
@@ -133,6 +136,11 @@ impl Program {
         while self.reuse.evict_oldest() {}
     }
 
+    /// Removes the secret values of this program from a text of its guest.
+    pub fn redact(&self, text: &str) -> String {
+        self.log().redactor.redact(text)
+    }
+
     /// Counts a failed health check. Renews the image and ends idle sandboxes, because their state may be the cause.
     pub fn health_check_failed(&self) {
         self.metrics.count(&self.metrics.health_failures);
@@ -146,6 +154,8 @@ impl Program {
     pub async fn probe(self: &Arc<Self>) -> Result<(), SandboxError> {
         let log = SandboxLog::new(&self.log, None);
         let mut sandbox = self.create_sandbox(Reserved { of_instance: None, of_node: self.memory_budget.tenant.probe() }, log.clone())?;
+        // The program that this program replaces may still serve.
+        sandbox.volume = None;
         let program = Arc::clone(self);
         let start = async move {
             let result = sandbox.instantiate(&program.handler).await.map(drop);
@@ -171,7 +181,7 @@ impl Program {
         if let Some(preload) = &self.preload {
             host.set_clock(&preload.clock);
         }
-        Ok(Sandbox::new(self.handler.engine(), host, slot, self.preload.as_ref().map(Preload::origin)))
+        Ok(Sandbox::new(self.handler.engine(), host, slot, self.preload.as_ref().map(Preload::origin), self.volume.clone()))
     }
 
     /// Takes a free slot, or evicts the longest idle sandbox of any program.

@@ -11,7 +11,7 @@ use model::{
 };
 use storage::KeyValue;
 
-use crate::{component_metrics::ComponentMetrics, memory_budget::InstanceMemories};
+use crate::{component_metrics::ComponentMetrics, memory_budget::InstanceMemories, volumes::VolumeMounts};
 
 /// The configuration of a program.
 #[derive(Clone)]
@@ -58,10 +58,19 @@ pub struct ProgramConfig {
     pub queues: BTreeMap<Name, Arc<dyn storage::queue::Topics>>,
     /// Directory with the guest's files, mounted read-only as `/`.
     pub files: Option<PathBuf>,
+    /// The Volume and its mounts.
+    pub volume: Option<VolumeMounts>,
     /// The metrics of the component.
     pub metrics: Arc<ComponentMetrics>,
     /// The memory of its instances, shared by all programs of the revision.
     pub instances: Arc<InstanceMemories>,
+}
+
+impl ProgramConfig {
+    /// The Volume at whose gate all output waits.
+    pub(crate) fn gate(&self) -> Option<volume::Volume> {
+        self.volume.as_ref().map(|mounts| mounts.shared.volume.clone())
+    }
 }
 
 /// Omits environment and configuration values, which may be secret.

@@ -60,6 +60,8 @@ pub struct Runtime {
 struct LinkedEngine {
     engine: Engine,
     linker: Arc<Linker<HostState>>,
+    /// For programs with a Volume. Other programs do not pay for its checks.
+    volume_linker: OnceLock<wasmtime::Result<Linker<HostState>>>,
 }
 
 /// An open code file. Cheap to clone; several programs can use it.
@@ -110,7 +112,18 @@ impl LinkedEngine {
             EngineKind::Wasi03 => capabilities::link_wasi_03,
         };
         link(&mut linker).map_err(|error| StartError::Link { reason: format!("{error:#}") })?;
-        Ok(Self { engine, linker: Arc::new(linker) })
+        Ok(Self { engine, linker: Arc::new(linker), volume_linker: OnceLock::new() })
+    }
+
+    fn volume_linker(&self, component: &Component) -> Result<&Linker<HostState>, OpenError> {
+        let kind = component.component_type();
+        let imports = |prefix: &str| kind.imports(&self.engine).any(|(name, _)| name.starts_with(prefix));
+        if !imports("wasi:filesystem/preopens@0.2") {
+            let reason = "the component has a Volume, but does not import `wasi:filesystem` 0.2, through which a Volume is mounted";
+            return Err(OpenError::Import { reason: reason.to_owned() });
+        }
+        let linker = self.volume_linker.get_or_init(|| capabilities::with_volume(&self.linker));
+        linker.as_ref().map_err(|error| OpenError::Engine { reason: format!("{error:#}") })
     }
 }
 
@@ -247,7 +260,8 @@ impl Runtime {
             let wanted = config.memory_bytes;
             return Err(OpenError::TooLarge { reason: format!("its memory limit of {wanted} bytes is above the {most} bytes of a slot") });
         }
-        let linker = &self.linked(code.kind)?.linker;
+        let engine = self.linked(code.kind)?;
+        let linker = if config.volume.is_some() { engine.volume_linker(&code.component)? } else { &engine.linker };
         let linked = code.link(linker).map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
         let has_lifecycle = !config.is_task && code.component.get_export_index(None, inspect::lifecycle::MARKER).is_some();
         let lifecycle = has_lifecycle.then(|| Lifecycle::new(!config.links.is_empty()));
@@ -259,7 +273,9 @@ impl Runtime {
             config.env.insert(REQUEST_MARKS_VARIABLE.to_owned(), "1".to_owned());
         }
         // With a single sandbox an image saves no start, and making the image would run the program a second time.
-        let preloadable = code.preloadable(linker, &linked).filter(|_| !config.is_task && !keeps_running);
+        // An image would also keep old contents of a Volume.
+        let preloadable =
+            code.preloadable(&engine.linker, &linked).filter(|_| !config.is_task && !keeps_running && config.volume.is_none());
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,

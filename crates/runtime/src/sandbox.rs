@@ -15,6 +15,7 @@ use crate::{
     host_limit, limits,
     metrics::{Counters, Slot},
     preload::state::Origin,
+    volumes::turn::ProgramVolume,
 };
 
 /// A running sandbox. Dropping it releases all its memory.
@@ -24,6 +25,8 @@ pub(crate) struct Sandbox {
     slot: Slot,
     /// None unless its program asks to be preloaded.
     origin: Option<Origin>,
+    /// The Volume that it mounts when it is instantiated.
+    pub(crate) volume: Option<Arc<ProgramVolume>>,
     /// Its place among the `reuse.sandboxes` of an instance. Dropped after the store, so that its connections are closed before a
     /// successor opens its own.
     pub(crate) place: Option<Box<dyn Send + Sync>>,
@@ -31,19 +34,27 @@ pub(crate) struct Sandbox {
 
 impl Sandbox {
     /// Creates an empty sandbox.
-    pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot, origin: Option<Origin>) -> Self {
-        let call_bytes = if host.has_buckets() { limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX } else { limits::HOST_CALL_BYTES_MAX };
+    pub(crate) fn new(engine: &Engine, host: HostState, slot: Slot, origin: Option<Origin>, volume: Option<Arc<ProgramVolume>>) -> Self {
+        let call_bytes = match volume {
+            Some(_) => limits::HOST_CALL_WITH_VOLUME_BYTES_MAX,
+            None if host.has_buckets() => limits::HOST_CALL_WITH_BUCKETS_BYTES_MAX,
+            None => limits::HOST_CALL_BYTES_MAX,
+        };
         let mut store = Store::new(engine, host);
         store.limiter_async(|host| &mut host.memory);
         store.set_hostcall_fuel(call_bytes);
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_async_yield_and_update(1);
-        Self { store, slot, origin, place: None }
+        Self { store, slot, origin, volume, place: None }
     }
 
     /// Instantiates the component, from the image of its program if there is one.
     pub(crate) async fn instantiate(&mut self, handler: &Handler) -> Result<HandlerInstance, SandboxError> {
+        if let Some(volume) = self.volume.take() {
+            let turn = Box::pin(volume.take_turn()).await?;
+            self.store.data_mut().mount(turn);
+        }
         let begin = Instant::now();
         let handler = self.origin.as_ref().and_then(|origin| origin.handler.as_deref()).unwrap_or(handler);
         let started = handler.instantiate(&mut self.store).await;
@@ -91,6 +102,11 @@ impl Sandbox {
         let host = self.store.data();
         if let Some(failure) = host.memory.node_failure(error) {
             return failure;
+        }
+        // The Volume has ended the sandbox.
+        if let Some(failure) = error.downcast_ref::<SandboxError>() {
+            host.log().log_failure(&failure.to_string(), "");
+            return failure.clone();
         }
         let log = host.log();
         let subject = log.subject();

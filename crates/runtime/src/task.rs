@@ -19,6 +19,7 @@ use crate::{
     logs::{SandboxLog, TaskOutput},
     program::Program,
     sandbox::Sandbox,
+    volumes::{task_output::GatedOutput, turn::unless_interrupted},
 };
 
 /// One attempt of a task.
@@ -44,6 +45,27 @@ impl Program {
     /// The guest trapped or reached a limit; [`SandboxError::task_message`] words it. After a transient error the task may
     /// succeed later.
     pub async fn run_task(self: &Arc<Self>, task: Task) -> Result<u8, SandboxError> {
+        match &self.volume {
+            Some(volume) => Box::pin(self.run_gated(task, volume.volume())).await,
+            None => self.run_ungated(task).await,
+        }
+    }
+
+    /// The lines and the result of the task wait until its changes are committed.
+    async fn run_gated(self: &Arc<Self>, mut task: Task, volume: &volume::Volume) -> Result<u8, SandboxError> {
+        let (output, delivery) = task.output.take().map(|output| GatedOutput::new(output, volume.clone())).unzip();
+        task.output = output.clone().map(|output| output as _);
+        let work = async {
+            let ended = self.run_ungated(task).await;
+            output.inspect(|output| output.finish());
+            ended
+        };
+        let (ended, _) = tokio::join!(work, futures_util::future::OptionFuture::from(delivery));
+        let committed = volume.commit().await;
+        ended.and_then(|code| Ok(committed.map(|()| code)?))
+    }
+
+    async fn run_ungated(self: &Arc<Self>, task: Task) -> Result<u8, SandboxError> {
         if !self.handler.is_command() {
             return Err(SandboxError::Start { reason: "the program answers requests and runs no tasks".to_owned() });
         }
@@ -106,7 +128,8 @@ async fn within<T>(limit: Duration, output: Option<&dyn TaskOutput>, work: impl 
 /// `end_lines` puts the guest's last words before the host's line about its failure.
 async fn run(sandbox: &mut Sandbox, handler: &Handler, end_lines: impl FnOnce()) -> Result<u8, SandboxError> {
     let instance = sandbox.instantiate(handler).await?;
-    let ended = instance.run(&mut sandbox.store).await;
+    let interruption = sandbox.store.data().interruption();
+    let ended = unless_interrupted(interruption, pin!(instance.run(&mut sandbox.store))).await.flatten();
     end_lines();
     match ended {
         Ok(result) => Ok(result.is_err().into()),

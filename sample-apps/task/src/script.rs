@@ -1,6 +1,9 @@
 //! The commands of `task` and `task-p3`, which act on their arguments in order.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::Write as _,
+    time::{Duration, Instant},
+};
 
 use crate::{exit, print, send, sleep};
 
@@ -20,6 +23,11 @@ pub async fn run(arguments: Vec<String>) -> Result<(), String> {
                 for first in (0..end).step_by(1_000) {
                     print((first..end.min(first + 1_000)).map(|line| line.to_string() + "\n").collect()).await;
                 }
+            }
+            "append" => {
+                let (path, text) = (word()?, word()?);
+                let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
+                file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| format!("{path}: {error}"))?;
             }
             "exit" => exit(number(word()?)?),
             "fail-until" => {

@@ -15,6 +15,7 @@ use crate::{
     memory_limit::MemoryLimit,
     program_config::ProgramConfig,
     request::{Trace, TraceLookup},
+    volumes::turn::{Interruption, Turn},
 };
 
 /// The grants of a program for all capabilities.
@@ -47,6 +48,8 @@ pub(crate) struct HostState {
     pub(super) keyvalue: State<keyvalue::KeyValues>,
     pub(super) sockets: sockets::Sockets,
     retained: RetainedMemory,
+    /// Last, so that the next sandbox gets the Volume after all files of this sandbox are closed.
+    pub(super) volume: Option<Box<filesystem::mounted::MountedVolume>>,
 }
 
 type Grant<C> = <C as Capability>::Grant;
@@ -88,9 +91,19 @@ impl HostState {
             retained: RetainedMemory::default(),
             response: Default::default(),
             uploads: Default::default(),
+            volume: None,
             memory,
             log,
         }
+    }
+
+    pub(crate) fn mount(&mut self, turn: Turn) {
+        self.volume = Some(Box::new(filesystem::mounted::MountedVolume::new(turn, &self.log)));
+    }
+
+    /// `None` without a Volume.
+    pub(crate) fn interruption(&self) -> Option<Interruption> {
+        self.volume.as_ref().map(|mounted| mounted.turn.interruption())
     }
 
     pub(crate) fn set_clock(&mut self, clock: &clocks::SharedClock) {

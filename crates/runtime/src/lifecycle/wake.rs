@@ -40,7 +40,7 @@ pub(crate) fn context(ordinal: u32, request_id: &str) -> RequestContext {
 
 /// Returns when the guest wants to be woken again.
 pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str) -> Result<Option<Duration>, SandboxError> {
-    Ok(read_response(program.handle(request(), context(ordinal, request_id)).await?, program.timeout).await)
+    Ok(read_response(program.dispatch(request(), context(ordinal, request_id)).await?, program.timeout).await)
 }
 
 /// Returns when the guest wants to be woken again.

@@ -110,7 +110,9 @@ fn decide_free(program: &Program, sandbox: Box<Reusable>) -> Actions {
     let mut sandbox = Some(sandbox).filter(|sandbox| sandbox.instance.is_some());
     decide(pool, |machine, now| {
         // A program that ends evicts its idle sandboxes, so this check must be under the lock.
-        if let Some(sandbox) = sandbox.take_if(|_| !program.shared.ending.is_cancelled()) {
+        // With a Volume it first serves its queue, because a new sandbox would have to take the Volume from its successor.
+        let is_needed = !program.shared.ending.is_cancelled() || (program.volume.is_some() && machine.queued() > 0);
+        if let Some(sandbox) = sandbox.take_if(|_| is_needed) {
             machine.free(pool, sandbox.id, sandbox, now);
         }
     })

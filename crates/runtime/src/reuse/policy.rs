@@ -50,6 +50,12 @@ impl ReusePolicy {
             (_, Some(ReuseMode::Serial)) | (Handler::Wasi02(_), Some(ReuseMode::Concurrent)) => SandboxMode::Serial,
             (Handler::Wasi03(_), Some(ReuseMode::Concurrent) | None) => SandboxMode::Concurrent,
         };
+        // A Volume allows one sandbox at a time, so fresh sandboxes also take turns in the pool.
+        let (mode, sandboxes, max_requests) = match mode {
+            _ if config.volume.is_none() || handler.is_command() => (mode, sandboxes, max_requests),
+            SandboxMode::Fresh => (SandboxMode::Serial, Some(1), 1),
+            SandboxMode::Serial | SandboxMode::Concurrent => (mode, Some(1), max_requests),
+        };
         let in_flight = config.max_in_flight.max(1);
         Self {
             mode,

@@ -133,7 +133,7 @@ impl SandboxPool {
         None
     }
 
-    pub(super) fn has_queued_requests(&self) -> bool {
+    pub(crate) fn has_queued_requests(&self) -> bool {
         self.gate.has_queued_requests()
     }
 

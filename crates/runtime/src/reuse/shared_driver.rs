@@ -45,6 +45,7 @@ use crate::{
     lingering::Displaced,
     program::Program,
     request::Scheme,
+    volumes::turn::unless_interrupted,
 };
 
 /// Drives `sandbox` until it is idle or ends. A spare first runs its top level.
@@ -116,13 +117,16 @@ impl DriverRun {
         let Some(HandlerInstance::Wasi03(service)) = &warm.instance else { unreachable!("handlers of WASI 0.2 never share a sandbox") };
         let host = warm.sandbox.store.data_mut();
         host.memory.clear_denial();
-        let holding = host.memory.holding();
+        let (holding, interruption) = (host.memory.holding(), host.interruption());
         host.set_trace_lookup(Arc::clone(shared_sandbox) as _);
         let requests = AtomicU32::new(warm.requests);
         let born = warm.born;
         let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, &requests, born).await;
-        let ran = holding.unless_revoked(std::pin::pin!(warm.sandbox.store.run_concurrent(run))).await;
-        let ran = ran.map_err(wasmtime::Error::from).flatten().flatten();
+        let ran = {
+            let run = std::pin::pin!(warm.sandbox.store.run_concurrent(run));
+            holding.unless_revoked(std::pin::pin!(unless_interrupted(interruption, run))).await
+        };
+        let ran = ran.map_err(wasmtime::Error::from).flatten().flatten().flatten();
         warm.requests = requests.into_inner();
         let Err(error) = ran else {
             let reusable = warm.recycle_if_expired(&self.program.reuse);

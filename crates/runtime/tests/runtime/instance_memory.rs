@@ -2,13 +2,13 @@
 
 use std::{pin::Pin, sync::Arc, task::Poll, time::Duration};
 
-use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, SandboxBody, SandboxError};
+use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, ResponseBody, SandboxError};
 
 use crate::support::{TestRuntime, config, fetch, get, request_context};
 
 const MIB: u64 = 1 << 20;
 
-type Request = Pin<Box<dyn Future<Output = Result<http::Response<SandboxBody>, SandboxError>> + Send>>;
+type Request = Pin<Box<dyn Future<Output = Result<http::Response<ResponseBody>, SandboxError>> + Send>>;
 
 /// A program with 8 MiB per instance.
 fn hostile_program(bench: &TestRuntime, queue_wait: Duration) -> (Arc<Program>, Arc<ComponentMetrics>) {

@@ -18,5 +18,6 @@ mod shares;
 mod sockets;
 mod support;
 mod tasks;
+mod volumes;
 mod wasi_03;
 mod worlds;

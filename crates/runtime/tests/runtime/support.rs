@@ -16,7 +16,7 @@ use model::{
     id::{Digest, RevisionNumber},
 };
 use runtime::{
-    Code, LogRecord, LogSink, LogSource, Program, ProgramConfig, RequestContext, Runtime, SandboxBody, SandboxError, Scheme, Settings,
+    Code, LogRecord, LogSink, LogSource, Program, ProgramConfig, RequestContext, ResponseBody, Runtime, SandboxError, Scheme, Settings,
     code_store::CodeStore,
     compile::{Threads, compile, compile_module},
 };
@@ -137,6 +137,7 @@ pub fn config() -> ProgramConfig {
         buckets: BTreeMap::new(),
         queues: BTreeMap::new(),
         files: None,
+        volume: None,
         metrics: Arc::default(),
         instances: Arc::default(),
     }
@@ -166,7 +167,7 @@ pub async fn fetch(program: &Arc<Program>, path: &str) -> Result<(u16, String), 
     Ok((status, read(response).await?))
 }
 
-pub async fn read(response: http::Response<SandboxBody>) -> Result<String, SandboxError> {
+pub async fn read(response: http::Response<ResponseBody>) -> Result<String, SandboxError> {
     Ok(String::from_utf8(response.into_body().collect().await?.to_bytes().to_vec()).unwrap())
 }
 

@@ -1,6 +1,9 @@
-//! `wasi:filesystem`: the files of the manifest, read-only, under `/`.
+//! `wasi:filesystem`: the files of the manifest, read-only, under `/`, and the mounts of a Volume.
 
+mod descriptors;
 pub(super) mod linker;
+pub(super) mod mounted;
+mod streams;
 
 use std::io;
 

@@ -57,6 +57,7 @@ use crate::{
     logs::SandboxLog,
     program_config::ProgramConfig,
     request::{Trace, TraceLookup},
+    volumes::gated_body::GatedBody,
 };
 
 pub(super) struct Http;
@@ -70,6 +71,7 @@ pub(super) struct EgressGrant {
     caller: (AppId, RevisionNumber),
     data_links: BTreeMap<Name, DataLink>,
     metrics: Arc<ComponentMetrics>,
+    gate: Option<volume::Volume>,
 }
 
 impl EgressGrant {
@@ -144,6 +146,7 @@ impl Capability for Http {
             self_routes: config.spin.iter().flat_map(|spin| spin.self_routes.clone()).collect(),
             data_links: buckets.chain(queues).collect(),
             metrics: Arc::clone(&config.metrics),
+            gate: config.gate(),
         }))
     }
 
@@ -225,7 +228,47 @@ impl WasiHttpHooks for OutboundHttp {
         Arc::new(|name| FORBIDDEN_HEADERS.contains(name))
     }
 
-    fn send_request(&mut self, mut request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
+    fn send_request(&mut self, request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
+        let Some(volume) = self.egress.gate.clone() else { return self.prepare(request, options) };
+        let lost: fn(volume::Loss) -> Error = |loss| Error::InternalError(Some(loss.to_string()));
+        // The body is not read ahead, because the memory of a queued request is counted for one chunk.
+        let call = self.prepare(request.map(|body| GatedBody::new(body, volume.clone(), 1, lost).boxed_unsync()), options);
+        Box::new(async move {
+            volume.commit().await.map_err(lost)?;
+            Box::into_pin(call).await
+        })
+    }
+
+    /// The HTTP client sets it; HTTP/2 has no such header.
+    fn set_host_header(&mut self) -> bool {
+        false
+    }
+
+    fn p2_outgoing_body_chunk_size(&mut self) -> usize {
+        limits::BODY_PIECE_BYTES_MAX
+    }
+
+    fn p3_outgoing_body_chunk_size(&mut self) -> usize {
+        limits::BODY_PIECE_BYTES_MAX
+    }
+}
+
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Adds the trace to a request, unless the guest has set `traceparent`: `tracestate` belongs to exactly one trace.
+fn propagate_trace(trace: &Trace, headers: &mut HeaderMap) {
+    let Entry::Vacant(parent) = headers.entry(TRACEPARENT) else { return };
+    parent.insert(trace.parent.clone());
+    if let Some(state) = &trace.state {
+        headers.entry(TRACESTATE).or_insert_with(|| HeaderValue::clone(state));
+    }
+}
+
+impl OutboundHttp {
+    /// Nothing leaves the node before the result is polled.
+    fn prepare(&mut self, mut request: Request<WasiBody>, options: Option<RequestOptions>) -> OutboundResponse {
         let egress = Arc::clone(&self.egress);
         if !spin::route_to_self(&egress.self_routes, &mut request) {
             egress.client.drain_in_background(RequestBody::new(request.into_body()));
@@ -262,34 +305,6 @@ impl WasiHttpHooks for OutboundHttp {
         Box::new(async move { Err(refused) })
     }
 
-    /// The HTTP client sets it; HTTP/2 has no such header.
-    fn set_host_header(&mut self) -> bool {
-        false
-    }
-
-    fn p2_outgoing_body_chunk_size(&mut self) -> usize {
-        limits::BODY_PIECE_BYTES_MAX
-    }
-
-    fn p3_outgoing_body_chunk_size(&mut self) -> usize {
-        limits::BODY_PIECE_BYTES_MAX
-    }
-}
-
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
-const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
-const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// Adds the trace to a request, unless the guest has set `traceparent`: `tracestate` belongs to exactly one trace.
-fn propagate_trace(trace: &Trace, headers: &mut HeaderMap) {
-    let Entry::Vacant(parent) = headers.entry(TRACEPARENT) else { return };
-    parent.insert(trace.parent.clone());
-    if let Some(state) = &trace.state {
-        headers.entry(TRACESTATE).or_insert_with(|| HeaderValue::clone(state));
-    }
-}
-
-impl OutboundHttp {
     /// Checks everything that is known before name resolution.
     fn check_request(&mut self, request: &Request<WasiBody>) -> Result<(Destination, Option<LinkCall>), Error> {
         let destination = Destination::from_uri(request.uri()).ok_or(Error::HttpRequestUriInvalid)?;

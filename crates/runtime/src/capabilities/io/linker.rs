@@ -13,7 +13,7 @@ use super::{Io, drop_resource::delete_resource};
 use crate::capabilities::host_state::HostState;
 
 /// The interface name that wasmtime links. A test verifies it.
-const STREAMS: &str = "wasi:io/streams@0.2.12";
+pub(super) const STREAMS: &str = "wasi:io/streams@0.2.12";
 
 pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     io::error::add_to_linker::<_, Io>(linker, HostState::table)?;
@@ -36,6 +36,9 @@ async fn drop_input(mut store: StoreContextMut<'_, HostState>, dropped: u32) -> 
 }
 
 async fn drop_output(mut store: StoreContextMut<'_, HostState>, dropped: u32) -> wasmtime::Result<()> {
+    if let Some(mounted) = &mut store.data_mut().volume {
+        mounted.streams.remove(&dropped);
+    }
     let mut stream: DynOutputStream = delete_resource(store.data_mut().table(), dropped)?;
     stream.cancel().await;
     Ok(())

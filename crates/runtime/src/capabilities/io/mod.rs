@@ -2,6 +2,7 @@
 
 pub(super) mod drop_resource;
 pub(super) mod linker;
+pub(super) mod ordered_writes;
 
 use wasmtime::component::{HasData, ResourceTable};
 

@@ -2,6 +2,7 @@
 //! its link.
 
 mod bucket;
+mod gated;
 mod limited;
 pub(super) mod linker;
 mod resources;
@@ -36,7 +37,11 @@ impl Capability for KeyValues {
     type State = LinkedBuckets;
 
     fn grant(config: &ProgramConfig, _: &HostContext) -> Result<Arc<Links>, OpenError> {
-        Ok(Arc::new(config.buckets.clone()))
+        let gated = |bucket: &Arc<dyn KeyValue>| match config.gate() {
+            Some(volume) => Arc::new(gated::GatedBucket { bucket: Arc::clone(bucket), volume }),
+            None => Arc::clone(bucket),
+        };
+        Ok(Arc::new(config.buckets.iter().map(|(name, bucket)| (name.clone(), gated(bucket))).collect()))
     }
 
     fn build(grant: &Arc<Links>, _: &SandboxLog) -> LinkedBuckets {

@@ -1,6 +1,7 @@
 //! `wasi:sockets`: outgoing TCP connections within the `tcp` egress rules. Listening and UDP are denied. Linked for every
 //! component, because every language runtime imports it.
 
+mod gated_send;
 pub(super) mod linker;
 mod no_delay;
 mod tcp_egress;

@@ -28,7 +28,7 @@ use wasmtime_wasi_io::{
 };
 
 use super::{SocketRefusal, no_delay::NextSocket, tcp_egress::LookupError};
-use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
+use crate::capabilities::{filesystem::mounted::StreamKind, host_state::HostState, io::drop_resource::delete_resource};
 
 type Store<'a> = StoreContextMut<'a, HostState>;
 type Answer<T> = wasmtime::Result<(Result<T, ErrorCode>,)>;
@@ -91,6 +91,9 @@ fn finish_connect(
         Ok(streams) => {
             if let Ok(address) = sockets.remote_address(socket) {
                 host.sockets.egress.connected(address.into(), &host.log);
+            }
+            if let Some(mounted) = &mut host.volume {
+                mounted.streams.insert(streams.1.rep(), StreamKind::Socket);
             }
             Ok((Ok(streams),))
         }

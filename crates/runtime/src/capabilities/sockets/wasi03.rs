@@ -42,6 +42,10 @@ pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     })?;
     types.func_wrap("[method]tcp-socket.send", |mut store: Store<'_>, (socket, data): (Resource<TcpSocket>, StreamReader<u8>)| {
         let permit = permit_of(&mut store, &socket);
+        let data = match store.data().volume.as_ref().map(|mounted| mounted.volume().clone()) {
+            Some(volume) => super::gated_send::gated(&mut store, data, volume)?,
+            None => data,
+        };
         let end = WasiSockets::send(Access::<_, WasiSockets>::new(store.as_context_mut(), view), socket, data)?;
         Ok((hold_until(store, end, permit)?,))
     })?;

@@ -1,0 +1,308 @@
+//! `wasi:filesystem` 0.2 for a program with a Volume. Each call goes to the Volume, or to wasmtime for a descriptor of `files`.
+
+use std::time::{Duration, SystemTime};
+
+use volume::{FileError, Handle, OpenOptions, Position};
+use wasmtime::component::{HasData, Resource};
+use wasmtime_wasi::{
+    filesystem::WasiFilesystemCtxView,
+    p2::{
+        FsError, FsResult,
+        bindings::filesystem::{
+            preopens,
+            types::{
+                self, Advice, Descriptor, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, DirectoryEntryStream, ErrorCode,
+                HostDescriptor, HostDirectoryEntryStream, MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
+            },
+        },
+    },
+};
+use wasmtime_wasi_io::streams::{DynInputStream, DynOutputStream};
+
+use super::{
+    mounted::{ErrorLog, Listing, MountedVolume, OpenFile, StreamKind, hash_of, stat_of, type_of},
+    streams::{FileReader, FileWriter},
+};
+
+pub(super) struct WithVolume;
+
+pub(super) struct View<'a> {
+    pub(super) files: WasiFilesystemCtxView<'a>,
+    /// `None` in a probe sandbox, which sees no mounts.
+    pub(super) mounted: Option<&'a mut MountedVolume>,
+}
+
+type Fd = Resource<Descriptor>;
+
+impl HasData for WithVolume {
+    type Data<'a> = View<'a>;
+}
+
+impl View<'_> {
+    /// `None` if wasmtime owns the descriptor.
+    fn file(&mut self, fd: &Fd) -> Option<OpenFile> {
+        self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().cloned()
+    }
+
+    fn mounted(&mut self) -> &mut MountedVolume {
+        self.mounted.as_mut().expect("only a mount leads to a file of a Volume")
+    }
+
+    fn errors(&mut self) -> ErrorLog {
+        self.mounted().errors.clone()
+    }
+
+    fn answer<T>(&mut self, result: Result<T, FileError>) -> FsResult<T> {
+        result.map_err(|error| self.mounted().errors.for_call(error))
+    }
+
+    /// Stores `value` under a handle of wasmtime's type `T`.
+    fn push<T: 'static>(&mut self, value: impl Send + 'static) -> FsResult<Resource<T>> {
+        Ok(Resource::new_own(self.files.table.push(value)?.rep()))
+    }
+
+    fn push_writer(&mut self, file: OpenFile, position: Position) -> FsResult<Resource<DynOutputStream>> {
+        let writer = FileWriter::new(file.opened_for(DescriptorFlags::WRITE)?, position, self.errors());
+        let stream = self.files.table.push(Box::new(writer) as DynOutputStream)?;
+        self.mounted().streams.insert(stream.rep(), StreamKind::File);
+        Ok(stream)
+    }
+
+    async fn set_modified(&mut self, handle: &Handle, time: NewTimestamp) -> FsResult<()> {
+        let time = match time {
+            NewTimestamp::NoChange => return Ok(()),
+            NewTimestamp::Now => SystemTime::now(),
+            NewTimestamp::Timestamp(at) => {
+                let since = Duration::from_secs(at.seconds).saturating_add(Duration::from_nanos(at.nanoseconds.into()));
+                SystemTime::UNIX_EPOCH.checked_add(since).ok_or(ErrorCode::Overflow)?
+            }
+        };
+        self.answer(handle.set_modified(time).await)
+    }
+}
+
+impl preopens::Host for View<'_> {
+    fn get_directories(&mut self) -> wasmtime::Result<Vec<(Fd, String)>> {
+        let mut directories = preopens::Host::get_directories(&mut self.files)?;
+        for (handle, path) in self.mounted.iter().flat_map(|mounted| &mounted.turn.mounts) {
+            let mount = OpenFile { handle: handle.clone(), flags: DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY };
+            directories.push((Resource::new_own(self.files.table.push(mount)?.rep()), path.clone()));
+        }
+        Ok(directories)
+    }
+}
+
+impl types::Host for View<'_> {
+    fn convert_error_code(&mut self, error: FsError) -> wasmtime::Result<ErrorCode> {
+        error.downcast()
+    }
+
+    fn filesystem_error_code(&mut self, error: Resource<wasmtime::Error>) -> wasmtime::Result<Option<ErrorCode>> {
+        types::Host::filesystem_error_code(&mut self.files, error)
+    }
+}
+
+impl HostDescriptor for View<'_> {
+    async fn open_at(&mut self, fd: Fd, path_flags: PathFlags, path: String, how: OpenFlags, mut flags: DescriptorFlags) -> FsResult<Fd> {
+        let Some(base) = self.file(&fd) else { return self.files.open_at(fd, path_flags, path, how, flags).await };
+        let options = OpenOptions {
+            create: how.contains(OpenFlags::CREATE),
+            exclusive: how.contains(OpenFlags::EXCLUSIVE),
+            truncate: how.contains(OpenFlags::TRUNCATE),
+            directory: how.contains(OpenFlags::DIRECTORY),
+            write: flags.contains(DescriptorFlags::WRITE),
+        };
+        let handle = self.answer(base.handle.open(&path, options).await)?;
+        if !options.write {
+            flags |= DescriptorFlags::READ;
+        }
+        if self.answer(handle.metadata())?.is_directory {
+            flags |= DescriptorFlags::MUTATE_DIRECTORY;
+        }
+        self.push(OpenFile { handle, flags })
+    }
+
+    async fn read(&mut self, fd: Fd, length: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
+        let Some(file) = self.file(&fd) else { return self.files.read(fd, length, offset).await };
+        let data = self.answer(file.opened_for(DescriptorFlags::READ)?.read(offset, length).await)?;
+        let is_end = data.is_empty() && length > 0;
+        Ok((data, is_end))
+    }
+
+    async fn write(&mut self, fd: Fd, data: Vec<u8>, offset: u64) -> FsResult<u64> {
+        let Some(file) = self.file(&fd) else { return self.files.write(fd, data, offset).await };
+        let handle = file.opened_for(DescriptorFlags::WRITE)?;
+        let mut written = 0;
+        while written < data.len() {
+            match handle.write(Position::At(offset).after(written), &data[written..]).await {
+                // As in POSIX, the next call reports the error.
+                Err(FileError::NoSpace | FileError::TooLarge) if written > 0 => break,
+                result => written += self.answer(result)?,
+            }
+        }
+        Ok(written as u64)
+    }
+
+    fn read_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
+        let Some(file) = self.file(&fd) else { return self.files.read_via_stream(fd, offset) };
+        let reader = FileReader::new(file.opened_for(DescriptorFlags::READ)?, offset, self.errors());
+        self.push(Box::new(reader) as DynInputStream)
+    }
+
+    fn write_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynOutputStream>> {
+        let Some(file) = self.file(&fd) else { return self.files.write_via_stream(fd, offset) };
+        self.push_writer(file, Position::At(offset))
+    }
+
+    fn append_via_stream(&mut self, fd: Fd) -> FsResult<Resource<DynOutputStream>> {
+        let Some(file) = self.file(&fd) else { return self.files.append_via_stream(fd) };
+        self.push_writer(file, Position::End)
+    }
+
+    async fn set_size(&mut self, fd: Fd, size: u64) -> FsResult<()> {
+        let Some(file) = self.file(&fd) else { return self.files.set_size(fd, size).await };
+        self.answer(file.opened_for(DescriptorFlags::WRITE)?.set_size(size).await)
+    }
+
+    /// The gate makes changes durable before anybody can learn of them.
+    async fn sync(&mut self, fd: Fd) -> FsResult<()> {
+        if self.file(&fd).is_some() { Ok(()) } else { self.files.sync(fd).await }
+    }
+
+    async fn sync_data(&mut self, fd: Fd) -> FsResult<()> {
+        if self.file(&fd).is_some() { Ok(()) } else { self.files.sync_data(fd).await }
+    }
+
+    async fn advise(&mut self, fd: Fd, offset: u64, length: u64, advice: Advice) -> FsResult<()> {
+        if self.file(&fd).is_some() { Ok(()) } else { self.files.advise(fd, offset, length, advice).await }
+    }
+
+    async fn get_flags(&mut self, fd: Fd) -> FsResult<DescriptorFlags> {
+        let Some(file) = self.file(&fd) else { return self.files.get_flags(fd).await };
+        Ok(file.flags)
+    }
+
+    async fn get_type(&mut self, fd: Fd) -> FsResult<DescriptorType> {
+        let Some(file) = self.file(&fd) else { return self.files.get_type(fd).await };
+        self.answer(file.handle.metadata().map(|metadata| type_of(metadata.is_directory)))
+    }
+
+    async fn stat(&mut self, fd: Fd) -> FsResult<DescriptorStat> {
+        let Some(file) = self.file(&fd) else { return self.files.stat(fd).await };
+        self.answer(file.handle.metadata().map(stat_of))
+    }
+
+    async fn stat_at(&mut self, fd: Fd, path_flags: PathFlags, path: String) -> FsResult<DescriptorStat> {
+        let Some(base) = self.file(&fd) else { return self.files.stat_at(fd, path_flags, path).await };
+        self.answer(base.handle.metadata_at(&path).map(stat_of))
+    }
+
+    async fn metadata_hash(&mut self, fd: Fd) -> FsResult<MetadataHashValue> {
+        let Some(file) = self.file(&fd) else { return self.files.metadata_hash(fd).await };
+        self.answer(file.handle.metadata().map(hash_of))
+    }
+
+    async fn metadata_hash_at(&mut self, fd: Fd, path_flags: PathFlags, path: String) -> FsResult<MetadataHashValue> {
+        let Some(base) = self.file(&fd) else { return self.files.metadata_hash_at(fd, path_flags, path).await };
+        self.answer(base.handle.metadata_at(&path).map(hash_of))
+    }
+
+    async fn is_same_object(&mut self, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
+        match (self.file(&fd), self.file(&other)) {
+            (None, None) => self.files.is_same_object(fd, other).await,
+            (file, other) => Ok(file.zip(other).is_some_and(|(file, other)| file.handle.is_same_file(&other.handle))),
+        }
+    }
+
+    async fn set_times(&mut self, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FsResult<()> {
+        let Some(file) = self.file(&fd) else { return self.files.set_times(fd, accessed, modified).await };
+        self.set_modified(&file.handle, modified).await
+    }
+
+    async fn set_times_at(
+        &mut self,
+        fd: Fd,
+        flags: PathFlags,
+        path: String,
+        accessed: NewTimestamp,
+        modified: NewTimestamp,
+    ) -> FsResult<()> {
+        let Some(base) = self.file(&fd) else { return self.files.set_times_at(fd, flags, path, accessed, modified).await };
+        let handle = self.answer(base.handle.open(&path, OpenOptions::default()).await)?;
+        self.set_modified(&handle, modified).await
+    }
+
+    async fn read_directory(&mut self, fd: Fd) -> FsResult<Resource<DirectoryEntryStream>> {
+        let Some(file) = self.file(&fd) else { return self.files.read_directory(fd).await };
+        if !self.answer(file.handle.metadata())?.is_directory {
+            return Err(ErrorCode::NotDirectory.into());
+        }
+        self.push(Listing { directory: file.handle, last_name: String::new() })
+    }
+
+    async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
+        let Some(base) = self.file(&fd) else { return self.files.create_directory_at(fd, path).await };
+        self.answer(base.handle.create_directory(&path).await)
+    }
+
+    async fn remove_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
+        let Some(base) = self.file(&fd) else { return self.files.remove_directory_at(fd, path).await };
+        self.answer(base.handle.remove_directory(&path).await)
+    }
+
+    async fn unlink_file_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
+        let Some(base) = self.file(&fd) else { return self.files.unlink_file_at(fd, path).await };
+        self.answer(base.handle.remove_file(&path).await)
+    }
+
+    async fn rename_at(&mut self, fd: Fd, path: String, new_fd: Fd, new_path: String) -> FsResult<()> {
+        match (self.file(&fd), self.file(&new_fd)) {
+            (Some(base), Some(new_base)) => self.answer(base.handle.rename(&path, &new_base.handle, &new_path).await),
+            (None, None) => self.files.rename_at(fd, path, new_fd, new_path).await,
+            _ => Err(ErrorCode::CrossDevice.into()),
+        }
+    }
+
+    /// A Volume has no links, and `files` is read-only.
+    async fn link_at(&mut self, _: Fd, _: PathFlags, _: String, _: Fd, _: String) -> FsResult<()> {
+        Err(ErrorCode::NotPermitted.into())
+    }
+
+    async fn symlink_at(&mut self, _: Fd, _: String, _: String) -> FsResult<()> {
+        Err(ErrorCode::NotPermitted.into())
+    }
+
+    async fn readlink_at(&mut self, fd: Fd, path: String) -> FsResult<String> {
+        let Some(base) = self.file(&fd) else { return self.files.readlink_at(fd, path).await };
+        self.answer(base.handle.metadata_at(&path).and(Err(FileError::Invalid)))
+    }
+
+    fn drop(&mut self, fd: Fd) -> wasmtime::Result<()> {
+        if self.file(&fd).is_none() {
+            return HostDescriptor::drop(&mut self.files, fd);
+        }
+        self.files.table.delete(Resource::<OpenFile>::new_own(fd.rep()))?;
+        Ok(())
+    }
+}
+
+impl HostDirectoryEntryStream for View<'_> {
+    async fn read_directory_entry(&mut self, stream: Resource<DirectoryEntryStream>) -> FsResult<Option<DirectoryEntry>> {
+        let Some(listing) = self.files.table.get_any_mut(stream.rep())?.downcast_mut::<Listing>() else {
+            return self.files.read_directory_entry(stream).await;
+        };
+        let next = listing.directory.entry_after(&listing.last_name);
+        if let Ok(Some(entry)) = &next {
+            listing.last_name.clone_from(&entry.name);
+        }
+        Ok(self.answer(next)?.map(|entry| DirectoryEntry { type_: type_of(entry.is_directory), name: entry.name }))
+    }
+
+    fn drop(&mut self, stream: Resource<DirectoryEntryStream>) -> wasmtime::Result<()> {
+        if !self.files.table.get_any_mut(stream.rep())?.is::<Listing>() {
+            return HostDirectoryEntryStream::drop(&mut self.files, stream);
+        }
+        self.files.table.delete(Resource::<Listing>::new_own(stream.rep()))?;
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! Programs with a Volume: files through WASI, the gate on every output channel, and one sandbox at a time.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use model::id::Timestamp;
+use runtime::{LogRecord, LogSource, Program, ProgramConfig, SandboxError, SharedVolume, Task, TaskOutput, VolumeMounts};
+use storage::{
+    Entry, KeyValue, ListQuery, Page, Storage, StoreFuture,
+    command::{Batch, BucketSettings, Command, Operation, Session, Write, Written},
+};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpListener,
+    sync::{mpsc, watch},
+};
+use volume::{Grant, Limits, Volume};
+
+use crate::{
+    host_access::config_with_egress,
+    support::{TestRuntime, config, fetch, get, next, request_context},
+    tasks::{task, task_config},
+};
+
+const MAX_BYTES: u64 = 8 << 20;
+
+/// A bucket whose writes can be held.
+#[derive(Default)]
+struct Bucket {
+    storage: Mutex<Storage>,
+    is_held: watch::Sender<bool>,
+    /// The writes that have arrived, including held writes.
+    writes: watch::Sender<u64>,
+}
+
+/// Reports each output that reaches it.
+struct Receiver(mpsc::UnboundedSender<()>);
+
+impl KeyValue for Bucket {
+    fn get(&self, key: String) -> StoreFuture<'_, Option<Entry>> {
+        Box::pin(async move { Ok(self.storage.lock().unwrap().get(1, &key, Timestamp(0))) })
+    }
+
+    fn list(&self, query: ListQuery, _: Duration) -> StoreFuture<'_, Page> {
+        Box::pin(async move { self.storage.lock().unwrap().list(1, &query, Timestamp(0)) })
+    }
+
+    fn write(&self, writes: Vec<Write>) -> StoreFuture<'_, Vec<Written>> {
+        Box::pin(async move {
+            self.writes.send_modify(|count| *count += 1);
+            let session = Session { id: [0; 16], sequence: *self.writes.borrow() };
+            self.is_held.subscribe().wait_for(|is_held| !is_held).await.unwrap();
+            let write = Operation::Write { bucket: BucketSettings { id: 1, ttl_ms: None, max_bytes: MAX_BYTES }, writes };
+            let command = Command::BatchV2 { at: Timestamp(0), batch: Batch { session, operations: vec![(0, write)] } };
+            self.storage.lock().unwrap().apply(&command).remove(0).1.into_result()
+        })
+    }
+}
+
+impl TaskOutput for Receiver {
+    fn write(&self, _: LogRecord, _: &[u8], _: bool) {
+        self.0.send(()).unwrap();
+    }
+
+    fn has_room(&self) -> bool {
+        true
+    }
+
+    fn waited(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+impl Bucket {
+    async fn attach(self: &Arc<Self>, number: u64) -> Option<VolumeMounts> {
+        let grant = Grant { number, max_bytes: MAX_BYTES, is_initialized: number > 1 };
+        let volume = Volume::attach(self.clone(), grant, Limits::default()).await.unwrap();
+        volume.root().create_directory("data").await.ok();
+        volume.commit().await.unwrap();
+        let shared = SharedVolume::new("files".parse().unwrap(), volume);
+        Some(VolumeMounts { shared, paths: [("data".parse().unwrap(), "/data".to_owned())].into() })
+    }
+
+    /// Runs `work`, which changes a file and then sends output. Ungated output would arrive long before a commit that nothing waits for.
+    async fn check_gate(&self, channel: &str, outputs: &mut mpsc::UnboundedReceiver<()>, work: impl Future) {
+        self.is_held.send_replace(true);
+        let mut writes = self.writes.subscribe();
+        let release = async {
+            writes.changed().await.unwrap();
+            assert!(outputs.is_empty(), "{channel} was not held");
+            self.is_held.send_replace(false);
+            outputs.recv().await.unwrap();
+        };
+        tokio::join!(work, release);
+    }
+}
+
+async fn call(program: &Arc<Program>, method: &str, path: &str, body: &[u8]) -> Result<(u16, Bytes), SandboxError> {
+    let request = http::Request::builder().method(method).uri(path).header("host", "files.localhost");
+    let response = program.handle(request.body(Full::new(Bytes::copy_from_slice(body))).unwrap(), request_context("request-1")).await?;
+    Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+}
+
+/// Reports each connection that has sent the word `output`, and answers it. Returns its port.
+async fn server(outputs: mpsc::UnboundedSender<()>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut received = Vec::new();
+            while !received.windows(6).any(|word| word == b"output") {
+                assert!(stream.read_buf(&mut received).await.unwrap() > 0, "the output was cut");
+            }
+            outputs.send(()).unwrap();
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await;
+            tokio::spawn(async move { stream.read_to_end(&mut received).await });
+        }
+    });
+    port
+}
+
+#[tokio::test]
+async fn the_next_owner_reads_what_was_acknowledged_and_the_replaced_owner_cannot_answer() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let old = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });
+    let large: Vec<u8> = (0..3_000_001_u32).map(|index| (index % 251) as u8).collect();
+    for (method, path, body, status) in [
+        ("PUT", "/media/large", &large[..], 200),
+        ("POST", "/log", b"one ", 200),
+        ("POST", "/log", b"two", 200),
+        ("PUT", "/gone/deep/file", b"x", 200),
+        ("DELETE", "/gone", b"", 200),
+        ("GET", "/gone", b"", 404),
+        ("GET", "/../file", b"", 400),
+    ] {
+        assert_eq!(call(&old, method, path, body).await.unwrap().0, status, "{method} {path}");
+    }
+    let new = bench.sample_with("files", ProgramConfig { volume: bucket.attach(2).await, ..config() });
+    assert_eq!(fetch(&new, "/").await, Ok((200, "log\nmedia\n".to_owned())));
+    assert_eq!(fetch(&new, "/log").await, Ok((200, "one two".to_owned())));
+    assert!(call(&new, "GET", "/media/large", b"").await.unwrap().1 == large);
+
+    assert!(matches!(fetch(&old, "/log").await, Err(SandboxError::VolumeLost { has_begun: true, .. })));
+    assert!(matches!(call(&old, "POST", "/log", b"late").await, Err(SandboxError::VolumeLost { has_begun: false, .. })));
+    assert_eq!(fetch(&new, "/log").await, Ok((200, "one two".to_owned())));
+}
+
+#[tokio::test]
+async fn a_full_volume_gives_enospc_and_logs_the_remedy() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let program = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });
+    assert_eq!(call(&program, "PUT", "/first", &vec![1; 5 << 20]).await.unwrap().0, 200);
+    assert_eq!(call(&program, "PUT", "/second", &vec![2; 5 << 20]).await.unwrap().0, 507);
+    assert!(bench.lines.of(LogSource::Host).concat().contains("the Volume `files` is full"));
+    assert_eq!(fetch(&program, "/").await, Ok((200, "first\n".to_owned())));
+}
+
+#[tokio::test]
+async fn every_channel_is_silent_until_the_commit() {
+    let (bench, bucket, linked) = (TestRuntime::new(), Arc::<Bucket>::default(), Arc::<Bucket>::default());
+    let (sender, mut outputs) = mpsc::unbounded_channel();
+    let port = server(sender.clone()).await;
+    let rules = ["http", "tcp"].map(|scheme| format!("{scheme}://127.0.0.1:{port}"));
+    let (volume, buckets) = (bucket.attach(1).await, [("default".parse().unwrap(), linked.clone() as _)].into());
+    let program = bench.sample_with("outputs", ProgramConfig { volume: volume.clone(), buckets, ..config_with_egress(&rules) });
+    for channel in ["response", "response-body", "request", "request-body", "tcp-02", "tcp-03", "store"] {
+        let request = async {
+            let response = program.handle(get(&format!("/{channel}/{port}")), request_context("request-1")).await.unwrap();
+            (channel == "response").then(|| sender.send(()));
+            response.into_body().collect().await.unwrap();
+            (channel == "response-body").then(|| sender.send(()));
+        };
+        let store = async {
+            if channel == "store" {
+                linked.writes.subscribe().wait_for(|writes| *writes > 0).await.unwrap();
+                sender.send(()).unwrap();
+            }
+        };
+        bucket.check_gate(channel, &mut outputs, async { tokio::join!(request, store) }).await;
+    }
+    program.retire();
+
+    let job = bench.sample_with("task", ProgramConfig { volume, ..task_config() });
+    let line = Task { output: Some(Arc::new(Receiver(sender.clone()))), ..task("append /data/file x print output") };
+    bucket.check_gate("a line of a task", &mut outputs, async { job.run_task(line).await.unwrap() }).await;
+    let result = async {
+        job.run_task(task("append /data/file x")).await.unwrap();
+        sender.send(()).unwrap();
+    };
+    bucket.check_gate("the result of a task", &mut outputs, result).await;
+}
+
+#[tokio::test]
+async fn serial_requests_have_one_sandbox_and_share_commits() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let volume = bucket.attach(1).await;
+    let usage = || volume.as_ref().unwrap().shared.volume().usage().unwrap();
+    let program = bench.sample_with("files", ProgramConfig { volume: volume.clone(), queue_wait: Duration::from_secs(600), ..config() });
+    bucket.is_held.send_replace(true);
+    let writes_before = *bucket.writes.borrow();
+    let paths: Vec<_> = (0..20).map(|number| format!("/{number}")).collect();
+    let requests = futures_util::future::join_all(paths.iter().map(|path| call(&program, "POST", path, b"x")));
+    let release = async {
+        while usage().inodes <= 20 {
+            assert!(bench.live_sandboxes() <= 1);
+            tokio::task::yield_now().await;
+        }
+        bucket.is_held.send_replace(false);
+    };
+    let (answers, ()) = tokio::join!(requests, release);
+    assert!(answers.iter().all(|answer| matches!(answer, Ok((200, _)))), "{answers:?}");
+    assert!(*bucket.writes.borrow() - writes_before <= 3);
+}
+
+#[tokio::test]
+async fn a_reloaded_program_takes_the_volume_from_an_endless_response() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let config = ProgramConfig { volume: bucket.attach(1).await, ..config() };
+    let (old, new) = (bench.sample_with("outputs", config.clone()), bench.sample_with("outputs", config));
+    let mut endless = old.handle(get("/endless/0"), request_context("request-1")).await.unwrap().into_body();
+    new.probe().await.unwrap();
+    assert!(matches!(next(&mut endless).await, Some(Ok(_))), "a probe does not need the Volume");
+    old.retire();
+    let read = async { while let Some(Ok(_)) = next(&mut endless).await {} };
+    let (answer, ()) = tokio::join!(fetch(&new, "/response/0"), read);
+    assert_eq!(answer.unwrap().0, 200);
+    assert!(bench.lines.of(LogSource::Host).concat().contains("its successor needs the Volume"));
+}
