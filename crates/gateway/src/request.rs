@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderName, Method, Request, Uri, uri::Scheme};
+use http::{HeaderMap, HeaderName, Method, Request, Uri, uri::Scheme};
 use model::id::{AppId, ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::{
     connection::head_scan::HeadFacts,
     exchange::Exchange,
     live_table::Backend,
-    policy::{guard::Access, header_names},
+    policy::guard::Access,
     release::counts::{Counter, Outstanding},
     release::mark::ReleaseMark,
     release::stall::Drawn,
@@ -69,7 +69,7 @@ impl HostAndPath {
             path: self.path(request.uri()),
             method,
             headers: request.headers(),
-            hidden: header_names::hidden(request),
+            hidden: Hidden::of(request),
         }
     }
 }
@@ -183,6 +183,16 @@ pub struct LocalRequest {
     pub waited: Duration,
     /// Another node may give it back after it has waited there, because it can be sent again.
     pub may_return: bool,
+}
+
+/// The headers with an underscore in their names, which normalization has set aside. An extension of the request.
+#[derive(Clone)]
+pub(crate) struct Hidden(pub(crate) HeaderMap);
+
+impl Hidden {
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<&HeaderMap> {
+        request.extensions().get::<Self>().map(|hidden| &hidden.0)
+    }
 }
 
 /// Marks a request as an event of a WebSocket. An extension of the request.

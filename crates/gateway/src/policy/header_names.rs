@@ -12,7 +12,7 @@ use model::{
 
 use crate::{
     headers::remove_headers,
-    request::{Link, RoutedRequest},
+    request::{Hidden, Link, RoutedRequest},
 };
 
 /// User-defined metadata of object stores, which the signature of a request covers.
@@ -23,9 +23,6 @@ const ALLOWED_HEADER: HeaderName = HeaderName::from_static("x-shoal-allowed");
 
 /// Precedes the name of gRPC metadata that has no underscore. For an HTTP/1 target, a proxy of 0.4 removes only names with an underscore.
 const GRPC_PREFIX: &str = "x-shoal-grpc_";
-
-#[derive(Clone)]
-struct Hidden(HeaderMap);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Sender {
@@ -50,14 +47,9 @@ pub(crate) fn set_aside(parts: &mut Parts) {
     }
 }
 
-/// The headers that [`set_aside`] has taken from `request`.
-pub(crate) fn hidden<B>(request: &Request<B>) -> Option<&HeaderMap> {
-    request.extensions().get::<Hidden>().map(|hidden| &hidden.0)
-}
-
 /// The headers of `request` including those that are set aside, for a copy that is normalized again.
 pub(crate) fn with_hidden<B>(request: &Request<B>) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
-    request.headers().iter().chain(hidden(request).into_iter().flatten())
+    request.headers().iter().chain(Hidden::of(request).into_iter().flatten())
 }
 
 /// Call it when the route is final.

@@ -84,6 +84,9 @@ impl tower::Service<LocalRequest> for StubService {
 
     fn call(&mut self, local: LocalRequest) -> Self::Future {
         self.0.calls.fetch_add(1, Ordering::SeqCst);
+        if let Some(target) = local.request.uri().query().and_then(|query| query.strip_prefix("target=")) {
+            local.request.body().transfer().set_target(target.into());
+        }
         Box::pin(answer(self.0.clone(), local))
     }
 }
@@ -97,9 +100,6 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         return stub.nodes.answer(node, local).await;
     }
     let (parts, body) = local.request.into_parts();
-    if let Some(target) = parts.uri.query().and_then(|query| query.strip_prefix("target=")) {
-        body.transfer().set_target(target.into());
-    }
     let fail = |kind, code, message: &str| Err(CallError { kind, code, message: message.to_owned(), retry: Retry::No });
     let reply = match parts.uri.path() {
         path if path.ends_with("/see") => Response::new(text(format!("{}scheme {}\n", seen(&parts), local.scheme))),
