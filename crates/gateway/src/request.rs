@@ -64,13 +64,7 @@ impl HostAndPath {
     /// What routes match of `request`.
     pub(crate) fn query<'a, B>(&'a self, request: &'a Request<B>) -> RouteQuery<'a> {
         let method = if self.is_socket { &Method::GET } else { request.method() };
-        RouteQuery {
-            host: &self.host,
-            path: self.path(request.uri()),
-            method,
-            headers: request.headers(),
-            hidden: Hidden::of(request),
-        }
+        RouteQuery { host: &self.host, path: self.path(request.uri()), method, headers: request.headers(), hidden: Hidden::of(request) }
     }
 }
 
