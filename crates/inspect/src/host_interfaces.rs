@@ -148,6 +148,7 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
     }
     problems.extend(reuse_problem(inspection, component, name));
     problems.extend(crate::lifecycle::problem(inspection, component, name));
+    problems.extend(crate::volumes::problem(inspection, component, name));
     problems.extend(inspection.needs.unmet(component, name));
     problems
 }

@@ -19,6 +19,7 @@ mod requirements;
 mod scan;
 pub mod shared_modules;
 pub mod sites;
+mod volumes;
 pub mod warnings;
 
 use std::{collections::BTreeSet, thread};

@@ -5,3 +5,4 @@ mod capabilities;
 mod components;
 mod requirements;
 mod support;
+mod volumes;
