@@ -29,7 +29,9 @@ func main() {
 
 func run() error {
 	buffer := libc.Scratch
-	checkFiles(buffer)
+	checkFiles(buffer, "/tmp")
+	checkFiles(buffer, "/data")
+	checkEarlierRun(buffer)
 	checkLocks(buffer)
 	checkMappings()
 	checkRandomness(buffer)
@@ -39,9 +41,10 @@ func run() error {
 	return nil
 }
 
-func checkFiles(buffer uintptr) {
-	fd := create("/tmp/a.db")
-	expect("a second creation", int(create("/tmp/a.db")), -libc.EEXIST)
+func checkFiles(buffer uintptr, directory string) {
+	name := directory + "/a.db"
+	fd := create(name)
+	expect("a second creation", int(create(name)), -libc.EEXIST)
 	expect("pwrite", libc.Call(pwrite, fd, text("abcd"), 4, 100), 4)
 	expect("ftruncate", libc.Call(ftruncate, fd, 103), 0)
 	expect("fsync", libc.Call(fsync, fd), 0)
@@ -52,12 +55,22 @@ func checkFiles(buffer uintptr) {
 	expect("the links", *at[uint32](buffer + 20), 1)
 	expect("the size", *at[int64](buffer + 48), 103)
 	inode := *at[uint64](buffer + 8)
-	expect("fstatat", libc.Call(fstatat, workingDirectory, text("/tmp"), buffer), 0)
+	expect("fstatat", libc.Call(fstatat, workingDirectory, text(directory), buffer), 0)
 	expect("the type of a directory", *at[uint32](buffer + 16)>>12, 0o4)
 	expect("a shared inode", *at[uint64](buffer + 8) == inode, false)
 	expect("close", libc.Call(closeFile, fd), 0)
-	expect("unlinkat", libc.Call(unlinkat, workingDirectory, text("/tmp/a.db")), 0)
-	expect("faccessat", libc.Call(faccessat, workingDirectory, text("/tmp/a.db")), -libc.ENOENT)
+	expect("unlinkat", libc.Call(unlinkat, workingDirectory, text(name)), 0)
+	expect("faccessat", libc.Call(faccessat, workingDirectory, text(name)), -libc.ENOENT)
+}
+
+// checkEarlierRun reads the page that an earlier sandbox has written to the Volume, without closing or flushing its file.
+func checkEarlierRun(buffer uintptr) {
+	const readOrCreate = 0o102
+	fd := uintptr(libc.Call(openat, workingDirectory, text("/data/kept.db"), readOrCreate, 0o600))
+	if libc.Call(pread, fd, buffer, 4, 4096) == 4 {
+		println("an earlier run has written:", string(at[[4]byte](buffer)[:]))
+	}
+	expect("pwrite", libc.Call(pwrite, fd, text("page"), 4, 4096), 4)
 }
 
 func checkLocks(buffer uintptr) {

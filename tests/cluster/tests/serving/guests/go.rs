@@ -13,6 +13,7 @@ use crate::{
     guests::{
         databases::port,
         parity::{self, BUILD_SECRET, run, shoal},
+        volumes,
     },
     timers::check_overdue_timer,
 };
@@ -258,7 +259,15 @@ async fn sqlite_gets_its_system_calls_and_a_program_with_an_unsupported_version_
         assert!(ran.out.contains(expected) || ran.err.contains(expected), "{ran:?}");
     };
     check(false, "all calls work");
+    let again = node.run("job run translated").expect(0);
+    assert!(format!("{}{}", again.out, again.err).contains("an earlier run has written: page"), "{again:?}");
     fs::write(project.join("libc/fast_linux.go"), "package libc\n\nfunc inAssembly()\n\nfunc init() { inAssembly() }\n").unwrap();
     check(true, "started without SQLite: a sandbox cannot call main.run");
     parity::keep_code(&node, "go_translated");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_in_a_volume_survive_their_sandbox() {
+    let Some(_) = project_with(&[]) else { return };
+    volumes::node_after_file_checks("go", "componentize .").await;
 }

@@ -25,6 +25,7 @@ use crate::{
     guests::{
         databases::{Server, port},
         parity::{self, BUILD_SECRET, run, shoal},
+        volumes,
     },
     timers::check_overdue_timer,
 };
@@ -252,7 +253,7 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     let addon = ["node_modules/sqlite3/package.json", "node_modules/sqlite3/index.js", "node_modules/sqlite3/binding.gyp"];
     let Some(project) = project_with(&addon.map(|file| (file, "{}"))) else { return };
     for (source, code, said) in [
-        ("import sqlite from 'sqlite3'", 1, "'sqlite3' is a native addon, which no sandbox can load: keep data in PostgreSQL"),
+        ("import sqlite from 'sqlite3'", 1, "'sqlite3' is a native addon, which no sandbox can load: use better-sqlite3"),
         ("const gone = require('gone')", 1, "app.js: 'gone' is not installed"),
         ("try { require('sqlite3') } catch {}; import('gone').catch(() => {})", 0, ""),
         ("\n/(/.test('')", 1, "app.js:2"),
@@ -343,4 +344,13 @@ async fn sveltekit_renders_a_page_and_takes_its_form() {
         let answer = raw::send(&node.http, form.body("name=J%C3%BCrgen".into()).unwrap()).await.unwrap();
         assert!(answer.status == status && answer.body.contains(said), "{} {}", answer.status, answer.body);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_and_sqlite_in_a_volume_survive_their_sandbox() {
+    let Some(_) = project_with(&[]) else { return };
+    let node = volumes::node_after_file_checks("javascript", "componentize main.ts --run check").await;
+    volumes::check_overlay(&node);
+    volumes::check(&node, "mounts", "builtIn addon libraries begin");
+    volumes::check(&node, "mounts", "recover");
 }

@@ -14,3 +14,4 @@ pub(crate) mod request_ids;
 mod services;
 pub(crate) mod spellings;
 pub(crate) mod templates;
+mod volumes;

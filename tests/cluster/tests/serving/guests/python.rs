@@ -18,6 +18,7 @@ use cluster_tests::{
 use crate::guests::{
     databases::{Server, port},
     parity::{self, BUILD_SECRET, run, shoal},
+    volumes,
 };
 
 pub const PARITY: &str = "tests/parity/python";
@@ -55,6 +56,13 @@ async fn programs_run_as_on_cpython() {
     crate::guests::lifecycle::check_python(&node).await;
     let (project, _turn) = parity::copy_of(PARITY);
     the_same_sources_answer_alike(&node, &project, &["wsgi", "asgi"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_and_sqlite_in_a_volume_survive_their_sandbox() {
+    if has_tools() {
+        volumes::check_overlay(&volumes::node_after_file_checks("python", "componentize main.py").await);
+    }
 }
 
 pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfaces: &[&str]) {
@@ -131,7 +139,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| format!("{}{}", ran.out, ran.err).contains(text)), "{ran:?}");
     }
     let log = node.run("job run tasks -- caught").expect(0).err;
-    let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "file locks", "users", "compression"];
+    let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "no devices", "users", "compression"];
     assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
     // `os.kill` is refused for another reason than a new process.
     assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len() + 1, "{log}");

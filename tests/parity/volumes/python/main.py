@@ -1,0 +1,106 @@
+"""The tasks that tests/cluster/tests/serving/guests/volumes.rs runs. A task fails with an exception."""
+
+import os
+import shutil
+import sqlite3
+import sys
+from pathlib import Path
+
+from files import outcome, results
+
+DATA, MEDIA = Path("/app/data"), Path("/srv/www/media")
+JOURNALS = ("delete", "wal")
+
+# Keeps connections from being closed.
+unfinished: list[sqlite3.Connection] = []
+
+
+def expect(actual: object, expected: object) -> None:
+    if actual != expected:
+        raise AssertionError(f"{actual!r} instead of {expected!r}")
+
+
+def compare() -> None:
+    for in_memory, in_volume in zip(results(Path("/tmp")), results(DATA), strict=True):
+        expect(in_volume, in_memory)
+
+
+def mounts() -> None:
+    expect([sorted(os.listdir(path)) for path in ("/srv", "/srv/www")], [["app.yaml", "www"], ["media"]])
+    expect([{"app", "srv", "tmp"} <= set(os.listdir("/")), "data" in os.listdir()], [True, True])
+    expect([outcome(Path(path).touch) for path in ("/app/database", "/app/data/../x", "/srv/www/x")], ["EROFS"] * 3)
+    expect([outcome(DATA.rmdir), outcome(DATA.mkdir), outcome((DATA / "\udcff").touch)], ["EBUSY", "EEXIST", "EILSEQ"])
+    upload = Path("/tmp/upload")
+    upload.write_text("photo")
+    expect(outcome(lambda: upload.rename(DATA / "upload")), "EXDEV")
+    shutil.move(upload, "data/upload")
+    (DATA / "upload").rename(MEDIA / "photo")
+    expect([(MEDIA / "photo").read_text(), upload.exists(), os.listdir(DATA)], ["photo", False, []])
+    # This import has a fallback, so a program without a Volume would get `ImportError`.
+    try:
+        import fcntl
+    except ImportError:
+        raise AssertionError("there is no fcntl") from None
+    expect(callable(fcntl.flock), True)
+
+
+def fill() -> None:
+    with (DATA / "large").open("wb", buffering=0) as file:
+        expect(outcome(lambda: [file.write(bytes(1 << 20)) for _ in range(9)]), "ENOSPC")
+    (DATA / "large").unlink()
+
+
+def write() -> None:
+    """It ends like a killed process, with a transaction that has already changed the files."""
+    connections = [sqlite3.connect(DATA / f"{journal}.db", isolation_level=None, timeout=0) for journal in JOURNALS]
+    for journal, database in zip(JOURNALS, connections, strict=True):
+        expect(database.execute(f"PRAGMA journal_mode = {journal}").fetchone(), (journal,))
+        database.executescript("PRAGMA cache_size = 1; CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept'); BEGIN")
+        database.executemany("INSERT INTO notes VALUES (?)", [("lost" * 500,)] * 100)
+        other = sqlite3.connect(DATA / f"{journal}.db", timeout=0)
+        expect(outcome(other.execute, "DELETE FROM notes"), "database is locked")
+    unfinished.extend(connections)
+
+
+def read() -> None:
+    expect([(DATA / name).stat().st_size > 0 for name in ("delete.db-journal", "wal.db-wal")], [True, True])
+    for journal in JOURNALS:
+        database = sqlite3.connect(DATA / f"{journal}.db")
+        expect([database.execute(sql).fetchall() for sql in ("SELECT * FROM notes", "PRAGMA integrity_check")], [[("kept",)], [("ok",)]])
+        database.execute("VACUUM")
+        database.close()
+    expect((MEDIA / "photo").read_text(), "photo")
+
+
+def overlay() -> None:
+    seed, instance = Path("instance/seed.txt"), Path("instance")
+    expect([seed.read_text(), os.access(instance, os.W_OK), outcome(instance.mkdir)], ["packaged", True, "EEXIST"])
+    with sqlite3.connect("instance/flask.sqlite") as database:
+        database.execute("CREATE TABLE notes (text)")
+    Path("generated.py").write_text("VALUE = 7")
+    expect(__import__("generated").VALUE, 7)
+    changes = [
+        outcome(seed.unlink),
+        outcome(seed.write_text, ""),
+        outcome(os.replace, "generated.py", seed),
+        outcome(instance.rename, "other"),
+    ]
+    expect(changes, ["EROFS"] * len(changes))
+    expect(sorted(os.listdir(instance)), ["flask.sqlite", "seed.txt"])
+
+
+def collide() -> None:
+    expect([sorted(os.listdir(path)) for path in ("/project", "/project/instance")], [["generated.py", "instance"], ["flask.sqlite"]])
+    Path("/project/instance/seed.txt").write_text("stored")
+
+
+def prefer() -> None:
+    seed = Path("instance/seed.txt")
+    expect(seed.read_text(), "stored")
+    seed.unlink()
+    expect(seed.read_text(), "packaged")
+
+
+for task in sys.argv[1:]:
+    globals()[task]()
+    print(f"{task} passed", flush=True)
