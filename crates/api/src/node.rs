@@ -3,6 +3,7 @@
 mod older_nodes;
 mod query;
 mod report;
+mod volume;
 
 use std::{collections::BTreeMap, fmt};
 
@@ -19,7 +20,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::{older_nodes::*, query::*, report::*};
+pub use self::{older_nodes::*, query::*, report::*, volume::*};
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -355,6 +356,9 @@ pub struct AssignedProgram {
     /// The artifacts of the component in the last revisions before this one. A site still serves their fingerprinted files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Digest>,
+    /// The Volume that it mounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<AssignedVolume>,
     /// Its instances on this node.
     pub placements: Vec<AssignedPlacement>,
 }
@@ -420,6 +424,9 @@ pub struct AssignedPlacement {
     /// The memory that it has booked, in bytes. Left out, its whole limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booked: Option<u64>,
+    /// Allows it to attach the Volume of its program. A placement gets at most one grant number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<VolumeGrant>,
 }
 
 /// The desired state of a placement.

@@ -61,6 +61,8 @@ pub enum Permission {
         /// The topic.
         topic: Name,
     },
+    /// Read and write the files of a Volume.
+    Mount(Name),
     /// Keep state in memory between requests.
     ReuseSandbox,
     /// Call an interface (without version) that the user's code imports, not only its language runtime.
@@ -89,6 +91,7 @@ impl fmt::Display for Permission {
             Self::Bucket { store, bucket, access: Access::Write } => write!(out, "write the bucket {store}/{bucket}"),
             Self::Publish { queue, topic } => write!(out, "publish to the topic {queue}/{topic}"),
             Self::Consume { queue, topic } => write!(out, "consume the topic {queue}/{topic}"),
+            Self::Mount(volume) => write!(out, "read and write the Volume {volume}"),
             Self::ReuseSandbox => out.write_str("keep a sandbox for several requests"),
             Self::CallInterface(interface) => write!(out, "call {interface}"),
         }
@@ -113,7 +116,8 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
             .filter(|name| !UNRESTRICTED_INTERFACES.iter().any(|harmless| name.starts_with(harmless)))
             .map(Permission::CallInterface)
     });
-    reach.chain(links).chain(buckets).chain(topics).chain(shares).chain(calls).collect()
+    let mount = component.volume.as_ref().map(|mount| Permission::Mount(mount.to.clone()));
+    reach.chain(links).chain(buckets).chain(topics).chain(mount).chain(shares).chain(calls).collect()
 }
 
 /// Permissions of `after` that no permission of `before` covers.

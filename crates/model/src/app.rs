@@ -15,7 +15,7 @@ use crate::{
     id::{AppId, Digest, Name},
     job::JobSpec,
     kinds::Kind,
-    limits::TIMEOUT_DEFAULT,
+    limits::{TIMEOUT_DEFAULT, VOLUME_QUEUE_WAIT_DEFAULT},
     links::Links,
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
@@ -24,6 +24,7 @@ use crate::{
     routing::route_overlap,
     scale::Scale,
     upstream::{UPSTREAM_DIGEST, Upstream},
+    volume::VolumeMount,
 };
 pub use crate::{
     kinds::{Build, Metadata, SecretReference},
@@ -156,6 +157,9 @@ pub struct Component {
     /// What a component of Spin expects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spin: Option<crate::spin::Spin>,
+    /// The persistent files of the guest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<VolumeMount>,
 }
 
 impl Component {
@@ -191,6 +195,12 @@ impl Component {
             TIMEOUT_DEFAULT => self.routes.iter().map(|route| route.timeout).fold(TIMEOUT_DEFAULT, Millis::max),
             own => own,
         }
+    }
+
+    /// `resources.queue.wait` as it is enforced: at its default, it is long enough for the handover of a Volume.
+    pub fn effective_queue_wait(&self) -> Millis {
+        let own = self.resources.queue_wait;
+        if self.volume.is_some() && own == Resources::default().queue_wait { VOLUME_QUEUE_WAIT_DEFAULT } else { own }
     }
 
     /// `timeout` of `route` as it is enforced: at its default it follows a longer `resources.timeout`, unless the

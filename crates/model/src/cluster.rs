@@ -8,6 +8,7 @@ use crate::kinds::{
     shape::{Shape, record, record_of},
 };
 use crate::login::{LOGIN_RULE, LoginRule};
+use crate::quantity::Bytes;
 use crate::signature::{SIGNER, Signer};
 
 /// The name of the one Cluster.
@@ -44,6 +45,8 @@ record! {
         "signatures": Shape::List(&Shape::Record(&SIGNER)) => optional signatures: Vec<Signer>,
         /// Rules that exchange OpenID Connect ID tokens for short-lived API tokens. The first matching rule applies.
         "logins": Shape::List(&Shape::Record(&LOGIN_RULE)) => optional logins: Vec<LoginRule>,
+        /// The limit of the data that the servers hold.
+        "storage": record_of!(STORAGE) => optional storage: Option<StorageSpec>,
         /// Registries by host.
         "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the command line pulls `source: oci://…`, with the login of `docker login`"),
         /// Where logs and traces are sent.
@@ -61,6 +64,14 @@ record! {
         "email": Shape::Text => optional email: Option<String>,
         /// The URL of its ACME directory; by default, Let's Encrypt.
         "directory": Shape::Text => optional directory: Option<String>,
+    }
+}
+
+record! {
+    /// The storage of Stores, Queues and Volumes that have no `provider`.
+    pub STORAGE "Storage" as StorageSpec {
+        /// The limit of their combined `maxBytes`: 1Mi to 4Gi. Every server holds all this data in memory, and needs twice as much while it catches up.
+        "maxBytes": Shape::Size; default("1Gi") => max_bytes: Bytes,
     }
 }
 
@@ -93,6 +104,11 @@ record! {
 }
 
 impl ClusterSpec {
+    /// The limit of all buckets, topics and Volumes without a provider.
+    pub fn storage_max_bytes(&self) -> Bytes {
+        self.storage.as_ref().map_or(crate::limits::STORAGE_BYTES_DEFAULT, |storage| storage.max_bytes)
+    }
+
     /// The directory of the issuer.
     pub fn acme_directory(&self) -> &str {
         self.acme.as_ref().and_then(|acme| acme.directory.as_deref()).unwrap_or(LETS_ENCRYPT)

@@ -1,4 +1,4 @@
-//! Buckets of Stores and topics of Queues as one notion, what components use of them, and the warnings that need no cluster.
+//! Buckets of Stores, topics of Queues and Volumes as one notion, what components use of them, and the warnings that need no cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +14,7 @@ use crate::{
     problem::Problem,
     quantity::Bytes,
     queue::TopicId,
+    volume,
 };
 
 /// The kinds that hold data.
@@ -23,14 +24,19 @@ pub enum DataKind {
     Store,
     /// It consists of topics.
     Queue,
+    /// It is one hidden bucket.
+    Volume,
 }
 
-/// A bucket of a Store, or a topic of a Queue.
+/// Ends the stored name of a Volume. No bucket or topic can have this name.
+pub const VOLUME_SUFFIX: &str = "/@volume";
+
+/// A bucket of a Store, a topic of a Queue, or a Volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Part {
     /// The kind of its object.
     pub kind: DataKind,
-    /// The Store or the Queue.
+    /// The Store, the Queue or the Volume.
     pub object: ObjectId,
     /// Its name in there.
     pub name: Name,
@@ -42,25 +48,39 @@ impl DataKind {
         match self {
             Self::Store => [Kind::Store.name(), "bucket", "keys"],
             Self::Queue => [Kind::Queue.name(), "topic", "messages"],
+            Self::Volume => [Kind::Volume.name(), "Volume", "files"],
         }
+    }
+
+    /// The name under which a database keeps the part `name` of `object`.
+    pub fn stored_name(self, object: &ObjectId, name: &Name) -> String {
+        if self == Self::Volume { format!("{object}{VOLUME_SUFFIX}") } else { format!("{object}/{name}") }
     }
 }
 
 impl Part {
+    /// The hidden bucket of the Volume `object`.
+    pub fn of_volume(object: ObjectId) -> Self {
+        Self { kind: DataKind::Volume, object, name: volume::part_name() }
+    }
+
     /// The field of the manifest that lists it.
     pub fn list_path(&self) -> String {
-        format!("spec.{}s", self.kind.words()[1])
+        if self.kind == DataKind::Volume { "spec".to_owned() } else { format!("spec.{}s", self.kind.words()[1]) }
     }
 }
 
 /// ``bucket `STORE/BUCKET` ``
 impl fmt::Display for Part {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} `{}/{}`", self.kind.words()[1], self.object.name, self.name)
+        match self.kind {
+            DataKind::Volume => write!(out, "Volume `{}`", self.object.name),
+            kind => write!(out, "{} `{}/{}`", kind.words()[1], self.object.name, self.name),
+        }
     }
 }
 
-/// The Store or Queue that `document` is, and its parts with their `maxBytes`.
+/// The Store, Queue or Volume that `document` is, and its parts with their `maxBytes`.
 pub fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Name, Bytes>)> {
     match document {
         Document::Store(store) => {
@@ -69,6 +89,7 @@ pub fn declared(document: &Document) -> Option<(DataKind, ObjectId, BTreeMap<Nam
         Document::Queue(queue) => {
             Some((DataKind::Queue, queue.id(), queue.spec.topics.iter().map(|(name, one)| (name.clone(), one.max_bytes)).collect()))
         }
+        Document::Volume(one) => Some((DataKind::Volume, one.id(), [(volume::part_name(), one.spec.max_bytes)].into())),
         _ => None,
     }
 }
@@ -92,6 +113,9 @@ pub fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String
             .dead_letter
             .iter()
             .for_each(|topic| add(DataKind::Queue, &trigger.from, topic, "triggers.messages", ["from", "deadLetter"]));
+    }
+    if let Some(mount) = &component.volume {
+        add(DataKind::Volume, &mount.to, &volume::part_name(), "volume", ["to", "to"]);
     }
     used
 }

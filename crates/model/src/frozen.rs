@@ -59,6 +59,9 @@ struct Derived {
     with_data: BTreeSet<Name>,
     with_hash_by: BTreeSet<Name>,
     kept_running: BTreeSet<Name>,
+    /// The Volume of each component that has one.
+    volumes: BTreeMap<Name, Name>,
+    with_http_links: BTreeSet<Name>,
     /// The Store of each link that may write, by component and link.
     written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
@@ -114,10 +117,25 @@ impl Frozen {
     }
 
     /// Whether instances of `component` may move to even out the nodes. By default, a program that keeps running does not move, because
-    /// it would lose its memory.
+    /// it would lose its memory. Neither does a component with a Volume, because it would pause.
     pub fn rebalances(&self, component: &Name) -> bool {
         let written = self.placement(component).rebalance;
-        self.job().is_none() && written.unwrap_or_else(|| !self.keeps_running(component))
+        self.job().is_none() && written.unwrap_or_else(|| !self.keeps_running(component) && self.volume(component).is_none())
+    }
+
+    /// The Volume that `component` mounts.
+    pub fn volume(&self, component: &Name) -> Option<&Name> {
+        self.derived().volumes.get(component)
+    }
+
+    /// The components that mount a Volume, each with that Volume.
+    pub fn volumes(&self) -> &BTreeMap<Name, Name> {
+        &self.derived().volumes
+    }
+
+    /// Whether `component` can call other components.
+    pub fn has_http_links(&self, component: &Name) -> bool {
+        self.derived().with_http_links.contains(component)
     }
 
     /// Whether `component` has `reuse.keepRunning`.
@@ -248,6 +266,8 @@ impl Frozen {
             let reserves = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.resources.as_ref()?.reserve))).collect();
             let kept = outlined.clone().filter(|(_, one)| one.reuse.as_ref().is_some_and(|reuse| reuse.keep_running == Some(true)));
             let kept_running = kept.map(|(name, _)| name.clone()).collect();
+            let volumes = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.volume.as_ref()?.to.clone()))).collect();
+            let with_http_links = outlined.clone().filter(|(_, one)| !one.links.http.is_empty()).map(|(name, _)| name.clone()).collect();
             let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
             let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
                 .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
@@ -271,6 +291,8 @@ impl Frozen {
                 with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
                 with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
                 kept_running,
+                volumes,
+                with_http_links,
                 reserves,
                 written_stores,
                 rollout,
@@ -288,7 +310,7 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
         };
         let has_data = |one: &Component| {
             let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
-            has_own || !one.effective_egress().is_empty() || one.links.http.values().any(|link| stays(&link.to))
+            has_own || one.volume.is_some() || !one.effective_egress().is_empty() || one.links.http.values().any(|link| stays(&link.to))
         };
         let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
         if next == found {
@@ -309,7 +331,7 @@ fn work_of(app: &App) -> Option<Digest> {
     let files: BTreeMap<_, _> = task.files.iter().map(|file| (&file.to, file.source.digest())).collect();
     let work =
         (task.source.digest(), &task.args, &task.env, &task.config, &task.config_from, &task.secrets, files, &task.links, job.completions);
-    serde_json::to_vec(&work).ok().map(|bytes| Digest::of(&bytes))
+    serde_json::to_vec(&(work, &task.volume)).ok().map(|bytes| Digest::of(&bytes))
 }
 
 impl PartialEq for Frozen {
@@ -443,6 +465,11 @@ pub enum ScaleV1 {
 }
 
 impl ScaleV1 {
+    /// Whether it never asks for more than one instance, as a Volume requires.
+    pub fn is_single(&self) -> bool {
+        matches!(self, Self::Fixed { instances: 0 | 1 } | Self::Auto { max: 0 | 1, .. })
+    }
+
     /// How many instances run from now on where `now` did.
     pub fn size(&self, now: u32) -> u32 {
         match *self {
@@ -485,6 +512,9 @@ pub fn scales(app: &App) -> BTreeMap<Name, ScaleV1> {
 
 /// The scale of a new `component` that sets none.
 pub fn default_scale(component: &Component) -> ScaleV1 {
+    if component.volume.is_some() {
+        return ScaleV1::Fixed { instances: 1 };
+    }
     auto_scale(if component.upstream.is_some() { AutoScale::for_upstream() } else { AutoScale::default() }, component)
 }
 

@@ -15,6 +15,7 @@ use crate::{
     placement::PLACEMENT,
     quantity::Millis,
     scale::{AutoScale, Scale},
+    volume::VOLUME_MOUNT,
 };
 
 /// The name of the only component of a Job.
@@ -39,6 +40,8 @@ record! {
         "args": Shape::List(&Shape::Raw),
         /// Read-only files for the guest.
         "files": Shape::List(&Shape::Record(&FILE)),
+        /// Persistent files for the guest. A run borrows the Volume, and the component that uses it is stopped until the run ends.
+        "volume": record_of!(VOLUME_MOUNT),
         /// Resource limits of one task.
         "resources": record_of!(TASK_RESOURCES),
         /// What the guest may reach inside the cluster.

@@ -50,6 +50,7 @@ pub mod spin;
 pub mod start;
 pub mod store;
 pub mod upstream;
+pub mod volume;
 
 pub mod syntax;
 

@@ -137,8 +137,20 @@ pub const SECRETS_PER_COMPONENT_MAX: usize = 64;
 /// Buckets of all Stores and topics of all Queues. A bucket keeps up to 1 MiB of deleted keys for watches.
 pub const BUCKETS_MAX: usize = 256;
 
-/// `maxBytes` of all buckets and topics together: every server holds all data in memory.
-pub const STORAGE_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(1 << 30);
+/// The default for `maxBytes` of all buckets, topics and Volumes together: every server holds all data in memory.
+pub const STORAGE_BYTES_DEFAULT: crate::quantity::Bytes = crate::quantity::Bytes(1 << 30);
+
+/// The highest `storage.maxBytes` of the Cluster. A server that catches up receives all data as one snapshot, and has 60 s to install it.
+pub const STORAGE_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(4 << 30);
+
+/// The smallest `maxBytes` of a Volume, which keeps a reserve below its limit so that it can always delete files.
+pub const VOLUME_BYTES_MIN: crate::quantity::Bytes = crate::quantity::Bytes(1 << 20);
+
+/// Mounts of one component. Each is a preopened directory of every sandbox.
+pub const VOLUME_PATHS_MAX: usize = 16;
+
+/// The default queue wait of a component with a Volume. It covers a handover or a failover, and ends before the default timeout.
+pub const VOLUME_QUEUE_WAIT_DEFAULT: crate::quantity::Millis = crate::quantity::Millis(20_000);
 
 /// `maxBytes` of a bucket or topic in PostgreSQL, which has at most 32 TiB in a table.
 pub const PROVIDED_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(16 << 40);

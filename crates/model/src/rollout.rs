@@ -21,7 +21,7 @@ record! {
         "watch": Shape::Duration; default("60s") => watch: Millis,
         /// The failure thresholds for the new revision.
         "gate": record_of!(GATE); default("{}") => gate: Gate,
-        /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one.
+        /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one. With a `volume`, the default is `false`.
         "autoRollback": Shape::Boolean; default("true") => auto_rollback: bool,
         /// Instances above the desired number during a rollout, at least 1.
         "maxSurge": Shape::CountOrPercent; default("25%") retired("remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity")

@@ -50,7 +50,7 @@ record! {
     pub BUCKET "Bucket" as Bucket {
         /// Time to live: a key is deleted this long after it was set. If omitted, keys stay. A change applies to keys that are set afterwards.
         "ttl": Shape::Duration => optional ttl: Option<Millis>,
-        /// The size limit, including an overhead per key. All buckets and topics without a `provider` share a limit of 1Gi.
+        /// The size limit, including an overhead per key. Without a `provider`, it counts against `storage.maxBytes` of the Cluster.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

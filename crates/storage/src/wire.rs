@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use model::{
-    id::{ComponentId, Name, RevisionNumber},
+    id::{ComponentId, Name, ObjectId, RevisionNumber},
     queue::TopicId,
     store::BucketId,
 };
@@ -32,6 +32,10 @@ pub enum Target {
     Trigger { component: ComponentId, revision: RevisionNumber },
     /// For the API.
     Topic(TopicId),
+    /// The hidden bucket of the Volume that a component or a Job mounts. It is authorized like a link.
+    Volume { component: ComponentId, revision: RevisionNumber },
+    /// The hidden bucket of a Volume, for the API.
+    VolumeData(ObjectId),
 }
 
 /// What a client asks for; the server adds the settings of its target.

@@ -152,12 +152,14 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         idle_health: None,
         health_host: None,
         earlier: Vec::new(),
+        volume: None,
         placements: vec![AssignedPlacement {
             placement: PlacementId(placement),
             ordinal: placement as u32,
             wanted,
             moved: false,
             booked: None,
+            grant: None,
         }],
     }
 }

@@ -23,6 +23,8 @@ mod stale_reads;
 mod stores;
 mod token;
 mod upload;
+mod volume_data;
+mod volumes;
 mod wait_reporter;
 mod watch;
 
@@ -39,5 +41,6 @@ pub use self::{
     server_address::Server,
     stale_reads::StaleAnswer,
     token::{InvalidToken, Token, TokenFuture, TokenSource},
+    volume_data::VolumeData,
     watch::{Watch, WatchOutput},
 };

@@ -127,6 +127,8 @@ pub enum Phase {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bytes: Option<u64>,
     },
+    /// Has compiled its code, and waits for the grant of its Volume.
+    AwaitingGrant,
     /// Starts a probe sandbox.
     Starting,
     /// Waits for a dependency, for example a secret.

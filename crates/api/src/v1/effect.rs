@@ -56,6 +56,27 @@ pub enum Effect {
         /// The number of its unexpired tokens.
         tokens: u64,
     },
+    /// The release stops the old instance before the new one starts, because only one can hold the Volume.
+    VolumePauses {
+        /// The component of the new revision.
+        #[schema(value_type = String)]
+        component: ComponentId,
+        /// Its Volume.
+        #[schema(value_type = String)]
+        volume: ObjectId,
+    },
+    /// Each run of a Job stops the component that uses the same Volume.
+    VolumeBorrowed {
+        /// The Job.
+        #[schema(value_type = String)]
+        job: AppId,
+        /// The Volume.
+        #[schema(value_type = String)]
+        volume: ObjectId,
+        /// The component that is stopped.
+        #[schema(value_type = String)]
+        component: ComponentId,
+    },
     /// An effect that this version does not know.
     #[serde(other)]
     Unknown,
@@ -123,6 +144,16 @@ impl fmt::Display for Effect {
                 let noun = if *tokens == 1 { "token" } else { "tokens" };
                 write!(out, "removing or changing the login rule `{rule}` revokes its {tokens} unexpired {noun}")
             }
+            Self::VolumePauses { component, volume } => write!(
+                out,
+                "{component} pauses while the new revision takes over the volume {volume}; a failed release or an undo does not revert its \
+                 changes to the files, such as migrations"
+            ),
+            Self::VolumeBorrowed { job, volume, component } => write!(
+                out,
+                "each run of job {job} borrows the volume {volume}: {component} is stopped until the run ends, and a failed run does not \
+                 revert its changes to the files"
+            ),
             Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
         }
     }

@@ -24,6 +24,7 @@ mod stored_data;
 mod top;
 mod traffic;
 mod trigger;
+mod volume;
 mod wait;
 mod watch;
 mod why;
@@ -69,6 +70,7 @@ pub use top::{
 };
 pub use traffic::{ComponentTraffic, RegionTraffic, TrafficInterval, TrafficQuery, TrafficView};
 pub use trigger::{CronRunState, CronRunView, TriggerRequest, TriggerView, Triggered};
+pub use volume::{HolderOfVolume, RenewVolumeRequest, ReturnVolumeRequest, TransferView, VolumeReadQuery, VolumeView, VolumeWriteQuery};
 pub use wait::WaitCause;
 pub use watch::{InvalidPosition, ObjectChange, ObjectEvent, ObjectQuery, Position};
 pub use why::{WhyAnswer, WhyQuery, WhyState, WhyStep};

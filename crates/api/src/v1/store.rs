@@ -98,7 +98,7 @@ pub struct ProviderError {
     pub message: String,
 }
 
-/// How a Store or a Queue is deleted.
+/// How a Store, a Queue or a Volume is deleted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeleteStoreQuery {
@@ -106,7 +106,7 @@ pub struct DeleteStoreQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub expect: Option<Index>,
-    /// Delete it although it holds keys or messages.
+    /// Delete it although it holds keys or messages. A Volume always needs this.
     #[serde(default)]
     pub with_data: bool,
 }

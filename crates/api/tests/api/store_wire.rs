@@ -47,6 +47,8 @@ fn targets_keep_their_bytes() {
         Target::QueueLink { component: component(), revision: RevisionNumber(7), name: name("l"), topic: name("t") },
         trigger(),
         Target::Topic(TopicId::new(&name("n"), &name("q"), &name("t"))),
+        Target::Volume { component: component(), revision: RevisionNumber(7) },
+        Target::VolumeData(ObjectId { namespace: name("n"), name: name("v") }),
     ];
     check(
         &targets,
@@ -56,6 +58,8 @@ fn targets_keep_their_bytes() {
         0203612f6307016c0174
         0303612f6307
         04036e2f710174
+        0503612f6307
+        06036e2f76
     "#]],
     );
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
 use crate::{app::Source, id::Name, placement::Constraints, rollout::RolloutSpec};
 
@@ -30,6 +30,12 @@ pub(super) struct OutlineComponent {
     pub(super) links: OutlineLinks,
     pub(super) resources: Option<OutlineResources>,
     pub(super) reuse: Option<OutlineReuse>,
+    pub(super) volume: Option<OutlineVolume>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineVolume {
+    pub(super) to: Name,
 }
 
 #[derive(Debug, Deserialize)]
@@ -47,6 +53,8 @@ pub(super) struct OutlineResources {
 pub(super) struct OutlineLinks {
     #[serde(default)]
     pub(super) store: BTreeMap<Name, OutlineStoreLink>,
+    #[serde(default)]
+    pub(super) http: BTreeMap<Name, IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]

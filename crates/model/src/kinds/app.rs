@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT,
-    routing::route::ROUTE, spin::SPIN, upstream::UPSTREAM,
+    routing::route::ROUTE, spin::SPIN, upstream::UPSTREAM, volume::VOLUME_MOUNT,
 };
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
@@ -54,6 +54,8 @@ record! {
         "args": Shape::List(&Shape::Raw),
         /// Read-only files for the guest.
         "files": Shape::List(&Shape::Record(&FILE)),
+        /// Persistent files for the guest. The component then has at most one instance and one sandbox, and releases pause it briefly.
+        "volume": record_of!(VOLUME_MOUNT),
         /// Which requests it answers.
         "routes": Shape::List(&Shape::Record(&ROUTE)),
         /// The number of instances.
@@ -90,13 +92,13 @@ record! {
 }
 
 record! {
-    /// The number of instances. If omitted, a component keeps its current scale, and a new component gets `{min: 0, max: 100}`; a new upstream gets `min: 2`.
+    /// The number of instances. If omitted, a component keeps its current scale, and a new component gets `{min: 0, max: 100}`; a new upstream gets `min: 2`, and a component with a `volume` gets `replicas: 1`.
     pub SCALE "Scale" [["replicas"], ["min", "max", "target", "tolerance", "stabilize", "idleAfter"], ["perNode"]] {
         /// A fixed number of instances; 0 stops the component.
         "replicas": Shape::Integer { min: 0, max: REPLICAS_MAX as u64 },
         /// The minimum number of instances. With 0, a component without requests is idle after `stabilize.down`: it reserves no memory, and answers the next request immediately.
         "min": INSTANCES; default("0"),
-        /// The maximum number of instances.
+        /// The maximum number of instances. With a `volume`, the default is 1.
         "max": Shape::Integer { min: 1, max: REPLICAS_MAX as u64 }; default("100"),
         /// The autoscaling target.
         "target": record_of!(TARGET),
@@ -165,7 +167,7 @@ record! {
     pub QUEUE "Waiting" {
         /// The maximum number of queued requests.
         "length": Shape::COUNT; default("1024"),
-        /// The maximum time that a request stays queued.
+        /// The maximum time that a request stays queued. With a `volume`, the default becomes 20s, to cover a handover.
         "wait": Shape::Duration; default("5s"),
     }
 }

@@ -42,6 +42,8 @@ kinds! {
     Store "store",
     /// Topics that outlive the apps using them.
     Queue "queue",
+    /// Replicated files that outlive the apps using them.
+    Volume "volume",
     /// Values that are encrypted at rest and never shown again.
     Secret "secret",
     /// Values several apps share.

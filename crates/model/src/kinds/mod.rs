@@ -29,6 +29,7 @@ impl Kind {
             Self::Job => Some(&crate::job::JOB),
             Self::Store => Some(&crate::store::STORE),
             Self::Queue => Some(&crate::queue::QUEUE_SPEC),
+            Self::Volume => Some(&crate::volume::VOLUME),
             Self::Secret => Some(&data::SECRET),
             Self::Config => Some(&data::CONFIG),
             Self::Namespace => Some(&namespace::NAMESPACE),
@@ -58,12 +59,12 @@ pub(crate) fn find(name: &str) -> Option<Kind> {
     documents().find(|kind| kind.name().eq_ignore_ascii_case(name))
 }
 
-const STORE: &str = "a Store, with `links.store` in the component; or a database that `egress` lets the component reach";
+const VOLUME: &str = "a Volume, with `volume` in the component";
 
 /// A kind Kubernetes has, and what takes its place here.
 pub static KUBERNETES: &[(&str, &str)] = &[
     ("Deployment", "an App: `spec.components.NAME` with a `source` instead of containers and an image"),
-    ("StatefulSet", "an App for the code, and a Store for the data"),
+    ("StatefulSet", "an App for the code, and a Volume or a Store for the data"),
     ("DaemonSet", "an App whose component has `scale: {perNode: true}`"),
     ("ReplicaSet", "an App; its revisions are kept by the cluster"),
     ("Pod", "an App with one component"),
@@ -74,8 +75,8 @@ pub static KUBERNETES: &[(&str, &str)] = &[
     ("HorizontalPodAutoscaler", "`scale` of a component: {min, max, target}"),
     ("CronJob", "a Job with `schedule.cron`, or an App whose component has `triggers.cron`"),
     ("ConfigMap", "`config` of a component, or a Config when several apps share it"),
-    ("PersistentVolumeClaim", STORE),
-    ("PersistentVolume", STORE),
+    ("PersistentVolumeClaim", VOLUME),
+    ("PersistentVolume", VOLUME),
     ("NetworkPolicy", "`egress` of a component; everything else is denied"),
     ("ServiceAccount", "nothing: a component holds what its `egress` and `secrets` grant"),
 ];

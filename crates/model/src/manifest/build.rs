@@ -31,13 +31,20 @@ use crate::{
     routing::route::Route,
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
+    volume::{VOLUME, Volume},
 };
 
 /// The app whose document holds `values`.
 pub(super) fn app(values: &Json) -> App {
     let components = entries(&values["spec"]["components"]);
-    let components = components.filter_map(|(name, component)| Some((name.parse().ok()?, self::component(component)))).collect();
-    App { metadata: metadata(values), spec: AppSpec { components, rollout: rollout(&values["spec"]["rollout"]), job: None } }
+    let components: BTreeMap<_, _> =
+        components.filter_map(|(name, component)| Some((name.parse().ok()?, self::component(component)))).collect();
+    let written = &values["spec"]["rollout"];
+    let mut rollout = rollout(written);
+    if written.get("autoRollback").is_none() && components.values().any(|component| component.volume.is_some()) {
+        rollout.auto_rollback = false;
+    }
+    App { metadata: metadata(values), spec: AppSpec { components, rollout, job: None } }
 }
 
 /// The app that stores the Job whose document holds `values`.
@@ -87,6 +94,9 @@ fn component(values: &Json) -> Component {
         }
     } else {
         component.source = values["source"].as_str().map(source).unwrap_or_default();
+    }
+    if let (Scale::Auto(auto), Some(_), None) = (&mut component.scale, &component.volume, values["scale"].get("max")) {
+        auto.max = auto.min.max(1);
     }
     component.routes.iter_mut().for_each(normalize);
     component.egress.allow = rules(component.egress.allow);
@@ -218,6 +228,11 @@ pub(super) fn store(values: &Json) -> Store {
 /// The Queue whose document holds `values`.
 pub(super) fn queue(values: &Json) -> Queue {
     Queue { metadata: metadata(values), spec: read(&QUEUE_SPEC, &values["spec"]) }
+}
+
+/// The Volume whose document holds `values`.
+pub(super) fn volume(values: &Json) -> Volume {
+    Volume { metadata: metadata(values), spec: read(&VOLUME, &values["spec"]) }
 }
 
 /// The Cluster whose document holds `values`.

@@ -54,6 +54,7 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
         check.keep_running(name.as_str(), component, app);
     }
     check.rollout(&app.spec.rollout);
+    check.volumes(app);
     match &app.spec.job {
         Some(job) => check.job(app, job),
         None => check.links(app),

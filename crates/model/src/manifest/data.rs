@@ -54,6 +54,13 @@ pub(super) fn queue(queue: &Queue) -> Vec<Finding> {
 }
 
 impl Check {
+    pub(super) fn provider(&mut self, kind: Kind, name: &Name, provider: Option<&Provider>) {
+        if let Some(Err(help)) = provider.map(|provider| provider.url.parse::<DatabaseUrl>()) {
+            let problem = Problem::new(Code::E0106, format!("`provider.url` of the {kind} `{name}` is not the URL of a database"));
+            self.add(problem.label("invalid").help(help), "spec.provider.url".to_owned());
+        }
+    }
+
     /// The provider and the buckets or topics of the object `name`.
     fn parts<'a>(
         &mut self,
@@ -62,10 +69,7 @@ impl Check {
         parts: impl ExactSizeIterator<Item = (&'a Name, Option<Millis>, Bytes)>,
     ) {
         let Words { kind, part, lifetime, without_lifetime } = words;
-        if let Some(Err(help)) = provider.map(|provider| provider.url.parse::<DatabaseUrl>()) {
-            let problem = Problem::new(Code::E0106, format!("`provider.url` of the {kind} `{name}` is not the URL of a database"));
-            self.add(problem.label("invalid").help(help), "spec.provider.url".to_owned());
-        }
+        self.provider(*kind, name, provider);
         let most = if provider.is_some() { PROVIDED_BYTES_MAX } else { STORAGE_BYTES_MAX };
         if !(1..=BUCKETS_MAX).contains(&parts.len()) {
             let problem = Problem::new(Code::E0106, format!("the {kind} `{name}` has {} {part}s", parts.len()));

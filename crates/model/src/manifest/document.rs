@@ -29,6 +29,7 @@ use crate::{
         text::{FALSE_SPACE_HELP, false_space},
         tree::{self, Node, Value},
     },
+    volume::Volume,
 };
 
 /// One object a manifest asks for.
@@ -46,6 +47,8 @@ pub enum Document {
     Store(Store),
     /// Topics of messages.
     Queue(Queue),
+    /// Replicated files.
+    Volume(Volume),
     /// What holds on every node.
     Cluster(Cluster),
 }
@@ -60,6 +63,7 @@ impl Document {
             Self::Namespace(_) => Kind::Namespace,
             Self::Store(_) => Kind::Store,
             Self::Queue(_) => Kind::Queue,
+            Self::Volume(_) => Kind::Volume,
             Self::Cluster(_) => Kind::Cluster,
         }
     }
@@ -73,6 +77,7 @@ impl Document {
             Self::Namespace(namespace) => &namespace.metadata,
             Self::Store(store) => &store.metadata,
             Self::Queue(queue) => &queue.metadata,
+            Self::Volume(volume) => &volume.metadata,
             Self::Cluster(cluster) => &cluster.metadata,
         }
     }
@@ -86,6 +91,7 @@ impl Document {
             Self::Namespace(namespace) => &mut namespace.metadata,
             Self::Store(store) => &mut store.metadata,
             Self::Queue(queue) => &mut queue.metadata,
+            Self::Volume(volume) => &mut volume.metadata,
             Self::Cluster(cluster) => &mut cluster.metadata,
         }
     }
@@ -99,6 +105,7 @@ impl Document {
             Self::Namespace(namespace) => serde_json::to_value(namespace),
             Self::Store(store) => serde_json::to_value(store),
             Self::Queue(queue) => serde_json::to_value(queue),
+            Self::Volume(volume) => serde_json::to_value(volume),
             Self::Cluster(cluster) => serde_json::to_value(cluster),
         };
         let mut value = form.expect("a canonical form has string keys only");
@@ -291,7 +298,23 @@ fn walk(document: &Node, kind: Kind, spec: &'static Record, problems: &mut Vec<P
 /// Builds the object from what is right, and checks it. Findings at, below or above a field that has a problem already are dropped.
 fn build_object(kind: Kind, document: &Node, values: &Json, problems: &mut Vec<Problem>) -> Document {
     let places = Places::of(document);
-    let (asked, findings) = match kind {
+    let (asked, findings) = build_and_check(kind, values, &places);
+    let reported: Vec<String> = problems.iter().map(|problem| problem.path.clone()).collect();
+    let below = |path: &str, other: &str| path == other || path.strip_prefix(other).is_some_and(|rest| rest.starts_with(['.', '[']));
+    let known = |path: &str| reported.iter().any(|reported| below(path, reported) || below(reported, path));
+    let fresh = findings.into_iter().filter(|finding| !known(&finding.problem.path));
+    problems.extend(fresh.map(|Finding { problem, mark }| match mark {
+        Mark::Value => places.locate(problem),
+        Mark::Key => {
+            let span = places.key(&problem.path);
+            problem.span(span)
+        }
+    }));
+    asked
+}
+
+fn build_and_check(kind: Kind, values: &Json, places: &Places) -> (Document, Vec<Finding>) {
+    match kind {
         Kind::Config => {
             let config = build::config(values);
             let findings = objects::config(&config);
@@ -322,6 +345,11 @@ fn build_object(kind: Kind, document: &Node, values: &Json, problems: &mut Vec<P
             let findings = super::data::queue(&queue);
             (Document::Queue(queue), findings)
         }
+        Kind::Volume => {
+            let volume = build::volume(values);
+            let findings = super::volumes::volume(&volume);
+            (Document::Volume(volume), findings)
+        }
         Kind::Job => {
             let app = build::job(values);
             let findings = check::app(&app).into_iter().map(|finding| Finding { problem: for_job(finding.problem), ..finding }).collect();
@@ -335,24 +363,12 @@ fn build_object(kind: Kind, document: &Node, values: &Json, problems: &mut Vec<P
             let findings = check::app(&app)
                 .into_iter()
                 .chain(check::doubled_headers(values))
-                .chain(resources::explicit_conflicts(&app, &places))
-                .chain(upstream::written_guest_fields(&app, &places))
+                .chain(resources::explicit_conflicts(&app, places))
+                .chain(upstream::written_guest_fields(&app, places))
                 .collect();
             (Document::App(app), findings)
         }
-    };
-    let reported: Vec<String> = problems.iter().map(|problem| problem.path.clone()).collect();
-    let below = |path: &str, other: &str| path == other || path.strip_prefix(other).is_some_and(|rest| rest.starts_with(['.', '[']));
-    let known = |path: &str| reported.iter().any(|reported| below(path, reported) || below(reported, path));
-    let fresh = findings.into_iter().filter(|finding| !known(&finding.problem.path));
-    problems.extend(fresh.map(|Finding { problem, mark }| match mark {
-        Mark::Value => places.locate(problem),
-        Mark::Key => {
-            let span = places.key(&problem.path);
-            problem.span(span)
-        }
-    }));
-    asked
+    }
 }
 
 /// Drops problems that follow from a variable that could not be substituted (reported among the first `about_vars`), and duplicates: what stands once in

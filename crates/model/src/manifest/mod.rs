@@ -25,6 +25,7 @@ mod secret_keys;
 mod temporary_paths;
 mod upstream;
 mod vars;
+mod volumes;
 mod walk;
 mod warnings;
 mod wording;
@@ -38,12 +39,12 @@ pub use document::Document;
 pub use job::for_job;
 pub use objects::{
     cluster_from_canonical, config_from_canonical, namespace_from_canonical, queue_from_canonical, secret_from_canonical,
-    store_from_canonical,
+    store_from_canonical, volume_from_canonical,
 };
 pub use places::Places;
 pub use print::{
     cluster_to_value, config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value,
-    to_yaml,
+    to_yaml, volume_to_value,
 };
 pub use resources::complete;
 pub use route_warnings::open_below_other_app;

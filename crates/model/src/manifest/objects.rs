@@ -95,6 +95,8 @@ pub(super) fn namespace(namespace: &Namespace) -> Vec<Finding> {
 pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
     let mut check = Check::default();
     check.metadata(&cluster.metadata);
+    let (storage, least, most) = (cluster.spec.storage_max_bytes(), limits::VOLUME_BYTES_MIN, limits::STORAGE_BYTES_MAX);
+    check.outside("spec.storage.maxBytes".to_owned(), storage.to_string(), (least..=most).contains(&storage), format!("{least} to {most}"));
     let mut wrong =
         |path: String, message: String, help: &str| check.add(Problem::new(Code::E0106, message).label("invalid").help(help), path);
     let Cluster { metadata, spec } = cluster;
@@ -180,6 +182,15 @@ pub fn secret_from_canonical(value: serde_json::Value) -> Result<Secret, Problem
 pub fn store_from_canonical(value: serde_json::Value) -> Result<Store, Problems> {
     let read: Store = canonical(Kind::Store, value)?;
     Problems(super::data::store(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
+}
+
+/// The Volume in canonical JSON.
+///
+/// # Errors
+/// Everything that is wrong with it.
+pub fn volume_from_canonical(value: serde_json::Value) -> Result<crate::volume::Volume, Problems> {
+    let read = canonical(Kind::Volume, value)?;
+    Problems(super::volumes::volume(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
 /// The Queue in canonical JSON.

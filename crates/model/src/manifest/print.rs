@@ -25,6 +25,7 @@ use crate::{
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
     syntax::yaml,
+    volume::{VOLUME, Volume},
 };
 
 /// `app` as YAML that can be applied again. A source that is resolved stands as its digest.
@@ -87,6 +88,11 @@ pub fn store_to_value(store: &Store) -> Json {
 /// `queue` as JSON in the shape of a manifest.
 pub fn queue_to_value(queue: &Queue) -> Json {
     document(Kind::Queue, &queue.metadata, Json::Object(printed(&QUEUE_SPEC, &json!(queue.spec))))
+}
+
+/// `volume` as JSON in the shape of a manifest.
+pub fn volume_to_value(volume: &Volume) -> Json {
+    document(Kind::Volume, &volume.metadata, Json::Object(printed(&VOLUME, &json!(volume.spec))))
 }
 
 /// `cluster` as JSON in the shape of a manifest.

@@ -1,4 +1,5 @@
-//! Warns about settings that point a program's data at `/tmp`. No other directory is writable, so it is the obvious way to make a
+//! Warns about settings that point a program's data at `/tmp`. Without a Volume no other directory is writable,
+//! so it is the obvious way to make a
 //! program start that expects a disk, and the program then loses its files without an error.
 
 use super::field_path::component_path;
@@ -12,7 +13,7 @@ pub(super) fn warnings(app: &App) -> Vec<Problem> {
     for (name, component) in &app.spec.components {
         let mut warn = |field: String| {
             let message = format!("`{field}` of component `{name}` points to `/tmp`, whose files are lost whenever a sandbox ends");
-            let help = "keep data in a database, a Store or S3, or run the program behind an `upstream`";
+            let help = "keep data in a Volume, a database, a Store or S3, or run the program behind an `upstream`";
             warnings.push(Problem::new(Code::E0115, message).at(component_path(name.as_str(), &field)).help(help));
         };
         component.env.iter().filter(|(key, value)| keeps_data_in_tmp(key, value)).for_each(|(key, _)| warn(format!("env.{key}")));

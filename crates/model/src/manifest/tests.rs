@@ -31,6 +31,7 @@ fn shown(document: &Document) -> String {
         Document::Cluster(cluster) => crate::syntax::yaml::write(&super::cluster_to_value(cluster)),
         Document::Store(store) => crate::syntax::yaml::write(&super::store_to_value(store)),
         Document::Queue(queue) => crate::syntax::yaml::write(&super::queue_to_value(queue)),
+        Document::Volume(volume) => crate::syntax::yaml::write(&super::volume_to_value(volume)),
     }
 }
 
@@ -81,3 +82,4 @@ mod schedules;
 mod timeouts;
 mod unsupported;
 mod upstreams;
+mod volumes;

@@ -35,13 +35,14 @@ const RUNS_ELSEWHERE: &str = "remove it: Shoal forwards requests to the server, 
 type IsSet = fn(&Component) -> bool;
 
 /// The fields that only a guest uses.
-const GUEST_FIELDS: [(&str, IsSet); 15] = [
+const GUEST_FIELDS: [(&str, IsSet); 16] = [
     ("build", |component| component.build.is_some()),
     ("env", |component| !component.env.is_empty()),
     ("config", |component| !component.config.is_empty() || component.config_from.is_some()),
     ("secrets", |component| !component.secrets.is_empty()),
     ("args", |component| !component.args.is_empty()),
     ("files", |component| !component.files.is_empty()),
+    ("volume", |component| component.volume.is_some()),
     ("reuse", |component| component.reuse.is_some()),
     ("links", |component| !component.links.is_empty()),
     ("egress", |component| !component.egress.is_empty()),

@@ -131,7 +131,7 @@ mod tests {
                 fields
                   replicas   A fixed number of instances; 0 stops the component.
                   min        The minimum number of instances. With 0, a component without requests is idle after `stabilize.down`: it reserves no memory, and answers the next request immediately. [0]
-                  max        The maximum number of instances. [100]
+                  max        The maximum number of instances. With a `volume`, the default is 1. [100]
                   target     The autoscaling target.
                   stabilize  The stabilization window before the number of instances changes.
                   perNode    One instance on every node. [false]

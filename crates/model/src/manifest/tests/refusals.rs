@@ -33,7 +33,7 @@ fn unknown_field_error_suggests_similar_name() {
               |
             6 |     web: {source: ./a.wasm, rotues: [], replicas: 2, image: x, quux: 1}
               |                                                                ^^^^ unknown field
-              = help: the fields are source, upstream, build, env, config, secrets, args, files, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
+              = help: the fields are source, upstream, build, env, config, secrets, args, files, volume, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
         "#]],
     );
     check(
@@ -171,7 +171,7 @@ fn help_never_suggests_unsupported_fields() {
         ("batch/v1", "Job", "shoal has its own Job"),
         ("shoal.dev/v1", "job", "did you mean `Job`?"),
         ("shoal.dev/v1", "app", "did you mean `App`?"),
-        ("shoal.dev/v1", "Function", "the kinds are App, Job, Store, Queue, Secret, Config, Namespace"),
+        ("shoal.dev/v1", "Function", "the kinds are App, Job, Store, Queue, Volume, Secret, Config, Namespace"),
     ] {
         let refused = outcome(&document(version, kind), None, &[]);
         assert!(refused.contains(expected), "{refused}");
