@@ -232,6 +232,7 @@ impl Replica {
             ObjectKey::Secret(id) => state.secret(id).map(|row| format!("{row:?}")),
             ObjectKey::Namespace(name) => state.namespace(name).map(|row| format!("{row:?}")),
             ObjectKey::Store(id) => state.store(id).map(|row| format!("{row:?}")),
+            ObjectKey::Volume(id) => state.volume(id).map(|row| format!("{row:?}")),
             ObjectKey::Queue(id) => state.queue(id).map(|row| format!("{row:?}")),
         }
     }

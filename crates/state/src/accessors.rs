@@ -13,7 +13,7 @@ use crate::{
     limits::{EARLIER_INSTANCES_MAX, INSTANCES_MAX},
     record::{
         ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Provided,
-        QueueRecord, SecretRecord, StorageGroup, StoreRecord, TopicRecord,
+        QueueRecord, SecretRecord, StorageGroup, StoreRecord, TopicRecord, VolumeRecord,
     },
     state::State,
     watch_cache::{Compacted, ObjectChange, ObjectKey},
@@ -116,9 +116,10 @@ impl State {
         self.queue(&id.queue)?.topics.get(&id.topic)
     }
 
-    /// The Stores and Queues in databases.
+    /// The Stores, Queues and Volumes in databases.
     pub fn provided(&self) -> impl Iterator<Item = Provided<'_>> {
-        self.stores().filter_map(StoreRecord::provided).chain(self.queues().filter_map(QueueRecord::provided))
+        let volumes = self.volumes().filter_map(VolumeRecord::provided);
+        self.stores().filter_map(StoreRecord::provided).chain(self.queues().filter_map(QueueRecord::provided)).chain(volumes)
     }
 
     /// The Store or Queue of the bucket or topic `part`, if it is in a database.
@@ -126,8 +127,9 @@ impl State {
         self.provided().find(|provided| provided.parts.iter().any(|(_, id)| *id == part))
     }
 
+    /// Whether there is a Store, a Queue or a Volume.
     pub fn has_stores_or_queues(&self) -> bool {
-        self.stores().next().is_some() || self.queues().next().is_some()
+        self.stores().next().is_some() || self.queues().next().is_some() || self.volumes().next().is_some()
     }
 
     /// `None` until the first Store or Queue exists.

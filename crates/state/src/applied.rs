@@ -149,6 +149,10 @@ pub enum Applied {
     ClockFollowed {
         changed: bool,
     },
+    /// A Volume was borrowed, renewed or returned.
+    TransferChanged {
+        transfer: Index,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -108,6 +108,12 @@ pub enum EventKind {
     /// A node reports and cannot serve.
     NodeFault,
     NodeRecovered,
+    VolumeChanged,
+    VolumeDeleted,
+    /// An instance or a transfer got a Volume.
+    VolumeGranted,
+    /// A transfer was returned or has expired.
+    VolumeReturned,
 }
 
 impl EventKind {
@@ -171,6 +177,10 @@ impl EventKind {
             Self::DatabaseDown => "DatabaseDown",
             Self::DatabaseUp => "DatabaseUp",
             Self::UnknownData => "UnknownData",
+            Self::VolumeChanged => "VolumeChanged",
+            Self::VolumeDeleted => "VolumeDeleted",
+            Self::VolumeGranted => "VolumeGranted",
+            Self::VolumeReturned => "VolumeReturned",
         }
     }
 }

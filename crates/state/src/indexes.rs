@@ -55,11 +55,12 @@ pub enum AppFeature {
     MessageTrigger,
     AcmeHost,
     Auth,
+    Volume,
 }
 
 impl AppFeature {
-    pub(crate) const ALL: [Self; 7] =
-        [Self::Pending, Self::GatedRelease, Self::Job, Self::Cron, Self::MessageTrigger, Self::AcmeHost, Self::Auth];
+    pub(crate) const ALL: [Self; 8] =
+        [Self::Pending, Self::GatedRelease, Self::Job, Self::Cron, Self::MessageTrigger, Self::AcmeHost, Self::Auth, Self::Volume];
 }
 
 /// Only features that an app has.

@@ -40,6 +40,7 @@ mod set_hash;
 mod snapshot;
 mod state;
 mod table;
+mod volumes;
 
 pub use crate::{
     app_scale::AppScale,
@@ -52,7 +53,7 @@ pub use crate::{
     record::{
         ApiTokenRecord, AppRecord, AuditEntry, AuditOutcome, Authorities, BucketRecord, ClusterRecord, ConfigRecord, FOUNDER,
         JoinTokenRecord, NamespaceRecord, NodeRecord, Placement, Provided, ProviderRecord, QueueRecord, Release, Revision, Rollout,
-        SecretRecord, SecretVersion, StorageGroup, StoreRecord, TopicRecord, Unserved,
+        SecretRecord, SecretVersion, StorageGroup, StoreRecord, TopicRecord, Unserved, VolumeRecord,
     },
     refused::{Refused, RouteCollision},
     required_secrets::RequiredSecret,

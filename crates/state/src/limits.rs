@@ -162,3 +162,6 @@ pub const RECENT_RUNS_KEPT: usize = 64;
 
 /// Kept timelines, 16 KB. A worker that has missed more changes of the leader discards its assignment and receives a new one.
 pub const TIMELINES_MAX: usize = 1_000;
+
+/// How long a borrowed Volume stays with a client that does not renew it. Its component is stopped for this long after the client crashes.
+pub const TRANSFER_LEASE_MILLIS: u64 = 30_000;

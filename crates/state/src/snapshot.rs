@@ -115,6 +115,8 @@ impl State {
             .chain(self.typed_causes())
             .chain(self.recovered_at.map(RecordV1::RecoveredAt))
             .chain(started.map(|row| RecordV1::Started(row.app.clone(), row.number, row.started.clone())))
+            .chain(self.volumes.values().map(|row| RecordV1::Volume(Cow::Borrowed(row))))
+            .chain(self.placements.values().filter_map(|row| Some(RecordV1::Grant(row.id, row.grant?))))
     }
 
     fn typed_causes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

@@ -32,10 +32,11 @@ pub enum ObjectKey {
     Namespace(Name),
     Store(ObjectId),
     Queue(ObjectId),
+    Volume(ObjectId),
 }
 
 /// All object kinds, as manifests and listings name them.
-pub const OBJECT_KINDS: [&str; 12] = [
+pub const OBJECT_KINDS: [&str; 13] = [
     Kind::Cluster.name(),
     Kind::Node.name(),
     "JoinToken",
@@ -48,6 +49,7 @@ pub const OBJECT_KINDS: [&str; 12] = [
     Kind::Namespace.name(),
     Kind::Store.name(),
     Kind::Queue.name(),
+    Kind::Volume.name(),
 ];
 
 impl ObjectKey {
@@ -66,6 +68,7 @@ impl ObjectKey {
             Self::Namespace(_) => Kind::Namespace.name(),
             Self::Store(_) => Kind::Store.name(),
             Self::Queue(_) => Kind::Queue.name(),
+            Self::Volume(_) => Kind::Volume.name(),
         }
     }
 }
@@ -80,7 +83,7 @@ impl fmt::Display for ObjectKey {
             Self::App(id) => id.fmt(out),
             Self::Revision(app, number) => write!(out, "{app} {number}"),
             Self::Placement(_, instance) => instance.fmt(out),
-            Self::Config(id) | Self::Secret(id) | Self::Store(id) | Self::Queue(id) => id.fmt(out),
+            Self::Config(id) | Self::Secret(id) | Self::Store(id) | Self::Queue(id) | Self::Volume(id) => id.fmt(out),
             Self::Namespace(name) => name.fmt(out),
         }
     }

@@ -15,16 +15,17 @@ use crate::{
 };
 
 /// A clock beyond the year 2500 counts as this, so that ids stay far from an overflow.
-const SERIAL_TIME_MAX: u64 = 1 << 44;
+pub(super) const SERIAL_TIME_MAX: u64 = 1 << 44;
 
 impl State {
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// The ids of all buckets and topics.
+    /// The ids of all buckets and topics, including the buckets of Volumes.
     pub fn part_ids(&self) -> impl Iterator<Item = u64> {
         let buckets = self.stores().flat_map(|store| store.buckets.values()).map(|bucket| bucket.id);
+        let buckets = buckets.chain(self.volumes().map(|volume| volume.bucket));
         buckets.chain(self.queues().flat_map(|queue| queue.topics.values()).map(|topic| topic.id))
     }
 
@@ -91,6 +92,13 @@ impl State {
             (queue.version, queue.changed_at) = (self.index, user.at);
             self.queues.insert(queue);
             EventKind::QueueChanged
+        } else if let Some(mut volume) = self.volumes.get(object).filter(|volume| volume.bucket == *replaced).cloned() {
+            self.refuse_attached(&volume, "replace the data of")?;
+            // The adopted data may be empty. The next holder records that it is not.
+            (volume.bucket, volume.bucket_since, volume.is_initialized, volume.placement) = (*id, self.index, false, None);
+            (volume.version, volume.changed_at) = (self.index, user.at);
+            self.volumes.insert(volume);
+            EventKind::VolumeChanged
         } else {
             return Err(invalid("the bucket or topic has not changed meanwhile"));
         };

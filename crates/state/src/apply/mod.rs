@@ -21,6 +21,7 @@ mod stores;
 mod timelines;
 mod tokens;
 mod user_command;
+mod volumes;
 mod worker_reports;
 
 pub use self::recovery::recovery_start_index;
@@ -126,7 +127,8 @@ impl State {
             .chain(self.secrets.take_changes())
             .chain(self.namespaces.take_changes())
             .chain(self.stores.take_changes())
-            .chain(self.queues.take_changes());
+            .chain(self.queues.take_changes())
+            .chain(self.volumes.take_changes());
         if !self.is_dry_run {
             self.watch_cache.extend(self.index, changed);
         }

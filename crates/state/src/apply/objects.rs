@@ -178,6 +178,7 @@ impl State {
         let secret = || self.secrets.values().map(|secret| &secret.id).find(inside).map(|id| format!("Secret `{id}`"));
         let store = || self.stores.values().map(|store| &store.id).find(inside).map(|id| format!("Store `{id}`"));
         let queue = || self.queues.values().map(|queue| &queue.id).find(inside).map(|id| format!("Queue `{id}`"));
+        let volume = || self.volumes.values().map(|volume| &volume.id).find(inside).map(|id| format!("Volume `{id}`"));
         // Logins leave many expired tokens behind.
         let ignores_expired = self.has_schema(crate::command::LOGIN_SCHEMA);
         let held = || {
@@ -185,7 +186,12 @@ impl State {
                 .values()
                 .find(|token| token.namespace.as_ref() == Some(namespace) && !(ignores_expired && token.is_expired(now)))
         };
-        app.or_else(config).or_else(secret).or_else(store).or_else(queue).or_else(|| held().map(|token| format!("token `{}`", token.id)))
+        app.or_else(config)
+            .or_else(secret)
+            .or_else(store)
+            .or_else(queue)
+            .or_else(volume)
+            .or_else(|| held().map(|token| format!("token `{}`", token.id)))
     }
 
     fn refuse_delete(

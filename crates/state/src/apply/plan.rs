@@ -75,6 +75,7 @@ impl State {
             PlanStep::ParkStandby { placement } => self.park_standby(*placement),
             PlanStep::Rebook { component, revision, bytes } => self.rebook(component, *revision, *bytes),
             PlanStep::TopUp { placement } => self.top_up(*placement),
+            PlanStep::Volume { volume, step } => self.advance_volume(at, volume, *step),
         }
     }
 
@@ -94,6 +95,7 @@ impl State {
             at,
             stopping: None,
             recorded_cause: None,
+            grant: None,
             phase: PlacementPhase::Preparing,
             since: at,
         };

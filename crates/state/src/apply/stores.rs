@@ -2,7 +2,7 @@
 
 use model::{
     id::ObjectId,
-    limits::{BUCKETS_MAX, STORAGE_BYTES_MAX},
+    limits::{BUCKETS_MAX, STORAGE_BYTES_DEFAULT, STORAGE_BYTES_MAX},
 };
 
 use super::{
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteObject, ProviderV1, PutQueue, PutStore, StorageGroupStep, UserCommand},
+    command::{DeleteObject, ProviderV1, PutQueue, PutStore, STORAGE_LIMIT_SCHEMA, StorageGroupStep, UserCommand},
     event::EventKind,
     limits::{TEXT_BYTES_MAX, truncated},
-    record::{BucketRecord, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
+    record::{BucketRecord, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord, VolumeRecord},
     refused::Refused,
     state::State,
 };
@@ -27,10 +27,10 @@ impl State {
         refuse_long_metadata(&object, &put.metadata)?;
         let provider = self.provider_record(&object, &put.id, provider, known.and_then(|known| known.provider.as_ref()))?;
         let others = self.stores.values().filter(|store| store.id != put.id).flat_map(StoreRecord::booked);
-        refuse_overbooking(
+        self.refuse_overbooking(
             &object,
             put.buckets.values().map(|bucket| if provider.is_some() { 0 } else { bucket.max_bytes }),
-            others.chain(self.queues.values().flat_map(QueueRecord::booked)),
+            others.chain(self.queues.values().flat_map(QueueRecord::booked)).chain(self.volumes().map(VolumeRecord::booked)),
         )?;
         let serial = self.next_part_serial(user.at);
         let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
@@ -79,10 +79,10 @@ impl State {
         refuse_long_metadata(&object, &put.metadata)?;
         let provider = self.provider_record(&object, &put.id, provider, known.and_then(|known| known.provider.as_ref()))?;
         let others = self.queues.values().filter(|queue| queue.id != put.id).flat_map(QueueRecord::booked);
-        refuse_overbooking(
+        self.refuse_overbooking(
             &object,
             put.topics.values().map(|topic| if provider.is_some() { 0 } else { topic.max_bytes }),
-            others.chain(self.stores.values().flat_map(StoreRecord::booked)),
+            others.chain(self.stores.values().flat_map(StoreRecord::booked)).chain(self.volumes().map(VolumeRecord::booked)),
         )?;
         let serial = self.next_part_serial(user.at);
         let kept = known.filter(|known| known.provider.is_some() == provider.is_some());
@@ -124,7 +124,7 @@ impl State {
         Ok(Applied::ObjectDeleted)
     }
 
-    fn provider_record(
+    pub(super) fn provider_record(
         &self,
         object: &str,
         id: &ObjectId,
@@ -157,19 +157,25 @@ impl State {
         self.storage_group = next.or(current);
         Applied::StorageGroupAdvanced { changed: next.is_some() }
     }
-}
 
-/// `own` and `others` are the `maxBytes` of buckets and topics.
-fn refuse_overbooking(object: &str, own: impl ExactSizeIterator<Item = u64>, others: impl Iterator<Item = u64>) -> Result<(), Refused> {
-    if own.len() == 0 {
-        return Err(Refused::Invalid { what: format!("putting {object}"), rule: "it has at least one bucket or topic" });
+    /// `own` and `others` are the `maxBytes` of buckets, topics and Volumes. Admission enforces the lower limit of the Cluster.
+    pub(super) fn refuse_overbooking(
+        &self,
+        object: &str,
+        own: impl ExactSizeIterator<Item = u64>,
+        others: impl Iterator<Item = u64>,
+    ) -> Result<(), Refused> {
+        if own.len() == 0 {
+            return Err(Refused::Invalid { what: format!("putting {object}"), rule: "it has at least one bucket or topic" });
+        }
+        let sizes: Vec<u64> = own.chain(others).collect();
+        refuse_above(object, "buckets, topics and Volumes in the cluster", sizes.len() as u64, BUCKETS_MAX as u64)?;
+        let limit = if self.has_schema(STORAGE_LIMIT_SCHEMA) { STORAGE_BYTES_MAX } else { STORAGE_BYTES_DEFAULT };
+        refuse_above(
+            object,
+            "bytes in `maxBytes` of all buckets, topics and Volumes",
+            sizes.into_iter().fold(0, u64::saturating_add),
+            limit.0,
+        )
     }
-    let sizes: Vec<u64> = own.chain(others).collect();
-    refuse_above(object, "buckets and topics in the cluster", sizes.len() as u64, BUCKETS_MAX as u64)?;
-    refuse_above(
-        object,
-        "bytes in `maxBytes` of all buckets and topics",
-        sizes.into_iter().fold(0, u64::saturating_add),
-        STORAGE_BYTES_MAX.0,
-    )
 }

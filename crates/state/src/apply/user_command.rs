@@ -148,6 +148,9 @@ impl State {
             Change::DiscardData(discard) => Ok(self.discard_data(discard)),
             Change::AdoptPart(adopt) => self.adopt_part(user, adopt),
             Change::DeleteQueue(delete) => self.delete_queue(user, delete),
+            Change::PutVolume(put) => self.put_volume(user, put),
+            Change::DeleteVolume(delete) => self.delete_volume(user, delete),
+            Change::TransferVolume(id, action) => self.transfer_volume(user, id, *action),
         }
     }
 

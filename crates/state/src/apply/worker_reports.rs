@@ -72,6 +72,7 @@ impl State {
         }
         let instance = known.instance.clone();
         let revision = known.revision;
+        let has_grant = known.grant.is_some();
         let app = &instance.component.app;
         if let Some(placement) = self.placements.get_mut(&id) {
             placement.phase = phase.clone();
@@ -81,6 +82,9 @@ impl State {
         let node_name = self.node(node).map(|node| node.name.clone()).unwrap_or_default();
         match phase {
             PlacementPhase::Ready => {
+                if has_grant {
+                    self.follow_ready_holder(id);
+                }
                 self.clear_unserved(app, revision);
                 self.follow_ready_instance(&instance.component, revision);
                 self.record_event(at, EventKind::InstanceReady, Some(app), instance.to_string(), format!("takes requests on {node_name}"));
@@ -94,7 +98,11 @@ impl State {
                     format!("{code} on {node_name}: {message}"),
                 );
             }
-            PlacementPhase::Preparing | PlacementPhase::Draining | PlacementPhase::Stopped => {}
+            PlacementPhase::AwaitingGrant if !has_grant => {
+                let message = format!("{revision} is prepared on {node_name}, and waits for its Volume");
+                self.record_event(at, EventKind::InstanceWaiting, Some(app), instance.to_string(), message);
+            }
+            PlacementPhase::Preparing | PlacementPhase::AwaitingGrant | PlacementPhase::Draining | PlacementPhase::Stopped => {}
         }
         self.complete_rollout_if_ready(at, app);
         PhaseUpdate::Changed

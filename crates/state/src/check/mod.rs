@@ -25,6 +25,7 @@ impl State {
         self.apps.values().try_for_each(|app| self.check_app(app))?;
         self.check_revisions()?;
         self.check_placements()?;
+        self.check_volumes()?;
         self.check_cluster()?;
         self.check_nodes()?;
         self.check_tokens()?;

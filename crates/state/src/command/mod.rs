@@ -21,13 +21,14 @@ mod stop_cause;
 mod stores;
 mod tokens;
 mod values;
+mod volumes;
 
 use std::collections::BTreeSet;
 
 use model::{
     cron::TimerId,
     history::TimelineId,
-    id::{AppId, Timestamp, TokenId},
+    id::{AppId, ObjectId, Timestamp, TokenId},
 };
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,7 @@ pub use self::{
     stores::{BucketLimits, ProviderV1, PutQueue, PutStore, StorageGroupStep, TopicLimits},
     tokens::{ApiRole, CreateApiToken, CreateJoinToken, CreateLoginToken, RevokeApiToken, RevokeJoinToken},
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
+    volumes::{PutVolume, TransferAction, VolumeStep},
 };
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
@@ -170,6 +172,12 @@ pub const CONTENT_ENCODING_SCHEMA: u32 = 18;
 
 /// The first schema whose nodes know `allowHeaders` of a route.
 pub const ALLOW_HEADERS_SCHEMA: u32 = 18;
+
+/// The first schema with Volumes.
+pub const VOLUME_SCHEMA: u32 = 18;
+
+/// The first schema with `storage` of the Cluster. Below it, `apply` enforces the default limit.
+pub const STORAGE_LIMIT_SCHEMA: u32 = 18;
 
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -309,6 +317,12 @@ pub enum Change {
     PutClusterWithLogins(PutCluster, BTreeSet<[u8; 32]>),
     /// Written from schema 17 on.
     CreateLoginToken(CreateLoginToken),
+    /// Written from schema 18 on.
+    PutVolume(PutVolume),
+    /// Deletes the data too. Written from schema 18 on.
+    DeleteVolume(DeleteObject),
+    /// Written from schema 18 on.
+    TransferVolume(ObjectId, TransferAction),
 }
 
 impl Change {
@@ -337,13 +351,18 @@ impl Change {
             | Self::PutClusterWithLogins(..)
             | Self::PutStore(_)
             | Self::PutQueue(_)
+            | Self::PutVolume(_)
             | Self::PutProvidedStore(..)
             | Self::PutProvidedQueue(..) => "put",
-            Self::DeleteConfig(_) | Self::DeleteSecret(_) | Self::DeleteNamespace(_) | Self::DeleteStore(_) | Self::DeleteQueue(_) => {
-                "delete"
-            }
+            Self::DeleteConfig(_)
+            | Self::DeleteSecret(_)
+            | Self::DeleteNamespace(_)
+            | Self::DeleteStore(_)
+            | Self::DeleteQueue(_)
+            | Self::DeleteVolume(_) => "delete",
             Self::RecordIntent(witness) => witness.action.verb(),
             Self::RotateAuthority(_) => "rotate",
+            Self::TransferVolume(_, action) => action.verb(),
             Self::SetAvailability(set) => match set.availability {
                 Availability::Active => "uncordon",
                 Availability::Cordoned => "cordon",
@@ -392,6 +411,9 @@ impl Change {
             Self::PutQueue(PutQueue { id, .. })
             | Self::PutProvidedQueue(PutQueue { id, .. }, _)
             | Self::DeleteQueue(DeleteObject { id, .. }) => format!("queue/{id}"),
+            Self::PutVolume(PutVolume { id, .. }) | Self::DeleteVolume(DeleteObject { id, .. }) | Self::TransferVolume(id, _) => {
+                format!("volume/{id}")
+            }
             Self::RecordIntent(RecordIntent { object, .. }) => object.clone(),
             Self::PutNamespace(PutNamespace { name, .. })
             | Self::PutLimits(PutLimits { put: PutNamespace { name, .. }, .. })

@@ -2,11 +2,11 @@
 
 use model::{
     Code,
-    id::{AppId, ComponentId, Index, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp},
+    id::{AppId, ComponentId, Index, InstanceId, NodeId, ObjectId, PlacementId, RevisionNumber, Timestamp},
 };
 use serde::{Deserialize, Serialize};
 
-use super::{pending_kind::PendingKind, release::ReleaseStep, stop_cause::StopCause};
+use super::{pending_kind::PendingKind, release::ReleaseStep, stop_cause::StopCause, volumes::VolumeStep};
 
 /// The decisions of the scheduler. `apply` checks every step, because a plan may be stale.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -87,6 +87,8 @@ pub enum PlanStep {
     TopUp { placement: PlacementId },
     /// As `MarkPending`, with the kind of the reason. Written from schema 17 on.
     MarkPendingFor { instance: InstanceId, kind: PendingKind, reason: String },
+    /// Written from schema 18 on.
+    Volume { volume: ObjectId, step: VolumeStep },
 }
 
 /// Phases that a worker reported.
@@ -171,9 +173,16 @@ pub enum PlacementPhase {
         code: String,
         message: String,
     },
+    /// The code is compiled, and the instance waits for its Volume. Written from schema 18 on.
+    AwaitingGrant,
 }
 
 impl PlacementPhase {
+    /// Whether the instance has lost its Volume, and needs a new grant.
+    pub fn has_lost_volume(&self) -> bool {
+        matches!(self, Self::Failed { code, .. } if *code == Code::E0444)
+    }
+
     /// Whether the code is on the node, and the program does not start.
     pub fn is_start_failure(&self) -> bool {
         matches!(self, Self::Failed { code, .. } if *code == Code::E0303)

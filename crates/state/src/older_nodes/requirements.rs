@@ -14,7 +14,7 @@ use crate::{
     command::{
         ALLOW_HEADERS_SCHEMA, BOOKING_SCHEMA, CONTENT_ENCODING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, KEEP_RUNNING_SCHEMA, LINKS_SCHEMA,
         PLACEMENT_SCHEMA, REBALANCE_SCHEMA, REGIONS_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, SOURCES_SCHEMA,
-        STORE_SCHEMA, UPSTREAM_SCHEMA,
+        STORE_SCHEMA, UPSTREAM_SCHEMA, VOLUME_SCHEMA,
     },
 };
 
@@ -49,7 +49,8 @@ pub struct Submitted<'a> {
 type StoredFeature = (&'static str, u32, Enforcement, fn(&Frozen, &ComponentSpecV1) -> bool);
 type SubmittedFeature = (&'static str, u32, fn(&Submitted<'_>) -> bool);
 
-const STORED: [StoredFeature; 3] = [
+const STORED: [StoredFeature; 4] = [
+    ("volume", VOLUME_SCHEMA, Enforcement::Joining, |frozen, spec| frozen.volume(&spec.name).is_some()),
     ("upstream", UPSTREAM_SCHEMA, Enforcement::Joining, |_, spec| spec.is_upstream()),
     ("reuse.keepRunning", KEEP_RUNNING_SCHEMA, Enforcement::Placement, |frozen, spec| frozen.keeps_running(&spec.name)),
     ("files", SITE_FILES_SCHEMA, Enforcement::Placement, |_, spec| spec.has_site_files()),

@@ -234,6 +234,9 @@ pub struct Placement {
     /// Only of stops from schema 16 on. A separate record in snapshots.
     #[serde(skip)]
     pub recorded_cause: Option<StopCause>,
+    /// The number of its grant, if its component has a Volume. It is set at most once. A separate record in snapshots.
+    #[serde(skip)]
+    pub grant: Option<u64>,
     /// The last recorded phase.
     pub phase: PlacementPhase,
     /// The time of the last phase change.

@@ -12,6 +12,7 @@ mod release;
 mod stores;
 mod tokens;
 mod values;
+mod volumes;
 
 pub use self::{
     apps::{AppRecord, PendingRecord, Placement, Revision, Rollout, Unserved},
@@ -25,4 +26,5 @@ pub use self::{
     stores::{BucketRecord, Ledger, Provided, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord},
     tokens::{ApiTokenRecord, JoinTokenRecord, LoginRecord},
     values::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
+    volumes::{Transfer, VolumeRecord},
 };

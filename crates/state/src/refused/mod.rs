@@ -4,7 +4,7 @@ mod problem;
 
 use model::{
     cron::TimerId,
-    id::{AppId, ComponentId, Index, Name, NodeId, RevisionNumber, TokenId},
+    id::{AppId, ComponentId, Index, Name, NodeId, ObjectId, RevisionNumber, TokenId},
 };
 
 use crate::{
@@ -176,6 +176,17 @@ pub enum Refused {
         /// The first user of the object.
         by: String,
     },
+    #[error("cannot {action} the Volume `{volume}` while {} holds it", holder.as_ref().map_or_else(|| "a transfer".to_owned(), |id| format!("`{id}`")))]
+    VolumeAttached {
+        volume: ObjectId,
+        action: &'static str,
+        /// `None` for a transfer.
+        holder: Option<ComponentId>,
+    },
+    #[error("the Volume `{volume}` is already borrowed by {by}")]
+    VolumeBorrowed { volume: ObjectId, by: String },
+    #[error("this transfer of the Volume `{volume}` has ended: it was returned, or it was not renewed in time")]
+    TransferEnded { volume: ObjectId },
     /// An app refers to an object that does not exist.
     #[error("deploying `{component}`: {what} does not exist")]
     MissingReference {

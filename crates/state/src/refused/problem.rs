@@ -1,11 +1,20 @@
 //! User-visible details of an error: code, field of the manifest, and remedy.
 
-use model::{Code, id::AppId, problem::Problem};
+use model::{
+    Code,
+    id::{AppId, ComponentId},
+    problem::Problem,
+};
 
 use super::{JoinTokenError, Refused};
 use crate::namespace_policy::PolicyViolation;
 
-const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list the existing objects";
+const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A`, `shoal get volumes -A` and `shoal get namespaces` list the existing objects";
+
+const IN_USE_HELP: &str =
+    "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions";
+
+const TRANSFER_HELP: &str = "wait until that transfer ends; an interrupted transfer expires after 30 s";
 
 impl Refused {
     /// Like `E0401`.
@@ -37,7 +46,9 @@ impl Refused {
             Self::SchemaTooOld { .. } => Code::E0414,
             Self::AlreadyFounded { .. } | Self::NotFounded { .. } => Code::E0415,
             Self::IdempotencyKeyReused { .. } => Code::E0416,
-            Self::InUse { .. } => Code::E0417,
+            Self::InUse { .. } | Self::VolumeAttached { .. } => Code::E0417,
+            Self::TransferEnded { .. } => Code::E0444,
+            Self::VolumeBorrowed { .. } => Code::E0446,
             Self::PolicyViolated { .. } => Code::E0418,
             Self::RotationInProgress { .. } => Code::E0430,
             Self::NoSuchStage { .. } => Code::E0437,
@@ -108,10 +119,10 @@ impl Refused {
             }
             Self::UnknownObject { .. } => LISTS.to_owned(),
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),
-            Self::InUse { .. } => {
-                "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions"
-                    .to_owned()
-            }
+            Self::InUse { .. } => IN_USE_HELP.to_owned(),
+            Self::VolumeAttached { holder, .. } => holder.as_ref().map_or_else(|| TRANSFER_HELP.to_owned(), stop_help),
+            Self::VolumeBorrowed { .. } => TRANSFER_HELP.to_owned(),
+            Self::TransferEnded { .. } => "start the transfer again".to_owned(),
             Self::MissingReference { .. } => "apply it first, in the same namespace, or in the same file as the app".to_owned(),
             Self::PolicyViolated { app, .. } => {
                 format!("request less, or ask an admin to raise the limit: `shoal get namespace {} -o yaml`", app.namespace)
@@ -146,6 +157,14 @@ impl Refused {
             Self::TokenExists { .. } => "try again: ids are generated randomly".to_owned(),
         }
     }
+}
+
+fn stop_help(ComponentId { app, component }: &ComponentId) -> String {
+    format!(
+        "wait for the end of a Job's run, or stop a component first:   shoal scale {}/{component}=0{}",
+        app.name,
+        app.namespace.within()
+    )
 }
 
 /// The app as an argument of the command line.

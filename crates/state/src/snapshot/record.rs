@@ -18,7 +18,7 @@ use crate::{
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
         JobRecord, JoinTokenRecord, Ledger, LoginRecord, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord,
-        Release, Revision, SecretRecord, StorageGroup, StoreRecord, Timeline, Timer, Unserved,
+        Release, Revision, SecretRecord, StorageGroup, StoreRecord, Timeline, Timer, Unserved, VolumeRecord,
     },
 };
 
@@ -93,6 +93,10 @@ pub(super) enum RecordV1<'a> {
     RecoveredAt(Timestamp),
     /// Only from schema 18 on, of revisions with started components.
     Started(AppId, RevisionNumber, BTreeSet<Name>),
+    /// Only from schema 18 on.
+    Volume(Cow<'a, VolumeRecord>),
+    /// Only of placements with a grant.
+    Grant(PlacementId, u64),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -147,6 +151,8 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::AcmeFailureCause(..) => 39,
         RecordV1::RecoveredAt(_) => 40,
         RecordV1::Started(..) => 41,
+        RecordV1::Volume(_) => 42,
+        RecordV1::Grant(..) => 43,
         RecordV1::End(_) => u8::MAX,
     }
 }

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use model::id::{AppId, Index, InstanceId, RevisionNumber};
+use model::id::{AppId, Index, InstanceId, PlacementId, RevisionNumber};
 
 use super::record::{Header, Record, RecordV1, rank};
 use crate::{
@@ -102,6 +102,8 @@ impl SnapshotRestore {
             RecordV1::Namespace(row) => load(&mut state.namespaces, row),
             RecordV1::Store(row) => load(&mut state.stores, row),
             RecordV1::Queue(row) => load(&mut state.queues, row),
+            RecordV1::Volume(row) => load(&mut state.volumes, row),
+            RecordV1::Grant(placement, number) => self.merge_grant(placement, number)?,
             RecordV1::StorageGroup(group) => state.storage_group.replace(group).is_some(),
             RecordV1::Timelines(timelines) => !std::mem::replace(&mut state.timelines, Arc::new(timelines)).is_empty(),
             RecordV1::Drill => std::mem::replace(&mut state.is_drill, true),
@@ -124,9 +126,7 @@ impl SnapshotRestore {
                 state.reported_hashes.load(at, node, hash);
                 false
             }
-            RecordV1::Authorities(authorities) => {
-                *std::mem::replace(&mut state.authorities, Arc::new(authorities.into_owned())) != Authorities::default()
-            }
+            RecordV1::Authorities(row) => *std::mem::replace(&mut state.authorities, Arc::new(row.into_owned())) != Authorities::default(),
             RecordV1::Limits(..)
             | RecordV1::Unserved(..)
             | RecordV1::Scale(..)
@@ -227,6 +227,13 @@ impl SnapshotRestore {
             twice |= pending.recorded_kind.replace(kind).is_some();
         }
         self.state.apps.load(row);
+        Ok(twice)
+    }
+
+    fn merge_grant(&mut self, id: PlacementId, number: u64) -> Result<bool, RestoreError> {
+        let row = self.state.placements.get(&id).cloned().ok_or_else(|| self.misplaced("belongs to a placement that does not exist"))?;
+        let twice = row.grant.is_some();
+        self.state.placements.load(Placement { grant: Some(number), ..row });
         Ok(twice)
     }
 

@@ -5,7 +5,10 @@ use expect_test::expect;
 use proptest::test_runner::TestRunner;
 use state::{
     Applied, Command, State,
-    command::{AcmeStep, Change, CommandV1, JobStep, NodeFacts, PlanStep, ReleaseStep, SCHEMA, SteerAction, StorageGroupStep, TimerStep},
+    command::{
+        AcmeStep, Change, CommandV1, JobStep, NodeFacts, PlanStep, ReleaseStep, SCHEMA, SteerAction, StorageGroupStep, TimerStep,
+        TransferAction, VolumeStep,
+    },
 };
 use test_support::{
     cover,
@@ -15,7 +18,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["Change::DeleteVolume", "Change::PutVolume", "Change::TransferVolume", "PlanStep::Volume"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -77,7 +80,10 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
                 RemoveNode PutConfig DeleteConfig PutSecret DeleteSecret PutNamespace DeleteNamespace RecordIntent RotateAuthority
                 PutLimits DeployScaled SetScale SetAvailability PutStore DeleteStore PutQueue DeleteQueue SteerRollout UndoScaled
                 PutCluster Trigger StartRun CancelRun PutProvidedStore PutProvidedQueue DiscardData AdoptPart StartAttachedRun DetachRun
-                PutClusterWithLogins CreateLoginToken);
+                PutClusterWithLogins CreateLoginToken PutVolume DeleteVolume TransferVolume);
+            if let Change::TransferVolume(_, action) = &user.change {
+                cover!(coverage, action, TransferAction: Borrow Renew Return);
+            }
             if let Change::SteerRollout(steer) = &user.change {
                 cover!(coverage, steer.action, SteerAction: Promote PromoteFully Pause Resume Abort);
             }
@@ -85,7 +91,10 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         CommandV1::ApplyPlan(plan) => {
             for step in &plan.steps {
                 cover!(coverage, step, PlanStep: Place Stop Serve FailRollout Forget MarkPending ClearPending CompleteRollout Resize
-                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor Rebook TopUp MarkPendingFor);
+                    ServeTogether Park Book PlaceParked Unbook Release ParkStandby StopFor Rebook TopUp MarkPendingFor Volume);
+                if let PlanStep::Volume { step, .. } = step {
+                    cover!(coverage, step, VolumeStep: Grant GrantTransfer ExpireTransfer);
+                }
                 if let PlanStep::Release { step, .. } = step {
                     cover!(coverage, step, ReleaseStep: Enter Watch Alarm End RollBack);
                 }

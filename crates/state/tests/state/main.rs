@@ -25,4 +25,5 @@ mod stop_causes;
 mod support;
 mod timers;
 mod typed_causes;
+mod volumes;
 mod watch_cache;

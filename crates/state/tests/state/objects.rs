@@ -50,7 +50,7 @@ fn puts_compares_and_deletes_a_config() {
     expect![[r#"
         E0402 Config `settings` does not exist
         at  
-        help: `shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A` and `shoal get namespaces` list the existing objects
+        help: `shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A`, `shoal get volumes -A` and `shoal get namespaces` list the existing objects
     "#]]
     .assert_eq(&text(&cluster.request(gone()).expect_err("the Config is deleted")));
 }

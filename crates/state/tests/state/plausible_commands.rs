@@ -28,7 +28,8 @@ impl Generator<'_> {
         let at = self.now();
         let change = match self.sample(0..100) {
             0..9 => return Some(self.sample(random_commands::command())),
-            9..43 => return Some(CommandV1::ApplyPlan(Plan { at, based_on: self.state.index(), steps: vec![self.plan_step()?] })),
+            9..12 => return self.volume_command(),
+            12..43 => return Some(CommandV1::ApplyPlan(Plan { at, based_on: self.state.index(), steps: vec![self.plan_step()?] })),
             43..47 => return Some(CommandV1::UpdateStatus(self.status()?)),
             47..49 => return Some(CommandV1::UpdateStatuses(vec![self.status()?, self.status()?])),
             49..54 => return self.timer_command(),
@@ -40,7 +41,11 @@ impl Generator<'_> {
             88..93 => self.cluster_change()?,
             93..95 => return self.ledger_command(),
             95 => return Some(CommandV1::ClockStep(ClockStep { at, millis: self.pick([-60_000, 60_000])?, unnoticed_millis: 500 })),
-            96 => return Some(CommandV1::OnTimeline(TimelineId(self.sample(0..3_u64)), Box::new(self.leader_command()?))),
+            96 => {
+                // A storage group is established once, and that has to count as its own command.
+                let command = self.leader_command().filter(|command| !matches!(command, CommandV1::StorageGroup(_)))?;
+                return Some(CommandV1::OnTimeline(TimelineId(self.sample(0..3_u64)), Box::new(command)));
+            }
             97 => self.pick([crate::logins::put_rules(&[1]), crate::logins::login(self.state, self.state.index().0, 1, 1)])?,
             _ => self.sample(random_commands::change()),
         };
@@ -197,6 +202,32 @@ impl Generator<'_> {
             Change::DeleteStore(DeleteObject { id: id.clone(), expected_version: None }),
             Change::DeleteQueue(DeleteObject { id, expected_version: None }),
         ])
+    }
+
+    fn volume_command(&mut self) -> Option<CommandV1> {
+        let id = object(self.pick(["x", "y"])?);
+        let Some(volume) = self.state.volume(&id).filter(|_| self.sample(0..6) > 0) else {
+            let (max_bytes, metadata) = (self.pick([1 << 20, 2 << 20])?, ObjectMetadata::default());
+            let provider = self.maybe(ProviderV1 { url: "postgres://a/d".to_owned(), secret: id.name.clone() });
+            return Some(self.request(Change::PutVolume(PutVolume { id, metadata, max_bytes, provider, expected_version: None })));
+        };
+        let (after, open) = (volume.last_grant, volume.transfer.as_ref());
+        let is_initialized = self.sample(any::<bool>());
+        let transfer = |action| Change::TransferVolume(id.clone(), action);
+        let step = match self.sample(0..9) {
+            0 => return Some(self.request(Change::DeleteVolume(DeleteObject { id, expected_version: None }))),
+            1 | 2 => return Some(self.request(transfer(TransferAction::Borrow))),
+            3 => return Some(self.request(transfer(TransferAction::Renew { transfer: open?.id }))),
+            4 => return Some(self.request(transfer(TransferAction::Return { transfer: open?.id, is_initialized }))),
+            5 => VolumeStep::GrantTransfer { transfer: open?.id, after },
+            6 => VolumeStep::ExpireTransfer { transfer: open?.id, renewed_at: open?.renewed_at },
+            _ => VolumeStep::Grant { placement: self.pick(self.state.placements())?.id, after },
+        };
+        Some(CommandV1::ApplyPlan(Plan {
+            at: self.now(),
+            based_on: self.state.index(),
+            steps: vec![PlanStep::Volume { volume: id, step }],
+        }))
     }
 
     fn ledger_command(&mut self) -> Option<CommandV1> {

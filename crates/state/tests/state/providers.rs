@@ -40,7 +40,7 @@ fn cluster() -> Cluster {
 #[test]
 fn a_provider_books_nothing_and_only_adding_or_removing_it_starts_empty() {
     let mut cluster = cluster();
-    cluster.request(Change::PutQueue(queue(1 << 30))).expect("it takes all memory");
+    cluster.request(Change::PutQueue(queue(model::limits::STORAGE_BYTES_MAX.0))).expect("it takes all memory");
     cluster.request(Change::PutStore(store(1))).expect_err("there is no memory left");
     let mut id_after = |change| {
         cluster.request(change).expect("accepted");
@@ -98,4 +98,13 @@ fn golden_bytes() {
             0004fbe80303616e6e010274310a31302e302e302e313a3901016b0e04016f   ......ann..t1.10.0.0.1:9..k...o
         "#]],
     );
+}
+
+#[test]
+fn an_older_schema_keeps_the_limit_of_1_gib() {
+    for (schema, fits) in [(state::command::STORAGE_LIMIT_SCHEMA - 1, false), (SCHEMA, true)] {
+        let mut cluster = Cluster::with_schema(schema);
+        cluster.request(Change::PutQueue(queue(1 << 30))).expect("it is within both limits");
+        assert_eq!(cluster.request(Change::PutStore(store(1))).is_ok(), fits, "schema {schema}");
+    }
 }
