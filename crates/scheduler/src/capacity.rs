@@ -244,9 +244,9 @@ pub fn offered_memory(state: &State, node: &NodeRecord) -> u64 {
     }
 }
 
-/// The `maxBytes` of all buckets and topics that the servers hold.
+/// The `maxBytes` of all buckets, topics and Volumes that the servers hold.
 pub fn storage_memory(state: &State) -> u64 {
     let buckets = state.stores().flat_map(state::StoreRecord::booked);
     let topics = state.queues().flat_map(state::QueueRecord::booked);
-    buckets.chain(topics).fold(0, u64::saturating_add)
+    buckets.chain(topics).chain(state.volumes().map(state::VolumeRecord::booked)).fold(0, u64::saturating_add)
 }

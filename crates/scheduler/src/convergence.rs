@@ -74,6 +74,7 @@ pub(crate) fn is_settled(observed: &ObservedState, app: &AppRecord) -> bool {
 /// rules allow and that is not drained, and one that is pending if there is no such node.
 pub fn desired_instances(state: &State, observed: &ObservedState, app: &AppRecord, revision: &Revision, component: &Name) -> usize {
     if let Some(size) = app.scaled_replicas(component.as_str()) {
+        let size = if revision.frozen.volume(component).is_some() { size.min(1) } else { size };
         return (size as usize).max(usize::from(state.keeps_idle_instance(app, component)));
     }
     let Some(spec) = revision.component(component.as_str()) else { return 0 };

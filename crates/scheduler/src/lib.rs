@@ -5,6 +5,7 @@
 //! [`rollout`] plans one app, [`release`] advances its release, and [`cutover`] handles a switch to another Store.
 //! [`rules`] filters nodes, [`regions`] ranks regions, and [`placement`] selects a node.
 //! [`capacity`] tracks free capacity, [`preemption`] stops instances of lower priority, and [`autoscaler`] computes replica counts.
+//! [`volumes`] grants each Volume to one holder at a time.
 //! [`rebalance`] finds instances to move, [`spares`] selects the nodes where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
@@ -26,6 +27,7 @@ pub mod rollout;
 pub mod rules;
 pub mod spares;
 pub mod start_retries;
+pub mod volumes;
 pub mod workload;
 
 mod convergence;
@@ -56,10 +58,12 @@ pub use crate::{
 /// Applying plans and planning again converges when the workers carry out their assignments. A plan is bounded; the
 /// next one continues.
 pub fn plan(state: &State, observed: &ObservedState, now: Timestamp) -> Plan {
-    plan_apps(state, observed, now, state.apps())
+    let mut plan = plan_apps(state, observed, now, state.apps());
+    volumes::add_steps(state, observed, now, &mut plan.steps);
+    plan
 }
 
-/// As [`plan`], for `apps` only.
+/// As [`plan`], for `apps` only, and without the grants of Volumes.
 pub fn plan_apps<'a>(state: &'a State, observed: &ObservedState, now: Timestamp, apps: impl Iterator<Item = &'a AppRecord>) -> Plan {
     planning::plan_and_find_idle(state, observed, now, apps).0
 }
@@ -103,7 +107,13 @@ pub fn pending_reasons(state: &State, observed: &ObservedState, app: &AppId) -> 
         let reason = match observed.phase(placement) {
             PlacementPhase::Ready => continue,
             PlacementPhase::Failed { code, message } => PendingReason::Failed { code: code.clone(), message: message.clone() },
-            PlacementPhase::Preparing | PlacementPhase::Draining | PlacementPhase::Stopped => PendingReason::Preparing { node: node() },
+            PlacementPhase::AwaitingGrant if placement.grant.is_none() => match volumes::wait_of(state, observed, placement) {
+                Some(wait) => PendingReason::Volume(wait),
+                None => continue,
+            },
+            PlacementPhase::Preparing | PlacementPhase::AwaitingGrant | PlacementPhase::Draining | PlacementPhase::Stopped => {
+                PendingReason::Preparing { node: node() }
+            }
         };
         pending.entry(placement.instance.clone()).or_insert(reason);
     }

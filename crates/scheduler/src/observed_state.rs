@@ -33,6 +33,8 @@ pub struct ObservedState {
     /// Nodes that missed reports for about a second. Replacements start elsewhere; the old instances are stopped only
     /// when the node becomes silent.
     pub quiet: BTreeSet<NodeId>,
+    /// Quiet nodes that have sent nothing for 3 s. Their Volumes are granted to other placements.
+    pub lapsed: BTreeSet<NodeId>,
     /// Nodes that may be alive, and get no new instances: this server has not heard them yet, or they have lost their
     /// server.
     pub unheard: BTreeSet<NodeId>,

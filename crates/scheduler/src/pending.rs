@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use model::{id::ComponentId, placement::Constraints};
+use model::{
+    id::{ComponentId, InstanceId, Name, RevisionNumber},
+    placement::Constraints,
+};
 use state::command::PendingKind;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +52,8 @@ pub enum PendingReason {
     SilentNode { node: String },
     /// The worker prepares the instance.
     Preparing { node: String },
+    /// The instance is prepared, and has no grant of its Volume.
+    Volume(VolumeWait),
     /// The instance cannot run.
     Failed {
         /// Like `E0301`.
@@ -111,6 +116,45 @@ pub enum PriorityWait {
     Preempts,
     /// Another instance gets their room, and what is free beside it.
     Held,
+}
+
+/// Why a placement has no grant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeWait {
+    pub volume: Name,
+    pub cause: VolumeWaitCause,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum VolumeWaitCause {
+    /// This user has borrowed it.
+    Transfer(String),
+    /// This Job has borrowed it.
+    Run(Name),
+    /// This Job runs before the revision starts.
+    DueJob(Name),
+    /// The holder is stopping.
+    Stopping(InstanceId, RevisionNumber),
+    Held(InstanceId, RevisionNumber),
+    /// The other instances of the revision are not prepared, or its rollout is paused.
+    Rollout,
+    /// The next plan grants it.
+    Grant,
+}
+
+impl fmt::Display for VolumeWait {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "waits for the Volume `{}`", self.volume)?;
+        match &self.cause {
+            VolumeWaitCause::Transfer(by) => write!(out, ", which {by} has borrowed for a transfer"),
+            VolumeWaitCause::Run(job) => write!(out, ", which the Job `{job}` has borrowed until its run ends"),
+            VolumeWaitCause::DueJob(job) => write!(out, ", on which the Job `{job}` runs first"),
+            VolumeWaitCause::Stopping(instance, revision) => write!(out, ", which it gets when {instance} of {revision} has stopped"),
+            VolumeWaitCause::Held(instance, revision) => write!(out, ", which {instance} of {revision} holds"),
+            VolumeWaitCause::Rollout => write!(out, ", which it gets when the rest of its revision can take the traffic"),
+            VolumeWaitCause::Grant => Ok(()),
+        }
+    }
 }
 
 impl PendingCause {
@@ -212,6 +256,7 @@ impl PendingReason {
                 write!(out, "waits for {node}, which does not report")
             }
             Self::Preparing { node } => write!(out, "waits for {node} to prepare it"),
+            Self::Volume(wait) => write!(out, "{wait}"),
             Self::Failed { code, message } => write!(out, "failed: {code} {message}"),
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use model::id::{AppId, Index, NodeId, Timestamp};
 use state::{State, command::Plan, watch_cache::ObjectKey};
 
-use crate::{limits::SWEPT_PLACEMENTS_MAX, observed_state::ObservedState, planning::plan_and_find_idle};
+use crate::{limits::SWEPT_PLACEMENTS_MAX, observed_state::ObservedState, planning::plan_and_find_idle, volumes};
 
 #[derive(Debug, Default)]
 pub struct Planner {
@@ -33,7 +33,8 @@ impl Planner {
         self.awake.extend(observed.overloaded.iter().filter(|_| observed.mass_silence).map(|component| component.app.clone()));
         let mut apps = Vec::new();
         self.awake.retain(|app| state.app(app).map(|record| apps.push(record)).is_some());
-        let (plan, idle) = plan_and_find_idle(state, observed, now, apps.into_iter());
+        let (mut plan, idle) = plan_and_find_idle(state, observed, now, apps.into_iter());
+        volumes::add_steps(state, observed, now, &mut plan.steps);
         for app in idle {
             self.awake.remove(&app.id);
         }

@@ -59,7 +59,11 @@ pub(crate) fn is_ungated(state: &State, app: &AppRecord) -> bool {
     match app.release.as_deref() {
         Some(release) if release.is_paused || release.is_gated() => false,
         Some(Release { stage: Stage::Ungated, .. }) => true,
-        _ => app.serving.is_none() || !is_supported(state) || cutover::stopped_writers(state, app).next().is_some(),
+        _ => {
+            // Only one revision can hold a Volume, so the two cannot share the traffic.
+            let has_volume = state.revision(&app.id, app.wanted).is_some_and(|wanted| !wanted.frozen.volumes().is_empty());
+            app.serving.is_none() || !is_supported(state) || has_volume || cutover::stopped_writers(state, app).next().is_some()
+        }
     }
 }
 

@@ -17,6 +17,7 @@
 //! - An instance of a serving revision that fails later is retried after a delay, unless [`crate::start_retries`] says
 //!   that it is abandoned.
 //! - Apps that exchange a route switch traffic in one step (see `traffic_switch`).
+//! - An instance with a Volume becomes ready only after its predecessor has stopped (see [`crate::volumes`]).
 
 mod booking;
 mod handover;
@@ -26,6 +27,7 @@ mod scaled;
 mod standby;
 mod surplus;
 mod traffic_switch;
+pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +44,7 @@ use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
     cutover, faults,
-    limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX},
+    limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX, VOLUME_RETRY_MILLIS},
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
     rules::{self, NodeFilter},
@@ -58,7 +60,9 @@ pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &A
     planner.forget_stopped(capacity);
     if app.is_deleting {
         planner.stop_where(|_| true, |_| "the app is deleted".to_owned());
-    } else if let Some((code, message)) = planner.rollout_failure().or_else(|| planner.coupled_failure()) {
+    } else if let Some((code, message)) =
+        planner.rollout_failure().or_else(|| planner.coupled_failure()).or_else(|| planner.stalled_handover())
+    {
         planner.fail(code, message);
     } else {
         planner.reconcile(capacity);
@@ -93,11 +97,20 @@ pub(crate) fn pending_retries<'a>(
         Rollout::Progressing | Rollout::Failed { .. } => app.serving == Some(revision) && app.wanted != revision,
     };
     let running = state.placements_of(&app.id).filter(|placement| placement.should_run());
+    // A lost Volume says nothing about the code, and the next grant attaches it again.
+    let is_retried = move |placement: &Placement| retried(placement.revision) || placement.phase.has_lost_volume();
+    let retry_at = |placement: &Placement| {
+        if placement.phase.has_lost_volume() {
+            placement.since.0.max(placement.at.0.saturating_add(VOLUME_RETRY_MILLIS))
+        } else {
+            placement.since.0.saturating_add(RETRY_MILLIS)
+        }
+    };
     running
-        .filter(move |placement| !app.is_deleting && retried(placement.revision) && !is_abandoned(state, observed, placement))
+        .filter(move |placement| !app.is_deleting && is_retried(placement) && !is_abandoned(state, observed, placement))
         // Only a recorded failure has a time; an observed one is recorded soon.
         .filter(|placement| is_failed(observed.phase(placement)) && is_failed(&placement.phase))
-        .map(|placement| (placement.id, Timestamp(placement.since.0.saturating_add(RETRY_MILLIS))))
+        .map(move |placement| (placement.id, Timestamp(retry_at(placement))))
 }
 
 struct AppPlanner<'a> {
@@ -167,6 +180,7 @@ impl<'a> AppPlanner<'a> {
         let decisive = |placement: &&&Placement| {
             placement.revision == self.app.wanted
                 && placement.decided_at_index > self.app.version
+                && !self.observed.phase(placement).has_lost_volume()
                 && !faults::is_blocked(self.state, self.observed, placement)
         };
         let failed = self.running.values().filter(decisive).find_map(|placement| match self.observed.phase(placement) {

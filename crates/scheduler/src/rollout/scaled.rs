@@ -13,11 +13,11 @@ use model::{
     id::{InstanceId, Name, RevisionNumber},
 };
 use state::{
-    Placement,
+    Placement, Rollout,
     command::{PlacementPhase, PlanStep},
 };
 
-use super::{AppPlanner, Pending};
+use super::{AppPlanner, Pending, volumes};
 use crate::{
     capacity::FreeCapacity,
     cutover,
@@ -54,9 +54,12 @@ impl<'a> AppPlanner<'a> {
 
     /// Components of `revision` with a scale, and their instances. An idle service keeps one.
     pub(super) fn scaled_components(&self, revision: RevisionNumber) -> impl Iterator<Item = (&'a ComponentSpecV1, u32)> + use<'a> {
-        let components = self.state.revision(&self.app.id, revision).into_iter().flat_map(|revision| &revision.frozen.spec.components);
+        let frozen = self.state.revision(&self.app.id, revision).map(|revision| &revision.frozen);
+        let components = frozen.into_iter().flat_map(|frozen| &frozen.spec.components);
         let size = |component: &ComponentSpecV1| {
             let size = *self.sizes.get(&component.name)?;
+            // Both revisions of a rollout have one scale, and only one of them may have a Volume.
+            let size = if frozen?.volume(&component.name).is_some() { size.min(1) } else { size };
             Some(size.max(u32::from(self.keeps_idle_instance(revision, &component.name))))
         };
         let sized: Vec<_> = components.filter_map(|component| Some((component, size(component)?))).collect();
@@ -95,7 +98,12 @@ impl<'a> AppPlanner<'a> {
 
     pub(super) fn ready_count(&self, revision: RevisionNumber, component: &Name) -> usize {
         let running = self.running_placements(revision, component).into_iter();
-        running.filter(|placement| self.stays(placement) && *self.observed.phase(placement) == PlacementPhase::Ready).count()
+        let is_ready = |placement: &Placement| match self.observed.phase(placement) {
+            // A Job gets its Volume only for a run, and the run waits for the revision.
+            PlacementPhase::AwaitingGrant => self.state.is_job(self.app) && self.app.rollout == Rollout::Progressing,
+            phase => *phase == PlacementPhase::Ready,
+        };
+        running.filter(|placement| self.stays(placement) && is_ready(placement)).count()
     }
 
     /// Whether `placement` needs no replacement.
@@ -131,6 +139,7 @@ impl<'a> AppPlanner<'a> {
         let Some(record) = self.state.revision(&self.app.id, revision) else { return pending };
         let mut components: Vec<_> = self.scaled_components(revision).map(|(spec, size)| (Workload::new(record, spec), size)).collect();
         components.retain(|(workload, _)| !cutover::stays_stopped(self.state, self.app, revision, &workload.spec.name));
+        components.retain(|(workload, _)| !volumes::is_handed_over(self.state, self.observed, self.app, revision, &workload.spec.name));
         // A component can only follow one that has its nodes.
         components.sort_by_key(|(workload, _)| (!workload.rules().affinity.is_empty(), Reverse(workload.rules().priority)));
         for (workload, size) in components {

@@ -22,7 +22,7 @@ use crate::{
 /// The lowest stops first; fields are compared in order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct StopRank {
-    /// It runs the tasks of a Job.
+    /// It runs the tasks of a Job, or holds a Volume.
     has_slot: bool,
     is_ready: bool,
     /// Only with `reuse.keepRunning`: an instance from before a short outage has more state in memory than its replacement.
@@ -107,7 +107,7 @@ impl<'a> AppPlanner<'a> {
                 let open_requests = self.observed.open_requests.get(&placement.id).copied().unwrap_or_default();
                 let all_on_node = self.state.running_count(placement.node);
                 StopRank {
-                    has_slot: bound.contains(&placement.id),
+                    has_slot: bound.contains(&placement.id) || placement.grant.is_some(),
                     is_ready: *self.observed.phase(placement) == PlacementPhase::Ready,
                     youngest_with_state: keeps_running.then_some(Reverse(placement.id)),
                     worth: regions.as_ref().map(|regions| regions.loss(&node(placement).locality.region)),

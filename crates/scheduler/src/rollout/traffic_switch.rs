@@ -65,7 +65,7 @@ impl<'a> AppPlanner<'a> {
     }
 
     /// The view of `app` before any step for it, so that all apps of a common switch come to the same result.
-    fn planner_for(&self, app: &'a AppRecord) -> AppPlanner<'a> {
+    pub(super) fn planner_for(&self, app: &'a AppRecord) -> AppPlanner<'a> {
         let mut planner = AppPlanner::new(self.state, self.observed, self.now, app);
         let running = self.state.placements_of(&app.id).filter(|placement| placement.should_run());
         planner.running = running.map(|placement| ((placement.revision, placement.instance.clone()), placement)).collect();

@@ -12,6 +12,8 @@
 //!                                         web.cpu=500 web.priority=9 web.spread=zone,node web.affinity=db
 //!                                         web.antiAffinity=shop/db web.tolerations=team=db,batch set rules of `web`
 //!                                         web.store=shop gives `web` a link that writes to that Store
+//!                                         web.volume=notes mounts that Volume
+//! volume notes | borrow notes | return notes   declares a Volume; starts and ends a transfer
 //! node a memory=1GiB taint:team=db        a node with a taint; every node has 1000m
 //! admits a hello/web [shop/db …]          whether a node with these instances would take one more
 //! scale hello web=3 | web=1..6 | web=every-node
@@ -19,9 +21,10 @@
 //! undo hello [r1] | delete hello
 //! plan                                    plans, shows and applies
 //! keep | carry                            saves a plan; applies the saved plan
-//! ready hello/web.1 [r2] | ready all      reports a phase; also `stopped`, `unready` and `fail hello/web.1 [r2] E0301 why`
+//! ready hello/web.1 [r2] | ready all      reports a phase; also `stopped`, `unready`, `compiled` and `fail hello/web.1 [r2] E0301 why`
 //! silent a | back a                       stops or resumes the reports of a node
 //! quiet a | storm                         a node misses reports (`back a` ends it); toggles a mass outage
+//! lapsed a                                a node has been quiet for 3 s (`back a` ends it)
 //! unheard a                               the leader has not heard the node yet (`back a` ends it)
 //! steady                                  all nodes have been live for a while; from now on each plan takes a second
 //! open hello/web.1 3 | overloaded hello/web   open requests of an instance; toggles whether requests wait
@@ -52,7 +55,7 @@ use model::{
 use scheduler::{spares::Spares, workload::Workload};
 use state::{
     Applied, NodeRecord, Refused, Rollout,
-    command::{Availability, Change, PlacementPhase, Plan, SetAvailability, SetScale},
+    command::{Availability, Change, PlacementPhase, Plan, PutVolume, SetAvailability, SetScale, TransferAction},
 };
 
 use crate::{
@@ -153,7 +156,7 @@ impl ScriptRunner {
                 self.apply_plan(plan, out);
             }
             ["ready", "all"] => self.cluster.run_workers(|_| false),
-            [phase @ ("ready" | "unready" | "stopped" | "fail"), instance, rest @ ..] => self.report(phase, instance, rest),
+            [phase @ ("ready" | "unready" | "compiled" | "stopped" | "fail"), instance, rest @ ..] => self.report(phase, instance, rest),
             [verb @ ("cordon" | "drain" | "uncordon"), name] => self.set_availability(verb, name, out),
             ["later", seconds] => {
                 let seconds: u64 = seconds.trim_end_matches('s').parse().expect("seconds");
@@ -166,6 +169,7 @@ impl ScriptRunner {
                 writeln!(out, "{}", self.cluster.state.nodes().map(count).collect::<Vec<_>>().join(", ")).expect("writing to a string");
             }
             ["admits", node, components @ ..] => self.admits(node, components, out),
+            [verb @ ("volume" | "borrow" | "return"), name] => self.change_volume(verb, name, out),
             ["spares", app] => self.show_spares(app, out),
             ["schema", number] => self.cluster.schema = number.parse().expect("a schema"),
             ["rollout", options @ ..] => self.cluster.rollout = releases::rollout(options),
@@ -183,11 +187,12 @@ impl ScriptRunner {
         match words {
             ["silent", name] => drop(observed.silent.insert(node(name))),
             ["quiet", name] => drop(observed.quiet.insert(node(name))),
+            ["lapsed", name] => [&mut observed.quiet, &mut observed.lapsed].into_iter().for_each(|nodes| nodes.extend([node(name)])),
             ["unheard", name] => drop(observed.unheard.insert(node(name))),
             ["leave", name] => drop(observed.leaving.insert(node(name))),
             ["storm"] => observed.mass_silence = !observed.mass_silence,
             ["steady"] => observed.steady = state.nodes().map(|node| node.id).collect(),
-            ["back", name] => [&mut observed.silent, &mut observed.quiet, &mut observed.unheard]
+            ["back", name] => [&mut observed.silent, &mut observed.quiet, &mut observed.lapsed, &mut observed.unheard]
                 .into_iter()
                 .for_each(|nodes| nodes.retain(|other| *other != node(name))),
             ["open", instance, count] => {
@@ -198,6 +203,25 @@ impl ScriptRunner {
             ["busy", component] => observed.releases.busy = &observed.releases.busy ^ &[component.parse().expect("a component")].into(),
             ["unreported"] => observed.releases.is_complete ^= true,
             other => panic!("no such command: {other:?}"),
+        }
+    }
+
+    fn change_volume(&mut self, verb: &str, name: &str, out: &mut String) {
+        let id = name.parse().expect("a Volume");
+        let open = self.cluster.state.volume(&id).and_then(|volume| Some(volume.transfer.as_ref()?.id)).unwrap_or_default();
+        let change = match verb {
+            "borrow" => Change::TransferVolume(id, TransferAction::Borrow),
+            "return" => Change::TransferVolume(id, TransferAction::Return { transfer: open, is_initialized: false }),
+            _ => Change::PutVolume(PutVolume {
+                id,
+                metadata: Default::default(),
+                max_bytes: 1 << 20,
+                provider: None,
+                expected_version: None,
+            }),
+        };
+        if let Err(refused) = self.cluster.request(change) {
+            write_outcome(Err(refused), out);
         }
     }
 
@@ -296,6 +320,9 @@ impl ScriptRunner {
             match phase {
                 "ready" if placement.should_run() => self.cluster.report(&placement, PlacementPhase::Ready),
                 "unready" if placement.should_run() => self.cluster.report(&placement, PlacementPhase::Preparing),
+                "compiled" if placement.should_run() && placement.grant.is_none() => {
+                    self.cluster.report(&placement, PlacementPhase::AwaitingGrant)
+                }
                 "stopped" if !placement.should_run() => self.cluster.report(&placement, PlacementPhase::Stopped),
                 "fail" if placement.should_run() => {
                     let (code, message) = rest.split_first().expect("a code and a message");

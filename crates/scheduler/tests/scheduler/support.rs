@@ -19,6 +19,7 @@ use state::{
     command::{
         Change, CommandV1, CreateJoinToken, DeleteApp, Deploy, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts,
         NodeKeys, NodeRole, PlacementPhase, Plan, PlanStep, ReleaseStep, RemoveNode, SCHEMA, SealedBytes, Undo, UpdateNode, UpdateStatus,
+        VolumeStep,
     },
 };
 
@@ -44,10 +45,12 @@ fn canonical(version: u8, components: &[TestComponent], rollout: &RolloutSpec, r
         let mut placement = rules.get(&component.name).cloned().unwrap_or_default();
         placement.remove("cpu");
         let store = placement.remove("store").map(|to| ("data".to_owned(), serde_json::json!({"to": to[0], "access": "write"})));
+        let volume = placement.remove("volume").map(|to| serde_json::json!({"to": to[0]}));
         let links = serde_json::json!({"store": serde_json::Map::from_iter(store)});
         placement.extend([("nodeSelector".to_owned(), labels.into()), ("rebalance".to_owned(), component.rebalance.into())]);
         let reuse = serde_json::json!({"keepRunning": component.name == "kept"});
-        (component.name.clone(), serde_json::json!({"source": {"file": ""}, "placement": placement, "links": links, "reuse": reuse}))
+        let fields = serde_json::json!({"source": {"file": ""}, "placement": placement, "links": links, "reuse": reuse, "volume": volume});
+        (component.name.clone(), fields)
     };
     let components: serde_json::Map<_, _> = components.iter().map(component).collect();
     serde_json::json!({"version": version, "spec": {"components": components, "rollout": rollout}}).to_string()
@@ -242,6 +245,7 @@ impl TestCluster {
             let phase = match placement.stopping {
                 Some(_) => PlacementPhase::Stopped,
                 None if matches!(known, PlacementPhase::Failed { .. }) => continue,
+                None if placement.grant.is_none() && self.state.volume_of(&placement).is_some() => PlacementPhase::AwaitingGrant,
                 None if broken(&placement) => PlacementPhase::Failed { code: "E0301".to_owned(), message: "does not compile".to_owned() },
                 None => PlacementPhase::Ready,
             };
@@ -293,6 +297,11 @@ impl TestCluster {
                 format!("place   {instance} {revision} on {}, parked", self.node_name(*node))
             }
             PlanStep::TopUp { placement } => format!("top up {}", placed(*placement)),
+            PlanStep::Volume { volume, step } => match step {
+                VolumeStep::Grant { placement, .. } => format!("grant   {volume} to {}", placed(*placement)),
+                VolumeStep::GrantTransfer { .. } => format!("grant   {volume} to the transfer"),
+                VolumeStep::ExpireTransfer { .. } => format!("expire  the transfer of {volume}"),
+            },
             PlanStep::Rebook { component, revision, bytes } => format!("rebook {component} {revision}: {} MiB", bytes >> 20),
             PlanStep::Unbook { placement } => format!("unbook  {}", placed(*placement)),
             PlanStep::ParkStandby { placement } => format!("standby {}", placed(*placement)),

@@ -49,7 +49,7 @@ struct Slot {
     was_cut: bool,
 }
 
-struct Batch {
+pub(super) struct Batch {
     planner: Planner,
     leader: Option<NodeId>,
     /// What this leader has heard, and when.
@@ -59,7 +59,7 @@ struct Batch {
     started: BTreeSet<TaskId>,
     finished: BTreeSet<TaskId>,
     random: Random,
-    outcome: JobsOutcome,
+    pub(super) outcome: JobsOutcome,
 }
 
 /// Runs the world of `seed`.
@@ -127,19 +127,19 @@ pub fn run_with_quota(seed: u64) -> JobsOutcome {
     JobsOutcome { trace: world.oracle.trace, preemptions: world.oracle.preemptions, ..batch.outcome }
 }
 
-fn deploy(world: &mut World, name: &str, fields: &str) {
+pub(super) fn deploy(world: &mut World, name: &str, fields: &str) {
     let source = model::id::Digest::of(b"task");
     let text = format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: {name}}}, spec: {{source: \"{source}\", {fields}}}}}");
     world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
 }
 
 impl Batch {
-    fn new(random: Random) -> Self {
+    pub(super) fn new(random: Random) -> Self {
         let (planner, leader, heard, slots, started, finished, outcome) = Default::default();
         Self { planner, leader, heard, slots, started, finished, random, outcome }
     }
 
-    fn settle(&mut self, world: &mut World, events: &mut Events) {
+    pub(super) fn settle(&mut self, world: &mut World, events: &mut Events) {
         let until = world.cluster.now.0 + SETTLE_MAX_MS;
         while !world.is_calm(CALM_MS) && world.cluster.now.0 < until {
             events.promote_waiting(world);
@@ -150,7 +150,7 @@ impl Batch {
     }
 
     /// The leader asks every worker that it reaches, and writes what follows.
-    fn step(&mut self, world: &mut World) {
+    pub(super) fn step(&mut self, world: &mut World) {
         world.advance(STEP_MS);
         let (cluster, now) = (&world.cluster, world.cluster.now);
         let Some(leader) = cluster.working_leader() else { return };
@@ -215,7 +215,7 @@ impl Batch {
     }
 
     /// No task fails here, so only a run without retries may.
-    fn check_runs(&mut self, world: &World) {
+    pub(super) fn check_runs(&mut self, world: &World) {
         let state = &world.cluster.state;
         for (id, run) in state.jobs().flat_map(|(id, job)| job.runs.iter().map(move |run| (id, run))) {
             let lacks_task = (0..run.completions).any(|index| !self.finished.contains(&(id.clone(), run.number, index)));

@@ -17,6 +17,11 @@ pub(super) fn broken_artifact() -> Digest {
     Digest::of(b"broken")
 }
 
+/// An artifact that compiles, and fails its start.
+pub(super) fn unstartable_artifact() -> Digest {
+    Digest::of(b"unstartable")
+}
+
 /// An artifact that starts, and fails every request.
 pub(super) fn failing_artifact() -> Digest {
     Digest::of(b"failing")

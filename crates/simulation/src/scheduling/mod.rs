@@ -22,6 +22,7 @@ mod resizing;
 mod rules;
 mod saturation;
 mod traffic;
+mod volumes;
 mod worker;
 mod world;
 
@@ -34,6 +35,7 @@ pub use self::{
     regions::run_with_regions,
     resizing::run_with_resized_nodes,
     saturation::instances_under_a_burst,
+    volumes::{VolumesOutcome, run_with_volumes},
 };
 use crate::{
     random::Random,

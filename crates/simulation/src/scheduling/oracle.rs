@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{node::Phase, v1::WhyState};
-use model::id::{AppId, ComponentId, InstanceId, NodeId, PlacementId, RevisionNumber, Timestamp};
+use model::id::{AppId, ComponentId, InstanceId, NodeId, ObjectId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     Applied, NodeRecord, Placement, Refused, State,
-    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage, StopCause},
+    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage, StopCause, VolumeStep},
 };
 
 use crate::scheduling::{cluster::Cluster, manifests::failing_artifact, rules};
@@ -37,6 +37,7 @@ pub(super) struct Oracle {
     pub(super) moves: u64,
     pub(super) rollbacks: u64,
     pub(super) preemptions: u64,
+    pub(super) grants: u64,
     /// Since the last event.
     victims: BTreeMap<ComponentId, u32>,
     /// Placements that were lost or asked for, less those that were made.
@@ -96,6 +97,10 @@ impl Oracle {
                 PlanStep::Release { app, step: ReleaseStep::Watch | ReleaseStep::Enter { stage: Stage::Trial, .. }, .. } => {
                     changes_its_store(state, app).then_some("requests may return to another Store")
                 }
+                PlanStep::Volume { volume, step: VolumeStep::Grant { .. } | VolumeStep::GrantTransfer { .. } } => {
+                    self.grants += 1;
+                    has_live_holder(cluster, volume).then_some("a Volume has two live holders")
+                }
                 PlanStep::Resize { component, instances, .. } => {
                     let shrinks = size(state, component) > Some(*instances) && !rules::is_job(state, component);
                     let mut running =
@@ -146,6 +151,13 @@ impl Oracle {
         for one in state.placements().filter(avoids) {
             if let Some(other) = rules::opponents(state, one.node, &one.instance.component, one.revision).find(|other| other.id != one.id) {
                 self.violate(format!("`antiAffinity` is broken: {} and {} share {}", one.instance, other.instance, cluster.name(one.node)));
+            }
+        }
+        for volume in state.volumes() {
+            let holds =
+                |one: &&Placement| one.should_run() && one.grant.is_some() && state.volume_of(one).is_some_and(|own| own.id == volume.id);
+            if state.placements().filter(holds).count() + usize::from(volume.granted_transfer().is_some()) > 1 {
+                self.violate(format!("the Volume {} is granted twice", volume.id));
             }
         }
         let desired = desired_instances(&cluster.state);
@@ -218,6 +230,14 @@ impl Oracle {
     }
 }
 
+/// Whether the placement with the newest grant may still write, on a node that the leader hears.
+fn has_live_holder(cluster: &Cluster, volume: &ObjectId) -> bool {
+    let Some(last) = cluster.state.volume(volume).map(|volume| volume.last_grant) else { return false };
+    let heard = cluster.workers.values().filter(|worker| !was_absent(cluster, worker.node));
+    let mut holders = heard.flat_map(|worker| worker.instances.values()).filter(|instance| instance.grant == Some(last));
+    holders.any(|instance| !matches!(instance.phase, Phase::Stopped | Phase::Failed { .. }))
+}
+
 fn changes_its_store(state: &State, id: &AppId) -> bool {
     let Some(app) = state.app(id) else { return false };
     let [serving, wanted] = [app.serving, Some(app.wanted)].map(|number| state.revision(id, number?));
@@ -244,7 +264,8 @@ fn outage_ms(cluster: &Cluster, node: NodeId) -> u64 {
 
 /// Whether `plan` leaves a component that has traffic and nodes without a ready instance, by stopping `placement`.
 fn is_needed(cluster: &Cluster, plan: &Plan, placement: &Placement) -> bool {
-    if cluster.state.app(&placement.instance.component.app).is_some_and(|app| app.is_deleting) {
+    // The holder of a Volume stops before its successor is ready.
+    if placement.grant.is_some() || cluster.state.app(&placement.instance.component.app).is_some_and(|app| app.is_deleting) {
         return false;
     }
     let (state, component) = (&cluster.state, &placement.instance.component);
@@ -303,6 +324,10 @@ fn describe(cluster: &Cluster, step: &PlanStep) -> String {
         PlanStep::Place { instance, revision, node } => format!("place {instance} {revision} on {}", cluster.name(*node)),
         PlanStep::PlaceParked { instance, revision, node } => format!("place {instance} {revision} parked on {}", cluster.name(*node)),
         PlanStep::TopUp { placement } => format!("top up {}", placed(placement)),
+        PlanStep::Volume { volume, step: VolumeStep::Grant { placement, .. } } => {
+            format!("grant {volume} to {}", placed(placement))
+        }
+        PlanStep::Volume { volume, step } => format!("{volume}: {step:?}"),
         PlanStep::Rebook { component, revision, bytes } => format!("rebook {component} {revision}: {} MiB", bytes >> 20),
         PlanStep::Unbook { placement } => format!("unbook {}", placed(placement)),
         PlanStep::Stop { placement, why } | PlanStep::StopFor { placement, why, .. } => format!("stop {}: {why}", placed(placement)),

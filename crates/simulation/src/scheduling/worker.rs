@@ -21,7 +21,10 @@ use state::{Revision, SecretRecord};
 
 use crate::{
     random::Random,
-    scheduling::{gateway::Gateway, manifests::broken_artifact},
+    scheduling::{
+        gateway::Gateway,
+        manifests::{broken_artifact, unstartable_artifact},
+    },
 };
 
 const REPORT_EVERY_MS: u64 = 3_000;
@@ -32,6 +35,8 @@ pub(super) struct Instance {
     pub(super) revision: RevisionNumber,
     pub(super) ordinal: u32,
     pub(super) phase: Phase,
+    needs_grant: bool,
+    pub(super) grant: Option<u64>,
     /// When the phase ends by itself.
     until: Timestamp,
     digest: Digest,
@@ -147,9 +152,14 @@ impl Worker {
                 revision: program.revision,
                 ordinal: placement.ordinal,
                 phase: Phase::Starting,
+                needs_grant: program.volume.is_some(),
+                grant: None,
                 until: Timestamp(self.code[&program.digest].max(now).0 + start_ms),
                 digest: program.digest,
             });
+            let grant = placement.grant.map(|grant| grant.number);
+            assert!(instance.grant.is_none() || instance.grant == grant, "a placement has one grant in its life");
+            instance.grant = grant;
             match (placement.wanted, &instance.phase) {
                 (Wanted::Run, _) | (Wanted::Stop, Phase::Draining) => {}
                 (Wanted::Stop, Phase::Ready) => {
@@ -168,7 +178,13 @@ impl Worker {
                 Phase::Starting if instance.digest == broken_artifact() => {
                     instance.phase = Phase::Failed { code: model::Code::E0301.into(), message: "does not compile".to_owned() };
                 }
-                Phase::Starting => instance.phase = Phase::Ready,
+                Phase::Starting | Phase::AwaitingGrant if instance.needs_grant && instance.grant.is_none() => {
+                    instance.phase = Phase::AwaitingGrant
+                }
+                Phase::Starting | Phase::AwaitingGrant if instance.digest == unstartable_artifact() => {
+                    instance.phase = Phase::Failed { code: model::Code::E0303.into(), message: "its migration fails".to_owned() };
+                }
+                Phase::Starting | Phase::AwaitingGrant => instance.phase = Phase::Ready,
                 Phase::Draining => instance.phase = Phase::Stopped,
                 _ => {}
             }

@@ -2,7 +2,7 @@
 
 use simulation::scheduling::{
     SchedulingBug, instances_of_a_suspect, instances_under_a_burst, nodes_crashed_by_one_app, run, run_with_faults, run_with_jobs,
-    run_with_machines, run_with_quota, run_with_regions, run_with_resized_nodes,
+    run_with_machines, run_with_quota, run_with_regions, run_with_resized_nodes, run_with_volumes,
 };
 
 /// Worlds from seed 0 on. `cargo xtask simulate scheduling` runs more.
@@ -87,6 +87,17 @@ fn jobs_lose_no_task_and_starve_no_service() {
             (succeeded + outcome.succeeded_runs, repeated + outcome.repeated, preemptions + outcome.preemptions);
     }
     assert!(succeeded >= 15 && repeated >= 5 && preemptions >= 5, "{succeeded} runs, {repeated} repeated tasks, {preemptions} preemptions");
+}
+
+#[test]
+fn a_volume_has_one_live_holder_and_returns_to_its_service() {
+    let (mut grants, mut runs) = (0, 0);
+    for seed in 0..WORLDS / 2 {
+        let outcome = run_with_volumes(seed);
+        assert!(outcome.violations.is_empty(), "{}\nseed {seed}: {:#?}", outcome.trace.join("\n"), outcome.violations);
+        (grants, runs) = (grants + outcome.grants, runs + outcome.succeeded_runs);
+    }
+    assert!(grants >= 100 && runs >= 15, "hardly anything happened: {grants} grants, {runs} runs");
 }
 
 #[test]

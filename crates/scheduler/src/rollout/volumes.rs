@@ -1,0 +1,130 @@
+//! The claims of placements to their Volumes, which [`crate::volumes`] compares, and the failure of a release that keeps a Volume without
+//! serving.
+
+use std::sync::Arc;
+
+use model::{
+    Code,
+    id::{AppId, Name, RevisionNumber, Timestamp},
+};
+use state::{AppRecord, Placement, Rollout, State, command::PlacementPhase, record::RunCause};
+
+use super::AppPlanner;
+use crate::{limits::VOLUME_SWITCH_MILLIS_MAX, observed_state::ObservedState};
+
+/// The claim of a placement to its Volume. A higher one takes the Volume from a lower one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Claim {
+    /// It gets no grant for now.
+    None,
+    Serving,
+    /// It belongs to the wanted revision, which gets the traffic as soon as this placement is ready.
+    Release,
+    /// It belongs to a Job with an open run.
+    Run,
+}
+
+pub(crate) fn claim(state: &State, observed: &ObservedState, placement: &Placement) -> Claim {
+    let Some(app) = state.app(&placement.instance.component.app).filter(|app| !app.is_deleting) else { return Claim::None };
+    let is_serving = app.serving == Some(placement.revision);
+    if state.is_job(app) {
+        let has_run = state.job(&app.id).is_some_and(|job| job.open_runs().any(|run| run.revision == placement.revision));
+        return if is_serving && has_run && !placement.is_parked() { Claim::Run } else { Claim::None };
+    }
+    let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
+    let is_released = app.is_switching() && app.wanted == placement.revision && !is_paused;
+    match () {
+        () if placement.grant.is_none() && due_job(state, placement).is_some() => Claim::None,
+        () if is_serving => Claim::Serving,
+        () if is_released && (placement.grant.is_some() || awaits_grant(observed, placement) && is_prepared(state, observed, app)) => {
+            Claim::Release
+        }
+        () => Claim::None,
+    }
+}
+
+fn awaits_grant(observed: &ObservedState, placement: &Placement) -> bool {
+    *observed.phase(placement) == PlacementPhase::AwaitingGrant
+}
+
+/// A Job whose deployment starts a run on the Volume of `placement`, if that belongs to a revision that has never started. A migration
+/// that is applied together with an App thereby runs before the new code.
+pub(crate) fn due_job<'a>(state: &'a State, placement: &Placement) -> Option<&'a AppId> {
+    let component = &placement.instance.component;
+    let revision = state.revision(&component.app, placement.revision).filter(|revision| revision.frozen.job().is_none())?;
+    let volume = state.volume_of(placement).filter(|_| !state.has_started(revision, &component.component) && !state.is_drill())?;
+    let is_due = |app: &&AppRecord| {
+        let Some(spec) = state.revision(&app.id, app.wanted).and_then(|wanted| wanted.frozen.job()) else { return false };
+        let job = state.job(&app.id);
+        let is_undecided = spec.runs_on_apply() && job.is_none_or(|job| app.wanted > job.passed_revision);
+        let is_running = job.is_some_and(|job| job.open_runs().any(|run| matches!(run.cause, RunCause::Revision)));
+        !matches!(app.rollout, Rollout::Failed { .. }) && (is_undecided || is_running)
+    };
+    state.volume_users(&volume.id).map(|(app, _)| app).find(is_due).map(|app| &app.id)
+}
+
+/// Whether `component` of the serving revision gets no new instance, because the wanted revision is taking over its Volume.
+pub(super) fn is_handed_over(state: &State, observed: &ObservedState, app: &AppRecord, revision: RevisionNumber, component: &Name) -> bool {
+    let serving = state.revision(&app.id, revision).filter(|_| app.is_switching() && app.serving == Some(revision));
+    let Some(volume) = serving.and_then(|serving| serving.frozen.volume(component)) else { return false };
+    state.placements_of(&app.id).any(|placement| {
+        placement.should_run()
+            && placement.revision == app.wanted
+            && state.volume_of(placement).is_some_and(|mounted| mounted.id.name == *volume)
+            && observed.keeps_scaled(placement.node)
+            && claim(state, observed, placement) == Claim::Release
+    })
+}
+
+/// Whether `placement` of `app` needs no replacement.
+pub(crate) fn stays(state: &State, observed: &ObservedState, app: &AppRecord, placement: &Placement) -> bool {
+    AppPlanner::new(state, observed, Timestamp(0), app).planner_for(app).stays(placement)
+}
+
+/// Whether the traffic can switch to the wanted revision of `app` once its Volumes are granted. Until then the old holders keep serving.
+fn is_prepared(state: &State, observed: &ObservedState, app: &AppRecord) -> bool {
+    let apps: Vec<&AppRecord> = state.apps_switching_with(&app.id).iter().filter_map(|id| state.app(id)).collect();
+    let mut granted = observed.clone();
+    for app in &apps {
+        let Some(wanted) = state.revision(&app.id, app.wanted) else { continue };
+        for placement in state.placements_of(&app.id).filter(|placement| placement.should_run() && placement.revision == app.wanted) {
+            let component = &placement.instance.component.component;
+            let needs_only_grants = match observed.phase(placement) {
+                PlacementPhase::AwaitingGrant => true,
+                // Its start check may call the component that waits for the grant.
+                PlacementPhase::Preparing => wanted.frozen.volume(component).is_none() && wanted.frozen.has_http_links(component),
+                _ => false,
+            };
+            if needs_only_grants {
+                Arc::make_mut(granted.phases.entry(placement.node).or_default()).insert(placement.id, PlacementPhase::Ready);
+            }
+        }
+    }
+    let planner = AppPlanner::new(state, &granted, Timestamp(0), app);
+    apps.iter().all(|app| planner.planner_for(app).all_ready(app.wanted))
+}
+
+impl AppPlanner<'_> {
+    /// The serving revision is stopped while the wanted one holds its Volume, so that state must not last.
+    pub(super) fn stalled_handover(&self) -> Option<(String, String)> {
+        let app = self.app;
+        let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
+        let serving = app.serving.filter(|_| app.is_switching() && !is_paused).and_then(|number| self.state.revision(&app.id, number))?;
+        let is_overdue = |placement: &&&Placement| {
+            placement.revision == app.wanted
+                && placement.grant.is_some()
+                && placement.phase == PlacementPhase::Ready
+                && self.now.0.saturating_sub(placement.since.0) >= VOLUME_SWITCH_MILLIS_MAX
+        };
+        let mut held = self.running.values().filter(is_overdue).filter_map(|placement| self.state.volume_of(placement));
+        let volume = held.find(|volume| serving.frozen.volumes().values().any(|name| *name == volume.id.name))?;
+        let message = format!(
+            "{} has held the Volume `{}` for {} s, and its other instances are still not ready; the Volume returns to {}",
+            app.wanted,
+            volume.id.name,
+            VOLUME_SWITCH_MILLIS_MAX / 1000,
+            serving.number
+        );
+        (!self.all_ready(app.wanted)).then(|| (Code::E0303.to_string(), message))
+    }
+}
