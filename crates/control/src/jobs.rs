@@ -88,7 +88,9 @@ fn shape(revision: RevisionNumber, job: &JobSpec) -> RunShape {
 pub fn wanted_size(state: &State, app: &AppRecord) -> u32 {
     let runs = state.job(&app.id).into_iter().flat_map(JobRecord::open_runs).filter(|run| app.serving == Some(run.revision));
     let slots: usize = runs.map(|run| run.bindings().count() + run.waiting_slots().count()).sum();
-    u32::try_from(slots).unwrap_or(u32::MAX).min(REPLICAS_MAX)
+    let serving = app.serving.and_then(|serving| state.revision(&app.id, serving));
+    let has_volume = serving.is_some_and(|serving| !serving.frozen.volumes().is_empty());
+    u32::try_from(slots).unwrap_or(u32::MAX).min(if has_volume { 1 } else { REPLICAS_MAX })
 }
 
 /// As many of them as quotas allow. From none it asks for one, so that the scheduler names the quota.
@@ -247,6 +249,7 @@ impl RunPlanner<'_> {
             Rollout::Failed { code, message } if app.wanted == revision => {
                 Some(RunOutcome::Failed(format!("{revision} cannot run: {code} {message}")))
             }
+            _ if let Some(failure) = self.volume_failure() => Some(RunOutcome::Failed(format!("{revision} cannot run: {failure}"))),
             _ if app.wanted == revision => None,
             _ if self.has_never_had_room() => {
                 Some(RunOutcome::Cancelled(format!("because {} was deployed while it waited for a node", app.wanted)))
@@ -254,6 +257,15 @@ impl RunPlanner<'_> {
             _ if app.serving == Some(revision) => None,
             _ => Some(RunOutcome::Cancelled(format!("because {} was deployed before {revision} had its turn", app.wanted))),
         }
+    }
+
+    /// The failure of an instance that has borrowed a Volume. Retrying it would keep the service stopped without an end.
+    fn volume_failure(&self) -> Option<String> {
+        let holds = |one: &&Placement| one.should_run() && one.revision == self.run.revision && one.grant.is_some();
+        self.state.placements_of(&self.app.id).filter(holds).find_map(|placement| match &placement.phase {
+            PlacementPhase::Failed { code, message } if !placement.phase.has_lost_volume() => Some(format!("{code} {message}")),
+            _ => None,
+        })
     }
 
     /// Such a run must not hold back the revision that corrects its placement.

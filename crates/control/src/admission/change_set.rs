@@ -1,5 +1,5 @@
-//! The changes of a request against the state. Namespaces, Configs, Secrets, Stores and Queues come before apps, so that an app can
-//! reference an object from the same request. Seals Secrets and skips unchanged ones.
+//! The changes of a request against the state. Namespaces, Configs, Secrets, Stores, Queues and Volumes come before apps, so that an app
+//! can reference an object from the same request. Seals Secrets and skips unchanged ones.
 
 use api::v1::{ApiRole, Change as Difference, ErrorDetail, Outcome, PlannedValue, Principal, ValueAnswer};
 use inspect::Inspection;
@@ -15,11 +15,12 @@ use model::{
     problem::Problem,
     queue::Queue,
     store::Store,
+    volume::Volume,
 };
 use serde_json::{Value, json};
 use state::{
     Applied, ConfigRecord, NamespaceRecord, PutOutcome, SecretRecord, State,
-    command::{Change, Deploy, DeployScaled, ObjectMetadata, PutCluster, PutSecret, SecretKind},
+    command::{Change, Deploy, DeployScaled, ObjectMetadata, PutCluster, PutSecret, PutVolume, SecretKind},
 };
 use transport::ClusterKey;
 
@@ -107,6 +108,10 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                 problems.extend(older_nodes::unsupported_kind(state, document).map(|problem| (*number, problem)));
                 put_queue(state, queue)
             }
+            Document::Volume(volume) => {
+                problems.extend(older_nodes::unsupported_volume(state).map(|problem| (*number, problem)));
+                put_volume(state, volume)
+            }
             Document::Cluster(cluster) => {
                 problems.extend(older_nodes::unsupported_cluster(state, &cluster.spec).map(|problem| (*number, problem)));
                 put_cluster(state, cluster)
@@ -157,7 +162,8 @@ fn apply_order(document: &Document) -> u8 {
         Document::Secret(_) => 3,
         Document::Store(_) => 4,
         Document::Queue(_) => 5,
-        Document::App(_) => 6,
+        Document::Volume(_) => 6,
+        Document::App(_) => 7,
     }
 }
 
@@ -210,6 +216,21 @@ fn put_queue(state: &State, queue: &Queue) -> (ObjectDifference, Option<Change>)
         None => Change::PutQueue(stores::put_queue(queue)),
     };
     (ObjectDifference { kind: Kind::Queue, name: queue.id().to_string(), version, changes }, Some(change))
+}
+
+fn put_volume(state: &State, volume: &Volume) -> (ObjectDifference, Option<Change>) {
+    let known = state.volume(&volume.id());
+    let before = known.map(|known| Volume { metadata: metadata(&known.id, &known.metadata, known.version), spec: known.spec() });
+    let changes = differences(before.as_ref().map_or(Value::Null, manifest::volume_to_value), manifest::volume_to_value(volume));
+    let version = known.map(|known| known.version).unwrap_or_default();
+    let change = Change::PutVolume(PutVolume {
+        id: volume.id(),
+        metadata: objects::described(&volume.metadata),
+        max_bytes: volume.spec.max_bytes.0,
+        provider: volume.spec.provider.as_ref().map(providers::command),
+        expected_version: volume.metadata.resource_version,
+    });
+    (ObjectDifference { kind: Kind::Volume, name: volume.id().to_string(), version, changes }, Some(change))
 }
 
 fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Change>) {

@@ -168,6 +168,7 @@ fn parse_document(mut document: Value) -> Result<Document, Vec<Problem>> {
         Some(Kind::Secret) => manifest::secret_from_canonical(document).map(Document::Secret),
         Some(Kind::Store) => manifest::store_from_canonical(document).map(Document::Store),
         Some(Kind::Queue) => manifest::queue_from_canonical(document).map(Document::Queue),
+        Some(Kind::Volume) => manifest::volume_from_canonical(document).map(Document::Volume),
         Some(Kind::Namespace) => manifest::namespace_from_canonical(document).map(Document::Namespace),
         Some(Kind::Cluster) => manifest::cluster_from_canonical(document).map(Document::Cluster),
         None | Some(Kind::Node | Kind::Member | Kind::Instance | Kind::Revision | Kind::Event | Kind::Component | Kind::Route) => {
@@ -210,6 +211,10 @@ fn validate_components(
             Some(Ok(inspection)) => {
                 let of_job = app.spec.job.as_ref().and_then(|_| host_interfaces::task_problem(inspection, name));
                 host_interfaces::incompatibilities(inspection, component, name).into_iter().chain(of_job).for_each(&mut refuse);
+                if component.volume.is_some() && inspection.is_site() {
+                    let problem = Problem::new(Code::E0106, format!("component `{name}` is a site, which cannot mount a Volume"));
+                    refuse(problem.at(format!("spec.components.{name}.volume")).help("remove `volume`, or serve the files with a program"));
+                }
             }
             Some(Err(error)) => refuse(error.problem(name)),
             None if sources.declared.is_some() => {}

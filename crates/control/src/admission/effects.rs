@@ -1,4 +1,4 @@
-//! What a change does beyond its fields: runs, hosts, certificates, logins and values of Secrets. `plan`, `apply` and `rollout undo` all
+//! What a change does beyond its fields: runs, pauses, hosts, certificates, logins and values of Secrets. `plan`, `apply` and `rollout undo` all
 //! read it from the states before and after their dry run.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use transport::ClusterKey;
 
 use crate::{
     acme,
-    admission::{documents::ValidatedRequest, secret_values},
+    admission::{documents::ValidatedRequest, secret_values, volumes},
     jobs::{
         self,
         work::{self, Work},
@@ -47,7 +47,7 @@ pub fn of_app(before: &State, after: &State, id: &AppId) -> Vec<Effect> {
         let runs = job.runs_on_apply() && !after.is_drill() && matches!(Work::of(after, app), Work::Open(_));
         let effect =
             if work::is_undecided(after, app) { Effect::RunStarts { job: id.clone() } } else { Effect::RunRepeats { job: id.clone() } };
-        return runs.then_some(effect).into_iter().collect();
+        return runs.then_some(effect).into_iter().chain(volumes::effects(before, after, app)).collect();
     }
     let earlier =
         before.app(id).filter(|earlier| earlier.version != app.version).into_iter().flat_map(|earlier| earlier.active_revisions());
@@ -59,7 +59,10 @@ pub fn of_app(before: &State, after: &State, id: &AppId) -> Vec<Effect> {
         }
         hosts(after, &other.id, other.wanted).for_each(|host| _ = gone.remove(host));
     }
-    gone.into_iter().map(|host| Effect::HostGoes { app: id.clone(), host: host.to_owned() }).collect()
+    gone.into_iter()
+        .map(|host| Effect::HostGoes { app: id.clone(), host: host.to_owned() })
+        .chain(volumes::effects(before, after, app))
+        .collect()
 }
 
 fn of_issuer(before: &State, after: &State) -> Option<Effect> {

@@ -31,4 +31,5 @@ pub mod signatures;
 mod storage_memory;
 pub mod store_access;
 pub mod stores;
+pub mod volumes;
 pub mod warnings;

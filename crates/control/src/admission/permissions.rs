@@ -80,6 +80,7 @@ fn refusal(app: &App, component: &Name, gained: &Permission) -> Problem {
         Permission::Bucket { .. } => "links.store",
         Permission::Publish { .. } => "links.queue",
         Permission::Consume { .. } => "triggers",
+        Permission::Mount(_) => "volume",
         Permission::ReuseSandbox => "reuse",
         Permission::CallInterface(_) => "source",
     };

@@ -15,7 +15,7 @@ use state::{
     command::{Change, CommandV1, Deploy, DeployScaled, RecordIntent, UserCommand},
 };
 
-use crate::admission::{caller::Caller, storage_memory};
+use crate::admission::{caller::Caller, storage_memory, volumes};
 
 /// Commands that are written together or not at all.
 #[derive(Debug, Clone)]
@@ -189,6 +189,7 @@ pub fn prepare(state: &State, request: &ChangeRequest) -> Result<Proposal, Vec<(
     if problems.is_empty() {
         let changes = request.commands.iter().enumerate().map(|(number, user)| (request.document(number), &user.change));
         problems.extend(storage_memory::problem(state, &trial.state, changes.clone()));
+        problems.extend(changes.clone().filter_map(|(document, change)| Some((document, volumes::problem(&trial.state, change)?))));
         problems.extend(changes.filter_map(|(document, change)| {
             let is_in_request = |app: &_| request.commands.iter().any(|user| user.change.app() == Some(app));
             Some((document, route_handover::problem(state, &trial.state, change.app()?, is_in_request)?))

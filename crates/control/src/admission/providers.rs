@@ -1,4 +1,4 @@
-//! Admission of the `provider` of a Store or a Queue: who sets it, its Secret, and the data that a change would leave behind.
+//! Admission of the `provider` of a Store, a Queue or a Volume: who sets it, its Secret, and the data that a change would leave behind.
 
 use api::v1::{ApiRole, ErrorDetail, Principal};
 use model::{
@@ -14,7 +14,7 @@ use state::{State, command::ProviderV1};
 use crate::admission::{data_changes::Cause, documents::ValidatedRequest, principal, stores};
 use crate::older_nodes::admission as older_nodes;
 
-/// A Store or a Queue of a request.
+/// A Store, a Queue or a Volume of a request.
 struct Requested<'a> {
     document: usize,
     kind: DataKind,
@@ -32,6 +32,9 @@ fn requested<'a>(state: &State, request: &'a ValidatedRequest) -> Vec<Requested<
             }
             Document::Queue(queue) => {
                 (DataKind::Queue, queue.id(), &queue.spec.provider, state.queue(&queue.id()).map(|one| &one.provider))
+            }
+            Document::Volume(volume) => {
+                (DataKind::Volume, volume.id(), &volume.spec.provider, state.volume(&volume.id()).map(|one| &one.provider))
             }
             _ => return None,
         };
@@ -109,6 +112,7 @@ pub fn move_problem(part: &Part, obstacle: &str) -> Problem {
             )
         }
         DataKind::Queue => "declare a second Queue, publish to it, and let the consumers empty this one".to_owned(),
+        DataKind::Volume => "declare a second Volume, and copy the files with `shoal volume export` and `shoal volume import`".to_owned(),
     };
     Problem::new(Code::E0417, message).at("spec").help(help)
 }

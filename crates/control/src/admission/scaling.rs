@@ -57,7 +57,10 @@ pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
         let default = frozen::default_scale(component);
         // Sets the default again if it is in force, so that a retry is the same change.
         let is_default = record.is_none_or(|record| !record.replicas.contains_key(name) || record.scale.get(name) == Some(&default));
-        if is_default {
+        // A Volume allows one instance, whatever the scale was without it.
+        let is_too_large =
+            component.volume.is_some() && record.and_then(|record| record.scale.get(name)).is_none_or(|scale| !scale.is_single());
+        if is_default || is_too_large {
             scale.entry(name.clone()).or_insert(default);
         }
     }

@@ -70,6 +70,7 @@ pub fn unused_namespaces(state: &State) -> Vec<Problem> {
     let listed: BTreeSet<Name> = state.cluster_spec().signatures.into_iter().flat_map(|signer| signer.namespaces).collect();
     let objects = state.configs().map(|one| &one.id).chain(state.secrets().map(|one| &one.id));
     let objects = objects.chain(state.stores().map(|one| &one.id)).chain(state.queues().map(|one| &one.id));
+    let objects = objects.chain(state.volumes().map(|one| &one.id));
     let homes = objects.map(|id| &id.namespace).chain(state.apps().map(|app| &app.id.namespace));
     // `default` is there before its first object.
     let known: BTreeSet<&str> = homes.chain(state.namespaces().map(|one| &one.name)).map(Name::as_str).chain(["default"]).collect();

@@ -1,7 +1,7 @@
 //! Which bucket or topic a call reaches, and whether it may.
 
 use model::{
-    id::{ComponentId, Name, NodeId, RevisionNumber},
+    id::{ComponentId, Name, NodeId, ObjectId, RevisionNumber},
     quantity::Millis,
     queue::TopicId,
     store::{Access, BucketId},
@@ -97,6 +97,7 @@ pub fn resolve(
 ) -> Result<Resource, StoreError> {
     let (node, component, revision) = match (caller, target) {
         (StoreCaller::Api, Target::Bucket(bucket)) => return bucket_settings(state, bucket).map(Resource::Bucket),
+        (StoreCaller::Api, Target::VolumeData(volume)) => return volume_settings(state, volume).map(Resource::Bucket),
         (StoreCaller::Api, Target::Topic(topic)) => {
             return topic_settings(state, topic).map(|settings| Resource::Topic { settings, caller });
         }
@@ -104,7 +105,8 @@ pub fn resolve(
             StoreCaller::Worker(node),
             Target::Link { component, revision, .. }
             | Target::QueueLink { component, revision, .. }
-            | Target::Trigger { component, revision },
+            | Target::Trigger { component, revision }
+            | Target::Volume { component, revision },
         ) => (node, component, *revision),
         _ => return Err(StoreError::Denied("a worker reaches data only over the links of its components".to_owned())),
     };
@@ -126,6 +128,11 @@ pub fn resolve(
                 return Err(StoreError::Denied(message));
             }
             bucket_settings(state, &link.bucket_in(namespace)).map(Resource::Bucket)
+        }
+        Target::Volume { .. } => {
+            let unmounted = || StoreError::Denied(format!("component `{component}` mounts no Volume"));
+            let mount = spec.and_then(|spec| spec.volume.as_ref()).ok_or_else(unmounted)?;
+            volume_settings(state, &ObjectId { namespace: namespace.clone(), name: mount.to.clone() }).map(Resource::Bucket)
         }
         Target::QueueLink { name, topic, .. } => {
             let link = spec.and_then(|spec| spec.links.queue.get(name)).ok_or_else(|| unlinked(name))?;
@@ -159,7 +166,8 @@ pub fn linked_parts(state: &State, parsed: ParseRevision<'_>, component: &Compon
     let namespace = &component.app.namespace;
     let buckets = spec.links.store.values().filter_map(|link| Some(state.bucket(&link.bucket_in(namespace))?.id));
     let topics = spec.links.queue.values().flat_map(|link| link.topics.iter().map(|topic| TopicId::new(namespace, &link.to, topic)));
-    buckets.chain(topics.filter_map(|topic| Some(state.topic(&topic)?.id))).collect()
+    let volume = spec.volume.as_ref().and_then(|mount| Some(state.volume_in(namespace, &mount.to)?.bucket));
+    buckets.chain(topics.filter_map(|topic| Some(state.topic(&topic)?.id))).chain(volume).collect()
 }
 
 /// # Errors
@@ -168,6 +176,13 @@ pub fn bucket_settings(state: &State, id: &BucketId) -> Result<BucketSettings, S
     let missing = || StoreError::NotFound(format!("the bucket `{id}` does not exist in the namespace `{}`", id.store.namespace));
     let bucket = state.bucket(id).ok_or_else(missing)?;
     Ok(BucketSettings { id: bucket.id, ttl_ms: bucket.limits.ttl_ms, max_bytes: bucket.limits.max_bytes })
+}
+
+/// The hidden bucket of the Volume `id`.
+fn volume_settings(state: &State, id: &ObjectId) -> Result<BucketSettings, StoreError> {
+    let missing = || StoreError::NotFound(format!("the Volume `{}` does not exist in the namespace `{}`", id.name, id.namespace));
+    let volume = state.volume(id).ok_or_else(missing)?;
+    Ok(BucketSettings { id: volume.bucket, ttl_ms: None, max_bytes: volume.max_bytes })
 }
 
 /// # Errors

@@ -1,4 +1,5 @@
-//! Admission of Stores and Queues, and of the links and triggers that use them: these need their bucket or topic, and one in use stays.
+//! Admission of Stores, Queues and Volumes, and of the links, triggers and mounts that use them. What they name must exist, and is not
+//! deleted while it is in use.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use model::{
     quantity::Bytes,
     queue::{Queue, Topic, TopicId},
     store::{BucketId, Store},
+    volume,
 };
 use state::{
     State,
@@ -23,6 +25,7 @@ use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
     objects,
     parse_revision::ParseRevision,
+    volumes,
 };
 
 /// The parts of the object `id` with their `maxBytes`, if it exists.
@@ -30,6 +33,7 @@ pub fn parts(kind: DataKind, state: &State, id: &ObjectId) -> Option<BTreeMap<Na
     match kind {
         DataKind::Store => Some(state.store(id)?.spec().buckets.into_iter().map(|(name, bucket)| (name, bucket.max_bytes)).collect()),
         DataKind::Queue => Some(state.queue(id)?.spec().topics.into_iter().map(|(name, topic)| (name, topic.max_bytes)).collect()),
+        DataKind::Volume => Some([(volume::part_name(), Bytes(state.volume(id)?.max_bytes))].into()),
     }
 }
 
@@ -38,6 +42,7 @@ pub fn id_of(part: &Part, state: &State) -> Option<u64> {
     match part.kind {
         DataKind::Store => Some(state.store(&part.object)?.buckets.get(&part.name)?.id),
         DataKind::Queue => Some(state.queue(&part.object)?.topics.get(&part.name)?.id),
+        DataKind::Volume => Some(state.volume(&part.object)?.bucket),
     }
 }
 
@@ -51,6 +56,10 @@ pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
         DataKind::Queue => state.topic(&TopicId { queue: part.object.clone(), topic: part.name.clone() }).map(|topic| {
             let stats = storage.topic_stats(topic.id, Default::default());
             (stats.messages, stats.bytes)
+        }),
+        DataKind::Volume => state.volume(&part.object).map(|volume| {
+            let usage = storage.usage(volume.bucket);
+            (usage.keys, usage.bytes)
         }),
     };
     usage.unwrap_or_default()
@@ -106,7 +115,11 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                         (part_field, noun, format!("the {kind} `{}` has: {}", part.object.name, names.join(", ")))
                     }
                     None => {
-                        let content = format!("metadata: {{name: {}}}, spec: {{{noun}s: {{{}: {{}}}}}}", part.object.name, part.name);
+                        let spec = match part.kind {
+                            DataKind::Volume => "maxBytes: 64Mi".to_owned(),
+                            DataKind::Store | DataKind::Queue => format!("{noun}s: {{{}: {{}}}}", part.name),
+                        };
+                        let content = format!("metadata: {{name: {}}}, spec: {{{spec}}}", part.object.name);
                         let known = object_names(state, request, &part);
                         let near = near(part.object.name.as_str(), known.iter().map(Name::as_str));
                         let add = near.map_or_else(|| "add".to_owned(), |near| format!("did you mean `{near}`? Otherwise add"));
@@ -114,10 +127,9 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
                     }
                 };
                 let problem = Problem::new(Code::E0402, format!("component `{name}` uses the {part}, which does not exist"));
-                problems.push((
-                    one.document,
-                    problem.at(format!("spec.components.{name}.{field}")).label(format!("no such {missing}")).help(help),
-                ));
+                let problem = problem.at(format!("spec.components.{name}.{field}")).label(format!("no such {missing}")).help(help);
+                let is_volume_of_job = one.app.spec.job.is_some() && part.kind == DataKind::Volume;
+                problems.push((one.document, if is_volume_of_job { model::manifest::for_job(problem) } else { problem }));
             }
         }
     }
@@ -138,6 +150,7 @@ fn object_names(state: &State, request: &ValidatedRequest, part: &Part) -> Vec<N
     let stored: Vec<ObjectId> = match part.kind {
         DataKind::Store => state.stores().map(|store| store.id.clone()).collect(),
         DataKind::Queue => state.queues().map(|queue| queue.id.clone()).collect(),
+        DataKind::Volume => state.volumes().map(|volume| volume.id.clone()).collect(),
     };
     let requested = requested(request).filter(|(_, kind, ..)| *kind == part.kind).map(|(_, _, id, _)| id);
     requested.chain(stored).filter(|id| id.namespace == part.object.namespace).map(|id| id.name).collect()
@@ -159,6 +172,9 @@ pub fn reduced_parts(state: &State, request: &ValidatedRequest) -> Vec<(usize, P
 
 /// E0417 if a component uses `part` in a revision that gets requests or may get them again. `applied` replaces those that never served.
 pub fn use_problem(state: &State, parsed: ParseRevision<'_>, part: &Part, applied: &[ValidatedApp]) -> Option<Problem> {
+    if part.kind == DataKind::Volume {
+        return volumes::use_problem(state, &part.object);
+    }
     let namespace = &part.object.namespace;
     let apps = state.apps().filter(|app| app.id.namespace == *namespace && !app.is_deleting);
     let apps = apps.filter(|app| app.serving.is_some() || applied.iter().all(|one| one.app.id() != app.id));
@@ -189,6 +205,7 @@ pub fn data_problem(part: &Part, (count, bytes): (u64, u64), max_bytes: Option<B
         return (count > 0).then(|| Problem::new(Code::E0417, message).at(part.list_path()).help(help));
     };
     let problem = Problem::new(Code::E0417, format!("the {part} holds {bytes} bytes, more than its new `maxBytes` of {max_bytes}"));
-    (bytes > max_bytes.0)
-        .then(|| problem.at(format!("{}.{}.maxBytes", part.list_path(), part.name)).help(format!("delete {content} first")))
+    let at =
+        if part.kind == DataKind::Volume { "spec.maxBytes".to_owned() } else { format!("{}.{}.maxBytes", part.list_path(), part.name) };
+    (bytes > max_bytes.0).then(|| problem.at(at).help(format!("delete {content} first")))
 }

@@ -116,6 +116,9 @@ fn present<'a>(inventories: &'a [Inventory], target: &DeclaredPart) -> Option<&'
 
 /// Whether `found` is of the kind of `target`, and in its place.
 fn fits(inventories: &[Inventory], target: &DeclaredPart, found: &Found) -> bool {
+    // Data without a name may be of either kind.
+    let is_volume = found.holding.name.as_ref().map(|name| name.ends_with(model::data_parts::VOLUME_SUFFIX));
     found.holding.is_topic == (target.part.kind == DataKind::Queue)
+        && is_volume.is_none_or(|is_volume| is_volume == (target.part.kind == DataKind::Volume))
         && holdings_at(inventories, target).iter().any(|holding| part_claim(holding) == found.claim)
 }

@@ -165,7 +165,7 @@ impl Inventory {
 impl DeclaredPart {
     /// As [`Holding::name`].
     pub fn name(&self) -> String {
-        format!("{}/{}", self.part.object, self.part.name)
+        self.part.kind.stored_name(&self.part.object, &self.part.name)
     }
 
     pub(super) fn is(&self, holding: &Holding) -> bool {
@@ -222,5 +222,6 @@ pub(super) fn declared_parts(state: &State) -> Vec<DeclaredPart> {
             parts.push(declared(part, topic.id, queue.provider.as_ref()));
         }
     }
+    parts.extend(state.volumes().map(|volume| declared(Part::of_volume(volume.id.clone()), volume.bucket, volume.provider.as_ref())));
     parts
 }

@@ -404,3 +404,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn another_volume_of_the_same_name_is_new_work() {
+    use state::command::{DeleteObject, PutVolume};
+    const MOUNT: &str = "volume: {to: notes, paths: {data: /data}}";
+    let volume = || "notes".parse().expect("a name");
+    let put = || PutVolume { id: volume(), metadata: Default::default(), max_bytes: 1 << 20, provider: None, expected_version: None };
+    let mut world = World::new("suspend: true");
+    world.request(Change::PutVolume(put()));
+    for (timeout, is_recreated, attempts) in [("1h", false, 1), ("2h", false, 1), ("3h", true, 2), ("4h", false, 2)] {
+        if is_recreated {
+            world.request(Change::DeleteVolume(DeleteObject { id: volume(), expected_version: None }));
+            world.request(Change::PutVolume(put()));
+        }
+        world.deploy(&format!("{MOUNT}, timeout: {timeout}"));
+        world.work(2);
+        assert_eq!(world.attempts.len(), attempts, "{timeout}: {:?}", world.runs());
+    }
+}

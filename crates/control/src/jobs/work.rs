@@ -17,6 +17,12 @@ impl<'a> Work<'a> {
         let (job, wanted) = (state.job(&app.id), state.revision(&app.id, app.wanted));
         let (mut runs, mut is_done, mut follows_same_work) = (Vec::new(), false, false);
         let is_compared = state.has_schema(RUN_NOTES_SCHEMA);
+        // A Volume that was created again under its name, or whose data was replaced, has not had the work of earlier runs.
+        let volumes = wanted.into_iter().flat_map(|wanted| wanted.frozen.volumes().values());
+        let data_since = volumes.filter_map(|name| state.volume_in(&app.id.namespace, name)).map(|volume| volume.bucket_since).max();
+        let has_same_data = |run: &Run| data_since.is_none_or(|since| run.index > since);
+        let last_success = job.and_then(|job| job.runs.iter().rfind(|run| run.outcome == Some(RunOutcome::Succeeded)));
+        let is_record_void = last_success.is_some_and(|run| !has_same_data(run));
         for revision in state.revisions(&app.id).rev().filter(|revision| is_compared || revision.number == app.wanted) {
             let Some(spec) = revision.frozen.job() else { break };
             if spec.schedule.is_some() {
@@ -24,9 +30,9 @@ impl<'a> Work<'a> {
                 break;
             }
             // A run with other arguments does other work.
-            let counts = |run: &&Run| run.revision == revision.number && run.args.is_none();
+            let counts = |run: &&Run| run.revision == revision.number && run.args.is_none() && has_same_data(run);
             let mut own = job.into_iter().flat_map(|job| job.runs.iter().rev()).filter(counts);
-            let is_recorded = job.is_some_and(|job| job.done_revision == Some(revision.number));
+            let is_recorded = !is_record_void && job.is_some_and(|job| job.done_revision == Some(revision.number));
             follows_same_work = wanted.is_some_and(|wanted| wanted.frozen.has_work_of(&revision.frozen));
             if follows_same_work {
                 runs.extend(own);

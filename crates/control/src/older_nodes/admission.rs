@@ -87,6 +87,11 @@ pub fn unsupported_kind(state: &State, document: &Document) -> Option<Problem> {
     Some(Problem::new(Code::E0414, message).at("kind").label("newer than a server").help(help))
 }
 
+/// E0414 while a node would run a component without its Volume.
+pub fn unsupported_volume(state: &State) -> Option<Problem> {
+    Some(older_node(state, "a Volume", gates::VOLUME)?.at("kind"))
+}
+
 /// E0414 while a server cannot read a provider, or a worker its errors.
 pub fn unsupported_provider(state: &State) -> Option<Problem> {
     Some(older_node(state, "`provider`", gates::PROVIDER)?.at("spec.provider"))
@@ -107,10 +112,12 @@ pub fn serves_sites(state: &State) -> bool {
 pub fn unsupported_cluster(state: &State, spec: &model::cluster::ClusterSpec) -> Option<Problem> {
     let signatures = || older_node(state, "`signatures`", gates::SIGNATURES).filter(|_| !spec.signatures.is_empty());
     let logins = || older_node(state, "`logins`", gates::LOGINS).filter(|_| !spec.logins.is_empty());
+    let storage = || older_node(state, "`storage`", gates::STORAGE_LIMIT).filter(|_| spec.storage.is_some());
     older_node(state, "the Cluster", gates::CLUSTER)
         .map(|problem| problem.at("kind"))
         .or_else(|| Some(signatures()?.at("spec.signatures")))
         .or_else(|| Some(logins()?.at("spec.logins")))
+        .or_else(|| Some(storage()?.at("spec.storage")))
 }
 
 /// E0414 while a server cannot read `limits`.

@@ -5,7 +5,7 @@ use state::{
     NodeRecord, State,
     command::{
         EDGE_SCHEMA, JOB_SCHEMA, LEDGER_SCHEMA, LIMITS_SCHEMA, LINKS_SCHEMA, LOGIN_SCHEMA, PROVIDER_SCHEMA, REGIONS_SCHEMA, RELEASE_SCHEMA,
-        SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORE_SCHEMA,
+        SCALE_SCHEMA, SCHEDULING_SCHEMA, SOURCES_SCHEMA, STORAGE_LIMIT_SCHEMA, STORE_SCHEMA, VOLUME_SCHEMA,
     },
 };
 
@@ -46,6 +46,8 @@ gates! {
     DATABASE_URL: Servers, LEDGER_SCHEMA, "several hosts, `verify-ca` and parameters other than `sslmode` in `provider.url`";
     UNKNOWN_DATA: Servers, LEDGER_SCHEMA, "`shoal store discard`, and `adopt` of unknown data";
     VOTES: Servers, REGIONS_SCHEMA, "`shoal member demote` and `spread`";
+    VOLUME: Nodes, VOLUME_SCHEMA, "Volumes";
+    STORAGE_LIMIT: Servers, STORAGE_LIMIT_SCHEMA, "`storage` of the Cluster";
 }
 
 impl VersionGate {

@@ -8,7 +8,7 @@ use std::{
 
 use api::node::{
     API_KEY_PREFIX, AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret,
-    ProvidedData, SecretText, SecretUse, SecretVersionUse, Wanted,
+    AssignedVolume, ProvidedData, SecretText, SecretUse, SecretVersionUse, VolumeGrant, Wanted,
 };
 use inspect::sites;
 use model::{
@@ -46,17 +46,24 @@ pub trait AssignmentSources {
     }
 }
 
-/// Versions of referenced Configs and Secrets, which change independently of the app.
+/// Versions of referenced Configs, Secrets and Volumes, which change independently of the app.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReferencedVersions {
     configs: Vec<(ObjectId, Option<Index>)>,
     secrets: Vec<(ObjectId, Option<Index>)>,
+    volumes: Vec<(ObjectId, Option<(Index, bool)>)>,
+}
+
+/// The version of a Volume's manifest, and whether it is initialized.
+fn volume_version(state: &State, id: &ObjectId) -> Option<(Index, bool)> {
+    state.volume(id).map(|volume| (volume.version, volume.is_initialized))
 }
 
 impl ReferencedVersions {
     pub(super) fn changed(&self, state: &State) -> bool {
         self.configs.iter().any(|(id, version)| state.config(id).map(|record| record.version) != *version)
             || self.secrets.iter().any(|(id, version)| state.secret(id).map(|record| record.version) != *version)
+            || self.volumes.iter().any(|(id, version)| volume_version(state, id) != *version)
     }
 
     pub(super) fn of<'a>(state: &State, id: &AppId, revisions: impl Iterator<Item = &'a Revision>) -> Self {
@@ -79,7 +86,9 @@ impl ReferencedVersions {
                 secrets.insert(id.clone(), state.secret(&id).map(|record| record.version));
             }
         }
-        Self { configs: configs.into_iter().collect(), secrets: secrets.into_iter().collect() }
+        let mounted: BTreeSet<&Name> = revisions.iter().flat_map(|revision| revision.frozen.volumes().values()).collect();
+        let volumes = mounted.into_iter().map(|name| (object(name), volume_version(state, &object(name)))).collect();
+        Self { configs: configs.into_iter().collect(), secrets: secrets.into_iter().collect(), volumes }
     }
 }
 
@@ -239,7 +248,8 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         let wanted = if placement.should_run() { Wanted::Run } else { Wanted::Stop };
         let moved = may_finish_streams(state, record, placement);
         let booked = Some(placement.memory_bytes).filter(|bytes| *bytes != program.resources.instance_memory.0);
-        program.placements.push(AssignedPlacement { placement: placement.id, ordinal: placement.instance.ordinal, wanted, moved, booked });
+        let (ordinal, grant) = (placement.instance.ordinal, grant(state, placement));
+        program.placements.push(AssignedPlacement { placement: placement.id, ordinal, wanted, moved, booked, grant });
     }
     // An idle component books no memory for health checks, but a new revision must pass them. The checks of an upstream need no sandbox.
     let has_load = |program: &AssignedProgram| {
@@ -263,6 +273,27 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         program.start_retries = program.checks_start.then(|| start_retries::on_worker(record, revision, name, placements));
     }
     programs.into_values().collect()
+}
+
+fn grant(state: &State, placement: &Placement) -> Option<VolumeGrant> {
+    let (number, volume) = (placement.grant?, state.volume_of(placement)?);
+    Some(VolumeGrant { number, max_bytes: volume.max_bytes, is_initialized: volume.is_initialized })
+}
+
+fn assigned_volume(state: &State, namespace: &Name, spec: &Component) -> Option<AssignedVolume> {
+    let mount = spec.volume.as_ref()?;
+    let is_provided = state.volume_in(namespace, &mount.to).is_some_and(|volume| volume.provider.is_some());
+    Some(AssignedVolume { name: mount.to.clone(), paths: mount.paths.clone(), is_provided })
+}
+
+/// A service with a Volume has one sandbox, because guests cannot lock files against each other.
+fn reuse(app: &App, spec: &Component) -> Option<Reuse> {
+    let written = spec.reuse.clone().map(|reuse| Reuse { keep_running: None, ..reuse });
+    if spec.volume.is_none() || app.spec.job.is_some() {
+        written
+    } else {
+        Some(Reuse { sandboxes: Some(1), ..written.unwrap_or_default() })
+    }
 }
 
 /// An upstream waits for a target only if it reaches its targets differently than `serving`, or moves. An outage of the targets then
@@ -305,9 +336,14 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         resources: match &app.spec.job {
             Some(job) => Resources { timeout: job.timeout, cpu_time: job.cpu_time.unwrap_or(job.timeout), ..spec.resources.clone() },
             // Workers get the booking with each placement, and older ones refuse `reserve`.
-            None => Resources { timeout: spec.effective_timeout(), reserve: None, ..spec.resources.clone() },
+            None => Resources {
+                timeout: spec.effective_timeout(),
+                queue_wait: spec.effective_queue_wait(),
+                reserve: None,
+                ..spec.resources.clone()
+            },
         },
-        reuse: spec.reuse.clone().map(|reuse| Reuse { keep_running: None, ..reuse }),
+        reuse: reuse(&app, spec),
         keeps_running: spec.reuse.as_ref().is_some_and(Reuse::keeps_running),
         egress: if state.is_drill() { Default::default() } else { spec.effective_egress().into_owned() },
         links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
@@ -315,6 +351,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         local_stores: spec.links.store.iter().filter(|(_, link)| link.local_age_max().is_some()).map(|(name, _)| name.clone()).collect(),
         queues: spec.links.queue.keys().cloned().collect(),
         provided: provided_data(state, &component.app.namespace, spec),
+        volume: assigned_volume(state, &component.app.namespace, spec),
         trigger: spec.message_trigger().cloned(),
         reserve: spec.resources.reserve,
         has_cron: !spec.cron_triggers().is_empty(),

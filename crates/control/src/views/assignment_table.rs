@@ -99,6 +99,7 @@ struct Placed {
     id: PlacementId,
     stops: Option<StopCause>,
     booked_bytes: u64,
+    grant: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -223,7 +224,7 @@ impl AssignmentTable {
                     }
                 }
                 ObjectKey::Node(node, _) => drop(changes.nodes.insert(*node)),
-                ObjectKey::Config(_) | ObjectKey::Secret(_) => changes.versions = true,
+                ObjectKey::Config(_) | ObjectKey::Secret(_) | ObjectKey::Volume(_) => changes.versions = true,
                 _ => {}
             }
         }
@@ -332,7 +333,8 @@ impl Listed {
 
 impl AppEntry {
     fn of(state: &State, record: &AppRecord, workers: &[NodeId], sources: &impl AssignmentSources) -> Self {
-        let placed = |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), booked_bytes: one.memory_bytes });
+        let placed =
+            |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), booked_bytes: one.memory_bytes, grant: one.grant });
         let mut placements: Vec<_> = state.placements_of(&record.id).map(placed).collect();
         placements.sort_unstable();
         Self {

@@ -199,7 +199,7 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
             } else {
                 component.resources.queue_length
             },
-            queue_wait: component.resources.queue_wait,
+            queue_wait: component.effective_queue_wait(),
             ready: ready.remove(&(name.clone(), revision.number)).unwrap_or_default().into_iter().collect(),
         }));
     }

@@ -41,6 +41,9 @@ pub enum Role {
     Leaderless,
 }
 
+/// Until a quiet node loses its Volumes. A takeover is safe at any time, but a needless one interrupts the service.
+pub const LAPSED_AFTER: Duration = Duration::from_secs(3);
+
 /// The workers in each state but the normal one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeStates {
@@ -48,6 +51,8 @@ pub struct NodeStates {
     pub silent: BTreeSet<NodeId>,
     /// No message for [`Pace::quiet_after`], for [`QUIET_AFTER_CONGESTION`], or for [`Pace::quiet_after_lost_server`].
     pub quiet: BTreeSet<NodeId>,
+    /// Quiet for [`LAPSED_AFTER`].
+    pub lapsed: BTreeSet<NodeId>,
     /// Neither quiet nor known to follow a server.
     pub unheard: BTreeSet<NodeId>,
     /// Live for [`STEADY_AFTER`].
@@ -221,6 +226,7 @@ impl Liveness {
             let is_silent = since(|heard| heard.reported_at) > pace.silent_after() || is_quiet && since(|heard| heard.at) > SILENT_AFTER;
             states.silent.extend(is_silent.then_some(node.id));
             states.quiet.extend(is_quiet.then_some(node.id));
+            states.lapsed.extend((is_quiet && since(|heard| heard.at) > LAPSED_AFTER).then_some(node.id));
             if is_silent || is_quiet {
                 let missing = if is_quiet { since(|heard| heard.at) } else { since(|heard| heard.reported_at) };
                 *(if missing > MASS_SILENCE_MAX { &mut lost_long_ago } else { &mut lost_lately }) += 1;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, NamespaceView, ProviderError, ProviderView, QueueView,
-    SecretVersionView, SecretView, StorageStatus, StoreView, TopicView,
+    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, HolderOfVolume, NamespaceView, ProviderError, ProviderView,
+    QueueView, SecretVersionView, SecretView, StorageStatus, StoreView, TopicView, VolumeView,
 };
 use model::id::{NodeId, Timestamp};
 use state::{
-    AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, ProviderRecord, QueueRecord, SecretRecord, State, StoreRecord,
+    AuditEntry, AuditOutcome, ConfigRecord, NamespaceRecord, ProviderRecord, QueueRecord, SecretRecord, State, StoreRecord, VolumeRecord,
     command::ObjectMetadata,
 };
 use storage::{Contents, StoreError};
@@ -56,6 +56,28 @@ pub fn store(record: &StoreRecord, stored: Stored<'_>) -> StoreView {
         name: record.id.name.clone(),
         about: about(&record.metadata),
         buckets: buckets.collect(),
+        storage: stored.group.cloned(),
+        provider: provider(record.provider.as_ref(), stored),
+        version: record.version,
+        created_at: record.created_at.into(),
+        changed_at: record.changed_at.into(),
+    }
+}
+
+pub fn volume(state: &State, record: &VolumeRecord, stored: Stored<'_>) -> VolumeView {
+    let instance = state.volume_holder(record).map(|placement| HolderOfVolume::Instance {
+        instance: placement.instance.clone(),
+        node: state.node(placement.node).map(|node| node.name.clone()).unwrap_or_default(),
+    });
+    VolumeView {
+        namespace: record.id.namespace.clone(),
+        name: record.id.name.clone(),
+        about: about(&record.metadata),
+        max_bytes: record.spec().max_bytes,
+        bytes: stored.contents.map(|storage| storage.usage(record.bucket).bytes),
+        initialized: record.is_initialized,
+        holder: instance.or_else(|| record.granted_transfer().map(|transfer| HolderOfVolume::Transfer { by: transfer.by.clone() })),
+        mounted_by: state.volume_users(&record.id).map(|(app, component)| format!("{}/{component}", app.id.name)).collect(),
         storage: stored.group.cloned(),
         provider: provider(record.provider.as_ref(), stored),
         version: record.version,

@@ -60,11 +60,23 @@ pub struct WorkerReports {
 impl WorkerReports {
     /// The scheduler's input, with the liveness of the nodes.
     pub fn observed(&self, state: &State, nodes: NodeStates) -> ObservedState {
-        let NodeStates { silent, quiet, unheard, steady, mass_silence } = nodes;
+        let NodeStates { silent, quiet, lapsed, unheard, steady, mass_silence } = nodes;
         let phases = self.last.iter().map(|(node, seen)| (*node, seen.recorded.clone())).collect();
         let precompiling = self.last.iter().filter(|(_, seen)| seen.precompiling).map(|(node, _)| *node).collect();
         let (drained, leaving) = self.leaving(state, &silent);
-        ObservedState { phases, silent, quiet, unheard, steady, precompiling, mass_silence, drained, leaving, ..ObservedState::default() }
+        ObservedState {
+            phases,
+            silent,
+            quiet,
+            lapsed,
+            unheard,
+            steady,
+            precompiling,
+            mass_silence,
+            drained,
+            leaving,
+            ..ObservedState::default()
+        }
     }
 
     /// Drained nodes, and drained plus stopping nodes. A stopping node keeps its instances until it returns if no other
@@ -117,6 +129,7 @@ pub fn event_for_log(event: ReportedEvent) -> NodeEvent {
 pub fn phase_for_log(phase: &Phase) -> PlacementPhase {
     match phase {
         Phase::Assigned | Phase::Fetching | Phase::Compiling { .. } | Phase::Starting | Phase::Waiting { .. } => PlacementPhase::Preparing,
+        Phase::AwaitingGrant => PlacementPhase::AwaitingGrant,
         Phase::Ready => PlacementPhase::Ready,
         Phase::Draining => PlacementPhase::Draining,
         Phase::Stopped => PlacementPhase::Stopped,

@@ -345,6 +345,7 @@ pub fn waiting(instance: InstanceId, reason: &PendingReason) -> Waiting {
             node = Some(name.clone());
             WaitCause::Preparation
         }
+        PendingReason::Volume(_) => WaitCause::Preparation,
         PendingReason::Failed { .. } => WaitCause::Failure,
         PendingReason::Quota { .. } => WaitCause::Quota,
         PendingReason::Instances { missing: waiting, size: all, cause, .. } => {

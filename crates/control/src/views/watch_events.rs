@@ -41,7 +41,9 @@ fn namespace(object: &ObjectKey) -> Option<&Name> {
         ObjectKey::Cluster | ObjectKey::Node(..) | ObjectKey::JoinToken(_) | ObjectKey::ApiToken(_) => None,
         ObjectKey::App(app) | ObjectKey::Revision(app, _) => Some(&app.namespace),
         ObjectKey::Placement(_, instance) => Some(&instance.component.app.namespace),
-        ObjectKey::Config(id) | ObjectKey::Secret(id) | ObjectKey::Store(id) | ObjectKey::Queue(id) => Some(&id.namespace),
+        ObjectKey::Config(id) | ObjectKey::Secret(id) | ObjectKey::Store(id) | ObjectKey::Queue(id) | ObjectKey::Volume(id) => {
+            Some(&id.namespace)
+        }
         ObjectKey::Namespace(name) => Some(name),
     }
 }
@@ -132,7 +134,9 @@ fn instance_change(state_view: &StateView, placements: &[&Placement], id: Placem
 fn name(object: &ObjectKey) -> String {
     match object {
         ObjectKey::App(app) => app.name.to_string(),
-        ObjectKey::Config(id) | ObjectKey::Secret(id) | ObjectKey::Store(id) | ObjectKey::Queue(id) => id.name.to_string(),
+        ObjectKey::Config(id) | ObjectKey::Secret(id) | ObjectKey::Store(id) | ObjectKey::Queue(id) | ObjectKey::Volume(id) => {
+            id.name.to_string()
+        }
         ObjectKey::Revision(app, number) => format!("{}.{number}", app.name),
         ObjectKey::Placement(_, instance) => {
             let component = &instance.component;
@@ -156,6 +160,7 @@ fn view(state_view: &StateView, object: &ObjectKey) -> Option<Value> {
         ObjectKey::Secret(id) => state.secret(id).map(|secret| json!(object_views::secret(secret, (state_view.certificate)(secret)))),
         ObjectKey::Store(id) => state.store(id).map(|store| json!(object_views::store(store, Default::default()))),
         ObjectKey::Queue(id) => state.queue(id).map(|queue| json!(object_views::queue(queue, Default::default()))),
+        ObjectKey::Volume(id) => state.volume(id).map(|volume| json!(object_views::volume(state, volume, Default::default()))),
         ObjectKey::Namespace(name) => state.namespace(name).map(|namespace| json!(object_views::namespace(namespace))),
         ObjectKey::Placement(..) | ObjectKey::Cluster | ObjectKey::JoinToken(_) | ObjectKey::ApiToken(_) => None,
     }

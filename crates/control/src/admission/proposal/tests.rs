@@ -219,7 +219,7 @@ fn stores_and_queues_grow_only_within_the_smallest_server() {
     let (_, problem) = refused(&state, &[store(401)]).expect("it grows");
     assert_eq!(
         problem.message,
-        "with Store `x`, all buckets and topics have 401Mi in `maxBytes`, and the memory of the server `s8` holds at most 300Mi"
+        "with Store `x`, all buckets, topics and Volumes have 401Mi in `maxBytes`, and the memory of the server `s8` holds at most 300Mi"
     );
     for accepted in [vec![store(400)], vec![store(350)], vec![queue(50), store(350)]] {
         assert!(refused(&state, &accepted).is_none(), "{accepted:?}");

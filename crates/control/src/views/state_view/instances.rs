@@ -52,6 +52,9 @@ impl StateView {
         if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
             (phase, cause, message) = (InstancePhase::Unknown, Some(UnknownCause::QuietNode), QUIET_NODE_MESSAGE.to_owned());
         }
+        if live == Some(&Phase::AwaitingGrant) && !silent {
+            message = scheduler::volumes::wait_of(&self.state, &self.observed, placement).map(|wait| wait.to_string()).unwrap_or_default();
+        }
         if let Some(wait) = self.wait_for_faulty_node(placement) {
             (phase, message) = (InstancePhase::Starting, wait.reason);
         }
@@ -108,17 +111,21 @@ fn phase(placement: &Placement, live: Option<&Phase>, node: NodeState) -> (Insta
     match (live, &placement.phase) {
         _ if node == NodeState::Silent && placement.stop_cause() == Some(StopCause::Replaced) => unknown(REPLACED_MESSAGE),
         _ if node == NodeState::Silent => unknown(SILENT_NODE_MESSAGE),
-        (None, PlacementPhase::Preparing | PlacementPhase::Ready | PlacementPhase::Draining) if node == NodeState::Unknown => {
+        (None, PlacementPhase::Preparing | PlacementPhase::AwaitingGrant | PlacementPhase::Ready | PlacementPhase::Draining)
+            if node == NodeState::Unknown =>
+        {
             unknown(NO_REPORT_MESSAGE)
         }
         (Some(Phase::Failed { code, message }), _) | (None, PlacementPhase::Failed { code, message }) => {
             (InstancePhase::Failed, Some(code.clone()), message.clone())
         }
         // The worker reports, but not this placement: it has restarted.
-        (Some(Phase::Assigned), _) | (None, PlacementPhase::Preparing | PlacementPhase::Ready) => plain(InstancePhase::Assigned),
+        (Some(Phase::Assigned), _) | (None, PlacementPhase::Preparing | PlacementPhase::AwaitingGrant | PlacementPhase::Ready) => {
+            plain(InstancePhase::Assigned)
+        }
         (Some(Phase::Fetching), _) => plain(InstancePhase::Fetching),
         (Some(Phase::Compiling { .. }), _) => plain(InstancePhase::Compiling),
-        (Some(Phase::Starting), _) => plain(InstancePhase::Starting),
+        (Some(Phase::Starting | Phase::AwaitingGrant), _) => plain(InstancePhase::Starting),
         (Some(Phase::Waiting { message }), _) => (InstancePhase::Starting, None, message.clone()),
         (Some(Phase::Ready), _) => plain(InstancePhase::Ready),
         (Some(Phase::Draining), _) | (None, PlacementPhase::Draining) => plain(InstancePhase::Draining),
@@ -144,6 +151,7 @@ mod tests {
             at: Timestamp(1),
             stopping: None,
             recorded_cause: None,
+            grant: None,
             phase: recorded,
             since: Timestamp(1),
         }

@@ -1,11 +1,11 @@
-//! `shoal why` for the Stores and Queues that an app uses: a missing majority or database, full buckets and topics, lag and failed messages.
+//! `shoal why` for the Stores, Queues and Volumes that an app uses: a missing majority or database, a lack of space, lag and failed messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use model::{
     Code,
-    data_parts::{Part, used_parts},
+    data_parts::{DataKind, Part, used_parts},
     id::{ComponentId, Timestamp},
     queue::{MessageTrigger, TopicId},
 };
@@ -72,7 +72,9 @@ impl UsedData {
                 }]
             }
             Err(reason) => {
-                let found = step("storage", WhyState::Blocks, format!("its Stores and Queues do not answer: {reason}"));
+                let has_volume = self.parts.iter().any(|part| part.kind == DataKind::Volume);
+                let kinds = if has_volume { "Stores, Queues and Volumes" } else { "Stores and Queues" };
+                let found = step("storage", WhyState::Blocks, format!("its {kinds} do not answer: {reason}"));
                 let help = "they need a majority of the servers: `shoal get nodes` shows which are missing".to_owned();
                 vec![WhyStep { code: Some(Code::E0422.into()), help: Some(help), ..found }]
             }
@@ -107,7 +109,8 @@ fn deleted(state: &State, part: &Part) -> Option<WhyStep> {
 fn nearly_full(state: &State, storage: &dyn Contents, part: &Part) -> Option<WhyStep> {
     let max_bytes = *crate::admission::stores::parts(part.kind, state, &part.object)?.get(&part.name)?;
     let percent = (100 * crate::admission::stores::usage(part, state, storage).1).checked_div(max_bytes.0)?;
-    let text = format!("the {part} is {percent} % full: writes that do not fit get 507");
+    let result = if part.kind == DataKind::Volume { "fail with ENOSPC" } else { "get 507" };
+    let text = format!("the {part} is {percent} % full: writes that do not fit {result}");
     let help = format!("raise its `maxBytes` of {max_bytes}, or delete {}", part.kind.words()[2]);
     (percent >= FULL_PERCENT_MIN).then(|| WhyStep { help: Some(help), ..step("storage", WhyState::Warns, text) })
 }
