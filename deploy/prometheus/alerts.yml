@@ -141,6 +141,13 @@ groups:
         annotations:
           summary: "{{ $labels.member }} has a large replication lag."
 
+      - alert: ShoalVolumeFilling
+        expr: max by (namespace, volume) (shoal_volume_bytes / shoal_volume_max_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The Volume {{ $labels.namespace }}/{{ $labels.volume }} is more than 80% full: raise its maxBytes, or delete files."
+
       - alert: ShoalNodeCertificateNotRenewed
         expr: >-
           shoal_server_certificate_not_after_seconds - time() < 6 * 3600

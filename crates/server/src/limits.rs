@@ -503,3 +503,6 @@ pub const RECALL_EVERY: Duration = Duration::from_secs(1);
 
 /// Calls of a round at once. One to a machine that is down takes seconds.
 pub const RECALLS_AT_ONCE: usize = 32;
+
+/// How long a request to borrow or renew a Volume waits for the grant. A service needs 2 s and one commit to stop.
+pub const GRANT_WAIT_MAX: Duration = Duration::from_secs(3);

@@ -138,7 +138,7 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     if saved.about.format == bootstrap::backup::FORMAT_WITH_STORES {
         session
             .terminal
-            .hint("it contains the data of all stores and queues without a provider, not encrypted: restrict access to the file");
+            .hint("it contains the data of all stores, queues and volumes without a provider, not encrypted: restrict access to the file");
     }
     session.terminal.hint(if saved.about.with_keys {
         "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
@@ -174,6 +174,15 @@ async fn report_saved(name: &str, saved: &SavedSnapshot, download: &Download, se
             .terminal
             .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
     }
+    // Older servers have no Volumes.
+    let volumes = async { Some(session.client().await.ok()?.volumes(None).await.ok()?.items) };
+    let volumes = if download.stale().is_some() { Vec::new() } else { volumes.await.unwrap_or_default() };
+    let omitted: Vec<String> =
+        volumes.iter().filter(|volume| volume.provider.is_some()).map(|volume| format!("{}/{}", volume.namespace, volume.name)).collect();
+    if !omitted.is_empty() {
+        let list = omitted.join(", ");
+        session.terminal.eprint(format!("warning: the files of volumes with a provider are not in it; back up their databases: {list}"));
+    }
     Ok(())
 }
 
@@ -207,7 +216,7 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcom
         } else {
             "their databases refuse this cluster until   shoal store adopt"
         };
-        session.terminal.eprint(format!("the data of stores and queues with a provider ({provided}) is not in the file: {until}"));
+        session.terminal.eprint(format!("the data of stores, queues and volumes with a provider ({provided}) is not in the file: {until}"));
     }
     let beside = if terms.is_drill { DRILL_ADDRESSES } else { "" };
     session.terminal.hint(format!("next: shoal server --data-dir {}{beside}", shell_quoted(&data)));

@@ -1,5 +1,5 @@
-//! `shoal delete`: deletes apps, configs, secrets, stores, queues and namespaces, and waits until the apps are gone, so that their
-//! names can be used again.
+//! `shoal delete`: deletes apps, configs, secrets, stores, queues, volumes and namespaces, and waits until the apps are gone, so that
+//! their names can be used again.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -33,7 +33,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
-    /// app, job, config, secret, store, queue or namespace; KIND/NAME works too.
+    /// app, job, config, secret, store, queue, volume or namespace; KIND/NAME works too.
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     /// The names.
@@ -47,7 +47,7 @@ pub struct DeleteArgs {
     /// Return without waiting until the apps are gone. Objects that the apps use are not deleted then.
     #[arg(long)]
     detach: bool,
-    /// Delete stores and queues even if they hold keys or messages. The data can only be restored from a snapshot.
+    /// Delete stores and queues even if they hold keys or messages; always required for a volume. The data can only be restored from a snapshot.
     #[arg(long)]
     with_data: bool,
     /// How long to wait until the apps are gone: their requests may take five minutes.
@@ -160,18 +160,20 @@ async fn announce_open_runs(targets: &[DeleteTarget], args: &DeleteArgs, session
     Ok(jobs)
 }
 
-/// Says which messages and keys are deleted, and returns whether there are any.
+/// Says which messages, keys and files are deleted, and returns whether there are any.
 async fn announce_data_loss(targets: &[DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<bool, Failure> {
-    let (mut apps, mut queues, mut stores) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut apps, mut queues, mut stores, mut volumes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for one in targets {
         match one {
             DeleteTarget::App(app) => apps.push(app),
             DeleteTarget::Object(Kind::Queue, id) if args.with_data => queues.push(id),
             DeleteTarget::Object(Kind::Store, id) if args.with_data => stores.push(id),
+            DeleteTarget::Object(Kind::Volume, id) if args.with_data => volumes.push(id),
             DeleteTarget::Object(..) => {}
         }
     }
-    let warnings = announce::look_up(announce::of_deletion(&apps, &queues, &stores, session), args.yes, &session.terminal).await?;
+    let mut warnings = announce::look_up(announce::of_deletion(&apps, &queues, &stores, session), args.yes, &session.terminal).await?;
+    warnings.extend(announce::look_up(announce::of_volume_deletion(&volumes, session), args.yes, &session.terminal).await?);
     warnings.iter().for_each(|warning| announce::warn(warning, &session.terminal));
     Ok(!warnings.is_empty())
 }
@@ -301,6 +303,7 @@ impl DeleteTarget {
             Document::Secret(_) => Kind::Secret,
             Document::Store(_) => Kind::Store,
             Document::Queue(_) => Kind::Queue,
+            Document::Volume(_) => Kind::Volume,
             Document::Namespace(_) => Kind::Namespace,
         };
         Some(Self::Object(kind, ObjectId { namespace, name }))
@@ -327,6 +330,12 @@ impl DeleteTarget {
                 let client = session.client().await?;
                 let expect = Some(client.queue(id).await?.version);
                 client.delete_queue(id, &DeleteStoreQuery { expect, with_data }).await?;
+                Ok(None)
+            }
+            Self::Object(Kind::Volume, id) => {
+                let client = session.client().await?;
+                let expect = Some(client.volume(id).await?.version);
+                client.delete_volume(id, &DeleteStoreQuery { expect, with_data }).await?;
                 Ok(None)
             }
             Self::Object(kind, id) => resources::delete(*kind, id, session).await.map(|()| None),
@@ -360,7 +369,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
     }
     let (kind, names) = target::kind_and_names(kind, &args.names)?;
     match kind {
-        Kind::App | Kind::Job | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Namespace => {}
+        Kind::App | Kind::Job | Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Volume | Kind::Namespace => {}
         Kind::Cluster => return Err(Failure::usage("the Cluster cannot be deleted", "to reset it, apply one with an empty `spec`")),
         Kind::Node | Kind::Member => {
             let message = format!("a {} is removed, not deleted", kind.singular());
@@ -370,7 +379,7 @@ fn delete_targets(args: &DeleteArgs, session: &Session) -> Result<Vec<DeleteTarg
             let message = format!("a {} cannot be deleted directly", kind.singular());
             return Err(Failure::usage(
                 message,
-                "only apps, jobs, configs, secrets, stores, queues and namespaces can be deleted; change the manifest and apply it",
+                "only apps, jobs, configs, secrets, stores, queues, volumes and namespaces can be deleted; change the manifest and apply it",
             ));
         }
     }

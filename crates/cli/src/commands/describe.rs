@@ -71,6 +71,7 @@ pub async fn run(args: DescribeArgs, session: &Session) -> Outcome {
         Kind::Config | Kind::Secret => resources::describe(kind, &name, session, now).await?,
         Kind::Store => super::data::store_objects::describe(&name, session, now).await?,
         Kind::Queue => super::data::queue_objects::describe(&name, session, now).await?,
+        Kind::Volume => super::data::volume_objects::describe(&name, session, now).await?,
         Kind::Node | Kind::Member => node_details::describe(kind, &name, session, now).await?,
         _ => {
             let query = ListQuery {

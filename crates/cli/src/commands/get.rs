@@ -231,7 +231,7 @@ fn watched_kinds(kind: Kind) -> Option<String> {
             Some([Kind::App, Kind::Revision, Kind::Instance, Kind::Node].map(Kind::name).join(","))
         }
         Kind::Node | Kind::Member => Some(Kind::Node.to_string()),
-        Kind::Config | Kind::Secret | Kind::Store | Kind::Queue => Some(kind.to_string()),
+        Kind::Config | Kind::Secret | Kind::Store | Kind::Queue | Kind::Volume => Some(kind.to_string()),
         Kind::Namespace | Kind::Event | Kind::Cluster => None,
     }
 }

@@ -54,6 +54,7 @@ pub async fn list(query: &ListQuery, session: &Session) -> Result<Listing, Failu
         Kind::Secret => resources::secrets(query, session).await,
         Kind::Store => super::data::store_objects::list(query, session).await,
         Kind::Queue => super::data::queue_objects::list(query, session).await,
+        Kind::Volume => super::data::volume_objects::list(query, session).await,
         Kind::Namespace => resources::namespaces(query, session).await,
         Kind::Cluster => resources::cluster(query, session).await,
         Kind::Member => resources::members(query, session).await,

@@ -155,7 +155,12 @@ impl LoadedObject {
         let data = match &self.document {
             Document::Config(config) => Some(&config.spec.data),
             Document::Secret(secret) => Some(&secret.spec.data),
-            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) | Document::Cluster(_) => None,
+            Document::App(_)
+            | Document::Store(_)
+            | Document::Queue(_)
+            | Document::Volume(_)
+            | Document::Namespace(_)
+            | Document::Cluster(_) => None,
         };
         data.into_iter().flat_map(|data| data.values()).filter_map(|given| match given {
             ValueSource::File { from_file } => Some(from_file.as_str()),

@@ -26,12 +26,22 @@ pub fn read(documents: &mut Documents) -> Result<(), Failure> {
         let (kind, name, bytes_max) = match document {
             Document::Config(config) => (Kind::Config, config.metadata.name.clone(), CONFIG_VALUE_BYTES_MAX),
             Document::Secret(secret) => (Kind::Secret, secret.metadata.name.clone(), SECRET_BYTES_MAX),
-            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) | Document::Cluster(_) => continue,
+            Document::App(_)
+            | Document::Store(_)
+            | Document::Queue(_)
+            | Document::Volume(_)
+            | Document::Namespace(_)
+            | Document::Cluster(_) => continue,
         };
         let data = match document {
             Document::Config(config) => &mut config.spec.data,
             Document::Secret(secret) => &mut secret.spec.data,
-            Document::App(_) | Document::Store(_) | Document::Queue(_) | Document::Namespace(_) | Document::Cluster(_) => continue,
+            Document::App(_)
+            | Document::Store(_)
+            | Document::Queue(_)
+            | Document::Volume(_)
+            | Document::Namespace(_)
+            | Document::Cluster(_) => continue,
         };
         for (key, given) in data {
             let read = match given {

@@ -24,6 +24,7 @@ fn names(kind: Kind) -> &'static [&'static str] {
         Kind::Secret => &["secrets", "sec"],
         Kind::Store => &["stores", "buckets", "bucket"],
         Kind::Queue => &["queues", "topics", "topic"],
+        Kind::Volume => &["volumes", "vol"],
         Kind::Namespace => &["namespaces", "ns"],
         Kind::Member => &["members"],
         Kind::Cluster => &["cluster"],

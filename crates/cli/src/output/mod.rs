@@ -23,4 +23,5 @@ pub mod table;
 pub mod urls;
 pub mod usage;
 pub mod views;
+pub mod volumes;
 pub mod yaml;

@@ -172,7 +172,7 @@ fn label(name: &str, value: &str) -> String {
     format!("{name}=\"{}\"", value.replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n"))
 }
 
-/// Nothing in a cluster without Stores and Queues.
+/// Nothing in a cluster without Stores, Queues and Volumes.
 fn store_gauges(context: &ServerContext, page: &mut String) {
     let state = context.state();
     // Also after the last Queue was deleted.
@@ -211,7 +211,8 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
     store_lag_gauges(context, &log.progress(), page);
     let buckets = state.stores().filter(|store| store.provider.is_none()).flat_map(|store| store.buckets.values().map(|bucket| bucket.id));
     let topics = state.queues().filter(|queue| queue.provider.is_none()).flat_map(|queue| queue.topics.values().map(|topic| topic.id));
-    buckets.chain(topics).for_each(|id| stored.add(&log.state().0, id, clock::now()));
+    let volumes = state.volumes().filter(|volume| volume.provider.is_none()).map(|volume| volume.bucket);
+    buckets.chain(topics).chain(volumes).for_each(|id| stored.add(&log.state().0, id, clock::now()));
     let mut family = |name: &str, help: &str, value: &dyn Fn(&state::BucketRecord) -> u64| {
         let _ = write!(page, "# HELP shoal_store_{name} {help}.\n# TYPE shoal_store_{name} gauge\n");
         for store in state.stores() {
@@ -225,6 +226,24 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
     family("bytes", "Bytes of a bucket, as counted against its limit", &|bucket| stored.usage(bucket.id).bytes);
     family("max_bytes", "The limit of a bucket", &|bucket| bucket.limits.max_bytes);
     topic_metrics(&state, &stored, page);
+    volume_gauges(&state, &stored, page);
+}
+
+fn volume_gauges(state: &state::State, stored: &Summary, page: &mut String) {
+    let mut family = |name: &str, help: &str, value: &dyn Fn(&state::VolumeRecord) -> u64| {
+        let _ = write!(page, "# HELP shoal_volume_{name} {help}.\n# TYPE shoal_volume_{name} gauge\n");
+        for volume in state.volumes().filter(|volume| stored.0.contains_key(&volume.bucket)) {
+            let _ = writeln!(
+                page,
+                "shoal_volume_{name}{{namespace=\"{}\",volume=\"{}\"}} {}",
+                volume.id.namespace,
+                volume.id.name,
+                value(volume)
+            );
+        }
+    };
+    family("bytes", "Bytes of a Volume, as counted against its limit", &|volume| stored.usage(volume.bucket).bytes);
+    family("max_bytes", "The limit of a Volume", &|volume| volume.max_bytes);
 }
 
 /// Also returns the numbers of the buckets and topics whose database answers.
@@ -232,7 +251,7 @@ fn provider_gauges(context: &ServerContext, state: &state::State, page: &mut Str
     let mut stored = Summary::default();
     for (number, provided) in state.provided().enumerate() {
         if number == 0 {
-            page.push_str("# HELP shoal_provider_up Whether this server can use the database of a Store or a Queue.\n# TYPE shoal_provider_up gauge\n");
+            page.push_str("# HELP shoal_provider_up Whether this server can use the database of a Store, a Queue or a Volume.\n# TYPE shoal_provider_up gauge\n");
         }
         for (_, id) in &provided.parts {
             context.stores.member.databases.surveyed(state, *id, |surveyed| {

@@ -31,6 +31,8 @@ pub(crate) mod traffic;
 pub(crate) mod triggers;
 pub(crate) mod unknown_data;
 pub(crate) mod values;
+pub(crate) mod volume_data;
+pub(crate) mod volumes;
 pub(crate) mod votes;
 pub(crate) mod watch;
 pub(crate) mod why;

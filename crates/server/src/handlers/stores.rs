@@ -79,7 +79,7 @@ async fn views(context: &ServerContext, records: Vec<&StoreRecord>) -> Vec<Store
     views_of(context, provided, |position, stored| object_views::store(records[position], stored)).await
 }
 
-/// Calls `view` for each of some Stores or Queues with its position and what is known of its data. `provided` has one item for each.
+/// Calls `view` for each of some Stores, Queues or Volumes with its position and what is known of its data. `provided` has one item for each.
 pub(super) async fn views_of<V>(
     context: &ServerContext,
     provided: Vec<Option<Provided<'_>>>,
@@ -160,6 +160,7 @@ pub(crate) async fn check_reduced_parts(context: &ServerContext, state: &state::
         let obstacle = match usage(context, state, &part).await? {
             // What a component wrote after this look would be lost.
             (0, _) => stores::use_problem(state, &|revision| context.apps.get(revision), &part, &[]).map(|problem| problem.message),
+            (_, bytes) if part.kind == DataKind::Volume => Some(format!("the {part} holds {bytes} bytes")),
             (count, _) => Some(format!("the {part} holds {count}")),
         };
         problems.extend(obstacle.map(|obstacle| (document, providers::move_problem(&part, &obstacle))));

@@ -21,6 +21,11 @@ pub(crate) fn adapt_cluster(headers: &HeaderMap, cluster: &mut Cluster) {
         cluster.spec.logins.clear();
         cluster.metadata.annotations.insert(INCOMPLETE_ANNOTATION.to_owned(), "upgrade the client to see spec.logins".to_owned());
     }
+    let is_of_0_4 = headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"shoal/0.4."));
+    if (is_of_0_4 || is_of_0_3 || is_of_0_2(headers)) && cluster.spec.storage.take().is_some() {
+        let note = cluster.metadata.annotations.entry(INCOMPLETE_ANNOTATION.to_owned());
+        note.or_insert_with(|| "upgrade the client to see spec.storage".to_owned());
+    }
 }
 
 /// That command line sends neither header.

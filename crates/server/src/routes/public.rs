@@ -23,7 +23,7 @@ use crate::{
     extract::JsonResponse,
     handlers::{
         apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, login, logs, members, nodes, queues, snapshot, stores,
-        tokens, top, traffic, triggers, unknown_data, values, votes, watch, why,
+        tokens, top, traffic, triggers, unknown_data, values, volume_data, volumes, votes, watch, why,
     },
 };
 
@@ -62,7 +62,7 @@ impl Endpoint {
 
 pub(super) fn endpoints() -> impl Iterator<Item = Endpoint> {
     let cluster = [cluster_endpoints, member_endpoints, token_endpoints, backup_endpoints, unknown_data_endpoints];
-    let objects = [app_endpoints, job_endpoints, write_endpoints, value_endpoints, store_endpoints, queue_endpoints];
+    let objects = [app_endpoints, job_endpoints, write_endpoints, value_endpoints, store_endpoints, queue_endpoints, volume_endpoints];
     cluster.into_iter().chain(objects).flat_map(|group| group())
 }
 
@@ -382,6 +382,42 @@ fn store_endpoints() -> Vec<Endpoint> {
             .summary("Set a key to the body; takes `ttl`, If-Match and If-None-Match")
             .request(Value),
         endpoint(Method::DELETE, KEY, DEPLOYER, LocalWrite, Stored, stores::keys).summary("Delete a key; takes If-Match"),
+    ]
+}
+
+fn volume_endpoints() -> Vec<Endpoint> {
+    const VOLUME: &str = "/v1/namespaces/{namespace}/volumes/{name}";
+    const DATA: &str = "/v1/namespaces/{namespace}/volumes/{name}/data";
+    vec![
+        endpoint(Method::GET, DATA, DEPLOYER, LocalRead, Stored, volume_data::read)
+            .summary("Read the keys that store a volume, in the binary format of `shoal volume`")
+            .query(shape::<v1::VolumeReadQuery>())
+            .response(Bytes),
+        endpoint(Method::PUT, DATA, DEPLOYER, LocalWrite, Stored, volume_data::write)
+            .summary("Write the keys of a borrowed volume, in the binary format of `shoal volume`")
+            .query(shape::<v1::VolumeWriteQuery>())
+            .request(Bytes)
+            .response(Bytes),
+        endpoint(Method::GET, "/v1/volumes", VIEWER, Read, Live, volumes::list)
+            .summary("List volumes with their usage and holders")
+            .query(shape::<apps::Selection>())
+            .response(List(shape::<v1::VolumeView>())),
+        endpoint(Method::GET, VOLUME, VIEWER, Read, Live, volumes::read).summary("Read a volume").response(Json(shape::<v1::VolumeView>())),
+        endpoint(Method::DELETE, VOLUME, DEPLOYER, Write, State, volumes::delete)
+            .summary("Delete a volume with its files")
+            .query(shape::<v1::DeleteStoreQuery>())
+            .response(Json(shape::<v1::WriteAnswer>())),
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/volumes/{name}/borrow", DEPLOYER, Write, State, volumes::borrow)
+            .summary("Borrow a volume for a transfer, which stops the component that uses it")
+            .response(Json(shape::<v1::TransferView>())),
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/volumes/{name}/renew", DEPLOYER, Write, State, volumes::renew)
+            .summary("Extend the lease of a transfer, and wait for its grant")
+            .request(Json(shape::<v1::RenewVolumeRequest>()))
+            .response(Json(shape::<v1::TransferView>())),
+        endpoint(Method::POST, "/v1/namespaces/{namespace}/volumes/{name}/return", DEPLOYER, Write, State, volumes::give_back)
+            .summary("Return a borrowed volume")
+            .request(Json(shape::<v1::ReturnVolumeRequest>()))
+            .response(Json(shape::<v1::WriteAnswer>())),
     ]
 }
 

@@ -22,7 +22,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 45] = [
+const AUDITED: [(&str, &str, AuditTrail); 50] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -64,6 +64,11 @@ const AUDITED: [(&str, &str, AuditTrail); 45] = [
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
     ("DELETE", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry", AuditTrail::Nothing("messages are data of apps")),
+    ("DELETE", "/v1/namespaces/{namespace}/volumes/{name}", AuditTrail::Change),
+    ("POST", "/v1/namespaces/{namespace}/volumes/{name}/borrow", AuditTrail::Change),
+    ("PUT", "/v1/namespaces/{namespace}/volumes/{name}/data", AuditTrail::Nothing("it needs a loan, which is audited")),
+    ("POST", "/v1/namespaces/{namespace}/volumes/{name}/renew", AuditTrail::Change),
+    ("POST", "/v1/namespaces/{namespace}/volumes/{name}/return", AuditTrail::Change),
     ("GET", "/v1/snapshot", AuditTrail::Intent),
     ("POST", "/v1/snapshot/saved", AuditTrail::Nothing("it changes only a metric")),
     ("POST", "/v1/snapshot/key-export", AuditTrail::Intent),

@@ -57,7 +57,7 @@ impl Login {
 
 pub(crate) fn parts_of(provided: &Provided<'_>) -> Vec<Part> {
     let (origin, is_topic) = (provided.provider.origin, provided.kind == DataKind::Queue);
-    provided.parts.iter().map(|(name, id)| Part::named(origin, *id, is_topic, &format!("{}/{name}", provided.id))).collect()
+    provided.parts.iter().map(|(name, id)| Part::named(origin, *id, is_topic, &provided.kind.stored_name(provided.id, name))).collect()
 }
 
 impl Databases {

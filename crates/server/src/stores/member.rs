@@ -163,7 +163,7 @@ impl StorageMember {
     }
 
     /// Waits for a state of the control plane.
-    pub(super) async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
         let control = &self.replica.consensus;
         if control.applied_index().wait_for(|_| condition(&control.state().0)).await.is_err() {
             std::future::pending::<()>().await;

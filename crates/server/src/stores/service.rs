@@ -48,6 +48,7 @@ impl StoreService {
         client.locate_with(move |target| match target {
             Target::Bucket(id) => control.state().0.store(&id.store)?.provider.as_ref().map(|_| (DataKind::Store, id.store.clone())),
             Target::Topic(id) => control.state().0.queue(&id.queue)?.provider.as_ref().map(|_| (DataKind::Queue, id.queue.clone())),
+            Target::VolumeData(id) => control.state().0.volume(id)?.provider.as_ref().map(|_| (DataKind::Volume, id.clone())),
             _ => None,
         });
         client

@@ -91,3 +91,12 @@ tests:
       - {series: 'shoal_nodes{instance="b", state="silent"}', values: _x29 0 1x3 0 1x5}
     promql_expr_test:
       - {eval_time: 39m, expr: 'count(ALERTS{alertname="ShoalNodesUnsteady", alertstate="firing"})', exp_samples: [{value: 1}]}
+
+  - name: a Volume fills
+    interval: 1m
+    input_series:
+      - {series: 'shoal_volume_bytes{instance="a", namespace="default", volume="notes"}', values: 70x19 85x20}
+      - {series: 'shoal_volume_max_bytes{instance="a", namespace="default", volume="notes"}', values: 100x40}
+    promql_expr_test:
+      - {eval_time: 19m, expr: 'count(ALERTS{alertname="ShoalVolumeFilling", alertstate="firing"})', exp_samples: []}
+      - {eval_time: 27m, expr: 'count(ALERTS{alertname="ShoalVolumeFilling", alertstate="firing"})', exp_samples: [{value: 1}]}

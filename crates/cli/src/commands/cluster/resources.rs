@@ -103,12 +103,15 @@ pub async fn namespaces(query: &ListQuery, session: &Session) -> Result<Listing,
     let configs = client.configs(None).await?.items.into_iter().map(|config| config.namespace);
     let secrets = client.secrets(None).await?.items.into_iter().map(|secret| secret.namespace);
     let mut found = count_objects(apps, configs, secrets);
-    // An older server has no stores and queues.
+    // An older server has no stores, queues and volumes.
     for store in client.stores(None).await.into_iter().flat_map(|stores| stores.items) {
         found.entry(store.namespace).or_default();
     }
     for queue in client.queues(None).await.into_iter().flat_map(|queues| queues.items) {
         found.entry(queue.namespace).or_default();
+    }
+    for volume in client.volumes(None).await.into_iter().flat_map(|volumes| volumes.items) {
+        found.entry(volume.namespace).or_default();
     }
     let records: BTreeMap<Name, NamespaceView> =
         client.namespaces().await?.items.into_iter().map(|record| (record.name.clone(), record)).collect();
@@ -220,7 +223,9 @@ async fn explain_undeclared(name: &Name, client: &Client) -> Failure {
         client.secrets(Some(name)).await.into_iter().flat_map(|found| found.items).map(|secret| format!("secret/{}", secret.name));
     let stores = client.stores(Some(name)).await.into_iter().flat_map(|found| found.items).map(|store| format!("store/{}", store.name));
     let queues = client.queues(Some(name)).await.into_iter().flat_map(|found| found.items).map(|queue| format!("queue/{}", queue.name));
-    undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).chain(queues).collect::<Vec<_>>())
+    let volumes =
+        client.volumes(Some(name)).await.into_iter().flat_map(|found| found.items).map(|volume| format!("volume/{}", volume.name));
+    undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).chain(queues).chain(volumes).collect::<Vec<_>>())
 }
 
 fn undeclared_failure(name: &Name, contents: &[String]) -> Failure {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::{
     client::ClientError,
-    v1::{DataCheck, QueueView},
+    v1::{DataCheck, QueueView, VolumeView},
 };
 use model::{
     Code,
@@ -16,7 +16,7 @@ use model::{
 
 use crate::{
     failure::{Exit, Failure},
-    output::plan_text,
+    output::{plan_text, volumes},
     session::Session,
     terminal::Terminal,
 };
@@ -103,6 +103,24 @@ pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&Objec
     }
     backlogs.append(&mut warnings);
     Ok(backlogs)
+}
+
+/// The warnings about deleting `volumes` with their data.
+///
+/// # Errors
+/// Those of reading the Volumes.
+pub async fn of_volume_deletion(volumes: &[&ObjectId], session: &Session) -> Result<Vec<Problem>, Failure> {
+    let mut warnings = Vec::new();
+    for namespace in volumes.iter().map(|id| &id.namespace).collect::<BTreeSet<_>>() {
+        let listed = session.client().await?.volumes(Some(namespace)).await?.items;
+        let is_deleted = |volume: &&VolumeView| volumes.iter().any(|id| id.namespace == volume.namespace && id.name == volume.name);
+        for volume in listed.iter().filter(is_deleted).filter(|volume| volume.bytes != Some(0)) {
+            let source = if volume.provider.is_some() { "a database backup" } else { "a snapshot" };
+            let message = format!("deleting the Volume `{}` deletes its files ({})", volume.name, volumes::usage(volume));
+            warnings.push(Problem::new(Code::E0433, message).help(format!("they can only be restored from {source}")));
+        }
+    }
+    Ok(warnings)
 }
 
 /// The messages of the last consumers of a topic stay in it.

@@ -8,3 +8,5 @@ pub mod store;
 mod store_copy;
 pub mod store_objects;
 mod unknown_data;
+pub mod volume;
+pub mod volume_objects;

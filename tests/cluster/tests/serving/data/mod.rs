@@ -1,4 +1,4 @@
-//! Stores and Queues, embedded and in PostgreSQL.
+//! Stores, Queues and Volumes, embedded and in PostgreSQL.
 
 pub(crate) mod consumers;
 pub(crate) mod provider_model;
@@ -7,3 +7,6 @@ pub(crate) mod providers;
 pub(crate) mod queues;
 pub(crate) mod sick_database;
 pub(crate) mod stores;
+pub(crate) mod volume_apps;
+pub(crate) mod volume_commands;
+pub(crate) mod volume_objects;
