@@ -102,7 +102,8 @@ impl Program {
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
         let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
         let reuse = Arc::new(SandboxPool::new(policy, shared.reuse_idle_timeout, preload.clone(), Arc::clone(&metrics)));
-        let volume = volume.map(|mounts| Arc::new(ProgramVolume { mounts, pool: Arc::downgrade(&reuse), retired: shared.ending.clone() }));
+        let volume = volume
+            .map(|mounts| Arc::new(ProgramVolume { mounts, pool: Arc::<SandboxPool>::downgrade(&reuse), retired: shared.ending.clone() }));
         Ok(Self {
             handler,
             preload,

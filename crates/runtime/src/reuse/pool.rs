@@ -30,6 +30,7 @@ use crate::{
     preload::state::Preload,
     request::Scheme,
     sandbox::Sandbox,
+    volumes::turn,
 };
 
 pub(crate) struct SandboxPool {
@@ -133,7 +134,7 @@ impl SandboxPool {
         None
     }
 
-    pub(crate) fn has_queued_requests(&self) -> bool {
+    pub(super) fn has_queued_requests(&self) -> bool {
         self.gate.has_queued_requests()
     }
 
@@ -238,6 +239,16 @@ impl Host for SandboxPool {
     fn thread(&self) -> usize {
         thread_local!(static HERE: u8 = const { 0 });
         HERE.with(|here| std::ptr::from_ref(here).addr())
+    }
+}
+
+impl turn::Pool for SandboxPool {
+    fn end_unless_queued(&self) -> bool {
+        let is_unused = !self.has_queued_requests();
+        if is_unused {
+            self.end_all();
+        }
+        is_unused
     }
 }
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use volume::{FileError, Handle, OpenOptions, Volume};
 
 use super::VolumeMounts;
-use crate::{error::SandboxError, limits, reuse::pool::SandboxPool};
+use crate::{error::SandboxError, limits};
 
 #[derive(Default)]
 pub(super) struct Turns {
@@ -29,14 +29,20 @@ pub(super) struct Turns {
 /// The Volume of a program, and what a successor needs to end that program's sandbox.
 pub(crate) struct ProgramVolume {
     pub(crate) mounts: VolumeMounts,
-    pub(crate) pool: Weak<SandboxPool>,
+    pub(crate) pool: Weak<dyn Pool>,
     /// Cancelled when the program is retired.
     pub(crate) retired: CancellationToken,
 }
 
+/// The sandboxes of a program.
+pub(crate) trait Pool: Send + Sync {
+    /// Unless requests are queued, ends each sandbox as soon as it has no client. Returns whether it has done so.
+    fn end_unless_queued(&self) -> bool;
+}
+
 #[derive(Clone)]
 struct Holder {
-    pool: Weak<SandboxPool>,
+    pool: Weak<dyn Pool>,
     retired: CancellationToken,
     stop: CancellationToken,
 }
@@ -97,11 +103,10 @@ impl ProgramVolume {
 
 impl Turns {
     /// Ends the sandbox of another program once that program has no queued requests. An endless response gets a limited time.
-    fn press_holder(&self, waiter: &Weak<SandboxPool>, waits_since: Instant) {
+    fn press_holder(&self, waiter: &Weak<dyn Pool>, waits_since: Instant) {
         let Some(holder) = self.holder().clone().filter(|holder| !holder.pool.ptr_eq(waiter)) else { return };
-        let Some(pool) = holder.pool.upgrade().filter(|pool| !pool.has_queued_requests()) else { return };
-        pool.end_all();
-        if holder.retired.is_cancelled() && waits_since.elapsed() >= limits::VOLUME_HANDOVER_MAX {
+        let is_ending = holder.pool.upgrade().is_some_and(|pool| pool.end_unless_queued());
+        if is_ending && holder.retired.is_cancelled() && waits_since.elapsed() >= limits::VOLUME_HANDOVER_MAX {
             holder.stop.cancel();
         }
     }
