@@ -140,6 +140,9 @@ pub const INSTANCE_DRAIN_REMOTE_MIN: Duration = Duration::from_millis(300);
 /// wait for it. It does not run while the instance is marked as moved, which nothing waits for.
 pub const INSTANCE_DRAIN_MAX: Duration = Duration::from_secs(300);
 
+/// The same for an instance with a Volume. New requests wait for its successor meanwhile.
+pub const VOLUME_DRAIN_MAX: Duration = Duration::from_secs(2);
+
 /// Drain timeout of a worker that exits; the supervisor kills it after 35 s.
 pub const WORKER_DRAIN_MAX: Duration = Duration::from_secs(30);
 
@@ -347,7 +350,7 @@ pub const PULL_MAX: Duration = Duration::from_secs(2);
 /// Pulls that wait at a server for the next message of a busy consumer. Further consumers share a watch.
 pub const PULLS_WAITING_MAX: usize = 128;
 
-/// How much of a consumer's response is read for the reason of a failure. A secret value is redacted only if it is read completely.
+/// How much of a consumer's response is read for the reason of a failure. It far exceeds the stored reason, so that no secret value is cut before it is redacted.
 pub const FAILURE_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// Pulls under way that are answered at once. With the waiting ones fewer than the 200 streams of a server before 0.2.0.

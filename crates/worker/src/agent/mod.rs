@@ -2,10 +2,12 @@
 //! table and reports. Jobs run as tasks beside it and come back as a [`Wake`]; it never answers a request itself.
 
 pub(crate) mod drains;
+mod jobs;
 pub mod listener_gate;
 pub(crate) mod readiness;
 pub(crate) mod secret_wait;
 mod start;
+mod volumes;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -25,7 +27,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    agent::drains::Drains,
+    agent::{
+        drains::Drains,
+        jobs::{joined, run, states_of_job},
+    },
     assignment::{
         busy_instances::BusyInstances,
         endpoints::Endpoints,
@@ -60,6 +65,8 @@ enum Wake<E: Engine> {
     HealthChanged(ProgramKey, PlacementState),
     /// A draining instance has no requests any more.
     Drained(PlacementId),
+    /// A placement has attached, lost or released its Volume.
+    VolumeChanged(PlacementId, volumes::Event),
     /// A program was preloaded, or starts plainly.
     PreloadChanged,
     /// A precompilation is due.
@@ -101,6 +108,7 @@ struct RunningAgent<E: Engine> {
     active_jobs: HashSet<Job>,
     failures: BTreeMap<Job, u32>,
     drains: Drains,
+    volumes: volumes::Volumes,
     checks: HealthChecks<Programs<E>>,
     /// Artifacts whose code file cannot be opened; their code is compiled again.
     unusable_code: HashSet<Digest>,
@@ -125,6 +133,7 @@ impl<E: Engine> Agent<E> {
         let mut work = RunningAgent {
             checks: HealthChecks::new(self.programs.clone()),
             drains: Drains::new(self.gateway.clone(), self.busy.clone(), self.drain_max),
+            volumes: Default::default(),
             agent: self,
             state: AssignmentState::default(),
             secrets: SecretStore::default(),
@@ -148,6 +157,7 @@ impl<E: Engine> Agent<E> {
                     Wake::JobEnded((job, result)) => work.job_ended(job, result),
                     Wake::HealthChanged(key, state) => work.apply_health(&key, &state),
                     Wake::Drained(placement) => work.state.set_state(placement, PlacementState::Drained),
+                    Wake::VolumeChanged(placement, event) => work.volume_changed(placement, event),
                     Wake::PreloadChanged => work.agent.programs.report_preloading(),
                     Wake::Timer => {}
                     Wake::Stop => return,
@@ -160,6 +170,7 @@ impl<E: Engine> Agent<E> {
                 work.job_ended(job, result);
             }
             work.take_steps();
+            work.follow_grants();
             work.start_precompile();
             work.kept_running.retain(|key| work.agent.programs.set_running_instances(key, work.state.serving_ordinals(key)));
             work.publish();
@@ -174,6 +185,7 @@ impl<E: Engine> RunningAgent<E> {
         tokio::select! {
             biased;
             () = stop.cancelled() => Wake::Stop,
+            Some((placement, event)) = self.volumes.next_event() => Wake::VolumeChanged(placement, event),
             Some(over) = self.running.join_next() => Wake::JobEnded(joined(over)),
             offered = offers.recv() => match offered {
                 Some(AssignmentOffer { part, rejected }) => Wake::AssignmentReceived(part, Some(rejected)),
@@ -350,26 +362,26 @@ impl<E: Engine> RunningAgent<E> {
         let digest = local.digest;
         tracing::debug!(placement.id = %placement, component = %key.component, step = ?step, "next step of a placement");
         let state = match step {
-            PlacementStep::Fetch if self.agent.programs.contains(&key) => PlacementState::Started,
+            PlacementStep::Fetch if self.agent.programs.contains(&key) && !self.lacks_volume(placement, &key) => PlacementState::Started,
             PlacementStep::Fetch if self.agent.jobs.has_code(digest) && !self.unusable_code.contains(&digest) => PlacementState::Compiled,
             PlacementStep::Fetch if self.agent.jobs.has_artifact(digest) => PlacementState::Fetched,
             PlacementStep::Fetch => self.spawn_job(Job::Fetch(digest), PlacementState::Fetching),
             PlacementStep::Compile => self.spawn_job(Job::Compile(digest), PlacementState::Compiling),
+            PlacementStep::Start if self.lacks_volume(placement, &key) => self.await_grant(placement, key),
             PlacementStep::Start => self.start_program(Job::Start(key.clone())),
             PlacementStep::Publish => {
                 self.state.program(&key).map_or(PlacementState::Ready, |program| self.checks.track(program, Health::Unknown))
             }
+            PlacementStep::Withdraw if self.volumes.is_attached(placement) => {
+                self.release_volume(placement, local.target(), self.callable_for())
+            }
+            PlacementStep::Drop if self.volumes.is_attached(placement) => self.release_volume(placement, local.target(), Duration::ZERO),
             PlacementStep::Withdraw => {
-                let endpoints = self.agent.endpoints.borrow().clone();
-                let callable_for = if endpoints.has_other_nodes() {
-                    INSTANCE_DRAIN_REMOTE_MIN + endpoints.propagation_delay()
-                } else {
-                    INSTANCE_DRAIN_MIN
-                };
-                self.drains.begin(placement, local, &self.state, callable_for);
+                self.drains.begin(placement, local, &self.state, self.callable_for());
                 PlacementState::Draining
             }
             PlacementStep::Drop => {
+                self.forget_volume(placement);
                 self.state.set_state(placement, PlacementState::Stopped);
                 if !self.state.needs_program(&key) {
                     self.agent.programs.remove(&key);
@@ -382,6 +394,12 @@ impl<E: Engine> RunningAgent<E> {
             }
         };
         self.state.set_state(placement, state);
+    }
+
+    /// How long a withdrawn instance must still take requests.
+    fn callable_for(&self) -> Duration {
+        let endpoints = self.agent.endpoints.borrow();
+        if endpoints.has_other_nodes() { INSTANCE_DRAIN_REMOTE_MIN + endpoints.propagation_delay() } else { INSTANCE_DRAIN_MIN }
     }
 
     /// Checks a running program as it is assigned now. An instance with traffic keeps it until its checks fail.
@@ -542,39 +560,5 @@ impl<E: Engine> RunningAgent<E> {
             seat.precompiling = !self.precompile.is_empty();
             modified
         });
-    }
-}
-
-async fn run<E: Engine>(job: &Job, jobs: &Jobs<E>) -> Result<JobOutput<Arc<ProgramSlot<E>>>, JobError> {
-    match job {
-        Job::Fetch(digest) => jobs.fetch(*digest).await.map(|()| JobOutput::Fetched),
-        Job::Compile(digest) => jobs.compile(*digest).await.map(|()| JobOutput::Compiled),
-        Job::Start(key) | Job::Reload(key) => {
-            Err(JobError::new(RetryPolicy::Limited, Code::E0302, format!("{} {} is not assigned any more", key.component, key.revision)))
-        }
-    }
-}
-
-fn joined<T>(ended: Result<T, tokio::task::JoinError>) -> T {
-    ended.expect("a job neither panics nor is aborted while the agent runs")
-}
-
-/// The state of a placement while `job` runs for it, before, and after.
-fn states_of_job(job: &Job) -> (PlacementState, PlacementState, PlacementState) {
-    match job {
-        Job::Fetch(_) => (PlacementState::Fetching, PlacementState::Absent, PlacementState::Fetched),
-        // The artifact may be gone: another caller had it compiled meanwhile.
-        Job::Compile(_) => (PlacementState::Compiling, PlacementState::Absent, PlacementState::Compiled),
-        Job::Start(_) | Job::Reload(_) => (PlacementState::Starting, PlacementState::Compiled, PlacementState::Started),
-    }
-}
-
-impl Job {
-    /// The placements that wait for this job.
-    fn waiting_placements(&self, state: &AssignmentState) -> Vec<PlacementId> {
-        match self {
-            Self::Fetch(digest) | Self::Compile(digest) => state.placements_of_digest(*digest),
-            Self::Start(key) | Self::Reload(key) => state.placements_of_program(key),
-        }
     }
 }

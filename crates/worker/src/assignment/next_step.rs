@@ -15,6 +15,13 @@ pub enum PlacementState {
     Compiling,
     /// The code is on disk.
     Compiled,
+    /// The code is on disk, and the Volume of the program belongs to another instance.
+    AwaitingGrant,
+    /// The Volume is being taken over. The placement then returns to `Compiled`.
+    Attaching {
+        /// Why the last attempt has failed, as shown to users.
+        obstacle: Option<String>,
+    },
     /// The code is on disk; a server has not sent the secrets yet.
     WaitingForSecrets {
         /// What the instance waits for, as shown to users.
@@ -89,6 +96,7 @@ pub fn next_step(wanted: Wanted, state: &PlacementState) -> Option<PlacementStep
             | PlacementState::Starting
             | PlacementState::Ready,
         ) => None,
+        (Wanted::Run, PlacementState::AwaitingGrant | PlacementState::Attaching { .. }) => None,
         (Wanted::Run, PlacementState::Checking | PlacementState::Unhealthy { .. }) => None,
         // A stopped placement never restarts: the scheduler creates a new one.
         (Wanted::Run, PlacementState::Draining | PlacementState::Drained | PlacementState::Stopped | PlacementState::Failed { .. }) => None,
@@ -107,7 +115,9 @@ impl PlacementState {
             Self::Fetching | Self::Fetched => Phase::Fetching,
             Self::Compiling | Self::Compiled => Phase::Compiling { since: None, bytes: None },
             Self::WaitingForSecrets { message } | Self::Unhealthy { message } => Phase::Waiting { message: message.clone() },
-            Self::Starting | Self::Started | Self::Checking => Phase::Starting,
+            Self::AwaitingGrant => Phase::AwaitingGrant,
+            Self::Attaching { obstacle: Some(message) } => Phase::Waiting { message: message.clone() },
+            Self::Attaching { obstacle: None } | Self::Starting | Self::Started | Self::Checking => Phase::Starting,
             Self::Ready => Phase::Ready,
             Self::Draining | Self::Drained => Phase::Draining,
             Self::Stopped => Phase::Stopped,
@@ -131,6 +141,8 @@ mod tests {
             (PlacementState::Compiling, None, Some(PlacementStep::Drop)),
             (PlacementState::Compiled, Some(PlacementStep::Start), Some(PlacementStep::Drop)),
             (PlacementState::WaitingForSecrets { message: "waits".into() }, None, Some(PlacementStep::Drop)),
+            (PlacementState::AwaitingGrant, None, Some(PlacementStep::Drop)),
+            (PlacementState::Attaching { obstacle: None }, None, Some(PlacementStep::Drop)),
             (PlacementState::Starting, None, Some(PlacementStep::Drop)),
             (PlacementState::Started, Some(PlacementStep::Publish), Some(PlacementStep::Drop)),
             (PlacementState::Checking, None, Some(PlacementStep::Drop)),

@@ -474,6 +474,8 @@ impl LocalPlacement {
             || matches!(
                 self.state,
                 PlacementState::Ready
+                    | PlacementState::AwaitingGrant
+                    | PlacementState::Attaching { obstacle: Some(_) }
                     | PlacementState::WaitingForSecrets { .. }
                     | PlacementState::Unhealthy { .. }
                     | PlacementState::Failed { .. }

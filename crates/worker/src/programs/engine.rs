@@ -8,11 +8,11 @@ use model::{
     health::HttpCheck,
     id::{AppId, ComponentId, Digest},
 };
-use runtime::{ComponentMetricsSnapshot, SandboxUsage};
+use runtime::{ComponentMetricsSnapshot, SandboxUsage, SharedVolume};
 
 use crate::{
     assignment::secrets::{MissingSecret, SecretValues},
-    assignment::state::AssignmentState,
+    assignment::state::{AssignmentState, ProgramKey},
 };
 
 /// Opens code and creates programs. The implementation is [`crate::requests::sandbox_engine::SandboxEngine`]; tests use a stub.
@@ -66,6 +66,19 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Sends calls of guests to buckets and topics to `stores`.
     fn set_stores(&self, _: api::store_client::StoreClient) {}
+
+    /// The bucket of the Volume of the program `key`.
+    fn volume_bucket(&self, _key: &ProgramKey) -> Option<Arc<dyn storage::KeyValue>> {
+        None
+    }
+
+    /// Sets the attachment that programs of `key` are created with.
+    fn set_volume(&self, _key: &ProgramKey, _: Option<Arc<SharedVolume>>) {}
+
+    /// The attached Volumes, sorted by component and revision.
+    fn volumes(&self) -> Vec<(ComponentId, Arc<SharedVolume>)> {
+        Vec::new()
+    }
 
     /// Sets the memory that the programs of `apps` have booked on this node.
     fn set_bookings(&self, _: &AssignmentState, _apps: &[AppId]) {}

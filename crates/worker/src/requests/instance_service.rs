@@ -17,7 +17,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
 use model::Code;
 use pin_project_lite::pin_project;
-use runtime::{Program, RequestContext, RequestUsage, SandboxBody, SandboxError, Scheme, Trace};
+use runtime::{Program, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Trace};
 use tokio::time::Instant;
 use tower::Service;
 
@@ -207,7 +207,7 @@ fn open_error(failure: JobError) -> CallError {
 }
 
 impl RequestHandler for Program {
-    type Body = MapErr<SandboxBody, fn(SandboxError) -> CallError>;
+    type Body = MapErr<ResponseBody, fn(SandboxError) -> CallError>;
 
     fn handle_request(
         self: Arc<Self>,
@@ -262,6 +262,9 @@ fn sandbox_error(error: SandboxError) -> CallError {
         SandboxError::InstanceMemory { .. } | SandboxError::NodeMemory { .. } => (CallErrorKind::Overloaded, Retry::Broken),
         // Another request caused this.
         SandboxError::Ended { .. } => (CallErrorKind::Failed, Retry::Broken),
+        SandboxError::VolumeLost { has_begun: false, .. } => (CallErrorKind::Gone, Retry::Unread),
+        // The changes of the request may have been stored, so only a safe request is repeated.
+        SandboxError::VolumeLost { .. } => (CallErrorKind::Gone, Retry::Broken),
         _ => (CallErrorKind::Failed, Retry::No),
     };
     CallError { kind, code: error.code(), message: error.to_string(), retry }

@@ -31,13 +31,13 @@ use model::{
 };
 use runtime::{
     ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, ProgramConfig,
-    RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, StartError, code_store::CodeStore,
+    RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, SharedVolume, StartError, VolumeMounts, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
 
 use crate::{
     assignment::secrets::{SecretValues, redactor},
-    assignment::state::AssignmentState,
+    assignment::state::{AssignmentState, ProgramKey},
     clock::now,
     directories::Directories,
     programs::{
@@ -60,6 +60,7 @@ pub struct SandboxEngine {
     sites: SiteFiles,
     upstreams: Upstreams,
     stores: OnceLock<StoreClient>,
+    volumes: Mutex<BTreeMap<ProgramKey, Arc<SharedVolume>>>,
 }
 
 /// What the programs of a component share.
@@ -128,6 +129,7 @@ impl SandboxEngine {
             components: Mutex::default(),
             bookings: Mutex::default(),
             stores: OnceLock::new(),
+            volumes: Mutex::default(),
         })
     }
 
@@ -174,6 +176,14 @@ impl SandboxEngine {
             Some((name.clone(), Arc::new(link) as Arc<dyn Topics>))
         };
         assigned.queues.iter().filter_map(queue).collect()
+    }
+
+    /// A program with a Volume never runs without it.
+    fn mounts(&self, assigned: &AssignedProgram) -> Result<Option<VolumeMounts>, JobError> {
+        let Some(volume) = &assigned.volume else { return Ok(None) };
+        let shared = self.volumes.lock().unwrap_or_else(PoisonError::into_inner).get(&ProgramKey::of(assigned)).cloned();
+        let detached = || JobError::new(RetryPolicy::Limited, Code::E0444, format!("the Volume `{}` is not attached", volume.name));
+        Ok(Some(VolumeMounts { shared: shared.ok_or_else(detached)?, paths: volume.paths.clone() }))
     }
 
     fn site_program(&self, packed: site::Site, assigned: &AssignedProgram, fallback: Option<&str>) -> Arc<AnyProgram> {
@@ -238,6 +248,21 @@ impl Engine for SandboxEngine {
         let _ = self.stores.set(stores);
     }
 
+    fn volume_bucket(&self, key: &ProgramKey) -> Option<Arc<dyn KeyValue>> {
+        Some(Arc::new(self.stores.get()?.target(Target::Volume { component: key.component.clone(), revision: key.revision })))
+    }
+
+    fn set_volume(&self, key: &ProgramKey, volume: Option<Arc<SharedVolume>>) {
+        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        volumes.remove(key);
+        volumes.extend(volume.map(|volume| (key.clone(), volume)));
+    }
+
+    fn volumes(&self) -> Vec<(ComponentId, Arc<SharedVolume>)> {
+        let volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        volumes.iter().map(|(key, volume)| (key.component.clone(), volume.clone())).collect()
+    }
+
     fn counters(&self) -> Vec<(ComponentId, ComponentMetricsSnapshot)> {
         self.components().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
     }
@@ -288,6 +313,7 @@ impl Engine for SandboxEngine {
             buckets: self.buckets(assigned),
             queues: self.queues(assigned),
             files: self.files.directory(&assigned.files),
+            volume: self.mounts(assigned)?,
             metrics: self.figures(&assigned.component),
             instances: self.instances(&assigned.component, assigned.revision),
         };

@@ -82,7 +82,7 @@ impl<E: Engine> Collector for ComponentMetrics<E> {
         for (component, count) in self.logs.dropped_by_component() {
             metric.encode_family(&labels_of(&component))?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
-        Ok(())
+        super::volume_metrics::encode(&self.engine.volumes(), &mut encoder)
     }
 }
 

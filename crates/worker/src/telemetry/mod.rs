@@ -17,3 +17,4 @@ pub(crate) mod sandbox_load;
 pub(crate) mod spans;
 pub(crate) mod traffic_history;
 pub(crate) mod usage;
+mod volume_metrics;
