@@ -118,6 +118,8 @@ enum Command {
     Secret(cluster::secret::SecretArgs),
     /// List, read, set and delete the keys of stores.
     Store(data::store::StoreArgs),
+    /// List, copy, export and import the files of volumes.
+    Volume(data::volume::VolumeArgs),
     /// List topics with their lag, and show, publish, retry and delete messages.
     Queue(data::queue::QueueArgs),
     /// Manage the servers that store the cluster state: voters, learners and the leader.
@@ -178,6 +180,7 @@ impl Command {
                 | Self::Http(_)
                 | Self::Secret(_)
                 | Self::Store(_)
+                | Self::Volume(_)
                 | Self::Queue(_)
         )
     }
@@ -224,6 +227,7 @@ impl Command {
             Self::Snapshot(_) | Self::Doctor(_) => true,
             Self::Dashboard(_) | Self::Version(_) | Self::Job(job::JobCommand::Logs(_) | job::JobCommand::Wait(_)) => true,
             Self::Store(args) => args.is_non_mutating(),
+            Self::Volume(args) => args.is_non_mutating(),
             Self::Queue(args) => args.is_non_mutating(),
             Self::Rollout(args) => args.is_non_mutating(),
             _ => self.is_read_only(),
@@ -341,6 +345,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Whoami(args) => cluster::whoami::run(args, session).await,
         Command::Secret(args) => cluster::secret::run(args, session).await,
         Command::Store(args) => data::store::run(args, session).await,
+        Command::Volume(args) => data::volume::run(args, session).await,
         Command::Queue(args) => data::queue::run(args, session).await,
         Command::Member(args) => cluster::member::run(args, session).await,
         Command::Ca(args) => cluster::ca::run(args, session).await,

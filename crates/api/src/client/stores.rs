@@ -86,7 +86,7 @@ impl Client {
         self.call(Method::DELETE, &format!("{}?all=true", keys_path(bucket)), None).await.map(|Cleared { deleted }| deleted)
     }
 
-    async fn call_for_bytes(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Bytes, ClientError> {
+    pub(super) async fn call_for_bytes(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Bytes, ClientError> {
         let (server, answer) = self.servers.exchange(method, path, body, JSON_BYTES_MAX).await?;
         if answer.status.is_success() { Ok(answer.bytes) } else { Err(ClientError::refused(&server, answer.status, &answer.bytes)) }
     }

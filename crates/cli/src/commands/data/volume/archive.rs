@@ -1,0 +1,181 @@
+//! Tar archives of Volumes, and the local files of an upload.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufReader, Read, Seek as _, Write},
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tar::{EntryType, Header};
+use volume::{Metadata, Snapshot};
+
+use super::{STAGING, location};
+use crate::output::sanitize::sanitize_line;
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// A file or a directory to upload.
+pub(super) struct Entry {
+    /// Normalized, and relative to the destination.
+    pub(super) path: String,
+    pub(super) modified: SystemTime,
+    /// `None` for a directory.
+    pub(super) contents: Option<Extent>,
+}
+
+/// The bytes of a file within a local file.
+pub(super) struct Extent {
+    pub(super) file: PathBuf,
+    pub(super) offset: u64,
+    pub(super) bytes: u64,
+}
+
+/// The checked entries of an archive.
+pub(super) struct Archive {
+    pub(super) entries: Vec<Entry>,
+    _unpacked: Option<tempfile::NamedTempFile>,
+}
+
+pub(super) fn write<W: Write>(snapshot: &Snapshot, entries: &[(String, Metadata)], output: W) -> io::Result<W> {
+    let mut archive = tar::Builder::new(output);
+    for (path, file) in entries {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(if file.is_directory { EntryType::Directory } else { EntryType::Regular });
+        header.set_mode(if file.is_directory { 0o755 } else { 0o644 });
+        header.set_size(file.size);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(file.modified.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs());
+        archive.append_data(&mut header, path, snapshot.read(*file))?;
+    }
+    archive.into_inner()
+}
+
+impl Archive {
+    /// Checks the whole archive, so that a bad archive never stops an app. `-` is standard input.
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let is_regular = path != Path::new("-") && fs::metadata(path)?.is_file();
+        let mut unpacked = match is_regular {
+            true => None,
+            false if path == Path::new("-") => Some(spool(io::stdin().lock())?),
+            false => Some(spool(File::open(path)?)?),
+        };
+        let mut magic = [0; 2];
+        let raw = File::open(unpacked.as_ref().map_or(path, |file| file.path()))?;
+        if raw.read_exact_at(&mut magic, 0).is_ok() && magic == GZIP_MAGIC {
+            unpacked = Some(spool(flate2::read::MultiGzDecoder::new(raw))?);
+        }
+        let entries = entries_of(unpacked.as_ref().map_or(path, |file| file.path()))?;
+        Ok(Self { entries, _unpacked: unpacked })
+    }
+}
+
+fn spool(mut input: impl Read) -> io::Result<tempfile::NamedTempFile> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    io::copy(&mut input, &mut file)?;
+    Ok(file)
+}
+
+fn entries_of(file: &Path) -> Result<Vec<Entry>> {
+    let mut archive = tar::Archive::new(BufReader::new(File::open(file)?));
+    let mut entries = Vec::new();
+    let mut end = 0;
+    for entry in archive.entries_with_seek()? {
+        let entry = entry.context("it is not a complete tar archive")?;
+        end = entry.raw_file_position() + entry.size().next_multiple_of(512);
+        let name = String::from_utf8(entry.path_bytes().into_owned()).context("it has a file name that is not UTF-8")?;
+        let shown = sanitize_line(&name);
+        let path = location::normalize(&name).filter(|_| !name.starts_with('/'));
+        let path = path.with_context(|| format!("`{shown}` leads outside the Volume"))?;
+        let contents = match entry.header().entry_type() {
+            EntryType::XGlobalHeader => continue,
+            EntryType::Directory if path.is_empty() => continue,
+            EntryType::Directory => None,
+            // macOS adds such a file with the attributes of each entry.
+            EntryType::Regular if path.starts_with("._") && !path.contains('/') => continue,
+            EntryType::Regular | EntryType::Continuous => {
+                ensure!(
+                    path.contains('/'),
+                    "`{shown}` is not inside a directory, and an app mounts only the top-level directories of a Volume"
+                );
+                Some(Extent { file: file.to_owned(), offset: entry.raw_file_position(), bytes: entry.size() })
+            }
+            _ => bail!(
+                "`{shown}` is a link, a sparse file or a special file; create the archive with `tar --dereference --hard-dereference`"
+            ),
+        };
+        ensure!(path.split('/').next() != Some(STAGING), "the directory `{STAGING}` is reserved");
+        let modified = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(entry.header().mtime().unwrap_or_default()));
+        entries.push(Entry { path, modified: modified.unwrap_or(SystemTime::UNIX_EPOCH), contents });
+    }
+    // Without its end marker, an archive that was cut between two files would look complete.
+    ensure!(archive.into_inner().seek(io::SeekFrom::End(0))? >= end + 512, "it is not a complete tar archive");
+    Ok(entries)
+}
+
+/// Adds the local file or directory `local` as `path`, with everything below it.
+pub(super) fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()> {
+    let read = || format!("cannot read {}", local.display());
+    let metadata = fs::metadata(local).with_context(read)?;
+    ensure!(metadata.is_file() || metadata.is_dir(), "{} is neither a file nor a directory", local.display());
+    let contents = metadata.is_file().then(|| Extent { file: local.to_owned(), offset: 0, bytes: metadata.len() });
+    entries.push(Entry { path: path.clone(), modified: metadata.modified().with_context(read)?, contents });
+    if metadata.is_file() {
+        return File::open(local).map(drop).with_context(read);
+    }
+    for child in fs::read_dir(local).with_context(read)? {
+        let child = child.with_context(read)?.path();
+        ensure!(!(child.is_symlink() && child.is_dir()), "{} is a link to a directory, and a Volume has no links", child.display());
+        let name =
+            child.file_name().and_then(|name| name.to_str()).with_context(|| format!("the name of {} is not UTF-8", child.display()))?;
+        add_local(&child, location::join(&path, name), entries)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Writes the names unchecked, as a hostile archive has them.
+    fn tar_of(entries: &[(&str, EntryType)]) -> Vec<u8> {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (name, kind) in entries {
+            let mut header = Header::new_old();
+            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+            header.set_entry_type(*kind);
+            let data = if kind.is_file() { &b"data"[..] } else { b"" };
+            header.set_size(data.len() as u64);
+            header.set_cksum();
+            archive.append(&header, data).unwrap();
+        }
+        archive.into_inner().unwrap()
+    }
+
+    fn read(bytes: &[u8]) -> Result<Vec<String>, String> {
+        let archive = Archive::read(spool(bytes).unwrap().path()).map_err(|error| error.to_string())?;
+        Ok(archive.entries.into_iter().map(|entry| entry.path).collect())
+    }
+
+    #[test]
+    fn accepts_only_complete_archives_that_stay_inside_the_volume() {
+        let ordinary = tar_of(&[("./", EntryType::Directory), ("./data/", EntryType::Directory), ("./data/é", EntryType::Regular)]);
+        assert_eq!(read(&ordinary).unwrap(), ["data", "data/é"]);
+        for cut in [0, 700, 1_024, 1_540, 2_048] {
+            assert_eq!(read(&ordinary[..cut]).unwrap_err(), "it is not a complete tar archive", "{cut}");
+        }
+        for (name, kind, expected) in [
+            ("data/../../file", EntryType::Regular, "leads outside"),
+            ("/etc/passwd", EntryType::Regular, "leads outside"),
+            ("data/link", EntryType::Symlink, "is a link"),
+            ("data/link", EntryType::Link, "is a link"),
+            ("db.sqlite3", EntryType::Regular, "not inside a directory"),
+            (".import/old", EntryType::Directory, "is reserved"),
+        ] {
+            assert!(read(&tar_of(&[(name, kind)])).unwrap_err().contains(expected), "{name}");
+        }
+    }
+}

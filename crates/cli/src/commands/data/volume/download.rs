@@ -1,0 +1,115 @@
+//! Copies files from a Volume. The destination appears only when it is complete.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufWriter, IsTerminal as _, Write},
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use flate2::{Compression, write::GzEncoder};
+use model::data_parts::counted;
+use volume::{Contents, Metadata, Snapshot};
+
+use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, transfer};
+use crate::{
+    failure::{Exit, Failure, Outcome, io_error_text},
+    session::Session,
+};
+
+pub(super) async fn export(location: &Location, file: &Path, stop: bool, session: &Session) -> Outcome {
+    let is_stdout = file == Path::new("-");
+    if is_stdout && io::stdout().is_terminal() {
+        return Err(Failure::usage("an archive is not written to a terminal", "name a file, or redirect the output"));
+    }
+    let staging = (!is_stdout).then(|| staging_beside(file)).transpose()?;
+    let snapshot = transfer::snapshot(location, Contents::All, stop, session).await?;
+    let entries = entries_below(&snapshot, &snapshot.metadata("").map_err(|error| location.failure(&error))?, "");
+    let write = || {
+        let Some(staging) = &staging else { return archive::write(&snapshot, &entries, BufWriter::new(io::stdout().lock()))?.flush() };
+        let staged = staging.path().join("archive");
+        let output = File::create(&staged)?;
+        output.set_permissions(fs::Permissions::from_mode(0o600))?;
+        if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz") || extension.eq_ignore_ascii_case("tgz")) {
+            archive::write(&snapshot, &entries, GzEncoder::new(&output, Compression::fast()))?.finish()?;
+        } else {
+            archive::write(&snapshot, &entries, BufWriter::new(&output))?.flush()?;
+        }
+        output.sync_all()?;
+        fs::rename(staged, file)
+    };
+    write().map_err(|error| cannot_write(file, &error))?;
+    session.terminal.hint(format!("exported {} from {location}", summary(&entries)));
+    Ok(Exit::Done)
+}
+
+pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, stop: bool, session: &Session) -> Outcome {
+    let name = source.path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(source.volume.name.as_str());
+    let names_directory = destination.is_dir() || destination.as_os_str().as_encoded_bytes().ends_with(b"/");
+    let destination = if names_directory { destination.join(name) } else { destination.to_owned() };
+    let suffixes = || std::iter::once("").chain(SQLITE_SUFFIXES);
+    if let Some(existing) = suffixes().map(|suffix| with_suffix(&destination, suffix)).find(|path| !replace && path.exists()) {
+        return Err(Failure::new(Exit::Conflict, format!("{} exists", existing.display()), "add --replace, or name another destination"));
+    }
+    let staging = staging_beside(&destination)?;
+    let paths: Vec<_> = suffixes().map(|suffix| format!("{}{suffix}", source.path)).collect();
+    let contents = if source.path.is_empty() { Contents::All } else { Contents::Paths(&paths) };
+    let snapshot = transfer::snapshot(source, contents, stop, session).await?;
+    let top = snapshot.metadata(&source.path).map_err(|error| source.failure(&error))?;
+    let mut copied = Vec::new();
+    let mut write = || {
+        let (new, old) = (staging.path().join("new"), staging.path().join("old"));
+        let suffixes = || suffixes().take(if top.is_directory { 1 } else { usize::MAX });
+        for (suffix, file) in suffixes().zip(&paths).filter_map(|(suffix, path)| Some((suffix, snapshot.metadata(path).ok()?))) {
+            let below = entries_below(&snapshot, &file, &source.path);
+            write_entry(&snapshot, file, &with_suffix(&new, suffix))?;
+            below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
+            copied.extend(below.into_iter().chain([(String::new(), file)]));
+        }
+        for (from, to) in [(&destination, &old), (&new, &destination)] {
+            let moves = suffixes().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
+            moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| fs::rename(from, to))?;
+        }
+        Ok(())
+    };
+    write().map_err(|error| cannot_write(&destination, &error))?;
+    session.terminal.hint(format!("copied {} to {}", summary(&copied), destination.display()));
+    Ok(Exit::Done)
+}
+
+/// Leaves out the remains of an interrupted upload. `path` is the path of `directory`.
+fn entries_below(snapshot: &Snapshot, directory: &Metadata, path: &str) -> Vec<(String, Metadata)> {
+    let mut entries = snapshot.walk(directory);
+    entries.retain(|(below, _)| !path.is_empty() || below.split('/').next() != Some(STAGING));
+    entries
+}
+
+fn write_entry(snapshot: &Snapshot, file: Metadata, path: &Path) -> io::Result<()> {
+    if file.is_directory {
+        return fs::create_dir(path);
+    }
+    let mut output = File::create_new(path)?;
+    io::copy(&mut snapshot.read(file), &mut output)?;
+    output.set_modified(file.modified)
+}
+
+/// A temporary directory from which a rename reaches `path`.
+fn staging_beside(path: &Path) -> Result<tempfile::TempDir, Failure> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    tempfile::Builder::new().prefix(".shoal-").tempdir_in(parent).map_err(|error| cannot_write(path, &error))
+}
+
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut text = path.as_os_str().to_owned();
+    text.push(suffix);
+    text.into()
+}
+
+fn summary(entries: &[(String, Metadata)]) -> String {
+    let sizes = || entries.iter().filter(|(_, file)| !file.is_directory).map(|(_, file)| file.size);
+    format!("{} ({})", counted(Some(sizes().count() as u64), "file"), transfer::mebibytes(sizes().sum()))
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Exit::Error, format!("cannot write {}: {}", path.display(), io_error_text(error)), "")
+}

@@ -1,0 +1,206 @@
+//! Copies files to a Volume. They are staged in the Volume, and then published by one atomic operation.
+
+use std::{collections::BTreeSet, fs::File, os::unix::fs::FileExt as _, path::Path, sync::Arc};
+
+use anyhow::Context as _;
+use model::data_parts::counted;
+use volume::{Contents, FileError, Grant, Handle, Limits, OpenOptions, Position, Volume};
+
+use super::{
+    SQLITE_SUFFIXES, STAGING,
+    archive::{self, Archive, Entry},
+    download::with_suffix,
+    location::{self, Location},
+    transfer::{self, Loan, Progress},
+};
+use crate::{
+    failure::{Exit, Failure, Outcome},
+    output::sanitize::sanitize_line,
+    session::Session,
+};
+
+/// Bytes that are read from a local file at once.
+const CHUNK_BYTES: u64 = 1 << 20;
+
+/// Top-level entries that an upload adds and replaces together. They must fit into one batch.
+const MOVES_MAX: usize = 200;
+
+/// What an upload does to the entries of one directory of the Volume.
+struct Upload<'a> {
+    location: &'a Location,
+    directory: String,
+    /// Relative to `directory`.
+    entries: &'a [Entry],
+    /// The names in `directory` that it replaces. `None` stands for all names.
+    replaced: Option<Vec<String>>,
+    may_replace: bool,
+}
+
+pub(super) async fn import(file: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
+    let archive = Archive::read(file).with_context(|| format!("cannot import {}", file.display()))?;
+    let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
+    Upload { location, directory: String::new(), entries: &archive.entries, replaced: None, may_replace }.run(&names, session).await
+}
+
+pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
+    let absolute = source.canonicalize().with_context(|| format!("cannot read {}", source.display()))?;
+    let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
+    let is_file = !absolute.is_dir();
+    // A top-level entry is always a directory, even if no app has created it yet.
+    let is_into = location.names_directory || location.path.is_empty() || (is_file && !location.path.contains('/'));
+    let path = if is_into || names.metadata(&location.path).is_ok_and(|existing| existing.is_directory) {
+        let name = source.file_name().or(absolute.file_name()).and_then(|name| name.to_str());
+        location::join(&location.path, name.with_context(|| format!("{} has no name in UTF-8", source.display()))?)
+    } else {
+        location.path.clone()
+    };
+    let (directory, name) = path.rsplit_once('/').unwrap_or(("", &path));
+    if (is_file && directory.is_empty()) || path.split('/').next() == Some(STAGING) {
+        let help = format!("name a key of `volume.paths`, as in `{}:/data`", location.volume.name);
+        return Err(Failure::usage(
+            format!("no app could see `/{}`: apps mount the top-level directories of a Volume", sanitize_line(&path)),
+            help,
+        ));
+    }
+    let suffixes: Vec<_> = std::iter::once("").chain(SQLITE_SUFFIXES.into_iter().filter(|_| is_file)).collect();
+    let mut entries = Vec::new();
+    for suffix in suffixes.iter().filter(|suffix| with_suffix(&absolute, suffix).exists()) {
+        archive::add_local(&with_suffix(&absolute, suffix), format!("{name}{suffix}"), &mut entries)?;
+    }
+    let replaced = Some(suffixes.iter().map(|suffix| format!("{name}{suffix}")).collect());
+    Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace }.run(&names, session).await
+}
+
+impl Upload<'_> {
+    /// `names` allows a refusal before the app is stopped.
+    async fn run(&self, names: &volume::Snapshot, session: &Session) -> Outcome {
+        let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
+        self.check_replaceable(existing.into_iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path))?;
+        let sizes = || self.entries.iter().filter_map(|entry| Some(entry.contents.as_ref()?.bytes));
+        if sizes().sum::<u64>() > self.location.volume.max_bytes.0 {
+            return Err(self.location.failure(&FileError::NoSpace));
+        }
+        transfer::with_loan(self.location, session, async |loan| self.run_with_loan(loan, sizes().sum(), session).await).await?;
+        let files = counted(Some(sizes().count() as u64), "file");
+        session.terminal.print(format!("copied {files} ({}) to {}", transfer::mebibytes(sizes().sum()), self.location));
+        Ok(Exit::Done)
+    }
+
+    async fn run_with_loan(&self, loan: &Loan, total_bytes: u64, session: &Session) -> Result<(), Failure> {
+        let failure = |error: FileError| self.location.failure(&error);
+        let bucket = Arc::new(session.client().await?.volume_data(self.location.id(), Some(loan.transfer)));
+        let grant = Grant { number: loan.grant.number, max_bytes: loan.grant.max_bytes, is_initialized: loan.grant.is_initialized };
+        let volume = Volume::attach(bucket, grant, Limits::default()).await.map_err(|loss| failure(loss.into()))?;
+        let root = volume.root();
+        // The app has run since the first check.
+        let existing = below(&root, &self.directory).await.map_err(failure)?;
+        self.check_replaceable(existing.iter().filter(|(_, is_directory)| !is_directory).map(|(path, _)| path.clone()))?;
+        let result = async {
+            remove_staging(&root).await.map_err(failure)?;
+            self.stage(&root, total_bytes, session).await?;
+            self.publish(&root, &existing).await?;
+            volume.commit().await.map_err(|loss| failure(loss.into()))?;
+            loan.has_published.set(true);
+            Ok(())
+        };
+        let result = result.await;
+        let removed = remove_staging(&root).await;
+        if let Err(error) = removed.and(volume.release().await.map_err(FileError::from)) {
+            session.terminal.hint(format!("`/{STAGING}` uses space in the Volume until the next upload: {error}"));
+        }
+        result
+    }
+
+    fn replaces(&self, path: &str) -> bool {
+        let name = path.split('/').next().unwrap_or_default();
+        self.replaced.as_ref().map_or(name != STAGING, |names| names.iter().any(|replaced| replaced == name))
+    }
+
+    /// `files` are the existing files below the directory.
+    fn check_replaceable(&self, mut files: impl Iterator<Item = String>) -> Result<(), Failure> {
+        let Some(path) = files.find(|path| !self.may_replace && self.replaces(path)) else { return Ok(()) };
+        let (volume, path) = (&self.location.volume.name, sanitize_line(&location::join(&self.directory, &path)));
+        let help = format!("add --replace; to keep a copy first:   shoal volume export {volume} {volume}.tar");
+        Err(Failure::new(Exit::Conflict, format!("{volume}:/{path} exists, and would be replaced"), help))
+    }
+
+    async fn stage(&self, root: &Handle, total_bytes: u64, session: &Session) -> Result<(), Failure> {
+        let failure = |error: FileError| self.location.failure(&error);
+        let (mut progress, mut sent_bytes) = (Progress::new("sent", session), 0);
+        for entry in self.entries {
+            let path = format!("{STAGING}/new/{}", entry.path);
+            let Some(extent) = &entry.contents else {
+                create_directories(root, &path).await.map_err(failure)?;
+                continue;
+            };
+            create_directories(root, path.rsplit_once('/').map_or("", |(directory, _)| directory)).await.map_err(failure)?;
+            let options = OpenOptions { create: true, truncate: true, write: true, ..OpenOptions::default() };
+            let file = root.open(&path, options).await.map_err(failure)?;
+            let unreadable = || format!("cannot read {}", extent.file.display());
+            let local = File::open(&extent.file).with_context(unreadable)?;
+            for offset in (0..extent.bytes).step_by(CHUNK_BYTES as usize) {
+                let mut chunk = vec![0; CHUNK_BYTES.min(extent.bytes - offset) as usize];
+                local.read_exact_at(&mut chunk, extent.offset + offset).with_context(unreadable)?;
+                file.write_all(Position::At(offset), &chunk).await.map_err(failure)?;
+                sent_bytes += chunk.len() as u64;
+                progress.show(sent_bytes, Some(total_bytes));
+            }
+            file.set_modified(entry.modified).await.map_err(failure)?;
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, root: &Handle, existing: &[(String, bool)]) -> Result<(), Failure> {
+        let failure = |error: FileError| self.location.failure(&error);
+        let place = |name: &str| location::join(&self.directory, name);
+        let old = existing.iter().map(|(path, _)| path).filter(|path| !path.contains('/') && self.replaces(path));
+        let new: BTreeSet<_> = self.entries.iter().filter_map(|entry| entry.path.split('/').next()).collect();
+        let mut moves: Vec<_> = old.map(|name| (place(name), format!("{STAGING}/old/{name}"))).collect();
+        moves.extend(new.into_iter().map(|name| (format!("{STAGING}/new/{name}"), place(name))));
+        if moves.len() > MOVES_MAX {
+            let message = format!("the Volume and the archive together have more than {MOVES_MAX} top-level directories");
+            return Err(Failure::new(Exit::Error, message, "put the files into the directories that `volume.paths` names"));
+        }
+        create_directories(root, &format!("{STAGING}/old")).await.map_err(failure)?;
+        create_directories(root, &self.directory).await.map_err(failure)?;
+        root.rename_together(&moves).await.map_err(failure)
+    }
+}
+
+async fn create_directories(root: &Handle, path: &str) -> Result<(), FileError> {
+    for end in path.match_indices('/').map(|(end, _)| end).chain([path.len()]).filter(|end| *end > 0) {
+        match root.create_directory(&path[..end]).await {
+            Err(FileError::Exists) if root.metadata_at(&path[..end])?.is_directory => {}
+            Err(FileError::Exists) => return Err(FileError::NotDirectory),
+            other => other?,
+        }
+    }
+    Ok(())
+}
+
+/// The paths below `directory`, each with whether it is a directory. A directory precedes its entries.
+async fn below(root: &Handle, directory: &str) -> Result<Vec<(String, bool)>, FileError> {
+    let mut found = Vec::new();
+    let mut pending = vec![String::new()];
+    while let Some(path) = pending.pop() {
+        let handle = match root.open(&format!("./{directory}/{path}"), OpenOptions::default()).await {
+            Err(FileError::NotFound) => continue,
+            other => other?,
+        };
+        let mut name = String::new();
+        while let Some(entry) = handle.entry_after(&name)? {
+            name = entry.name;
+            pending.extend(entry.is_directory.then(|| location::join(&path, &name)));
+            found.push((location::join(&path, &name), entry.is_directory));
+        }
+    }
+    Ok(found)
+}
+
+async fn remove_staging(root: &Handle) -> Result<(), FileError> {
+    for (path, is_directory) in below(root, STAGING).await?.into_iter().rev() {
+        let path = format!("{STAGING}/{path}");
+        if is_directory { root.remove_directory(&path).await? } else { root.remove_file(&path).await? }
+    }
+    root.remove_directory(STAGING).await.or_else(|error| if error == FileError::NotFound { Ok(()) } else { Err(error) })
+}
