@@ -14,6 +14,8 @@ const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get 
 const IN_USE_HELP: &str =
     "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions";
 
+const JOIN_HELP: &str = "`shoal join-token create server` or `shoal join-token create worker` on a server creates a new token";
+
 const TRANSFER_HELP: &str = "wait until that transfer ends; an interrupted transfer expires after 30 s";
 
 impl Refused {
@@ -141,9 +143,7 @@ impl Refused {
             Self::JoinDenied { reason: JoinTokenError::WrongRole { node, .. }, .. } => {
                 format!("`shoal join-token create {node}` on a server creates a token")
             }
-            Self::JoinDenied { .. } => {
-                "`shoal join-token create server` or `shoal join-token create worker` on a server creates a new token".to_owned()
-            }
+            Self::JoinDenied { .. } => JOIN_HELP.to_owned(),
             Self::ReplacementLacksRole { name, .. } => {
                 format!("start it with every role of the lost node, or remove the lost node: `shoal node remove {name} --lost`")
             }
