@@ -5,6 +5,7 @@ mod javascript;
 mod project;
 mod python;
 mod single_process;
+mod stored_files;
 
 use std::{fs, io::Write as _, path::Path};
 
@@ -13,6 +14,7 @@ use clap::Args;
 use model::id::Name;
 use toolchains::Language;
 
+use self::stored_files::StoredFiles;
 use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
@@ -67,7 +69,8 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
     let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
     let name = args.name.clone().or_else(|| own_name.parse().ok());
     let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))?;
-    let evidence = single_process::evidence(directory, language);
+    let stored = StoredFiles::find(directory, language);
+    let evidence = stored.as_ref().map(|stored| stored.evidence.clone()).or_else(|| single_process::evidence(directory, language));
     let text = match language {
         Language::Go => go::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
         Language::Javascript => javascript::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
@@ -76,5 +79,8 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
     if let Some(evidence) = evidence {
         session.terminal.hint(format!("{evidence}, so the program gets one long-lived sandbox; {MANIFEST} explains how to scale out"));
     }
+    let Some(stored) = stored else { return Ok(text) };
+    let (text, hints) = stored.add_to(&text, directory, &name);
+    hints.iter().for_each(|hint| session.terminal.hint(hint));
     Ok(text)
 }

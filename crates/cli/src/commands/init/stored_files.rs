@@ -1,0 +1,196 @@
+//! Recognizes programs that keep a SQLite database or uploads in files, and writes their Volume.
+
+use std::{collections::BTreeMap, path::Path};
+
+use model::id::Name;
+use toolchains::Language;
+
+use super::project::{Source, shell_word, sources};
+
+const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
+const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
+const UPLOAD_SIGNS: [&str; 7] = ["UPLOAD_FOLDER", "UPLOAD_DIR", "MEDIA_ROOT", "multer(", "diskStorage(", "uploadDir", "SaveUploadedFile("];
+
+/// With one of these words, files are usually only the fallback for development.
+const OTHER_DATABASES: [&str; 5] = ["postgres", "psycopg", "mysql", "dj_database_url", "mongodb"];
+const OBJECT_STORES: [&str; 4] = ["boto3", "storages.backends", "aws-sdk", "minio"];
+
+/// The files that a program writes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StoredFiles {
+    /// Why the project seems to need a Volume, as `FILE:LINE FINDING`.
+    pub evidence: String,
+    /// The paths that the sources name, as they are written. A directory ends with a slash.
+    paths: Vec<String>,
+    has_django_database: bool,
+}
+
+impl StoredFiles {
+    pub fn find(directory: &Path, language: Language) -> Option<Self> {
+        Self::of_sources(&sources(directory, language))
+    }
+
+    fn of_sources(sources: &[Source]) -> Option<Self> {
+        let mentions = |words: &[&str]| sources.iter().any(|source| words.iter().any(|word| source.text.to_lowercase().contains(word)));
+        let (has_sqlite, has_local_uploads) = (mentions(&["sqlite"]) && !mentions(&OTHER_DATABASES), !mentions(&OBJECT_STORES));
+        let (mut evidence, mut paths, mut has_django_database) = (None, Vec::new(), false);
+        for Source { path, text } in sources {
+            for (line, number) in text.lines().zip(1_u32..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*'])) {
+                let literals = || line.split(['"', '\'', '`']).skip(1).step_by(2).map(path_of_literal);
+                let is_temporary = literals().any(|literal| literal.starts_with("/tmp"));
+                let is_django = has_sqlite && line.contains(DJANGO_SQLITE);
+                let database = literals().find(|literal| has_sqlite && is_database(literal));
+                let is_upload = has_local_uploads && UPLOAD_SIGNS.iter().any(|sign| line.contains(sign)) && !line.contains("multer()");
+                if is_temporary || !(is_django || database.is_some() || is_upload) {
+                    continue;
+                }
+                has_django_database |= is_django;
+                let upload = literals().last().filter(|_| is_upload).map(|directory| format!("{}/", directory.trim_end_matches('/')));
+                paths.extend(database.map(str::to_owned).or(upload));
+                let finding = if is_upload { "keeps uploads in files" } else { "keeps a SQLite database in a file" };
+                evidence.get_or_insert_with(|| format!("{}:{number} {finding}", path.escape_debug()));
+            }
+        }
+        Some(Self { evidence: evidence?, paths, has_django_database })
+    }
+
+    /// Adds the Volume, and Django's migration Job, to the manifest of an App that `init` has written. Also returns hints for the user.
+    pub fn add_to(&self, app: &str, directory: &Path, name: &Name) -> (String, Vec<String>) {
+        let field = |key: &str| app.lines().find_map(|line| line.trim_start().strip_prefix(key)?.strip_prefix(": ")).unwrap_or_default();
+        let packaged: Vec<_> = field("files").split("to: /app/").skip(1).filter_map(|rest| rest.split('}').next()).collect();
+        let mounts = self.mounts(&packaged);
+        let hints = self.hints(directory, name, &mounts);
+        if mounts.is_empty() {
+            return (app.to_owned(), hints);
+        }
+        let volume = volume_line(name, &mounts);
+        let mut text = app.replacen(
+            "      routes:",
+            &format!("      # What the program writes to these paths is kept.\n      {volume}\n      routes:"),
+            1,
+        );
+        text += &format!("---\napiVersion: shoal.dev/v1\nkind: Volume\nmetadata: {{name: \"{name}\"}}\nspec: {{maxBytes: 128Mi}}\n");
+        if self.has_django_database && directory.join("manage.py").is_file() {
+            let (watch, env) = (field("watch"), field("env"));
+            text +=
+                &format!(include_str!("../../../templates/python/migration.yaml"), name = name, watch = watch, env = env, volume = volume);
+        }
+        (text, hints)
+    }
+
+    /// The keys and values of `volume.paths`. A mount must not contain `packaged`, the names in `/app` that `files` provides.
+    fn mounts(&self, packaged: &[&str]) -> BTreeMap<Name, String> {
+        let mut mounts = BTreeMap::new();
+        if packaged.is_empty() {
+            mounts.insert("project".parse().expect("it is a name"), "/app".to_owned());
+        }
+        for path in &self.paths {
+            let (parent, rest) = match path.strip_prefix("/app/").or(path.strip_prefix('/').is_none().then_some(path.as_str())) {
+                Some(_) if packaged.is_empty() => continue,
+                Some(relative) => ("/app", relative.trim_start_matches("./")),
+                None => ("", &path[1..]),
+            };
+            let top = rest.split_once('/').map(|(top, _)| top).filter(|top| parent.is_empty() || !packaged.contains(top));
+            let key = top.and_then(|top| top.to_lowercase().replace('_', "-").parse().ok());
+            mounts.extend(key.zip(top.map(|top| format!("{parent}/{top}"))));
+        }
+        mounts
+    }
+
+    /// What the user must do about databases that exist, and about files that no mount covers.
+    fn hints(&self, directory: &Path, name: &Name, mounts: &BTreeMap<Name, String>) -> Vec<String> {
+        let mut hints = Vec::new();
+        for path in &self.paths {
+            let absolute = if path.starts_with('/') { path.clone() } else { format!("/app/{}", path.trim_start_matches("./")) };
+            let within =
+                mounts.iter().find_map(|(key, mount)| Some(format!("{name}:/{key}/{}", absolute.strip_prefix(&format!("{mount}/"))?)));
+            let shown = path.escape_debug();
+            hints.extend(match within {
+                None => {
+                    Some(format!("the program cannot write `{shown}`; move it to a directory of its own, and add that to `volume.paths`"))
+                }
+                Some(within) if is_database(path) && !path.starts_with('/') && directory.join(path).is_file() => Some(format!(
+                    "the Volume starts without {shown}; to import it after the first apply:   shoal volume cp {} {} --replace",
+                    shell_word(path),
+                    shell_word(&within)
+                )),
+                Some(_) => None,
+            });
+        }
+        hints.dedup();
+        hints
+    }
+}
+
+/// The `volume` line of a component or a Job.
+fn volume_line(name: &Name, mounts: &BTreeMap<Name, String>) -> String {
+    let paths: Vec<_> = mounts.iter().map(|(key, path)| format!("\"{key}\": {}", serde_json::json!(path))).collect();
+    format!("volume: {{to: \"{name}\", paths: {{{}}}}}", paths.join(", "))
+}
+
+/// The path in `sqlite:///app.db` or `file:app.db?mode=rwc`.
+fn path_of_literal(literal: &str) -> &str {
+    let path = literal.split_once(":///").map_or(literal.trim_start_matches("file:"), |(_, path)| path);
+    path.split('?').next().unwrap_or_default()
+}
+
+/// The name of a module, such as `django.db`, is not a database.
+fn is_database(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    let stem = DATABASE_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
+    stem.is_some_and(|stem| !stem.is_empty() && !stem.starts_with("django") && !path.contains([' ', '{']))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::input::documents::{Documents, FileArgs};
+
+    #[test]
+    fn a_default_django_project_gets_a_volume_a_migration_and_a_hint_about_its_database() {
+        let (project, name) = (tempfile::tempdir().unwrap(), "shop".parse().unwrap());
+        let settings = "'ENGINE': 'django.db.backends.sqlite3',\n'NAME': BASE_DIR / 'db.sqlite3',";
+        for (file, text) in [("manage.py", ""), ("wsgi.py", ""), ("settings.py", settings), ("db.sqlite3", "")] {
+            fs::write(project.path().join(file), text).unwrap();
+        }
+        let stored = StoredFiles::find(project.path(), Language::Python).unwrap();
+        let app = super::super::python::manifest(project.path(), &name, None, Some(&stored.evidence)).ok().unwrap();
+        let (text, hints) = stored.add_to(&app, project.path(), &name);
+        fs::write(project.path().join("app.yaml"), &text).unwrap();
+        let documents = Documents::load(&FileArgs::single(project.path().join("app.yaml")), None).expect("a valid manifest");
+        let components = documents.apps.iter().flat_map(|document| document.app.spec.components.values());
+        assert_eq!(components.filter(|component| component.volume.is_some()).count(), 2, "{text}");
+        assert!(
+            matches!(&hints[..], [hint] if hint.ends_with("shoal volume cp db.sqlite3 shop:/project/db.sqlite3 --replace")),
+            "{hints:?}"
+        );
+    }
+
+    #[test]
+    fn databases_and_uploads_get_mounts_that_leave_packaged_files_alone() {
+        for (text, packaged, expected) in [
+            ("'ENGINE': 'django.db.backends.sqlite3',\n'NAME': BASE_DIR / 'db.sqlite3',", &[][..], Some("project=/app")),
+            ("DATABASE=os.path.join(app.instance_path, 'flaskr.sqlite')", &[], Some("project=/app")),
+            ("create_engine('sqlite:////var_data/app.db')", &[], Some("project=/app var-data=/var_data")),
+            (
+                "require('better-sqlite3')('./data/app.db')\nmulter({dest: 'uploads'})",
+                &["public"],
+                Some("data=/app/data uploads=/app/uploads"),
+            ),
+            ("sql.Open(\"sqlite\", \"file:app.db?_pragma=busy_timeout(5)\")", &["templates"], Some("")),
+            ("multer({dest: 'public/uploads/'})", &["public"], Some("")),
+            ("sqlite3.connect('/tmp/cache.db')", &[], None),
+            ("sqlite3.connect(':memory:')", &[], None),
+            ("# sqlite3.connect('old.db')", &[], None),
+            ("dj_database_url.config(default='sqlite:///dev.db')", &[], None),
+            ("import boto3\nMEDIA_ROOT = 'media'", &[], None),
+            ("const upload = multer();", &[], None),
+        ] {
+            let found = StoredFiles::of_sources(&[Source { path: "app".to_owned(), text: text.to_owned() }]);
+            let mounts = found.map(|found| found.mounts(packaged).iter().map(|(key, path)| format!("{key}={path}")).collect::<Vec<_>>());
+            assert_eq!(mounts.map(|mounts| mounts.join(" ")).as_deref(), expected, "{text}");
+        }
+    }
+}
