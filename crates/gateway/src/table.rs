@@ -15,14 +15,14 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header::CONNECTION};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
     release::ReleaseRule,
     rollout::Split,
     routing::{
-        header_name::{collides, is_ambiguous, is_hidden_from_routes},
+        header_name::{collides, is_ambiguous, is_hidden_from_routes, is_hop_by_hop},
         path_pattern as pattern,
         route::SiteFacts,
     },
@@ -30,6 +30,7 @@ use model::{
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use crate::{
+    headers::elements,
     host,
     policy::{
         Policy,
@@ -262,6 +263,13 @@ pub enum RouteMatch<'t> {
     NotFound,
 }
 
+impl<'a> RouteQuery<'a> {
+    /// All headers of the client.
+    fn sent(self) -> impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)> {
+        self.headers.iter().chain(self.hidden.into_iter().flatten())
+    }
+}
+
 impl RoutingTable {
     /// Finds the route for `query`.
     pub fn find(&self, query: RouteQuery<'_>) -> RouteMatch<'_> {
@@ -456,16 +464,29 @@ impl Route {
         self.methods.is_empty() || self.methods.contains(method)
     }
 
-    /// A guard on a name such as `x_role` matches every spelling that a server may read as that name. A route without `auth` never
-    /// matches a name with an underscore: it would exempt the request from a guard because of a header that is then removed.
+    /// Only a header that the handler will receive selects a route. Otherwise, a client could choose a weaker guard for another handler.
     pub(crate) fn matches_headers(&self, query: RouteQuery<'_>) -> bool {
         self.headers.iter().all(|(name, value)| {
-            if self.guard().is_some() && is_ambiguous(name.as_str()) {
-                let mut sent = query.headers.iter().chain(query.hidden.into_iter().flatten());
-                return sent.any(|(spelling, given)| given == value && (spelling == name || collides(spelling.as_str(), name.as_str())));
-            }
-            query.headers.get_all(name).iter().any(|given| given == value) && !is_hidden_from_routes(name.as_str())
+            let text = name.as_str();
+            let is_allowed = || self.guard().is_some_and(|policy| policy.spec.allow_headers.iter().any(|own| own == text));
+            let has_other_spelling = || is_ambiguous(text) && query.sent().any(|(other, _)| collides(other.as_str(), text));
+            let is_for_one_hop =
+                || !is_hop_by_hop(text) && elements(query.headers, CONNECTION).any(|named| named.eq_ignore_ascii_case(text));
+            query.sent().any(|sent| sent == (name, value))
+                && (!is_hidden_from_routes(text) || is_allowed())
+                && !has_other_spelling()
+                && !is_for_one_hop()
         })
+    }
+
+    /// Whether the route takes part in the choice of guards. A guard on a name such as `x_role` does so for every spelling that a server
+    /// may read as that name.
+    pub(crate) fn claims_headers(&self, query: RouteQuery<'_>) -> bool {
+        let is_sent = |(name, value): &(HeaderName, HeaderValue)| {
+            let is_spelling = |sent: &HeaderName| sent == name || is_ambiguous(name.as_str()) && collides(sent.as_str(), name.as_str());
+            query.sent().any(|(sent, given)| given == value && is_spelling(sent))
+        };
+        if self.guard().is_some() { self.headers.iter().all(is_sent) } else { self.matches_headers(query) }
     }
 
     /// Compared from left to right, the highest wins. Equal ranks on one path are a conflict that apply refuses; here

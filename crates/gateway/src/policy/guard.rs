@@ -307,7 +307,7 @@ impl<'a> Contest<'a> {
         if route.rule.revision != self.revision && route.rule.component.app == self.taken.rule.component.app
             || ptr::eq(route, self.taken)
             || !route.matches_host(query.host)
-            || !route.matches_headers(query)
+            || !route.claims_headers(query)
         {
             return [None, None];
         }

@@ -246,6 +246,37 @@ async fn a_guard_on_a_name_with_an_underscore_covers_every_spelling() {
 }
 
 #[tokio::test]
+async fn a_header_that_is_removed_selects_no_weaker_guard() {
+    let mut builder = TableBuilder::new();
+    let admins = RouteRule { policy: with_keys(json!({}), &["ada"]), ..rule("hello/web", 1) };
+    let matching =
+        |name: &str, value: &str, policy| RouteRule { headers: vec![(name.to_owned(), value.to_owned())], policy, ..admins.clone() };
+    let (component, revision) = (admins.component.clone(), admins.revision);
+    builder.instances(Instances { component, revision, queue_length: 2, queue_wait: DEADLINE, endpoints: one_endpoint(9) });
+    for rule in [
+        matching("x_role", "partner", with_keys(json!({"allowHeaders": ["x_role"]}), &["pat"])),
+        matching("x_team", "partner", with_keys(json!({}), &["pat"])),
+        matching("x-mode", "guest", None),
+        admins.clone(),
+    ] {
+        builder.route(rule).expect("a valid route");
+    }
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    for (headers, passes) in [
+        ("X_Role: partner\nX-Api-Key: pat-key", true),
+        ("X-Mode: guest", true),
+        ("X-Api-Key: ada-key", true),
+        ("X_Role: partner\nX-Role: admin\nX-Api-Key: pat-key", false),
+        ("X.Role: partner\nX-Api-Key: pat-key", false),
+        ("X_Role: partner\nConnection: x_role\nX-Api-Key: pat-key", false),
+        ("X_Team: partner\nX-Api-Key: pat-key", false),
+        ("X-Mode: guest\nConnection: X-Mode", false),
+    ] {
+        assert_eq!(send(&bench, &format!("GET /see\n{headers}")).await.status == 200, passes, "{headers}");
+    }
+}
+
+#[tokio::test]
 async fn a_declared_content_encoding_is_not_set_on_errors_and_prevents_compression() {
     let bench = start(with_keys(json!({"responseHeaders": {"content-encoding": "br"}, "compress": true}), &["ada"]));
     for (path, key, expected) in [("/page", "ada-key", Some("br")), ("/page", "wrong", None), ("/trap", "ada-key", None)] {

@@ -122,7 +122,7 @@ fn open_without_index(app: &App, component: &Component, route: &Route) -> Option
 
 fn hidden_header(route: &Route) -> Option<Warning> {
     let policy = route.policy();
-    let matched = route.headers.keys().filter(|_| route.auth.is_none());
+    let matched = route.headers.keys().filter(|name| route.auth.is_none() || !route.allow_headers.contains(name));
     let name = matched.cloned().chain(policy.key_headers()).find(|name| header_name::is_hidden_from_routes(name))?;
     let text = format!("never sees the header `{name}`, because names with an underscore are removed before routing");
     Some(Warning { code: Code::E0438, text, help: "write the name with `-`, in the route and in its clients" })
