@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    ops::Range,
 };
 
 use percent_encoding::{percent_decode, percent_decode_str};
@@ -12,7 +11,7 @@ use serde_json::Value;
 /// A shorter value, such as `1`, would also match ordinary text.
 const PATTERN_BYTES_MIN: usize = 4;
 
-/// The shortest fragment of a value that is recognized. Shorter fragments would match ordinary words, such as `password` in `password123`.
+/// A value is cut into fragments of this length, which are also recognized alone. Shorter fragments would match ordinary words, such as `password` in `password123`.
 const FRAGMENT_BYTES: usize = 12;
 
 /// Fragments are indexed for this much of a value: enough for a private key, and little of a certificate bundle.
@@ -29,8 +28,8 @@ const PATH_TOKEN_BYTES_MIN: usize = 8;
 pub struct Redactor {
     /// The patterns are indexed by their first bytes, because a certificate bundle has thousands of lines.
     patterns: BTreeMap<Vec<u8>, BTreeSet<String>>,
-    /// Each with the part that is secret. The rest of a fragment may be the user or the host of a URL.
-    fragments: BTreeMap<[u8; FRAGMENT_BYTES], Range<u8>>,
+    /// They are wholly secret and do not overlap. Otherwise, somebody who can have text quoted could confirm a guess byte by byte.
+    fragments: BTreeSet<[u8; FRAGMENT_BYTES]>,
 }
 
 impl Redactor {
@@ -60,7 +59,7 @@ impl Redactor {
         for (start, end) in found {
             // A fragment may begin or end inside a character.
             let (start, end) = (text.floor_char_boundary(start), text.ceil_char_boundary(end));
-            if start >= done {
+            if start > done || redacted.is_empty() {
                 redacted.extend([&text[done..start], "***"]);
             }
             done = done.max(end);
@@ -68,17 +67,14 @@ impl Redactor {
         redacted + &text[done..]
     }
 
-    /// The start and the end of the longest pattern at each position, and of the secret part of each fragment.
+    /// The start and the end of the longest pattern at each position, and of each fragment.
     fn find(&self, text: &[u8]) -> impl Iterator<Item = (usize, usize)> {
         let patterns = text.windows(PATTERN_BYTES_MIN).enumerate().filter_map(move |(at, prefix)| {
             let matches = self.patterns.get(prefix)?.iter().filter(|pattern| text[at..].starts_with(pattern.as_bytes()));
             Some((at, at + matches.map(String::len).max()?))
         });
-        let fragments = text.windows(FRAGMENT_BYTES).enumerate().filter_map(move |(at, fragment)| {
-            let secret = self.fragments.get(fragment)?;
-            Some((at + usize::from(secret.start), at + usize::from(secret.end)))
-        });
-        patterns.chain(fragments)
+        let fragments = text.windows(FRAGMENT_BYTES).enumerate().filter(move |(_, fragment)| self.fragments.contains(*fragment));
+        patterns.chain(fragments.map(|(at, _)| (at, at + FRAGMENT_BYTES)))
     }
 
     fn add_value(&mut self, value: &str) {
@@ -96,14 +92,8 @@ impl Redactor {
     fn add_fragments(&mut self, line: &str) {
         let credentials: BTreeSet<&str> = credentials(line).filter(|credential| credential.len() >= PATTERN_BYTES_MIN).collect();
         let is_structured = !credentials.is_empty() || ["://", "\":", ": "].iter().any(|mark| line.contains(mark));
-        let mut is_secret = vec![!is_structured; line.len()];
-        for (at, credential) in credentials.into_iter().flat_map(|credential| line.match_indices(credential)) {
-            is_secret[at..at + credential.len()].fill(true);
-        }
-        for (fragment, is_secret) in line.as_bytes().windows(FRAGMENT_BYTES).zip(is_secret.windows(FRAGMENT_BYTES)) {
-            if let Some((first, last)) = is_secret.iter().position(|byte| *byte).zip(is_secret.iter().rposition(|byte| *byte)) {
-                self.fragments.insert(fragment.try_into().expect("a window has that length"), first as u8..last as u8 + 1);
-            }
+        for secret in credentials.into_iter().chain((!is_structured).then_some(line)) {
+            self.fragments.extend(secret.as_bytes().as_chunks::<FRAGMENT_BYTES>().0);
         }
     }
 
@@ -247,16 +237,16 @@ mod tests {
         let url = "postgres://shop:Tr0ub4dor-and-3@db.example.com/orders";
         let json = format!(r#"{{"endpoint":"api.example.com","key":"{key}"}}"#);
         for (value, text, expected) in [
-            (key, "invalid key 'sk_live_4eC39HqL...'", "invalid key '***...'"),
-            (key, "near 39HqLyjWDarj, ends with arjtT1zdp7dc", "near ***, ends with ***"),
+            (key, "invalid key 'sk_live_4eC39HqLyjWDarjtT1...'", "invalid key '***T1...'"),
             (key, "keys start with sk_live_", "keys start with sk_live_"),
-            (url, "cannot parse postgres://shop:Tr0u…", "cannot parse postgres://shop:***…"),
-            (url, "no host nd-3@db.example.com", "no host ***@db.example.com"),
+            (url, "cannot parse postgres://shop:Tr0ub4dor-and…", "cannot parse postgres://shop:***d…"),
             (url, "postgres://shop@db.example.com/orders is down", "postgres://shop@db.example.com/orders is down"),
-            (&json, "api.example.com refuses sk_live_4eC39", "api.example.com refuses ***"),
-            ("correct horse battery staple", "?q=correct+horse%20bat", "?q=***"),
+            (&json, "api.example.com refuses sk_live_4eC39", "api.example.com refuses ***9"),
+            ("correct horse battery staple", "?q=correct+horse%20bat", "?q=***e%20bat"),
             ("password123", "password authentication failed", "password authentication failed"),
-            ("äääääääää", "Ťääääääö", "***"),
+            // Neither public text nor a known fragment confirms a guess of the next character.
+            (url, "res://shop:T or res://shop:U", "res://shop:T or res://shop:U"),
+            (key, "k_live_4eC39 or k_live_4eC38", "k_live_4eC39 or k_live_4eC38"),
         ] {
             assert_eq!(Redactor::new([value]).redact(text), expected, "{value}");
         }
