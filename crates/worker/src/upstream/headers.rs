@@ -13,7 +13,11 @@ use http_body::Body as _;
 use model::{Code, upstream::Protocol};
 use runtime::TargetError;
 
-use super::{limits::PASSES_MAX, servers::Target, upload::Upload};
+use super::{
+    limits::{CLOSING_BODY_BYTES_MAX, PASSES_MAX},
+    servers::Target,
+    upload::Upload,
+};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
@@ -72,10 +76,11 @@ pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::R
     Ok(request)
 }
 
-/// Asks the server to close the connection after its response, unless a part of the body is still missing: a server that responds
-/// early would then not read that part.
+/// Asks the server to close the connection after its response, but only if the whole body is sent with the head. A server that
+/// responds early closes without reading the rest.
 pub fn ask_to_close(request: &mut Request<Upload>) {
-    if request.body().is_end_stream() || content_length(request) == Some(request.body().peeked_bytes()) {
+    let peeked = request.body().peeked_bytes();
+    if request.body().is_end_stream() || (peeked <= CLOSING_BODY_BYTES_MAX && content_length(request) == Some(peeked)) {
         request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
 }

@@ -100,3 +100,6 @@ pub const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limits the reports that a flapping target causes.
 pub const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// The largest body of a request that asks its server to close the connection. With its head, it fits into TCP's initial window.
+pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;

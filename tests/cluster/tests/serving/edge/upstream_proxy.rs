@@ -343,6 +343,9 @@ async fn a_target_is_not_asked_to_close_while_a_part_of_the_upload_is_missing() 
     node.apply(&app(&[upstream("web", &[&target.address])])).expect(0);
     until_served(&node, "web").await;
     assert_eq!(send(&node, "web", "POST /connection").await.body, "close");
+    // A server that answers early and closes would cut a body that has not arrived with the head.
+    let large = http::Request::post("/connection").header("host", "web.localhost").body(vec![b'x'; 20_000].into()).unwrap();
+    assert_ne!(cluster_tests::raw::send(&node.http, large).await.unwrap().body, "close");
     let mut client = start_exchange(&node, "web", Version::HTTP_11, "POST /connection", ("content-length", "2")).await;
     run(&mut client, &[Write(1), Head, ReadAll]).await;
     assert_eq!(client.transcript(), "200 length=4 none");
