@@ -29,6 +29,7 @@ pub mod shared_code;
 pub mod stall;
 pub mod store;
 pub mod tls;
+pub mod volume;
 
 use std::path::PathBuf;
 

@@ -2,6 +2,7 @@
 //! in this file also check gateways, workers and queued requests; `SHOAL_TEST_KILLS` sets how often the leader is killed.
 
 mod robustness;
+mod volumes;
 
 use cluster_tests::{
     clients::{Clients, Workload},

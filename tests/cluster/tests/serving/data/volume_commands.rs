@@ -1,0 +1,53 @@
+//! `shoal volume`: files go in and out while an app uses the Volume.
+
+use std::{fs, process::Command};
+
+use cluster_tests::{
+    on_both_backends,
+    postgres::Backend,
+    volume::{Appenders, app, read, request, volume},
+};
+
+on_both_backends!(copies_exports_and_imports_files);
+
+async fn copies_exports_and_imports_files(backend: &mut Backend) {
+    let node = backend.node().await;
+    let provider = backend.0.as_ref().map(|postgres| postgres.provider()).unwrap_or_default();
+    let large = "0123456789".repeat(250_000);
+    let local = node.write("local/db", &large).parent().unwrap().to_owned();
+    node.write("local/db-wal", "committed");
+    let run = |words: &str| node.run(&format!("volume {}", words.replace("LOCAL", local.to_str().unwrap())));
+
+    node.apply(&volume(&provider)).expect(0);
+    assert!(run("cp LOCAL/db files:/").expect(64).err.contains("no app could see `/db`"));
+    run("cp LOCAL/db files:/data").expect(0);
+    node.apply(&app("resources: {queue: {wait: 25s}}")).expect(0);
+    assert!(read(&node.http, "/db").await == large);
+    assert_eq!(read(&node.http, "/db-wal").await, "committed");
+    assert!(run("cp LOCAL/db files:/data").expect(9).err.contains("files:/data/db exists"));
+
+    let appenders = Appenders::start(vec![node.http.clone(); 2]);
+    appenders.acknowledged(5).await;
+    assert_eq!(run("ls files -o name").expect(0).out, "/data\n/data/db\n/data/db-wal\n/data/log\n");
+    run("cp files:/data/db LOCAL/copy").expect(0);
+    assert!(fs::read_to_string(local.join("copy")).unwrap() == large && local.join("copy-wal").exists());
+    run("cp files:/data/db LOCAL/copy").expect(9);
+    run("cp files:/data/none LOCAL").expect(6);
+    run("export files LOCAL/files.tar.gz").expect(0);
+    let listed = Command::new("tar").arg("tzf").arg(local.join("files.tar.gz")).output().unwrap();
+    assert_eq!(String::from_utf8(listed.stdout).unwrap().replace("data/\n", "data\n"), "data\ndata/db\ndata/db-wal\ndata/log\n");
+    node.write("local/new/db", "newer");
+    run("cp LOCAL/new/db files:/data/db --replace").expect(0);
+    appenders.acknowledged(5).await;
+    assert_eq!(appenders.finish().await, Vec::<String>::new());
+    assert_eq!(read(&node.http, "/").await, "db\nlog\n", "an old WAL would corrupt the new database");
+
+    assert_eq!(request(&node.http, "PUT", "/later", "x").await.unwrap().status, 200);
+    run("import files LOCAL/files.tar.gz").expect(9);
+    assert!(run("import files LOCAL/db --replace").expect(1).err.contains("not a complete tar archive"));
+    run("import files LOCAL/files.tar.gz --replace").expect(0);
+    assert_eq!(read(&node.http, "/").await, "db\ndb-wal\nlog\n");
+    run("cp files:/ LOCAL/all --stop").expect(0);
+    assert!(fs::read_to_string(local.join("all/data/db")).unwrap() == large);
+    assert_eq!(fs::read_dir(local.join("all")).unwrap().count(), 1);
+}
