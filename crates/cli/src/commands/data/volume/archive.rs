@@ -84,12 +84,16 @@ fn entries_of(file: &Path) -> Result<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut end = 0;
     for entry in archive.entries_with_seek()? {
-        let entry = entry.context("it is not a complete tar archive")?;
+        let mut entry = entry.context("it is not a complete tar archive")?;
         end = entry.raw_file_position() + entry.size().next_multiple_of(512);
         let name = String::from_utf8(entry.path_bytes().into_owned()).context("it has a file name that is not UTF-8")?;
         let shown = sanitize_line(&name);
         let path = location::normalize(&name).filter(|_| !name.starts_with('/'));
         let path = path.with_context(|| format!("`{shown}` leads outside the Volume"))?;
+        // The PAX format stores a sparse file as a regular file with another name and a map of its holes.
+        let mut extensions = entry.pax_extensions().context("it is not a complete tar archive")?.into_iter().flatten().flatten();
+        let is_sparse = extensions.any(|extension| extension.key_bytes().starts_with(b"GNU.sparse."));
+        ensure!(!is_sparse, "`{shown}` is a sparse file; create the archive with `tar --format=ustar`, or use `shoal volume cp`");
         let contents = match entry.header().entry_type() {
             EntryType::XGlobalHeader => continue,
             EntryType::Directory if path.is_empty() => continue,
@@ -177,5 +181,15 @@ mod tests {
         ] {
             assert!(read(&tar_of(&[(name, kind)])).unwrap_err().contains(expected), "{name}");
         }
+    }
+
+    #[test]
+    fn refuses_a_sparse_file_in_the_pax_format() {
+        let mut archive = tar::Builder::new(Vec::new());
+        archive.append_pax_extensions([("GNU.sparse.major", &b"1"[..])]).unwrap();
+        let mut header = Header::new_ustar();
+        header.set_size(0);
+        archive.append_data(&mut header, "data/GNUSparseFile.0/db", io::empty()).unwrap();
+        assert!(read(&archive.into_inner().unwrap()).unwrap_err().contains("is a sparse file"));
     }
 }

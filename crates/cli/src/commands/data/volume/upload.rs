@@ -120,7 +120,7 @@ impl Upload<'_> {
     fn check_replaceable(&self, mut files: impl Iterator<Item = String>) -> Result<(), Failure> {
         let Some(path) = files.find(|path| !self.may_replace && self.replaces(path)) else { return Ok(()) };
         let (volume, path) = (&self.location.volume.name, sanitize_line(&location::join(&self.directory, &path)));
-        let help = format!("add --replace; to keep a copy first:   shoal volume export {volume} {volume}.tar");
+        let help = format!("add --replace; to keep a copy first:   shoal volume export {volume} {volume}-before-import.tar");
         Err(Failure::new(Exit::Conflict, format!("{volume}:/{path} exists, and would be replaced"), help))
     }
 
