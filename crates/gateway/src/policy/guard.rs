@@ -267,9 +267,22 @@ impl<'a> Contest<'a> {
         self.winning_guards(&self.claims_on(reading), reading)
     }
 
-    /// An open route that only ties with a guard exempts nothing, unless the request has taken it and both name the same path.
+    /// A route whose header does not reach the program may add its guard, but displaces no other guard.
     fn winning_guards(&self, claims: &[Claim<'a>], reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
-        let mut ranked: Vec<_> = claims.iter().filter_map(|claim| Some((self.rank(claim, reading)?, claim))).collect();
+        let is_selected = |claim: &Claim<'_>| ptr::eq(claim.route, self.taken) || claim.route.matches_headers(self.access.query);
+        let mut guards = self.highest_guards(claims.iter(), reading);
+        if !claims.iter().all(is_selected) {
+            guards.extend(self.highest_guards(claims.iter().filter(|claim| is_selected(claim)), reading));
+        }
+        guards
+    }
+
+    /// An open route that only ties with a guard exempts nothing, unless the request has taken it and both name the same path.
+    fn highest_guards<'c>(&self, claims: impl Iterator<Item = &'c Claim<'a>>, reading: Reading<'_>) -> Vec<&'a Arc<Policy>>
+    where
+        'a: 'c,
+    {
+        let mut ranked: Vec<_> = claims.filter_map(|claim| Some((self.rank(claim, reading)?, claim))).collect();
         let highest = ranked.iter().map(|(rank, _)| rank).max().cloned();
         ranked.retain(|(rank, _)| Some(rank) == highest.as_ref());
         let own = ranked.iter().find(|(_, claim)| ptr::eq(claim.route, self.taken)).map(|(_, claim)| &*claim.path);

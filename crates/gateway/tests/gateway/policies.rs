@@ -277,6 +277,24 @@ async fn a_header_that_is_removed_selects_no_weaker_guard() {
 }
 
 #[tokio::test]
+async fn a_header_that_is_removed_displaces_no_guard_of_another_spelling() {
+    let mut builder = TableBuilder::new();
+    let open = rule("hello/web", 1);
+    let admins = RouteRule { path: "/see".to_owned(), policy: with_keys(json!({}), &["ada"]), ..open.clone() };
+    let headers = vec![("x-mode".to_owned(), "partner".to_owned())];
+    let partners = RouteRule { headers, policy: with_keys(json!({}), &["pat"]), ..admins.clone() };
+    let (component, revision) = (open.component.clone(), open.revision);
+    builder.instances(Instances { component, revision, queue_length: 2, queue_wait: DEADLINE, endpoints: one_endpoint(9) });
+    for rule in [open, admins, partners] {
+        builder.route(rule).expect("a valid route");
+    }
+    let bench = Bench::with(BenchOptions { table: builder.build(), ..BenchOptions::default() });
+    let partner = "X-Mode: partner\nX-Api-Key: pat-key";
+    assert_eq!(send(&bench, &format!("GET /see\n{partner}")).await.status, 200);
+    assert_eq!(send(&bench, &format!("GET /See\n{partner}\nConnection: X-Mode")).await.status, 400);
+}
+
+#[tokio::test]
 async fn a_declared_content_encoding_is_not_set_on_errors_and_prevents_compression() {
     let bench = start(with_keys(json!({"responseHeaders": {"content-encoding": "br"}, "compress": true}), &["ada"]));
     for (path, key, expected) in [("/page", "ada-key", Some("br")), ("/page", "wrong", None), ("/trap", "ada-key", None)] {
