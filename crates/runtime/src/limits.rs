@@ -461,3 +461,6 @@ pub(crate) const ABANDONED_CHECK_INTERVAL: Duration = Duration::from_millis(250)
 
 /// CPU time between two checks below which it only waits. A guest that computes gets more, even on a full node.
 pub(crate) const ABANDONED_IDLE_CPU: Duration = Duration::from_millis(2);
+
+/// The shortest time that the requests of a closed sandbox keep its Volume from the next sandbox.
+pub(crate) const VOLUME_HANDOVER_MIN: Duration = Duration::from_secs(1);

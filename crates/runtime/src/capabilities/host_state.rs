@@ -126,7 +126,8 @@ impl HostState {
 
     /// For calls of the guest. Charges the retained host memory from time to time.
     pub(super) fn http_for_guest(&mut self) -> WasiHttpCtxView<'_> {
-        if self.retained.is_due() {
+        // With a Volume, a single call can pass a large value.
+        if self.retained.is_due() || self.volume.is_some() {
             self.charge_retained();
         }
         self.http()

@@ -74,7 +74,15 @@ pub(super) fn drive(
         received_request: AtomicBool::new(false),
     });
     let work = Box::pin(Arc::clone(&driver_run).execute(sandbox));
-    let work = GuestDriver { work, driver_run, idle_cpu: IdleCpuBudget::default(), abandon_timer: None, displaced: None, finished: false };
+    let work = GuestDriver {
+        work,
+        driver_run,
+        idle_cpu: IdleCpuBudget::default(),
+        abandon_timer: None,
+        handover_timer: None,
+        displaced: None,
+        finished: false,
+    };
     let guest = GuestTask::new(work, meter, program.share(), id.home);
     // A failure was logged and reported to all requests.
     Box::pin(async move { drop(guest.await) })
@@ -291,6 +299,8 @@ struct GuestDriver {
     idle_cpu: IdleCpuBudget,
     /// Time limit for work without clients.
     abandon_timer: Option<Pin<Box<Sleep>>>,
+    /// Time limit for the requests of a closed sandbox that holds a Volume.
+    handover_timer: Option<Pin<Box<Sleep>>>,
     /// Set while it has no client, and is closed or full of abandoned requests.
     displaced: Option<Displaced>,
     /// The run returned by itself and has reported any failure.
@@ -341,11 +351,31 @@ impl Future for GuestDriver {
             }
         }
         this.idle_cpu.end_turn(shared_sandbox.in_flight() == 0, received_request.load(Relaxed));
+        if this.blocks_volume(context) {
+            this.driver_run.shared_sandbox.meter.log().log_failure(BLOCKS_VOLUME, "");
+            return Poll::Ready(Err(SandboxError::Ended { reason: BLOCKS_VOLUME }).into());
+        }
         this.poll_abandoned(context)
     }
 }
 
 impl GuestDriver {
+    /// Whether a closed sandbox must end for queued requests, because a Volume allows no second sandbox.
+    fn blocks_volume(&mut self, context: &mut Context<'_>) -> bool {
+        let DriverRun { program, shared_sandbox, .. } = &*self.driver_run;
+        if program.volume.is_none() || !shared_sandbox.is_closed() {
+            return false;
+        }
+        let grace = (program.reuse.policy.queue_timeout / 2).max(limits::VOLUME_HANDOVER_MIN);
+        while self.handover_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(grace))).as_mut().poll(context).is_ready() {
+            if program.reuse.has_queued_requests() {
+                return true;
+            }
+            self.handover_timer = None;
+        }
+        false
+    }
+
     /// Ends a sandbox that still works when all clients are gone.
     fn poll_abandoned(&mut self, context: &mut Context<'_>) -> Poll<GuestExit> {
         let DriverRun { program, id, shared_sandbox, .. } = &*self.driver_run;
@@ -373,6 +403,7 @@ impl GuestDriver {
     }
 }
 
+const BLOCKS_VOLUME: &str = "it takes no more requests, and the next sandbox needs the Volume";
 const NO_CLIENT: &str = "all its clients disconnected";
 
 impl Drop for GuestDriver {

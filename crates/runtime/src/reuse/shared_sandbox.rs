@@ -82,6 +82,9 @@ impl SandboxFailure {
         match &self.failed_request {
             Some(failed_request) if Arc::ptr_eq(failed_request, request) => self.error.clone(),
             _ if matches!(self.error, SandboxError::NodeMemory { .. }) => self.error.clone(),
+            _ if let SandboxError::VolumeLost { reason, .. } = &self.error => {
+                SandboxError::VolumeLost { reason: reason.clone(), has_begun: true }
+            }
             _ => SandboxError::Ended { reason: self.reason },
         }
     }

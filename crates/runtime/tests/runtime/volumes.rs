@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use model::id::Timestamp;
+use model::{app::Reuse, id::Timestamp};
 use runtime::{LogRecord, LogSource, Program, ProgramConfig, SandboxError, SharedVolume, Task, TaskOutput, VolumeMounts};
 use storage::{
     Entry, KeyValue, ListQuery, Page, Storage, StoreFuture,
@@ -229,4 +229,16 @@ async fn a_reloaded_program_takes_the_volume_from_an_endless_response() {
     let (answer, ()) = tokio::join!(fetch(&new, "/response/0"), read);
     assert_eq!(answer.unwrap().0, 200);
     assert!(bench.lines.of(LogSource::Host).concat().contains("its successor needs the Volume"));
+}
+
+#[tokio::test]
+async fn an_expired_sandbox_gives_the_volume_up_despite_an_endless_response() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let (reuse, queue_wait) = (Some(Reuse { max_requests: 1, ..Reuse::default() }), Duration::from_secs(20));
+    let program = bench.sample_with("outputs", ProgramConfig { volume: bucket.attach(1).await, reuse, queue_wait, ..config() });
+    let mut endless = program.handle(get("/endless/0"), request_context("request-1")).await.unwrap().into_body();
+    let read = async { while let Some(Ok(_)) = next(&mut endless).await {} };
+    let (answer, ()) = tokio::join!(fetch(&program, "/response/0"), read);
+    assert_eq!(answer.unwrap().0, 200);
+    assert!(bench.lines.of(LogSource::Host).concat().contains("the next sandbox needs the Volume"));
 }
