@@ -61,7 +61,6 @@ struct Derived {
     kept_running: BTreeSet<Name>,
     /// The Volume of each component that has one.
     volumes: BTreeMap<Name, Name>,
-    with_http_links: BTreeSet<Name>,
     /// The Store of each link that may write, by component and link.
     written_stores: BTreeMap<(Name, Name), Name>,
     /// None for the usual one.
@@ -131,11 +130,6 @@ impl Frozen {
     /// The components that mount a Volume, each with that Volume.
     pub fn volumes(&self) -> &BTreeMap<Name, Name> {
         &self.derived().volumes
-    }
-
-    /// Whether `component` can call other components.
-    pub fn has_http_links(&self, component: &Name) -> bool {
-        self.derived().with_http_links.contains(component)
     }
 
     /// Whether `component` has `reuse.keepRunning`.
@@ -267,7 +261,6 @@ impl Frozen {
             let kept = outlined.clone().filter(|(_, one)| one.reuse.as_ref().is_some_and(|reuse| reuse.keep_running == Some(true)));
             let kept_running = kept.map(|(name, _)| name.clone()).collect();
             let volumes = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.volume.as_ref()?.to.clone()))).collect();
-            let with_http_links = outlined.clone().filter(|(_, one)| !one.links.http.is_empty()).map(|(name, _)| name.clone()).collect();
             let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
             let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
                 .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
@@ -292,7 +285,6 @@ impl Frozen {
                 with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
                 kept_running,
                 volumes,
-                with_http_links,
                 reserves,
                 written_stores,
                 rollout,

@@ -96,7 +96,7 @@ pub const UNTESTED_MILLIS_MAX: u64 = 3_600_000;
 /// How long a service that drains may keep its Volume from the successor. A worker needs 2 s and one commit.
 pub const VOLUME_STOP_MILLIS_MAX: u64 = 15_000;
 
-/// How long a new revision may be ready with a Volume, while its other instances are not, before its rollout fails.
+/// How long a new revision may hold a Volume without being ready, before its rollout fails.
 pub const VOLUME_SWITCH_MILLIS_MAX: u64 = 120_000;
 
 /// The least time between two placements of a component that loses its Volume again and again.

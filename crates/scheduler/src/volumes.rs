@@ -118,6 +118,9 @@ impl<'a> VolumePlanner<'a> {
     /// Why the running `holder` stops for `successor`, if it does.
     fn reason_to_stop(&self, holder: &Placement, successor: Successor<'_>) -> Option<(StopCause, String)> {
         let name = &self.volume.id.name;
+        if matches!(successor, Successor::Placement(placement, _) if !self.is_compiled(placement)) {
+            return None;
+        }
         if self.is_lost(holder) {
             return Some((StopCause::Replaced, "its node does not report, and other instances replaced it".to_owned()));
         }
@@ -125,7 +128,6 @@ impl<'a> VolumePlanner<'a> {
         let why = match successor {
             Successor::Transfer(transfer) if held != Claim::Run => format!("the Volume `{name}` is lent to {} for a transfer", transfer.by),
             Successor::Transfer(_) => return None,
-            Successor::Placement(placement, _) if !self.is_compiled(placement) => return None,
             Successor::Placement(placement, Claim::Run) if held < Claim::Run => {
                 format!("the Job `{}` borrows the Volume `{name}`", placement.instance.component.app.name)
             }

@@ -86,13 +86,11 @@ fn is_prepared(state: &State, observed: &ObservedState, app: &AppRecord) -> bool
     let apps: Vec<&AppRecord> = state.apps_switching_with(&app.id).iter().filter_map(|id| state.app(id)).collect();
     let mut granted = observed.clone();
     for app in &apps {
-        let Some(wanted) = state.revision(&app.id, app.wanted) else { continue };
         for placement in state.placements_of(&app.id).filter(|placement| placement.should_run() && placement.revision == app.wanted) {
-            let component = &placement.instance.component.component;
             let needs_only_grants = match observed.phase(placement) {
                 PlacementPhase::AwaitingGrant => true,
-                // Its start check may call the component that waits for the grant.
-                PlacementPhase::Preparing => wanted.frozen.volume(component).is_none() && wanted.frozen.has_http_links(component),
+                // The handover of another Volume has begun, and must not be reversed.
+                PlacementPhase::Preparing => placement.grant.is_some(),
                 _ => false,
             };
             if needs_only_grants {
@@ -110,16 +108,14 @@ impl AppPlanner<'_> {
         let app = self.app;
         let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
         let serving = app.serving.filter(|_| app.is_switching() && !is_paused).and_then(|number| self.state.revision(&app.id, number))?;
+        // The number of a grant is its time.
         let is_overdue = |placement: &&&Placement| {
-            placement.revision == app.wanted
-                && placement.grant.is_some()
-                && placement.phase == PlacementPhase::Ready
-                && self.now.0.saturating_sub(placement.since.0) >= VOLUME_SWITCH_MILLIS_MAX
+            placement.revision == app.wanted && placement.grant.is_some_and(|at| self.now.0.saturating_sub(at) >= VOLUME_SWITCH_MILLIS_MAX)
         };
         let mut held = self.running.values().filter(is_overdue).filter_map(|placement| self.state.volume_of(placement));
         let volume = held.find(|volume| serving.frozen.volumes().values().any(|name| *name == volume.id.name))?;
         let message = format!(
-            "{} has held the Volume `{}` for {} s, and its other instances are still not ready; the Volume returns to {}",
+            "{} has held the Volume `{}` for {} s, and is still not ready; the Volume returns to {}",
             app.wanted,
             volume.id.name,
             VOLUME_SWITCH_MILLIS_MAX / 1000,
