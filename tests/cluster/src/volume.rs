@@ -79,8 +79,10 @@ impl Appenders {
 
     /// Waits for `more` further acknowledged lines.
     pub async fn acknowledged(&self, more: usize) {
-        let goal = self.shared.acknowledged().len() + more;
-        eventually("more acknowledged lines", || async { (self.shared.acknowledged().len() >= goal).then_some(()) }).await;
+        let start = self.shared.acknowledged().len();
+        for goal in start + 1..=start + more {
+            eventually("another acknowledged line", || async { (self.shared.acknowledged().len() >= goal).then_some(()) }).await;
+        }
     }
 
     /// Stops the clients, and checks the file. Returns the requests that failed.
