@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, de::IgnoredAny};
+use serde::Deserialize;
 
 use crate::{app::Source, id::Name, placement::Constraints, rollout::RolloutSpec};
 
@@ -53,8 +53,6 @@ pub(super) struct OutlineResources {
 pub(super) struct OutlineLinks {
     #[serde(default)]
     pub(super) store: BTreeMap<Name, OutlineStoreLink>,
-    #[serde(default)]
-    pub(super) http: BTreeMap<Name, IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
