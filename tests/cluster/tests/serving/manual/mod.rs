@@ -44,7 +44,7 @@ const ONE_NODE: [&str; 18] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 17] = [
+const OTHER_PAGES: [(&str, &str); 18] = [
     ("docs/benchmarks.md", "a quiet machine"),
     ("docs/compatibility.md", "the programs of others"),
     ("docs/languages/engines.md", "the archive of a release"),
@@ -62,6 +62,7 @@ const OTHER_PAGES: [(&str, &str); 17] = [
     ("docs/operate/server.md", "/var/lib/shoal"),
     ("docs/operate/spin.md", "a Spin app"),
     ("docs/operate/tls.md", "a public name, or mkcert"),
+    ("docs/operate/volumes.md", "a project of the reader, with its database"),
 ];
 
 /// A line with one of these needs other machines, root, a person, or another program. It is left out.
