@@ -32,7 +32,7 @@ pub struct Snapshot {
 #[derive(Debug, Clone, Copy)]
 pub enum Contents<'a> {
     All,
-    /// Those of these paths that exist. A directory stands for everything below it.
+    /// The listed paths that exist. A directory stands for everything below it.
     Paths(&'a [String]),
 }
 
@@ -124,7 +124,7 @@ impl Copy<'_> {
         if self.catch_up(since).await?.is_none() {
             return Ok(None);
         }
-        // The changes had all blocks of new files, but not those of an old file that was renamed to one of the paths.
+        // The changes had all blocks of new files, but no blocks of an old file that was renamed to one of the paths.
         let existed: BTreeSet<_> = before.inodes().map(|(id, _)| id).collect();
         let is_complete = |tree: &Tree| files_at(tree, paths).iter().all(|file| listed.contains(file) || !existed.contains(file));
         Ok(Some(self.tree(is_initialized)?).filter(is_complete))

@@ -11,7 +11,7 @@ use super::{
 use crate::v1::{DeleteStoreQuery, List, RenewVolumeRequest, ReturnVolumeRequest, TransferView, VolumeView, WriteAnswer};
 
 impl Client {
-    /// All Volumes, or those of one namespace.
+    /// All Volumes, or the Volumes of one namespace.
     pub async fn volumes(&self, namespace: Option<&Name>) -> Result<List<VolumeView>, ClientError> {
         self.get(&in_namespace("/v1/volumes", namespace)).await
     }

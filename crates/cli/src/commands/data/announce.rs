@@ -108,7 +108,7 @@ pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&Objec
 /// The warnings about deleting `volumes` with their data.
 ///
 /// # Errors
-/// Those of reading the Volumes.
+/// Fails if the Volumes cannot be read.
 pub async fn of_volume_deletion(volumes: &[&ObjectId], session: &Session) -> Result<Vec<Problem>, Failure> {
     let mut warnings = Vec::new();
     for namespace in volumes.iter().map(|id| &id.namespace).collect::<BTreeSet<_>>() {
