@@ -8,7 +8,7 @@ use cluster_tests::{
 };
 
 use super::{
-    machine::{Machine, replace_directory},
+    machine::{DISK_BYTES, Machine, replace_directory},
     schedule::{Data, Direction, Fault, Target},
     testbed::{ALL, Testbed, others, third},
 };
@@ -27,6 +27,10 @@ impl Testbed {
         match fault {
             Fault::Kill => {
                 node::kill(machine.control_plane().await);
+                self.until_progress(&others(victim)).await;
+            }
+            Fault::KillWorker => {
+                node::kill(machine.child("worker").await);
                 self.until_progress(&others(victim)).await;
             }
             Fault::PowerCut => {
@@ -180,7 +184,7 @@ impl Testbed {
     async fn start_clone(&self, victim: usize) {
         let original = &self.machines[victim];
         let control_plane = original.control_plane().await;
-        let mut clone = Machine::new(original.name, &self.network).await;
+        let mut clone = Machine::new(original.name, &self.network, DISK_BYTES).await;
         // Under load, the clone would be refused merely because its logs are outdated.
         let idle = tokio::join!(self.configs.suspend(), self.keys.suspend(), self.publishers.suspend());
         self.until_healthy().await;

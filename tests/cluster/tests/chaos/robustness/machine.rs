@@ -24,7 +24,7 @@ use rustix::process::Pid;
 use tempfile::TempDir;
 
 /// Stores refuse writes when less than 256 MiB is free.
-const DISK_BYTES: u64 = 448 << 20;
+pub const DISK_BYTES: u64 = 448 << 20;
 
 /// Lines of the log that a failure prints.
 const LOG_TAIL_LINES: usize = 40;
@@ -32,6 +32,7 @@ const LOG_TAIL_LINES: usize = 40;
 pub struct Machine {
     pub name: &'static str,
     pub api: String,
+    pub gateway: String,
     /// The advertised peer address.
     pub proxy: String,
     peer: String,
@@ -45,11 +46,11 @@ pub struct Machine {
 
 impl Machine {
     /// A machine with an empty disk, powered off.
-    pub async fn new(name: &'static str, network: &Network) -> Self {
-        let (disk, directory) = Disk::with_bytes(DISK_BYTES);
+    pub async fn new(name: &'static str, network: &Network, disk_bytes: u64) -> Self {
+        let (disk, directory) = Disk::with_bytes(disk_bytes);
         let peer = free_address();
         let proxy = network.add_proxy(peer.clone()).await;
-        Self { name, api: free_address(), proxy, peer, process: None, log_offset: 0, disk, directory }
+        Self { name, api: free_address(), gateway: free_address(), proxy, peer, process: None, log_offset: 0, disk, directory }
     }
 
     /// Takes effect at the next start.
@@ -71,7 +72,7 @@ impl Machine {
 
     fn server_command(&self) -> Command {
         let mut command = supervisor::node_command(Command::new(binary()), "server", &self.data(), &self.directory.path().join(READY_FILE));
-        command.args(["--name", self.name, "--api", &self.api, "--metrics", ANY_PORT, "--http", ANY_PORT, "--mesh", ANY_PORT]);
+        command.args(["--name", self.name, "--api", &self.api, "--metrics", ANY_PORT, "--http", &self.gateway, "--mesh", ANY_PORT]);
         command.args(["--peer", &self.peer, "--advertise-peer", &self.proxy]);
         command
     }
@@ -85,7 +86,8 @@ impl Machine {
     pub async fn power_off(&mut self) {
         self.process = None;
         let is_free = |address: &&String| std::net::TcpListener::bind(address).is_ok();
-        eventually("the ports of a killed server", || async { [&self.api, &self.peer].iter().all(is_free).then_some(()) }).await;
+        eventually("the ports of a killed server", || async { [&self.api, &self.gateway, &self.peer].iter().all(is_free).then_some(()) })
+            .await;
     }
 
     pub fn is_on(&self) -> bool {
@@ -114,8 +116,12 @@ impl Machine {
     }
 
     pub async fn control_plane(&self) -> Pid {
+        self.child("control-plane").await
+    }
+
+    pub async fn child(&self, role: &str) -> Pid {
         let supervisor = node::to_id(self.supervisor());
-        eventually("a control plane", || async { processes::child(supervisor, "control-plane").ok().map(node::to_pid) }).await
+        eventually(&format!("a {role} process"), || async { processes::child(supervisor, role).ok().map(node::to_pid) }).await
     }
 
     /// Runs a command of the CLI against this server.
@@ -123,6 +129,13 @@ impl Machine {
         let mut command = Command::new(binary());
         command.args(words.split(' ')).env("SHOAL_SERVER", format!("http://{}", self.api)).env("XDG_CONFIG_HOME", self.directory.path());
         command.stdin(Stdio::null()).output().expect("shoal runs").into()
+    }
+
+    /// Saves `manifest`, and returns the command that applies it.
+    pub fn apply_command(&self, manifest: &str) -> String {
+        let path = self.directory.path().join("manifest.yaml");
+        fs::write(&path, manifest).expect("the manifest is written");
+        format!("apply --accept-permissions -f {}", path.display())
     }
 
     pub fn data(&self) -> PathBuf {

@@ -1,16 +1,22 @@
-//! The robustness test: seeded schedules of faults on three servers, while clients use Configs, a Store and a Queue.
+//! The robustness test: seeded schedules of faults on three servers, while clients use Configs, a Store, a Queue and SQLite.
 //! docs/contributing/testing.md describes its checks and its environment variables.
 
+mod bank;
 mod faults;
 mod machine;
 mod schedule;
 mod testbed;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use cluster_tests::proxy::Network;
 
 use self::{
+    bank::{Counts, Program},
     schedule::{Fault, Step},
     testbed::Testbed,
 };
@@ -20,6 +26,19 @@ const ESSENTIAL: &str = "Partition,Resets,Stalls,Clone,Restore(Directory) on Fol
 
 /// On a slow machine, seed 2 of the default run starts no fault after this time. That keeps the test within three minutes.
 const TIME_BUDGET: Duration = Duration::from_secs(150);
+
+/// The faults of seeds 1 and 2 in the default run with SQLite.
+const SQLITE_ESSENTIAL: [&str; 2] =
+    ["Freeze on Holder,KillWorker,PowerCut on StorageLeader", "Partition(Both) on Holder,PowerCut on Holder,Kill on StorageLeader"];
+
+/// One test with all its seeds.
+#[derive(Default)]
+struct Series {
+    /// Selects the SQLite workload and its faults.
+    program: Option<Arc<Program>>,
+    faults: BTreeMap<String, usize>,
+    counts: Counts,
+}
 
 struct Run {
     seed: u64,
@@ -32,6 +51,7 @@ struct Run {
 
 /// Prints the schedule if the test fails.
 struct FailureReport<'a> {
+    test: &'static str,
     run: &'a Run,
     steps: &'a [Step],
     started: usize,
@@ -44,40 +64,63 @@ impl Drop for FailureReport<'_> {
             self.steps.iter().zip(1..).for_each(|(step, number)| eprintln!("{number:>4}. {step}"));
             let Run { seed, filter, .. } = self.run;
             let variables = format!("SHOAL_TEST_SEEDS={seed} SHOAL_TEST_FAULTS={} SHOAL_TEST_ONLY='{filter}'", self.started);
-            eprintln!("to repeat it: {variables} cargo xtask test --test chaos seeded_faults -- --nocapture");
+            eprintln!("to repeat it: {variables} cargo xtask test --test chaos {} -- --nocapture", self.test);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn survives_seeded_faults() {
-    for run in selected_runs() {
-        execute(&run).await;
+    let default = vec![
+        Run { seed: 1, filter: ESSENTIAL.to_owned(), count: None, deadline: None },
+        Run { seed: 2, filter: format!("!{ESSENTIAL}"), count: None, deadline: Some(Instant::now() + TIME_BUDGET) },
+    ];
+    let mut series = Series::default();
+    for run in selected_runs().unwrap_or(default) {
+        execute(&run, &mut series).await;
     }
 }
 
-fn selected_runs() -> Vec<Run> {
+#[tokio::test(flavor = "multi_thread")]
+async fn sqlite_loses_nothing_in_seeded_faults() {
+    let Some(program) = Program::build().await else { return };
+    let default = (1..).zip(SQLITE_ESSENTIAL).map(|(seed, filter)| Run { seed, filter: filter.to_owned(), count: None, deadline: None });
+    let mut series = Series { program: Some(Arc::new(program)), ..Series::default() };
+    for run in selected_runs().unwrap_or_else(|| default.collect()) {
+        execute(&run, &mut series).await;
+        let (faults, Counts { transfers, reads, failed_requests, audits }) = (series.faults.values().sum::<usize>(), series.counts);
+        println!(
+            "so far: {faults} faults, {transfers} acknowledged transfers, {reads} reads, {failed_requests} failed requests, {audits} audits; \
+             nothing lost, corrupt or stale"
+        );
+    }
+    series.faults.iter().for_each(|(step, count)| println!("{count:>4} {step}"));
+}
+
+/// None if no variable is set.
+fn selected_runs() -> Option<Vec<Run>> {
     let variables = ["SHOAL_TEST_SEEDS", "SHOAL_TEST_FAULTS", "SHOAL_TEST_ONLY"].map(|name| std::env::var(name).ok());
     if variables.iter().all(Option::is_none) {
-        return vec![
-            Run { seed: 1, filter: ESSENTIAL.to_owned(), count: None, deadline: None },
-            Run { seed: 2, filter: format!("!{ESSENTIAL}"), count: None, deadline: Some(Instant::now() + TIME_BUDGET) },
-        ];
+        return None;
     }
     let [seeds, count, filter] = variables;
     let count = count.map(|count| count.parse().expect("SHOAL_TEST_FAULTS is a number"));
     let seeds = seeds.as_deref().unwrap_or("1").split(',').map(|seed| seed.trim().parse().expect("SHOAL_TEST_SEEDS is a list of numbers"));
-    seeds.map(|seed| Run { seed, filter: filter.clone().unwrap_or_default(), count, deadline: None }).collect()
+    Some(seeds.map(|seed| Run { seed, filter: filter.clone().unwrap_or_default(), count, deadline: None }).collect())
 }
 
-async fn execute(run: &Run) {
-    let (seed, catalog) = (run.seed, selected_steps(&run.filter));
+async fn execute(run: &Run, series: &mut Series) {
+    let (test, catalog) = match series.program {
+        Some(_) => ("sqlite_loses_nothing", schedule::sqlite_catalog()),
+        None => ("survives_seeded_faults", schedule::catalog()),
+    };
+    let (seed, catalog) = (run.seed, selected_steps(catalog, &run.filter));
     let steps = &schedule::generate(&catalog, seed, run.count.unwrap_or(catalog.len()));
     let has_time = || run.deadline.is_none_or(|deadline| Instant::now() < deadline);
-    let mut report = FailureReport { run, steps, started: 0 };
+    let mut report = FailureReport { test, run, steps, started: 0 };
     let start = Instant::now();
     if has_time() {
-        let mut testbed = Testbed::start(seed).await;
+        let mut testbed = Testbed::start(seed, series.program.clone()).await;
         for step in steps.iter().take_while(|_| has_time()) {
             report.started += 1;
             let victim = testbed.select(step.target).await;
@@ -85,14 +128,14 @@ async fn execute(run: &Run) {
             testbed.note(&format!("seed {seed}, step {number} at {:.1?}: {step} ({name})", start.elapsed()));
             testbed.inject(step.fault, victim).await;
             testbed.until_healthy().await;
+            *series.faults.entry(step.to_string()).or_default() += 1;
         }
-        testbed.finish().await;
+        series.counts += testbed.finish().await;
     }
     println!("seed {seed}: ran {} of {} faults in {:.0?}", report.started, steps.len(), start.elapsed());
 }
 
-fn selected_steps(filter: &str) -> Vec<Step> {
-    let mut steps = schedule::catalog();
+fn selected_steps(mut steps: Vec<Step>, filter: &str) -> Vec<Step> {
     if !Network::can_partition() {
         steps.retain(|step| !matches!(step.fault, Fault::Partition(_) | Fault::BrokenLink));
     }

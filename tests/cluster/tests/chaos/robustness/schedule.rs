@@ -14,6 +14,8 @@ pub struct Step {
 pub enum Fault {
     /// Kills the control plane, which its supervisor restarts.
     Kill,
+    /// Kills the worker, which its supervisor restarts.
+    KillWorker,
     /// Kills all processes of the server.
     PowerCut,
     /// Kills all servers. The target starts only after the other two accept writes.
@@ -62,9 +64,11 @@ pub enum Data {
 pub enum Target {
     ControlLeader,
     StorageLeader,
+    /// Holds the Volume of the bank.
+    Holder,
     /// Leads neither group.
     Follower,
-    /// [`generate`] replaces it with one of the other roles.
+    /// [`generate`] replaces it with a leader or a follower.
     Any,
 }
 
@@ -104,6 +108,22 @@ pub fn catalog() -> Vec<Step> {
         (Fault::Replace, Any),
     ];
     steps.map(|(fault, target)| Step { fault, target }).into()
+}
+
+/// The steps of one round with the SQLite workload.
+pub fn sqlite_catalog() -> Vec<Step> {
+    use Target::{Any, ControlLeader, Holder, StorageLeader};
+    let common = [Fault::Kill, Fault::PowerCut, Fault::Freeze, Fault::Partition(Direction::Both)];
+    let common = common.into_iter().flat_map(|fault| [Holder, StorageLeader, ControlLeader].map(|target| (fault, target)));
+    let others = [
+        (Fault::KillWorker, Holder),
+        (Fault::Partition(Direction::Incoming), Holder),
+        (Fault::Partition(Direction::Outgoing), Holder),
+        (Fault::Replace, Holder),
+        (Fault::Resets, ControlLeader),
+        (Fault::Blackout, Any),
+    ];
+    common.chain(others).map(|(fault, target)| Step { fault, target }).collect()
 }
 
 /// `count` steps, in rounds that each contain the whole `catalog` in random order.

@@ -1,6 +1,6 @@
 //! Three servers under a recorded workload, and the checks of their health and availability.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use cluster_tests::{
     clients::{Clients, Resource, Workload},
@@ -15,7 +15,11 @@ use cluster_tests::{
 use futures_util::future::join_all;
 use serde_json::Value;
 
-use super::{machine::Machine, schedule::Target};
+use super::{
+    bank::{self, Bank, Counts, Program},
+    machine::{DISK_BYTES, Machine},
+    schedule::Target,
+};
 
 pub const ALL: [usize; 3] = [0, 1, 2];
 const NAMES: [&str; 3] = ["node-a", "node-b", "node-c"];
@@ -30,6 +34,9 @@ const PROBE_PAUSE: Duration = Duration::from_millis(50);
 const WRITES_PER_FAULT: u64 = 30;
 const MESSAGES_PER_FAULT: usize = 5;
 
+/// The pages of SQLite fill the storage log up to its limit.
+const BANK_DISK_BYTES: u64 = 1 << 30;
+
 pub struct Testbed {
     pub machines: Vec<Machine>,
     pub network: Network,
@@ -37,6 +44,7 @@ pub struct Testbed {
     pub configs: Clients,
     pub keys: Clients,
     pub publishers: Publishers,
+    bank: Option<Bank>,
 }
 
 /// The two servers besides `server`.
@@ -50,30 +58,42 @@ pub fn third(first: usize, second: usize) -> usize {
 }
 
 impl Testbed {
-    /// Starts one server and the clients. The other servers join under load.
-    pub async fn start(seed: u64) -> Self {
+    /// Starts one server and the clients. The other servers join under load. With a `program`, the bank then opens.
+    pub async fn start(seed: u64, program: Option<Arc<Program>>) -> Self {
         let network = Network::default();
-        let mut machines = join_all(NAMES.map(|name| Machine::new(name, &network))).await;
+        let disk_bytes = if program.is_some() { BANK_DISK_BYTES } else { DISK_BYTES };
+        let mut machines = join_all(NAMES.map(|name| Machine::new(name, &network, disk_bytes))).await;
         machines[0].power_on();
         eventually("the first server", || async { machines[0].is_ready().then_some(()) }).await;
-        let manifest = machines[0].data().with_file_name("data.yaml");
-        std::fs::write(&manifest, format!("{STORE}---\n{QUEUE}")).expect("the manifest is written");
-        machines[0].run(&format!("apply -f {}", manifest.display())).expect(0);
+        machines[0].run(&machines[0].apply_command(&format!("{STORE}---\n{QUEUE}"))).expect(0);
 
         let workload = Workload { servers: machines.iter().map(|machine| machine.api.clone()).collect(), clients: 6, keys: 5 };
         let [configs, keys] = [Resource::Configs, Resource::StoreKeys].map(|resource| Clients::pinned(&workload, resource));
-        let mut testbed = Self { machines, network, random: Seeded(seed), configs, keys, publishers: Publishers::start(workload.servers) };
+        let mut testbed =
+            Self { machines, network, random: Seeded(seed), configs, keys, publishers: Publishers::start(workload.servers), bank: None };
         for server in others(0) {
             testbed.join(server, &[]).await;
         }
         testbed.until_healthy().await;
+        if let Some(program) = program {
+            testbed.open_bank(program, bank::journal_mode(seed)).await;
+        }
         testbed
     }
 
+    async fn open_bank(&mut self, program: Arc<Program>, journal_mode: &'static str) {
+        self.machines.iter().for_each(|machine| program.supply(&machine.data()));
+        self.administer(0, &self.machines[0].apply_command(&program.manifest(journal_mode))).await;
+        self.bank = Some(Bank::start(program, journal_mode, self.machines.iter().map(|machine| machine.gateway.clone()).collect()));
+        self.until_healthy().await;
+    }
+
     /// Stops the clients, and checks their histories against the data of every server.
-    pub async fn finish(self) {
+    pub async fn finish(self) -> Counts {
+        let counts = if let Some(bank) = self.bank { bank.finish().await } else { Counts::default() };
         tokio::join!(self.configs.finish(), self.keys.finish(), self.publishers.finish());
         self.machines.iter().for_each(Machine::check_log);
+        counts
     }
 
     /// Prints `line`, and adds it to the log of every server.
@@ -116,7 +136,12 @@ impl Testbed {
         let token = self.administer(member, "join-token create server").await;
         let address = self.machines[member].proxy.clone();
         self.machines[server].join(token.trim(), &[&["--join", &address], flags].concat());
-        self.until("a joining server to be ready", async || self.machines[server].is_ready().then_some(())).await;
+        self.until("a joining server to be ready", async || {
+            let is_ready = self.machines[server].is_ready();
+            self.bank.iter().for_each(|bank| bank.program.supply(&self.machines[server].data()));
+            is_ready.then_some(())
+        })
+        .await;
     }
 
     /// The server that has the role `target` now.
@@ -128,7 +153,13 @@ impl Testbed {
             Target::ControlLeader | Target::Any => control,
             Target::StorageLeader => storage,
             Target::Follower => third(control, storage),
+            Target::Holder => self.until("the holder of the Volume", async || self.holder(control).await).await,
         }
+    }
+
+    async fn holder(&self, server: usize) -> Option<usize> {
+        let volume = Session::new(&self.machines[server].api).get_json("/v1/namespaces/default/volumes/bank", PROBE_TIMEOUT).await?;
+        NAMES.iter().position(|name| volume["holder"]["node"] == *name)
     }
 
     /// The member list from the leader, if that is one of `servers`.
@@ -154,6 +185,7 @@ impl Testbed {
     }
 
     /// Waits until all servers vote in both groups, have caught up and accept writes, and the cluster reports that it tolerates a failure.
+    /// Then audits the bank.
     pub async fn until_healthy(&self) {
         for server in ALL {
             let what = format!("{} to catch up with both groups, with three voters", NAMES[server]);
@@ -161,14 +193,15 @@ impl Testbed {
         }
         self.until_available(&ALL).await;
         self.until_tolerates(&ALL, 1).await;
+        join_all(self.bank.iter().map(Bank::audit)).await;
         self.machines.iter().for_each(Machine::check_log);
     }
 
-    /// Waits until both groups have served a write and a linearizable read through each of `servers`.
+    /// Waits until both groups and the bank have served a write and a linearizable read through each of `servers`.
     pub async fn until_available(&self, servers: &[usize]) {
         let probes =
             servers.iter().flat_map(|server| [Resource::Configs, Resource::StoreKeys].map(|resource| self.probe(*server, resource)));
-        join_all(probes).await;
+        tokio::join!(join_all(probes), join_all(self.bank.iter().map(|bank| bank.until_available(servers))));
     }
 
     async fn probe(&self, server: usize, resource: Resource) {
