@@ -30,6 +30,7 @@ mod rollout;
 pub mod server;
 mod shares;
 mod step;
+mod volumes;
 mod wrk;
 
 use std::path::{Path, PathBuf};
@@ -78,6 +79,8 @@ Faults:
   cluster     leadership transfers and killed leaders on three servers (200 kills with --rounds 5)
   store       writes, reads and killed leaders of a Store, compared with etcd (needs etcd)
   stalls      writes and killed leaders of a Store while all servers stall, compared with etcd (needs etcd)
+  volumes     SQLite on a Volume of three servers, compared with a Store (needs clang, wasi-libc and Python)
+              --only: latency, inserts (64 clients), lost (the machine of a Volume with 256 MiB), release (Django)
   logs        log lines lost in a collector outage of one minute, and the CPU time of exporting 1,000 lines per second (needs wrk)
   jobs        100,000 tasks while a worker and the leader are killed
 
@@ -141,6 +144,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("hostile", Single(|bench, options| hostile::measure(bench, options.rounds))),
     ("cluster", Several(|bench, options| cluster::measure(bench, options.rounds))),
     ("store", Several(|bench, options| cluster::measure_stores(bench, options.rounds))),
+    ("volumes", Several(|bench, options| volumes::measure(bench, options.rounds, options.seconds, &options.only))),
     ("stalls", Single(|bench, options| cluster::figure(bench, "stalls", options.rounds * 2))),
     (
         "edge",
@@ -162,7 +166,7 @@ struct Options {
     workers: Option<usize>,
     apps: usize,
     hollow: hollow::Size,
-    /// The parts of `edge`, the rows of `calls` and `frameworks`, or the scenarios of `hollow`; empty for all.
+    /// The parts of `edge` and `volumes`, the rows of `calls` and `frameworks`, or the scenarios of `hollow`; empty for all.
     only: Vec<String>,
     sockets: usize,
     binary: Option<PathBuf>,
@@ -177,7 +181,7 @@ struct Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
     // These build their own components.
-    if !["javascript", "python", "frameworks"].contains(&options.selection.as_str()) {
+    if !["javascript", "python", "frameworks", "volumes"].contains(&options.selection.as_str()) {
         crate::guests::run(root)?;
     }
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
@@ -242,6 +246,7 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_row = |only: &str| match options.selection.as_str() {
         "calls" => calls::has_row(only),
         "frameworks" => frameworks::has_row(only),
+        "volumes" => volumes::PARTS.contains(&only),
         _ => false,
     };
     ensure!(options.only.iter().all(|only| is_part(only) || is_scenario(only) || is_row(only)), USAGE);

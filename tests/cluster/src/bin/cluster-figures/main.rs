@@ -8,6 +8,7 @@ mod lost;
 mod stalls;
 mod store;
 mod transfer;
+mod volumes;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -23,6 +24,14 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
   store-apply SECONDS `apply` while a Store gets 5,000 writes a second
   store-kill KILLS    the gap in writes to a Store when its leader is killed, beside etcd
   stalls KILLS        a minute of writes to a Store on stalling servers, then killed leaders, beside etcd
+  volume-latency ROUNDS GUEST SECONDS
+                      the latency that a Volume adds to SQLite in GUEST, the component of tests/sqlite-guest, beside a Store
+  volume-inserts ROUNDS GUEST SECONDS
+                      64 clients that insert rows, beside a Store
+  volume-lost ROUNDS GUEST
+                      from the loss of the machine that holds a Volume to the next acknowledged write
+  volume-release ROUNDS
+                      the gap in responses during a release of Django with a Volume
   hollow NODES APPS INSTANCES [SCENARIO]...
                       a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
                       commands, node, quarter and leader. SHOAL_SCENARIO_SECONDS (180) limits each";
@@ -43,6 +52,8 @@ async fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
+    let guest = arguments.get(2);
+    let span = arguments.get(3).and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
     let table = match what.as_str() {
         "failover" => failover::measure(failover::Target::ControlPlane, count).await,
         "group" => failover::measure(failover::Target::Node, count).await,
@@ -52,6 +63,10 @@ async fn main() -> ExitCode {
         "store-apply" => store::apply_beside_writes(Duration::from_secs(count.into())).await,
         "store-kill" => store::killed_leaders(count).await,
         "stalls" => stalls::measure(count).await,
+        "volume-latency" if let Some((guest, span)) = guest.zip(span) => volumes::speed::latency(guest, count, span).await,
+        "volume-inserts" if let Some((guest, span)) = guest.zip(span) => volumes::speed::throughput(guest, count, span).await,
+        "volume-lost" if let Some(guest) = guest => volumes::lost::measure(guest, count).await,
+        "volume-release" => volumes::release::measure(count).await,
         "hollow" if let Some(options) = hollow::Options::parse(&arguments[1..]) => hollow::measure(options).await,
         _ => {
             eprintln!("{USAGE}");

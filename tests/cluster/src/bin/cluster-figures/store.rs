@@ -20,7 +20,7 @@ use crate::{
     millis,
 };
 
-const CLIENTS: usize = 64;
+pub const CLIENTS: usize = 64;
 const KEY_COUNT: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
