@@ -78,8 +78,12 @@ async fn take_step(shared: &Shared, ownership: &mut Ownership, due: &mut Option<
     Ok(())
 }
 
-fn next_step(state: &mut State, reached: Mark, is_due: bool) -> Step {
+fn next_step(state: &mut State, reached: Mark, mut is_due: bool) -> Step {
     let is_wanted = !reached.covers(state.wanted);
+    // Garbage uses only the rounds that have nothing else to commit, so output waits for at most one batch of it.
+    while state.files.journal.unsent_batches() == 0 && state.files.collect_garbage() {
+        is_due = true;
+    }
     let journal = &mut state.files.journal;
     let step = match journal.unsent_batches() {
         0 if !is_wanted => return Step::Idle,

@@ -1,6 +1,10 @@
 //! The file operations. Each changes the tree and the cache at once, and appends to the journal. None of them waits or does I/O.
 
-use std::{collections::BTreeMap, ops::Range, time::SystemTime};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    time::SystemTime,
+};
 
 use crate::{
     cache::Cache,
@@ -20,6 +24,8 @@ pub(crate) struct Files {
     write_blocks: u64,
     /// The number of handles of each open inode.
     handles: BTreeMap<InodeId, u32>,
+    /// The deleted and truncated files whose blocks wait for [`Self::collect_garbage`]. Those blocks still count against `max_bytes`.
+    garbage: BTreeSet<InodeId>,
 }
 
 /// The flags of POSIX `open` that concern the file system.
@@ -60,7 +66,8 @@ impl Files {
         let is_unfinished = |inode: &Inode| inode.parent == InodeId::UNLINKED || inode.blocks > blocks_of(inode.size);
         let unfinished: Vec<_> = tree.inodes().filter(|(_, inode)| is_unfinished(inode)).map(|(id, _)| id).collect();
         let journal = Journal::new(limits.batch_keys, next_inode);
-        let mut files = Self { tree, cache, journal, max_bytes, write_blocks: limits.write_blocks, handles: BTreeMap::new() };
+        let (handles, garbage) = (BTreeMap::new(), BTreeSet::new());
+        let mut files = Self { tree, cache, journal, max_bytes, write_blocks: limits.write_blocks, handles, garbage };
         unfinished.into_iter().for_each(|id| files.clean_up(id));
         files
     }
@@ -109,10 +116,7 @@ impl Files {
     fn create(&mut self, parent: InodeId, name: &str, is_directory: bool) -> Result<InodeId, FileError> {
         self.check_linked(parent)?;
         let inode = Inode { parent, is_directory, size: 0, blocks: 0, modified_nanos: now_nanos(), name: name.to_owned() };
-        self.check_space(inode.cost_bytes(), 0)?;
-        if self.tree.inodes().len() > INODES_MAX {
-            return Err(FileError::NoSpace);
-        }
+        self.make_room(|files| files.has_space(inode.cost_bytes(), 0) && files.tree.inodes().len() <= INODES_MAX)?;
         self.journal.begin(2);
         let id = self.journal.allocate_inode();
         self.tree.put(id, inode.clone());
@@ -156,7 +160,7 @@ impl Files {
             }
             self.check_removable(replaced, is_directory)?;
         }
-        self.check_space(name.len().saturating_sub(old_name.len()) as u64, 0)?;
+        self.make_room(|files| files.has_space(name.len().saturating_sub(old_name.len()) as u64, 0))?;
         self.journal.begin(4);
         to.found.into_iter().for_each(|replaced| self.update(replaced, |inode| inode.parent = InodeId::UNLINKED));
         self.update(id, |inode| (inode.parent, inode.name) = (parent, name.to_owned()));
@@ -203,12 +207,17 @@ impl Files {
             return Err(FileError::TooLarge.into());
         }
         let end = (start + data.len() as u64).min((start / BLOCK_BYTES + self.write_blocks) * BLOCK_BYTES);
-        self.check_size(id, end)?;
+        // Above a lowered limit, the bucket refuses the block that fills a hole.
+        let may_fill_holes = self.make_room(|files| files.tree.used_bytes() + HEAD_RESERVE_BYTES <= files.max_bytes).is_ok();
+        self.make_room_for_size(id, end)?;
         let mut rest = data;
         let mut blocks = Vec::new();
         for (index, within) in block_parts(start..end) {
             let (part, after) = rest.split_at(within.len());
             rest = after;
+            if !may_fill_holes && self.block(id.block(index))?.iter().all(|byte| *byte == 0) {
+                return Err(FileError::NoSpace.into());
+            }
             let block = if part.len() as u64 == BLOCK_BYTES {
                 part.to_vec()
             } else {
@@ -218,6 +227,7 @@ impl Files {
             };
             blocks.push((id.block(index), block));
         }
+        self.clear_new_holes(id, start / BLOCK_BYTES);
         self.journal.begin(blocks.len() as u64 + 1);
         blocks.into_iter().for_each(|(id, block)| self.put_block(id, block));
         self.resize(id, size.max(end));
@@ -226,11 +236,13 @@ impl Files {
 
     pub(crate) fn set_size(&mut self, id: InodeId, size: u64) -> Result<(), Obstacle> {
         let old_size = self.file(id)?.size;
-        self.check_size(id, size)?;
+        self.make_room_for_size(id, size)?;
         // The rest of the last block must read as zeros if the file grows again.
         let last = id.block(size / BLOCK_BYTES);
         let kept = (size % BLOCK_BYTES) as usize;
         let cleared = if size < old_size && kept > 0 { Some(self.block(last)?.to_vec()) } else { None };
+        let cleared = cleared.filter(|block| block[kept..].iter().any(|byte| *byte != 0));
+        self.clear_new_holes(id, blocks_of(size));
         if planted::has(Bug::BlocksDeletedFirst) && blocks_of(size) < blocks_of(old_size) {
             self.journal.delete_blocks(id, blocks_of(size)..blocks_of(old_size));
         }
@@ -244,23 +256,73 @@ impl Files {
         Ok(())
     }
 
-    /// Deletes the blocks that a truncated or deleted file no longer needs. Its inode has changed before, so a new owner can continue.
+    pub(crate) fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
+    /// Deletes one batch of garbage. Returns whether there was any.
+    pub(crate) fn collect_garbage(&mut self) -> bool {
+        let Some(&id) = self.garbage.first() else { return false };
+        self.delete_unneeded(id, self.journal.keys_max() - 1);
+        true
+    }
+
+    /// As counted against `max_bytes` once the garbage is deleted.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        let blocks = self.garbage.iter().map(|id| self.unneeded_blocks(*id)).map(|blocks| blocks.end - blocks.start);
+        self.tree.used_bytes() - blocks.sum::<u64>() * BLOCK_COST_BYTES
+    }
+
+    /// Frees what a truncated or deleted file no longer needs. Its inode has changed before, so a new owner can continue. Many blocks
+    /// become garbage, because output would wait for their deletion.
     fn clean_up(&mut self, id: InodeId) {
-        let inode = self.tree.get(id);
-        let is_deleted = inode.parent == InodeId::UNLINKED && !self.handles.contains_key(&id);
-        let unneeded = (if is_deleted { 0 } else { blocks_of(inode.size) })..inode.blocks;
+        let unneeded = self.unneeded_blocks(id);
         if !unneeded.is_empty() {
             self.cache.truncate(id, unneeded.start);
-            self.journal.delete_blocks(id, unneeded.clone());
         }
-        if is_deleted {
+        if unneeded.end - unneeded.start <= self.write_blocks || self.journal.is_new(id) {
+            self.delete_unneeded(id, u64::MAX);
+        } else {
+            self.garbage.insert(id);
+        }
+    }
+
+    /// Deletes up to `count` unneeded blocks from the end of a file, and a deleted file's inode with its last block.
+    fn delete_unneeded(&mut self, id: InodeId, count: u64) {
+        let unneeded = self.unneeded_blocks(id);
+        let kept = unneeded.end.saturating_sub(count).max(unneeded.start);
+        if kept < unneeded.end {
+            self.journal.delete_blocks(id, kept..unneeded.end);
+        }
+        if kept == unneeded.start {
+            self.garbage.remove(&id);
+        }
+        if kept == 0 && self.is_deleted(id) {
             self.journal.begin(1);
             self.tree.remove(id);
             self.journal.delete_inode(id);
-        } else if !unneeded.is_empty() {
+        } else if kept < unneeded.end {
             self.journal.begin(1);
-            self.update(id, |inode| inode.blocks = unneeded.start);
+            self.update(id, |inode| (inode.blocks, inode.size) = (kept, inode.size.min(kept * BLOCK_BYTES)));
         }
+    }
+
+    /// Deletes the garbage below the block `end`, before a file grows over it without writing it.
+    fn clear_new_holes(&mut self, id: InodeId, end: u64) {
+        let unneeded = self.unneeded_blocks(id);
+        let holes = unneeded.start..unneeded.end.min(end);
+        if !holes.is_empty() && !planted::has(Bug::GarbageReturns) {
+            self.journal.delete_blocks(id, holes);
+        }
+    }
+
+    fn unneeded_blocks(&self, id: InodeId) -> Range<u64> {
+        let inode = self.tree.get(id);
+        (if self.is_deleted(id) { 0 } else { blocks_of(inode.size) })..inode.blocks
+    }
+
+    fn is_deleted(&self, id: InodeId) -> bool {
+        self.tree.get(id).parent == InodeId::UNLINKED && !self.handles.contains_key(&id)
     }
 
     fn file(&self, id: InodeId) -> Result<&Inode, FileError> {
@@ -311,17 +373,26 @@ impl Files {
         }
     }
 
-    fn check_size(&self, id: InodeId, size: u64) -> Result<(), FileError> {
+    fn make_room_for_size(&mut self, id: InodeId, size: u64) -> Result<(), FileError> {
         if size > FILE_BYTES_MAX {
             return Err(FileError::TooLarge);
         }
-        self.check_space(blocks_of(size).saturating_sub(self.tree.get(id).blocks) * BLOCK_COST_BYTES, INODE_RESERVE_BYTES)
+        let growth_bytes = |files: &Self| blocks_of(size).saturating_sub(files.tree.get(id).blocks) * BLOCK_COST_BYTES;
+        self.make_room(|files| files.has_space(growth_bytes(files), INODE_RESERVE_BYTES))
     }
 
-    /// Refuses growth before it is accepted, because the bucket would refuse the whole batch.
-    fn check_space(&self, growth_bytes: u64, reserve_bytes: u64) -> Result<(), FileError> {
-        let free_bytes = self.max_bytes.saturating_sub(self.tree.used_bytes()).saturating_sub(HEAD_RESERVE_BYTES + reserve_bytes);
-        if growth_bytes <= free_bytes { Ok(()) } else { Err(FileError::NoSpace) }
+    /// Deletes garbage until a change `fits`. Growth must be refused before it is accepted, because the bucket would refuse its batch.
+    fn make_room(&mut self, fits: impl Fn(&Self) -> bool) -> Result<(), FileError> {
+        while !fits(self) {
+            if !self.collect_garbage() {
+                return Err(FileError::NoSpace);
+            }
+        }
+        Ok(())
+    }
+
+    fn has_space(&self, growth_bytes: u64, reserve_bytes: u64) -> bool {
+        growth_bytes <= self.max_bytes.saturating_sub(self.tree.used_bytes()).saturating_sub(HEAD_RESERVE_BYTES + reserve_bytes)
     }
 }
 

@@ -97,6 +97,8 @@ impl Handle {
         }
         self.wait_for_room().await?;
         self.shared.with_all_or_nothing(|files| {
+            // A rename that needs space would otherwise begin a batch for garbage.
+            while files.collect_garbage() {}
             files.journal.begin(keys as u64);
             moves.iter().try_for_each(|(from, to)| files.rename(self.id, from, self.id, to))
         })

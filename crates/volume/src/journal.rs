@@ -57,6 +57,15 @@ impl Journal {
         self.last
     }
 
+    pub(crate) fn keys_max(&self) -> u64 {
+        self.keys_max as u64
+    }
+
+    /// Whether `inode` was created in the open batch, so that its deletion costs no key.
+    pub(crate) fn is_new(&self, inode: InodeId) -> bool {
+        self.batches.back().is_some_and(|batch| inode >= batch.first_new_inode)
+    }
+
     pub(crate) fn unsent_batches(&self) -> usize {
         self.batches.len()
     }
@@ -101,11 +110,10 @@ impl Journal {
     /// A whole operation. A range that exceeds one request gets a batch of its own, which is sent in parts.
     pub(crate) fn delete_blocks(&mut self, inode: InodeId, indexes: Range<u64>) {
         let keys = indexes.end - indexes.start;
-        let is_new = |journal: &Self| journal.batches.back().is_some_and(|batch| inode >= batch.first_new_inode);
-        if !is_new(self) {
+        if !self.is_new(inode) {
             self.begin(keys);
         }
-        let is_stored = !is_new(self);
+        let is_stored = !self.is_new(inode);
         let batch = self.batches.back_mut().expect("an operation has begun");
         batch.blocks.extract_if(inode.block(indexes.start)..inode.block(indexes.end), |_, _| true).for_each(drop);
         if is_stored {

@@ -14,6 +14,8 @@ pub(crate) enum Bug {
     UnconfirmedFetches,
     /// Invariant 5: blocks are deleted before their inode changes.
     BlocksDeletedFirst,
+    /// Invariant 5: a file grows over its truncated blocks before they are deleted.
+    GarbageReturns,
     /// Invariant 6: a refused repetition of a batch counts as applied.
     DoubtMeansApplied,
     /// Invariant 6: a refused repetition of a batch counts as a takeover.

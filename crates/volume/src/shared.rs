@@ -65,13 +65,14 @@ impl Shared {
         Self { bucket, limits, state: Mutex::new(Ok(state)), work: Notify::new(), progress: watch::Sender::default() }
     }
 
-    /// Runs `action` unless the Volume is lost, and wakes the commit task if it has added a batch or a wait.
+    /// Runs `action` unless the Volume is lost, and wakes the commit task if it has added a batch, garbage or a wait.
     pub(crate) fn with<T>(&self, action: impl FnOnce(&mut State) -> T) -> Result<T, Loss> {
         let mut locked = self.lock();
         let state = locked.as_mut().map_err(|loss| loss.clone())?;
-        let before = (state.files.journal.last(), state.wanted);
+        let work = |state: &State| (state.files.journal.last(), state.files.has_garbage(), state.wanted);
+        let before = work(state);
         let result = action(state);
-        let has_work = before != (state.files.journal.last(), state.wanted);
+        let has_work = before != work(state);
         drop(locked);
         if has_work {
             self.work.notify_one();

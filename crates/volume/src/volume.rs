@@ -78,6 +78,12 @@ impl Volume {
         self.pass(self.ticket(Output::Message)?).await
     }
 
+    /// Makes the next commit wait until the blocks of deleted files are gone. Otherwise they are deleted when no output waits, or by the
+    /// next owner.
+    pub fn collect_garbage(&self) {
+        let _ = self.shared.with(|state| while state.files.collect_garbage() {});
+    }
+
     /// Commits all changes so far, and ends the attachment. Later operations fail.
     pub async fn release(&self) -> Result<(), Loss> {
         let committed = self.commit().await;
@@ -113,7 +119,7 @@ impl Volume {
         self.shared.with(|state| {
             let Files { tree, cache, journal, max_bytes, .. } = &state.files;
             Usage {
-                used_bytes: tree.used_bytes(),
+                used_bytes: state.files.used_bytes(),
                 max_bytes: *max_bytes,
                 inodes: tree.inodes().len() as u64 - 1,
                 uncommitted_bytes: journal.unsent_bytes(),

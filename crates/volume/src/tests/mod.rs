@@ -72,8 +72,52 @@ async fn a_deleted_file_counts_while_it_is_open_and_the_next_owner_frees_it() {
     assert!(volume.usage().unwrap().used_bytes > 3 << 20);
     assert_eq!(read_all(&file).await.unwrap().len(), 3 << 20);
 
-    attach(&bucket, 2, Limits::default()).await.unwrap().release().await.unwrap();
+    let _successor = attach(&bucket, 2, Limits::default()).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(bucket.keys(), ["head"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn output_does_not_wait_for_the_blocks_of_a_large_file_and_their_space_is_free_at_once() {
+    for is_truncated in [false, true] {
+        let bucket = TestBucket::new(1 << 20);
+        let volume = attach(&bucket, 1, SMALL).await.unwrap();
+        let root = volume.root();
+        let fill = async |name| root.open(name, CREATE).await.unwrap().write_all(Position::End, &vec![1; 800 << 10]).await.unwrap();
+        fill("old").await;
+        volume.commit().await.unwrap();
+        bucket.add_faults(1);
+        if is_truncated {
+            root.open("old", OpenOptions { truncate: true, ..CREATE }).await.unwrap();
+        } else {
+            root.remove_file("old").await.unwrap();
+        }
+        assert!(volume.usage().unwrap().used_bytes < 1 << 10);
+        volume.commit().await.unwrap();
+        assert!(bucket.keys().len() > 190, "few blocks are deleted so far");
+
+        fill("new").await;
+        volume.commit().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(bucket.keys().len(), 202 + usize::from(is_truncated));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn above_a_lowered_limit_data_can_be_overwritten_and_holes_cannot_be_filled() {
+    let bucket = TestBucket::new(8 << 20);
+    let volume = attach(&bucket, 1, Limits::default()).await.unwrap();
+    let file = volume.root().open("sparse", CREATE).await.unwrap();
+    file.write_all(Position::At(4 << 20), &vec![1; 1 << 20]).await.unwrap();
+    volume.commit().await.unwrap();
+    bucket.set_max_bytes(1 << 20);
+    volume.set_max_bytes(1 << 20);
+    assert_eq!(file.write(Position::At(0), &[2; 4_096]).await, Err(FileError::NoSpace));
+    file.write_all(Position::At(4 << 20), &[2; 4_096]).await.unwrap();
+    volume.commit().await.unwrap();
+    file.set_size(1).await.unwrap();
+    file.write_all(Position::At(0), &[2; 4_096]).await.unwrap();
+    volume.commit().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,6 +69,7 @@ fn breaking_any_invariant_is_noticed() {
         Bug::UnconfirmedOutput,
         Bug::UnconfirmedFetches,
         Bug::BlocksDeletedFirst,
+        Bug::GarbageReturns,
         Bug::DoubtMeansApplied,
         Bug::DoubtMeansLost,
         Bug::OlderGrantsReturn,
@@ -127,6 +128,7 @@ async fn simulate(seed: u64, world: &Arc<World>) -> Result<(), String> {
             return Err("an older grant has returned".to_owned());
         }
         let found = read_state(&volume.root()).await.map_err(|error| format!("grant {grant} cannot read: {error}"))?;
+        volume.collect_garbage();
         volume.commit().await.map_err(|loss| format!("grant {grant} cannot commit: {loss}"))?;
         check_no_leak(&bucket, &volume.root())?;
         let history = Arc::new(Mutex::new(History { states: vec![found], acknowledged: 0 }));

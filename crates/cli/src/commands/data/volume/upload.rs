@@ -105,6 +105,7 @@ impl Upload<'_> {
         };
         let result = result.await;
         let removed = remove_staging(&root).await;
+        volume.collect_garbage();
         if let Err(error) = removed.and(volume.release().await.map_err(FileError::from)) {
             session.terminal.hint(format!("`/{STAGING}` uses space in the Volume until the next upload: {error}"));
         }
