@@ -12,6 +12,7 @@ use model::{
     job::{JobSpec, Overlap, SlotTasks, TASK_COMPONENT},
     limits::REPLICAS_MAX,
 };
+use scheduler::job_work::{self, Work};
 use state::{
     AppFeature, AppRecord, Placement, Rollout, State,
     command::{JOB_SCHEMA, JobStep, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
@@ -19,12 +20,10 @@ use state::{
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
 
-use self::work::Work;
 use crate::cron::{Due, NextTimes};
 
 #[cfg(test)]
 mod tests;
-pub mod work;
 
 /// Until the slots of a worker that does not answer go elsewhere. Twice as long as it starts tasks without an order.
 const SILENCE_MILLIS: u64 = 10_000;
@@ -175,7 +174,7 @@ impl Planner {
 fn start_or_pass_revision(state: &State, app: &AppRecord, job: &JobRecord, steps: &mut Vec<JobStep>) {
     let revision = app.wanted;
     let Some(spec) = spec(state, &app.id, revision).filter(|_| job.done_revision != Some(revision)) else { return };
-    let (is_due, has_notes) = (spec.runs_on_apply() && work::is_undecided(state, app), state.has_schema(RUN_NOTES_SCHEMA));
+    let (is_due, has_notes) = (spec.runs_on_apply() && job_work::is_undecided(state, app), state.has_schema(RUN_NOTES_SCHEMA));
     let cancel = |run, why: String| JobStep::Stop { run, outcome: RunOutcome::Cancelled(why), failure: None };
     match Work::of(state, app) {
         Work::Done(_) if has_notes => steps.push(JobStep::PassRevision { revision, is_done: true }),

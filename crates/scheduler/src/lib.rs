@@ -5,7 +5,7 @@
 //! [`rollout`] plans one app, [`release`] advances its release, and [`cutover`] handles a switch to another Store.
 //! [`rules`] filters nodes, [`regions`] ranks regions, and [`placement`] selects a node.
 //! [`capacity`] tracks free capacity, [`preemption`] stops instances of lower priority, and [`autoscaler`] computes replica counts.
-//! [`volumes`] grants each Volume to one holder at a time.
+//! [`volumes`] grants each Volume to one holder at a time, and [`job_work`] says whether a Job has done its work.
 //! [`rebalance`] finds instances to move, [`spares`] selects the nodes where code is precompiled, and
 //! [`pending`] has the reasons why an instance is pending. [`node_demand`] says how many nodes are missing or spare.
 
@@ -13,6 +13,7 @@ pub mod autoscaler;
 pub mod capacity;
 pub mod cutover;
 pub mod faults;
+pub mod job_work;
 pub mod limits;
 pub mod moves;
 pub mod node_demand;

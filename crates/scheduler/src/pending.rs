@@ -3,7 +3,7 @@
 use std::fmt;
 
 use model::{
-    id::{ComponentId, InstanceId, Name, RevisionNumber},
+    id::{AppId, ComponentId, InstanceId, Name, RevisionNumber},
     placement::Constraints,
 };
 use state::command::PendingKind;
@@ -133,6 +133,8 @@ pub enum VolumeWaitCause {
     Run(Name),
     /// This Job runs before the revision starts.
     DueJob(Name),
+    /// This Job must succeed before the new code starts, and has no run that could.
+    FailedJob(AppId),
     /// The holder is stopping.
     Stopping(InstanceId, RevisionNumber),
     Held(InstanceId, RevisionNumber),
@@ -149,6 +151,11 @@ impl fmt::Display for VolumeWait {
             VolumeWaitCause::Transfer(by) => write!(out, ", which {by} has borrowed for a transfer"),
             VolumeWaitCause::Run(job) => write!(out, ", which the Job `{job}` has borrowed until its run ends"),
             VolumeWaitCause::DueJob(job) => write!(out, ", on which the Job `{job}` runs first"),
+            VolumeWaitCause::FailedJob(job) => {
+                let (name, within) = (&job.name, job.namespace.within());
+                write!(out, ", on which the Job `{name}` has not succeeded; fix the Job and apply it again, or repeat it with ")?;
+                write!(out, "`shoal job run {name}{within}`")
+            }
             VolumeWaitCause::Stopping(instance, revision) => write!(out, ", which it gets when {instance} of {revision} has stopped"),
             VolumeWaitCause::Held(instance, revision) => write!(out, ", which {instance} of {revision} holds"),
             VolumeWaitCause::Rollout => write!(out, ", which it gets when the rest of its revision can take the traffic"),

@@ -162,7 +162,7 @@ pub fn wait_of(state: &State, observed: &ObservedState, placement: &Placement) -
         _ if claim == Claim::None && is_task(placement) => return None,
         (_, Some(holder)) if holder.should_run() && is_task(holder) => VolumeWaitCause::Run(holder.instance.component.app.name.clone()),
         (Some(transfer), _) => VolumeWaitCause::Transfer(transfer.by.clone()),
-        _ if let Some(job) = due_job(state, placement) => VolumeWaitCause::DueJob(job.name.clone()),
+        _ if let Some(cause) = due_job(state, placement) => cause,
         _ if claim == Claim::None => VolumeWaitCause::Rollout,
         (_, Some(holder)) if holder.should_run() => VolumeWaitCause::Held(holder.instance.clone(), holder.revision),
         (_, Some(holder)) => VolumeWaitCause::Stopping(holder.instance.clone(), holder.revision),

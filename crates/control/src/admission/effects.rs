@@ -10,16 +10,14 @@ use model::{
     manifest::Document,
     object::ValueSource,
 };
+use scheduler::job_work::{self, Work};
 use state::State;
 use transport::ClusterKey;
 
 use crate::{
     acme,
     admission::{documents::ValidatedRequest, secret_values, volumes},
-    jobs::{
-        self,
-        work::{self, Work},
-    },
+    jobs,
 };
 
 pub fn of_request(key: &ClusterKey, before: &State, after: &State, request: &ValidatedRequest) -> Vec<Effect> {
@@ -46,7 +44,7 @@ pub fn of_app(before: &State, after: &State, id: &AppId) -> Vec<Effect> {
     if let Some(job) = jobs::spec(after, id, app.wanted) {
         let runs = job.runs_on_apply() && !after.is_drill() && matches!(Work::of(after, app), Work::Open(_));
         let effect =
-            if work::is_undecided(after, app) { Effect::RunStarts { job: id.clone() } } else { Effect::RunRepeats { job: id.clone() } };
+            if job_work::is_undecided(after, app) { Effect::RunStarts { job: id.clone() } } else { Effect::RunRepeats { job: id.clone() } };
         return runs.then_some(effect).into_iter().chain(volumes::effects(before, after, app)).collect();
     }
     let earlier =

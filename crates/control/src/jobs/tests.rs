@@ -363,7 +363,10 @@ fn only_new_work_starts_a_run() {
             world.work(3);
         }
         assert_eq!(world.attempts.len(), tasks, "{revisions:?}: {:?}", world.runs());
-        assert!(!work::is_undecided(&world.state, world.state.app(&id()).expect("deployed")), "a leader of 0.2 would run {revisions:?}");
+        assert!(
+            !job_work::is_undecided(&world.state, world.state.app(&id()).expect("deployed")),
+            "a leader of 0.2 would run {revisions:?}"
+        );
         assert_eq!(world.state.placements_of(&id()).count(), 0);
     }
 }

@@ -8,19 +8,14 @@ use model::{
     id::{AppId, Timestamp},
     job::{TASK_COMPONENT, TaskFailure},
 };
+use scheduler::job_work::{Work, is_undecided};
 use state::{
     AppRecord, State,
     command::RunOutcome,
     record::{JobRecord, Run, RunCause},
 };
 
-use crate::{
-    cron,
-    jobs::{
-        self,
-        work::{Work, is_undecided},
-    },
-};
+use crate::{cron, jobs};
 
 /// `None` for an App. `waits` are those of its instances.
 pub fn status(state: &State, app: &AppRecord, waits: &[Waiting], now: Timestamp) -> Option<JobStatus> {

@@ -5,12 +5,17 @@ use std::sync::Arc;
 
 use model::{
     Code,
-    id::{AppId, Name, RevisionNumber, Timestamp},
+    id::{ComponentId, Name, RevisionNumber, Timestamp},
 };
-use state::{AppRecord, Placement, Rollout, State, command::PlacementPhase, record::RunCause};
+use state::{AppRecord, Placement, Revision, Rollout, State, command::PlacementPhase};
 
 use super::AppPlanner;
-use crate::{limits::VOLUME_SWITCH_MILLIS_MAX, observed_state::ObservedState};
+use crate::{
+    job_work::{self, Work},
+    limits::VOLUME_SWITCH_MILLIS_MAX,
+    observed_state::ObservedState,
+    pending::VolumeWaitCause,
+};
 
 /// The claim of a placement to its Volume. A higher one takes the Volume from a lower one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,20 +52,24 @@ fn awaits_grant(observed: &ObservedState, placement: &Placement) -> bool {
     *observed.phase(placement) == PlacementPhase::AwaitingGrant
 }
 
-/// A Job whose deployment starts a run on the Volume of `placement`, if that belongs to a revision that has never started. A migration
-/// that is applied together with an App thereby runs before the new code.
-pub(crate) fn due_job<'a>(state: &'a State, placement: &Placement) -> Option<&'a AppId> {
-    let component = &placement.instance.component;
-    let revision = state.revision(&component.app, placement.revision).filter(|revision| revision.frozen.job().is_none())?;
-    let volume = state.volume_of(placement).filter(|_| !state.has_started(revision, &component.component) && !state.is_drill())?;
-    let is_due = |app: &&AppRecord| {
-        let Some(spec) = state.revision(&app.id, app.wanted).and_then(|wanted| wanted.frozen.job()) else { return false };
-        let job = state.job(&app.id);
-        let is_undecided = spec.runs_on_apply() && job.is_none_or(|job| app.wanted > job.passed_revision);
-        let is_running = job.is_some_and(|job| job.open_runs().any(|run| matches!(run.cause, RunCause::Revision)));
-        !matches!(app.rollout, Rollout::Failed { .. }) && (is_undecided || is_running)
-    };
-    state.volume_users(&volume.id).map(|(app, _)| app).find(is_due).map(|app| &app.id)
+/// The Job that must succeed on the Volume of `placement` before its revision starts for the first time. A migration that is applied
+/// together with an App thereby runs before the new code. A failed Job does not hold back code that has already run, so a restart or an
+/// undo is always possible.
+pub(crate) fn due_job(state: &State, placement: &Placement) -> Option<VolumeWaitCause> {
+    let ComponentId { app, component } = &placement.instance.component;
+    let revision = state.revision(app, placement.revision).filter(|revision| revision.frozen.job().is_none())?;
+    let volume = state.volume_of(placement).filter(|_| !state.has_started(revision, component) && !state.is_drill())?;
+    let code = |revision: &Revision| revision.component(component.as_str()).map(|spec| spec.digest);
+    let is_new_code = || !state.revisions(app).any(|other| state.has_started(other, component) && code(other) == code(revision));
+    state.volume_users(&volume.id).find_map(|(job, _)| {
+        state.revision(&job.id, job.wanted)?.frozen.job().filter(|spec| spec.runs_on_apply())?;
+        let will_run = job_work::is_undecided(state, job) && !matches!(job.rollout, Rollout::Failed { .. });
+        match Work::of(state, job) {
+            Work::Done(_) => None,
+            Work::Open(_) if !will_run => is_new_code().then(|| VolumeWaitCause::FailedJob(job.id.clone())),
+            Work::Open(_) | Work::UnderWay(_) => Some(VolumeWaitCause::DueJob(job.id.name.clone())),
+        }
+    })
 }
 
 /// Whether `component` of the serving revision gets no new instance, because the wanted revision is taking over its Volume.

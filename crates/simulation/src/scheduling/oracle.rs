@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::{node::Phase, v1::WhyState};
 use model::id::{AppId, ComponentId, InstanceId, NodeId, ObjectId, PlacementId, RevisionNumber, Timestamp};
 use state::{
-    Applied, NodeRecord, Placement, Refused, State,
-    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, Stage, StopCause, VolumeStep},
+    AppRecord, Applied, NodeRecord, Placement, Refused, State,
+    command::{Availability, PlacementPhase, Plan, PlanStep, ReleaseStep, RunOutcome, Stage, StopCause, VolumeStep},
 };
 
 use crate::scheduling::{cluster::Cluster, manifests::failing_artifact, rules};
@@ -97,9 +97,10 @@ impl Oracle {
                 PlanStep::Release { app, step: ReleaseStep::Watch | ReleaseStep::Enter { stage: Stage::Trial, .. }, .. } => {
                     changes_its_store(state, app).then_some("requests may return to another Store")
                 }
-                PlanStep::Volume { volume, step: VolumeStep::Grant { .. } | VolumeStep::GrantTransfer { .. } } => {
+                PlanStep::Volume { volume, step: step @ (VolumeStep::Grant { .. } | VolumeStep::GrantTransfer { .. }) } => {
                     self.grants += 1;
-                    has_live_holder(cluster, volume).then_some("a Volume has two live holders")
+                    let is_early = precedes_migration(state, volume, step).then_some("new code starts before its migration has succeeded");
+                    has_live_holder(cluster, volume).then_some("a Volume has two live holders").or(is_early)
                 }
                 PlanStep::Resize { component, instances, .. } => {
                     let shrinks = size(state, component) > Some(*instances) && !rules::is_job(state, component);
@@ -236,6 +237,21 @@ fn has_live_holder(cluster: &Cluster, volume: &ObjectId) -> bool {
     let heard = cluster.workers.values().filter(|worker| !was_absent(cluster, worker.node));
     let mut holders = heard.flat_map(|worker| worker.instances.values()).filter(|instance| instance.grant == Some(last));
     holders.any(|instance| !matches!(instance.phase, Phase::Stopped | Phase::Failed { .. }))
+}
+
+/// Whether `step` starts code that has never run, although the newest revision of a Job on the Volume has not succeeded.
+fn precedes_migration(state: &State, volume: &ObjectId, step: &VolumeStep) -> bool {
+    let VolumeStep::Grant { placement, .. } = step else { return false };
+    let Some(placement) = state.placement(*placement) else { return false };
+    let ComponentId { app, component } = &placement.instance.component;
+    let mut started = state.revisions(app).filter(|revision| state.has_started(revision, component));
+    let has_run = started.any(|revision| revision.component(component.as_str()).map(|spec| spec.digest) == state.artifact_of(placement));
+    let mut jobs = state.volume_users(volume).filter(|(user, _)| state.is_job(user));
+    let has_succeeded = |job: &AppRecord| {
+        let mut runs = state.job(&job.id).into_iter().flat_map(|job| &job.runs);
+        runs.any(|run| run.revision == job.wanted && run.outcome == Some(RunOutcome::Succeeded))
+    };
+    !rules::is_job(state, &placement.instance.component) && !has_run && jobs.any(|(job, _)| !has_succeeded(job))
 }
 
 fn changes_its_store(state: &State, id: &AppId) -> bool {

@@ -52,8 +52,15 @@ impl StateView {
         if phase == InstancePhase::Ready && self.is_quiet(placement.node) {
             (phase, cause, message) = (InstancePhase::Unknown, Some(UnknownCause::QuietNode), QUIET_NODE_MESSAGE.to_owned());
         }
-        if live == Some(&Phase::AwaitingGrant) && !silent {
-            message = scheduler::volumes::wait_of(&self.state, &self.observed, placement).map(|wait| wait.to_string()).unwrap_or_default();
+        if live == Some(&Phase::AwaitingGrant)
+            && !silent
+            && let Some(wait) = scheduler::volumes::wait_of(&self.state, &self.observed, placement)
+        {
+            // Only a person can end this wait, so clients must stop waiting for the release.
+            if matches!(wait.cause, scheduler::pending::VolumeWaitCause::FailedJob(_)) {
+                phase = InstancePhase::Failed;
+            }
+            message = wait.to_string();
         }
         if let Some(wait) = self.wait_for_faulty_node(placement) {
             (phase, message) = (InstancePhase::Starting, wait.reason);

@@ -1,4 +1,5 @@
-//! Whether a Job still has to do the work of its wanted revision. The one rule for the runs that a change starts: the leader and `plan` both ask it.
+//! Whether a Job still has to do the work of its wanted revision. The leader and `plan` ask it which runs a change
+//! starts, and a release asks it whether its migration has succeeded.
 
 use state::{AppRecord, State, command::RUN_NOTES_SCHEMA, command::RunOutcome, record::Run};
 
