@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use api::{client::Client, v1::ReturnVolumeRequest};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
@@ -62,6 +63,21 @@ pub async fn request(address: &str, method: &str, path: &str, body: &str) -> any
 pub async fn read(address: &str, path: &str) -> String {
     let attempt = async || request(address, "GET", path, "").await.ok().filter(|answer| answer.status == 200);
     eventually("a file of the Volume", attempt).await.body
+}
+
+/// Borrows the Volume `name` and renews the loan until `work` has ended.
+pub async fn while_borrowed(client: &Client, name: &str, work: impl Future<Output = ()>) {
+    let id = name.parse().expect("a name");
+    let loan = client.borrow_volume(&id).await.expect("it is free");
+    let mut renewals = tokio::time::interval(loan.lease.duration() / 10);
+    let mut work = std::pin::pin!(work);
+    loop {
+        tokio::select! {
+            () = &mut work => break,
+            _ = renewals.tick() => drop(client.renew_volume(&id, loan.transfer).await.expect("the transfer is open")),
+        }
+    }
+    client.return_volume(&id, &ReturnVolumeRequest { transfer: loan.transfer, initialized: false }).await.expect("the transfer is open");
 }
 
 impl Appenders {

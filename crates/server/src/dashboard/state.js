@@ -11,7 +11,7 @@ const emptyView = () => ({
   isLoaded: false, absence: "", apps: [], hasMoreApps: false, jobs: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
   events: [], logs: [], logNote: "", peek: null,
 });
-const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], ...emptyView() });
+const emptyState = () => ({ user: null, paths: {}, leader: "", nodes: [], stores: [], queues: [], volumes: [], ...emptyView() });
 let state = emptyState();
 
 const isLarge = (nodes = state.nodes) => nodes.length > SMALL_CLUSTER_NODES_MAX;

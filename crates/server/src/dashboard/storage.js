@@ -1,10 +1,10 @@
-// Stores and Queues, and the messages of a topic.
+// Stores, Queues and Volumes, and the messages of a topic.
 
 const MESSAGES_MAX = 10, BODY_CHARACTERS_MAX = 2000;
 
 async function refreshStorage(signal) {
   if (!state.user) return;
-  await Promise.all(["stores", "queues"].map(async kind => {
+  await Promise.all(["stores", "queues", "volumes"].map(async kind => {
     // Asking for a path that the server does not describe would put a 404 in the console.
     const items = `/v1/${kind}` in state.paths ? list(`v1/${kind}`, signal) : Promise.resolve([]);
     const found = await items.catch(error => error.status === 404 ? [] : withoutCounts(state[kind]));
@@ -16,7 +16,7 @@ async function refreshStorage(signal) {
 
 function withoutCounts(objects) {
   const names = parts => parts?.map(({ name }) => ({ name }));
-  return objects.map(object => ({ ...object, buckets: names(object.buckets), topics: names(object.topics) }));
+  return objects.map(object => ({ ...object, isStale: true, bytes: undefined, buckets: names(object.buckets), topics: names(object.topics) }));
 }
 
 // Opens or closes the messages of the topic at `path`.
@@ -44,12 +44,16 @@ async function refreshPeek(signal) {
   }
 }
 
-// The ids of the Stores and Queues that `app` links to or consumes.
+// The ids of the Stores, Queues and Volumes that `app` links to, consumes or mounts.
 function storageOf(app) {
   const components = Object.values(app.spec.components);
   const ids = names => names.filter(Boolean).map(name => idOf({ namespace: app.metadata.namespace, name }));
   const linked = kind => components.flatMap(component => Object.values(component.links?.[kind] ?? {}).map(link => link.to));
-  return { stores: ids(linked("store")), queues: ids([...linked("queue"), ...components.map(component => component.triggers?.messages?.from)]) };
+  return {
+    stores: ids(linked("store")),
+    queues: ids([...linked("queue"), ...components.map(component => component.triggers?.messages?.from)]),
+    volumes: ids(components.map(component => component.volume?.to)),
+  };
 }
 
 function isDeadLetterTopic(queue, topic) {
@@ -64,6 +68,7 @@ function renderStorage() {
   const views = {
     stores: store => store.buckets.map(bucket => usageView(bucket, bucket.keys, "key")),
     queues: queue => queue.topics.map(topic => topicView(queue, topic)),
+    volumes: volumeView,
   };
   for (const [kind, view] of Object.entries(views)) {
     const objects = state[kind].filter(object => !state.selected || used?.[kind].includes(idOf(object)));
@@ -75,8 +80,30 @@ function renderStorage() {
 
 function usageView(part, amount, noun) {
   if (amount === undefined) return gauge(part.name, bar(0, 0), "count unknown");
+  return sizeView(`${part.name}: ${count(amount, noun)}`, part);
+}
+
+function sizeView(label, part) {
   const filled = bar(part.bytes, part.maxBytes, part.bytes > 0.9 * part.maxBytes ? "bad" : "");
-  return gauge(`${part.name}: ${count(amount, noun)}`, filled, `${bytes(part.bytes)} of ${bytes(part.maxBytes)}`);
+  return gauge(label, filled, `${bytes(part.bytes)} of ${bytes(part.maxBytes)}`);
+}
+
+function volumeView(volume) {
+  const status = badge(...volumeStatus(volume));
+  const usage = volume.bytes === undefined ? gauge(status, bar(0, 0), "size unknown") : sizeView(status, volume);
+  if (volume.isStale) return usage;
+  const { kind, instance, node, by } = volume.holder ?? {};
+  const holder = { instance: `${instance} on ${node}`, transfer: `a transfer by ${by}` }[kind] ?? "an unknown holder";
+  const error = volume.provider?.error;
+  return h("div", "", usage, h("p", "muted", kind ? `Held by ${holder}` : "No holder"),
+    error && h("p", "bad toned", withCode(error.message, error.code)));
+}
+
+// The tone, and the status as in `shoal get volumes`.
+function volumeStatus({ isStale, storage, provider }) {
+  if (isStale) return ["warn", "unknown"];
+  if (provider?.error) return ["bad", provider.error.code === "E0442" ? "not adopted" : "no database"];
+  return storage || provider ? ["good", "ready"] : ["bad", "no majority"];
 }
 
 function topicView(queue, topic) {

@@ -10,6 +10,7 @@ use cluster_tests::{
     node::{CommandOutput, Node},
     queue, raw,
     store::{self, app},
+    volume,
 };
 use serde_json::{Value, json};
 
@@ -344,6 +345,27 @@ async fn app_has_a_url_with_its_own_storage_and_dead_letters() {
     until_shown(&browser, "summary", "E0402").await;
     browser.open(&format!("{url}?app=../<img src=x>")).await;
     until_shown(&browser, "summary", "this is not the name of an app").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shows_the_usage_and_the_holder_of_volumes() {
+    const NAME: &str = "<img src=x>";
+    let Some(browser) = Browser::start().await else { return };
+    let node = Node::start().await;
+    let unused = volume::volume("").replace("name: files", "name: unused");
+    node.apply(&format!("{}---\n{unused}---\n{}", volume::volume("maxBytes: 2Mi"), volume::app(""))).expect(0);
+    browser.open(&format!("http://{}/", node.api)).await;
+    for text in ["ready", "of 2 MiB", "Held by files/web.1 on ", "No holder"] {
+        until_shown(&browser, "volumes", text).await;
+    }
+    check_layout(&browser, "dashboard-volumes").await;
+    click(&browser, "[data-app=files]").await;
+    browser.wait_for("volumes.checkVisibility() && !/unused/.test(volumes.textContent)").await;
+
+    let client = api::client::Client::with_servers(vec![node.api.parse().unwrap()]).with_name(NAME);
+    volume::while_borrowed(&client, "files", until_shown(&browser, "volumes", &format!("Held by a transfer by {NAME}"))).await;
+    assert_eq!(browser.run("return document.images.length").await, 0);
+    assert_eq!(browser.console_errors().await, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
