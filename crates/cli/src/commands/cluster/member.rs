@@ -52,7 +52,7 @@ enum MemberCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Make another member the leader, also of the Stores and Queues.
+    /// Make another member the leader, also of the Stores, Queues and Volumes.
     Transfer {
         /// The new leader [default: the member with the least lag].
         name: Option<String>,

@@ -33,7 +33,16 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     assert!(fs::read_to_string(local.join("copy")).unwrap() == large && local.join("copy-wal").exists());
     run("cp files:/data/db LOCAL/copy").expect(9);
     run("cp files:/data/none LOCAL").expect(6);
-    run("export files LOCAL/files.tar.gz").expect(0);
+    std::os::unix::fs::symlink("missing", local.join("link")).unwrap();
+    run("cp files:/data/db LOCAL/link").expect(9);
+    let archive = node.write("local/files.tar.gz", "earlier");
+    assert!(run("export files LOCAL/files.tar.gz").expect(9).err.contains("add --replace"));
+    assert_eq!(fs::read_to_string(archive).unwrap(), "earlier");
+    let mut failing = node.command(&["volume", "export", "files", "local/failed.tar"]);
+    assert_eq!(failing.env("TMPDIR", local.join("missing")).output().unwrap().status.code(), Some(1));
+    let names: Vec<_> = fs::read_dir(&local).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    assert!(names.iter().all(|name| name != "failed.tar" && !name.starts_with('.')), "{names:?}");
+    run("export files LOCAL/files.tar.gz --replace").expect(0);
     let listed = Command::new("tar").arg("tzf").arg(local.join("files.tar.gz")).output().unwrap();
     assert_eq!(String::from_utf8(listed.stdout).unwrap().replace("data/\n", "data\n"), "data\ndata/db\ndata/db-wal\ndata/log\n");
     node.write("local/new/db", "newer");

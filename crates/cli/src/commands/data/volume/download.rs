@@ -9,6 +9,10 @@ use std::{
 
 use flate2::{Compression, write::GzEncoder};
 use model::data_parts::counted;
+use rustix::{
+    fs::{CWD, RenameFlags, renameat_with},
+    io::Errno,
+};
 use volume::{Contents, Metadata, Snapshot};
 
 use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, transfer};
@@ -17,10 +21,16 @@ use crate::{
     session::Session,
 };
 
-pub(super) async fn export(location: &Location, file: &Path, stop: bool, session: &Session) -> Outcome {
+pub(super) async fn export(location: &Location, file: &Path, replace: bool, stop: bool, session: &Session) -> Outcome {
     let is_stdout = file == Path::new("-");
     if is_stdout && io::stdout().is_terminal() {
         return Err(Failure::usage("an archive is not written to a terminal", "name a file, or redirect the output"));
+    }
+    if !is_stdout && file.metadata().is_ok_and(|existing| !existing.is_file()) {
+        return Err(Failure::usage(format!("{} is not a regular file", file.display()), "name a file, or `-` for standard output"));
+    }
+    if !is_stdout && !replace {
+        refuse_existing(file)?;
     }
     let staging = (!is_stdout).then(|| staging_beside(file)).transpose()?;
     let snapshot = transfer::snapshot(location, Contents::All, stop, session).await?;
@@ -36,7 +46,7 @@ pub(super) async fn export(location: &Location, file: &Path, stop: bool, session
             archive::write(&snapshot, &entries, BufWriter::new(&output))?.flush()?;
         }
         output.sync_all()?;
-        fs::rename(staged, file)
+        if replace { fs::rename(staged, file) } else { rename_new(&staged, file) }
     };
     write().map_err(|error| cannot_write(file, &error))?;
     session.terminal.hint(format!("exported {} from {location}", summary(&entries)));
@@ -48,14 +58,15 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
     let names_directory = destination.is_dir() || destination.as_os_str().as_encoded_bytes().ends_with(b"/");
     let destination = if names_directory { destination.join(name) } else { destination.to_owned() };
     let suffixes = || std::iter::once("").chain(SQLITE_SUFFIXES);
-    if let Some(existing) = suffixes().map(|suffix| with_suffix(&destination, suffix)).find(|path| !replace && path.exists()) {
-        return Err(Failure::new(Exit::Conflict, format!("{} exists", existing.display()), "add --replace, or name another destination"));
-    }
+    let check_destination = || suffixes().filter(|_| !replace).try_for_each(|suffix| refuse_existing(&with_suffix(&destination, suffix)));
+    check_destination()?;
     let staging = staging_beside(&destination)?;
     let paths: Vec<_> = suffixes().map(|suffix| format!("{}{suffix}", source.path)).collect();
     let contents = if source.path.is_empty() { Contents::All } else { Contents::Paths(&paths) };
     let snapshot = transfer::snapshot(source, contents, stop, session).await?;
     let top = snapshot.metadata(&source.path).map_err(|error| source.failure(&error))?;
+    // A local program may have created its database during the download.
+    check_destination()?;
     let mut copied = Vec::new();
     let mut write = || {
         let (new, old) = (staging.path().join("new"), staging.path().join("old"));
@@ -66,15 +77,32 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
             below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
             copied.extend(below.into_iter().chain([(String::new(), file)]));
         }
-        for (from, to) in [(&destination, &old), (&new, &destination)] {
+        for (from, to) in replace.then_some((&destination, &old)).into_iter().chain([(&new, &destination)]) {
             let moves = suffixes().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
-            moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| fs::rename(from, to))?;
+            moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| rename_new(&from, &to))?;
         }
         Ok(())
     };
     write().map_err(|error| cannot_write(&destination, &error))?;
     session.terminal.hint(format!("copied {} to {}", summary(&copied), destination.display()));
     Ok(Exit::Done)
+}
+
+/// A link counts even if its target is missing.
+fn refuse_existing(path: &Path) -> Result<(), Failure> {
+    if path.symlink_metadata().is_ok() {
+        return Err(Failure::new(Exit::Conflict, format!("{} exists", path.display()), "add --replace, or name another destination"));
+    }
+    Ok(())
+}
+
+/// Fails instead of replacing a file.
+fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        // Some file systems, such as NFS, lack the flag.
+        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) if to.symlink_metadata().is_err() => fs::rename(from, to),
+        result => Ok(result?),
+    }
 }
 
 /// Leaves out the remains of an interrupted upload. `path` is the path of `directory`.
@@ -112,4 +140,19 @@ fn summary(entries: &[(String, Metadata)]) -> String {
 
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Error, format!("cannot write {}: {}", path.display(), io_error_text(error)), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_a_file_that_appears_during_the_download() {
+        let directory = tempfile::tempdir().unwrap();
+        let (staged, destination) = (directory.path().join("staged"), directory.path().join("destination"));
+        fs::write(&staged, "downloaded").unwrap();
+        fs::write(&destination, "local").unwrap();
+        assert_eq!(rename_new(&staged, &destination).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(destination).unwrap(), "local");
+    }
 }

@@ -82,6 +82,9 @@ enum VolumeCommand {
         volume: String,
         /// Compressed if it ends with .gz or .tgz. `-` is standard output.
         file: PathBuf,
+        /// Replace the file if it exists.
+        #[arg(long)]
+        replace: bool,
         /// Stop the app during the export, if it writes faster than the export proceeds.
         #[arg(long)]
         stop: bool,
@@ -141,8 +144,8 @@ pub async fn run(args: VolumeArgs, session: &Session) -> Outcome {
                 "start a local path that contains a colon with `./`",
             )),
         },
-        VolumeCommand::Export { volume, file, stop } => {
-            download::export(&Location::find(&volume, "", session).await?, &file, stop, session).await
+        VolumeCommand::Export { volume, file, replace, stop } => {
+            download::export(&Location::find(&volume, "", session).await?, &file, replace, stop, session).await
         }
         VolumeCommand::Import { volume, file, replace } => {
             upload::import(&file, &Location::find(&volume, "", session).await?, replace, session).await
