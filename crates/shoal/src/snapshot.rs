@@ -7,7 +7,10 @@ mod source;
 
 use std::path::{Path, PathBuf};
 
-use api::{client::Download, v1::SnapshotQuery};
+use api::{
+    client::{Client, ClientError, Download},
+    v1::{ProviderView, SnapshotQuery},
+};
 use clap::{Args, Subcommand};
 use cli::{
     failure::{Exit, Failure, Outcome},
@@ -16,6 +19,7 @@ use cli::{
     reconnect, s3,
     session::{self, Session},
 };
+use model::id::Name;
 use supervisor::{RestoreOptions, Restored};
 use tokio::{runtime::Handle, task::block_in_place};
 
@@ -174,16 +178,37 @@ async fn report_saved(name: &str, saved: &SavedSnapshot, download: &Download, se
             .terminal
             .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
     }
-    // Older servers have no Volumes.
-    let volumes = async { Some(session.client().await.ok()?.volumes(None).await.ok()?.items) };
-    let volumes = if download.stale().is_some() { Vec::new() } else { volumes.await.unwrap_or_default() };
-    let omitted: Vec<String> =
-        volumes.iter().filter(|volume| volume.provider.is_some()).map(|volume| format!("{}/{}", volume.namespace, volume.name)).collect();
-    if !omitted.is_empty() {
-        let list = omitted.join(", ");
-        session.terminal.eprint(format!("warning: the files of volumes with a provider are not in it; back up their databases: {list}"));
+    if about.format == bootstrap::backup::FORMAT_WITH_STORES {
+        warn_of_omitted_data(session.client().await?, session).await;
     }
     Ok(())
+}
+
+/// Names the Stores, Queues and Volumes with a provider.
+async fn warn_of_omitted_data(client: &Client, session: &Session) {
+    let (stores, queues, volumes) = tokio::join!(client.stores(None), client.queues(None), client.volumes(None));
+    let omitted = |namespace: &Name, name: &Name, provider: &Option<ProviderView>| provider.as_ref().map(|_| format!("{namespace}/{name}"));
+    let lists: [(&str, Result<Vec<String>, _>); 3] = [
+        ("keys of stores", stores.map(|list| list.items.iter().filter_map(|it| omitted(&it.namespace, &it.name, &it.provider)).collect())),
+        (
+            "messages of queues",
+            queues.map(|list| list.items.iter().filter_map(|it| omitted(&it.namespace, &it.name, &it.provider)).collect()),
+        ),
+        (
+            "files of volumes",
+            volumes.map(|list| list.items.iter().filter_map(|it| omitted(&it.namespace, &it.name, &it.provider)).collect()),
+        ),
+    ];
+    for (data, list) in lists {
+        let detail = match list {
+            Ok(names) if names.is_empty() => continue,
+            Ok(names) => format!("back up their databases: {}", names.join(", ")),
+            // Older servers lack some of these kinds.
+            Err(ClientError::Refused { status, .. }) if status == 404 => continue,
+            Err(error) => format!("cannot check whether there are any: {error}"),
+        };
+        session.terminal.eprint(format!("warning: the {data} with a provider are not in it; {detail}"));
+    }
 }
 
 fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcome {

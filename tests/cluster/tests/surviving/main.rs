@@ -17,4 +17,5 @@ mod restored_copy;
 mod s3_backups;
 mod server_copies;
 mod stores;
+mod volumes;
 mod watch;

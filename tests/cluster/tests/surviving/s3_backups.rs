@@ -15,7 +15,7 @@ use cluster_tests::{
     node::{CommandOutput, Node},
     registry::scripted,
     s3::{self, SeaweedFs},
-    store,
+    store, volume,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use rustls::{ServerConfig, pki_types::PrivateKeyDer};
@@ -62,6 +62,9 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
     let operator = Operator { node: &cluster.nodes[1], bucket: &bucket };
     operator.node.apply(store::STORE).expect(0);
     operator.node.shoal(&["store", "set", "data/notes", "a", VALUE]).expect(0);
+    operator.node.apply(&volume::volume("")).expect(0);
+    operator.node.write("address", VALUE);
+    operator.node.run("volume cp address files:/data/").expect(0);
     check(&mut operator.save("daily/first"), 0, NOT_EXPORTED);
     // A local backup with the key is lost with the machine.
     check(&mut operator.command("save local --with-keys --data-dir data"), 0, "saved");
@@ -103,6 +106,7 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
     check(&mut restore(url), 0, "restored");
     let restored = Node::start_in(machine, &[]).await;
     restored.until_says("store get data/notes a", VALUE).await;
+    restored.until_says("volume export files -", VALUE).await;
     assert!(key_check(&restored).starts_with("ok"));
 }
 
