@@ -20,7 +20,7 @@ use storage::{
     wire::{self, Target},
 };
 
-use super::values::object_id;
+use super::{values::object_id, volumes::check_borrower};
 use crate::{api_error::ApiError, context::ServerContext, extract::Query};
 
 pub(crate) async fn read(
@@ -36,7 +36,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Only the holder of a grant writes, so every change has an audited loan.
+/// Only the user who holds the grant writes, so every change has an audited loan.
 pub(crate) async fn write(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
@@ -47,6 +47,7 @@ pub(crate) async fn write(
     let id = object_id(&caller, names)?;
     let body = Limited::new(body, MESSAGE_BYTES_MAX).collect().await.map_err(|error| StoreError::Invalid(error.to_string()))?;
     let writes: Vec<Write> = wire::decode(&body.to_bytes()).map_err(StoreError::Invalid)?;
+    check_borrower(&context, &caller, &id, transfer).await?;
     let state = context.state();
     if !state.volume(&id).and_then(|volume| volume.transfer.as_ref()).is_some_and(|open| open.id == transfer && open.grant.is_some()) {
         return Err(ApiError::of_problem(Refused::TransferEnded { volume: id }.problem()));

@@ -22,7 +22,7 @@ use model::{
 use state::{
     Applied, Refused, VolumeRecord,
     command::{Change, DeleteObject, TransferAction},
-    limits::TRANSFER_LEASE_MILLIS,
+    limits::{TRANSFER_LEASE_MILLIS, truncated},
 };
 
 use super::{apps::Selection, stores::views_of, values::object_id};
@@ -30,6 +30,7 @@ use crate::{
     api_error::ApiError,
     clock,
     context::ServerContext,
+    current_state,
     extract::{Json, JsonResponse, Query},
     limits::GRANT_WAIT_MAX,
 };
@@ -98,6 +99,7 @@ pub(crate) async fn renew(
     Json(RenewVolumeRequest { transfer }): Json<RenewVolumeRequest>,
 ) -> Result<JsonResponse<TransferView>, ApiError> {
     let id = object_id(&caller, names)?;
+    check_borrower(&context, &caller, &id, transfer).await?;
     write(&context, &caller, &id, TransferAction::Renew { transfer }).await?;
     wait_for_grant(&context, &id, transfer).await
 }
@@ -109,8 +111,24 @@ pub(crate) async fn give_back(
     Json(ReturnVolumeRequest { transfer, initialized }): Json<ReturnVolumeRequest>,
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
     let id = object_id(&caller, names)?;
+    check_borrower(&context, &caller, &id, transfer).await?;
     let (index, _) = write(&context, &caller, &id, TransferAction::Return { transfer, is_initialized: initialized }).await?;
     Ok(JsonResponse(WriteAnswer { index, version: None }))
+}
+
+/// Refuses everyone but the user who began `transfer`. A transfer that has ended passes, so that a repeated return gets its first result.
+pub(super) async fn check_borrower(context: &ServerContext, caller: &Caller, id: &ObjectId, transfer: Index) -> Result<(), ApiError> {
+    if context.state().index() < transfer {
+        current_state::wait(&context.replica, Some(caller)).await?;
+    }
+    let state = context.state();
+    let refused = match state.volume(id).and_then(|volume| volume.transfer.as_ref()).filter(|open| open.id == transfer) {
+        Some(open) if open.by != truncated(&caller.audit_name("")) => Refused::VolumeBorrowed { volume: id.clone(), by: open.by.clone() },
+        // Another user could still begin a transfer with this id.
+        None if state.index() < transfer => Refused::TransferEnded { volume: id.clone() },
+        _ => return Ok(()),
+    };
+    Err(ApiError::of_problem(refused.problem()))
 }
 
 /// Returns the index of the entry, and the id of the transfer.

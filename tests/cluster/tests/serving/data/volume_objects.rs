@@ -12,6 +12,7 @@ use cluster_tests::{
     store,
 };
 use model::id::ObjectId;
+use storage::KeyValue as _;
 
 on_both_backends!(a_volume_is_deleted_only_on_request);
 
@@ -48,9 +49,11 @@ async fn a_volume_is_deleted_only_on_request(backend: &mut Backend) {
     assert!(again.out.contains("unchanged"), "{again:?}");
     store::until_metric(&node, "shoal_volume_max_bytes{namespace=\"default\",volume=\"notes\"} 67108864").await;
     node.run("store ls notes/files").expect(6);
+    node.apply(store::STORE).expect(0);
     let saved =
         node.shoal(&["snapshot", "save", node.data().with_file_name("saved").to_str().expect("a temporary path is text")]).expect(0);
     assert_eq!(saved.err.contains("back up their databases: default/notes"), backend.0.is_some(), "{saved:?}");
+    assert_eq!(saved.err.contains("back up their databases: default/data"), backend.0.is_some(), "{saved:?}");
 
     refused(node.run("delete volume notes --with-data --yes"), "in use by component `wiki/web`");
     node.run("delete app wiki --yes").expect(0);
@@ -101,10 +104,18 @@ async fn a_transfer_borrows_a_volume() {
     let (transfer, first) = borrow().await;
     assert_eq!((first.max_bytes, first.is_initialized), (2 << 20, false));
     assert_eq!(code(client.borrow_volume(&id).await.expect_err("it is borrowed")), "E0446");
+    let other = client
+        .clone()
+        .with_token(node.json("token create other --role deployer")["token"].as_str().expect("text").parse().expect("a token"));
+    assert_eq!(code(other.renew_volume(&id, transfer).await.expect_err("it is not the borrower")), "E0446");
+    let request = ReturnVolumeRequest { transfer, initialized: true };
+    assert_eq!(code(other.return_volume(&id, &request).await.expect_err("it is not the borrower")), "E0446");
+    let error = other.volume_data(id.clone(), Some(transfer)).write(Vec::new()).await.expect_err("it is not the borrower");
+    assert!(error.to_string().contains("already borrowed by"), "{error}");
     assert!(node.run("get volumes").expect(0).out.contains("a transfer by"));
     refused(node.apply(&volume("maxBytes: 1Mi")), "cannot shrink the Volume");
     refused(node.run("delete volume notes --with-data --yes"), "while a transfer holds it");
-    client.return_volume(&id, &ReturnVolumeRequest { transfer, initialized: true }).await.expect("the transfer is open");
+    client.return_volume(&id, &request).await.expect("the transfer is open");
     assert_eq!(code(client.renew_volume(&id, transfer).await.expect_err("it was returned")), "E0444");
 
     node.apply(&volume("maxBytes: 1Mi")).expect(0);
