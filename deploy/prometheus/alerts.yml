@@ -21,7 +21,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Calls to Stores and Queues fail: shoal member list"
+          summary: "Stores, Queues and Volumes are unavailable: shoal member list"
 
       - alert: ShoalNodeDown
         expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full|duplicated|isolated|stale"})

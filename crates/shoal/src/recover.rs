@@ -54,7 +54,7 @@ fn data_loss_warnings(survivor: &SurvivingServer) -> Vec<String> {
         lines.push(format!("entries {} to {last} may never have been acknowledged; they are committed now", committed + 1));
     }
     if let Some((entry, count)) = survivor.stored() {
-        lines.push(format!("stores and queues continue with this server's copy, which has {count} keys and messages up to their own entry {entry}: later writes are lost; compare that entry on each server"));
+        lines.push(format!("stores, queues and volumes continue with this server's copy, which has {count} keys and messages up to their own entry {entry}: later writes are lost; compare that entry on each server"));
     }
     for other in &survivor.others {
         lines.push(match other.index {

@@ -42,7 +42,7 @@ impl Group {
     pub fn describe_log(self, predicate: impl fmt::Display) -> String {
         match self {
             Self::Control => format!("this server's log {predicate}"),
-            Self::Storage => format!("this server's log of Stores and Queues {predicate}"),
+            Self::Storage => format!("this server's log of Stores, Queues and Volumes {predicate}"),
         }
     }
 }

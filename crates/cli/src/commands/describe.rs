@@ -189,11 +189,14 @@ fn component_text(app: &AppView, name: &str, component: &Component, used: Option
         let exact = if route.exact { " exactly" } else { "" };
         field("route:", format!("{}{}{exact}{methods}", route.host, route.path));
     }
+    if let Some(mount) = &component.volume {
+        mount.paths.iter().for_each(|(directory, path)| field("volume:", format!("{}:/{directory} at {path}", mount.to)));
+    }
     let limits = &component.resources;
     if component.upstream.is_none() {
         field("memory:", format!("{} per sandbox, {} per instance", bytes(limits.memory.0), bytes(limits.instance_memory.0)));
     }
-    let waiting = match (limits.queue_length, limits.queue_wait) {
+    let waiting = match (limits.queue_length, component.effective_queue_wait()) {
         (0, _) | (_, Millis(0)) => "no queue".to_owned(),
         (length, wait) => format!("{length} may be queued for {wait}"),
     };
@@ -335,6 +338,16 @@ mod tests {
         let spec: AppSpec = serde_json::from_value(app.spec.clone()).expect("valid API JSON");
         let text = component_text(&app, "web", &spec.components["web"], None);
         assert!(text.contains("  ready:         0/2 of r2; r1 serves with 2/2\n"), "{text}");
+    }
+
+    #[test]
+    fn shows_mounts_and_the_longer_wait_of_a_volume() {
+        let mut app = samples::app("hello", json!({}));
+        app.spec["components"]["web"]["volume"] = json!({"to": "notes", "paths": {"data": "/app/data", "media": "/media"}});
+        let spec: AppSpec = serde_json::from_value(app.spec.clone()).expect("valid API JSON");
+        let text = component_text(&app, "web", &spec.components["web"], None);
+        assert!(text.contains("  volume:        notes:/data at /app/data\n  volume:        notes:/media at /media\n"), "{text}");
+        assert!(text.contains("may be queued for 20s"), "{text}");
     }
 
     #[test]

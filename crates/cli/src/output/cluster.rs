@@ -75,7 +75,8 @@ pub fn tolerance(cluster: &ClusterView) -> String {
                 .to_owned()
         }
         0 if cluster.stores_lack_leader => {
-            "Stores and Queues have no leader, so calls to them fail: start the missing servers, and check the logs and disks of the others"
+            "Stores, Queues and Volumes have no leader, so they are unavailable: start the missing servers, and check the logs and disks of \
+             the others"
                 .to_owned()
         }
         0 if !cluster.unavailable.is_empty() => format!("cannot tolerate the loss of another member{repair}"),
@@ -103,7 +104,7 @@ pub fn survival(cluster: &ClusterView) -> Option<String> {
     let names: Vec<String> = fatal.iter().map(|name| RegionName(name).to_string()).collect();
     let remedy = match () {
         () if view.can_spread => "next: shoal member spread".to_owned(),
-        () if view.stores_are_moving => "the voters for Stores and Queues are still being reassigned".to_owned(),
+        () if view.stores_are_moving => "the voters for Stores, Queues and Volumes are still being reassigned".to_owned(),
         () => format!("that requires working servers in three {domain}s"),
     };
     Some(format!("does not survive the loss of {domain} {}; {remedy}", names.join(" or ")))

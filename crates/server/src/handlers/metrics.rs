@@ -108,7 +108,7 @@ fn store_lag_gauges(context: &ServerContext, progress: &[ReplicationProgress], p
     let entries = |member: &ReplicationProgress| member.matched.map_or(0, |index| index + 1);
     let Some(most) = progress.iter().map(entries).max() else { return };
     let behind = progress.iter().map(|member| (context.peers.name(member.id), most - entries(member)));
-    member_gauges(page, "store_members_behind", "Entries of the log of Stores and Queues that each member lacks", behind);
+    member_gauges(page, "store_members_behind", "Entries of the log of Stores, Queues and Volumes that each member lacks", behind);
 }
 
 /// Only the leader has the series of all nodes and components: they are many, and a server that is cut off would call all nodes silent.
@@ -190,7 +190,7 @@ fn store_gauges(context: &ServerContext, page: &mut String) {
     gauge(
         page,
         "store_has_leader",
-        "Whether this server has contact with a majority for the data of Stores and Queues",
+        "Whether this server has contact with a majority for the data of Stores, Queues and Volumes",
         u64::from(has_leader),
     );
     let mut stored = provider_gauges(context, &state, page);

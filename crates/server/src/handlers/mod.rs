@@ -37,3 +37,4 @@ pub(crate) mod votes;
 pub(crate) mod watch;
 pub(crate) mod why;
 pub(crate) mod why_site;
+mod why_volume;

@@ -65,8 +65,8 @@ pub(crate) async fn save(
     if context.state().has_stores_or_queues() {
         // Also if the caller accepts a stale state, which could lack a bucket that holds data.
         current_state::wait(&context.replica, Some(&caller)).await.map_err(|error| {
-            let help =
-                "a snapshot with Stores or Queues needs a majority of the servers; without one, stop a server and copy its data directory";
+            let help = "a snapshot with Stores, Queues or Volumes needs a majority of the servers; without one, stop a server and \
+                        copy its data directory";
             ApiError::new(NO_LEADER, error.message(), help).status(StatusCode::SERVICE_UNAVAILABLE)
         })?;
     } else if *context.replica.consensus.health().borrow() != consensus::Health::Working {

@@ -141,7 +141,7 @@ pub(crate) async fn transfer(
     if let Some(leader) = leader
         && let Err(error) = stores::maintenance::transfer_leadership(&context.stores.member, leader).await
     {
-        message.push_str(&format!(", but not the Stores and Queues: {}", error.message()));
+        message.push_str(&format!(", but not the Stores, Queues and Volumes: {}", error.message()));
     }
     Ok(JsonResponse(MemberAnswer { message, node: name }))
 }

@@ -23,7 +23,7 @@ use model::{
 };
 use tokio::time::timeout;
 
-use super::why_site;
+use super::{why_site, why_volume};
 use crate::{
     api_error::ApiError,
     clock,
@@ -119,13 +119,14 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
     text.split(' ').map(named).collect::<Vec<_>>().join(" ")
 }
 
-/// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the targets, Stores and Queues in use.
+/// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the targets and data in use.
 async fn add_observations(context: &ServerContext, state_view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
     why::upstreams::add_targets(answer, state_view, subject);
     crate::older_nodes::why::add_ignored_files(context, state_view, answer, subject).await;
     let serving = state_view.state.app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
     let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());
+    why_volume::add_loans(answer, &state_view.state, subject);
     why::nodes::add_faults(answer, state_view, subject);
     why::capacity::add_memory(answer, state_view, subject, &load.memory_peaks);
     why::capacity::add_waiting_requests(answer, state_view, subject, &load.totals);

@@ -95,7 +95,7 @@ async fn outdated_storage_log_stays_refused_and_the_server_is_replaced() {
     let third = Stopped::of(cluster.nodes.remove(1));
     third.restore_storage(&older);
     third.forget_watermark();
-    third.check_refused(&["--peer", &third.peer], &format!("log of Stores and Queues {OUTDATED}")).await;
+    third.check_refused(&["--peer", &third.peer], &format!("log of Stores, Queues and Volumes {OUTDATED}")).await;
 
     let first = Stopped::of(cluster.nodes.remove(0));
     cluster.nodes.push(second.start(&[]).await);
@@ -177,7 +177,7 @@ async fn tolerance_is_that_of_the_weaker_group() {
     cluster.nodes[0].until_says("doctor", "not replicating: node-c.").await.expect(1);
     store::until_metric(&cluster.nodes[cluster.leader().await], "shoal_members_tolerated_losses 0").await;
     drop(cluster.nodes.remove(1).cut_power());
-    cluster.nodes[0].until_says("doctor", "Stores and Queues have no leader").await.expect(1);
+    cluster.nodes[0].until_says("doctor", "Stores, Queues and Volumes have no leader").await.expect(1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
