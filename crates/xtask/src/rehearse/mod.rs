@@ -34,7 +34,7 @@ use crate::{guests, pebble, process};
 use network::Network;
 use options::Options;
 use play::play_all;
-use stage::{CHAT_COMPONENT, Programs, Stage, TASK_COMPONENT};
+use stage::{CHAT_COMPONENT, FILES_COMPONENT, Programs, Stage, TASK_COMPONENT};
 use verdict::Outcome;
 
 /// Plays the scenes and prints their table.
@@ -59,6 +59,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     ensure!(!plays(scenes::UPSTREAM) || scenes::upstream::is_installed(), "the scene `{}` {}", scenes::UPSTREAM, scenes::upstream::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
+    let files = if plays(scenes::VOLUME) { guests::build_named(root, &["files"])?.pop() } else { None };
     let drones = if plays(scenes::REGIONS) { guests::build_named(root, &scenes::regions::GUESTS)? } else { Vec::new() };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;
@@ -73,7 +74,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let network = Network::enter()?;
     let mut stage = Stage::new(&network, &directory, programs, options)?;
     stage.copy_shop(&root.join("sample-apps/shop"), &component)?;
-    for (name, built) in [(CHAT_COMPONENT, chat), (TASK_COMPONENT, task)] {
+    for (name, built) in [(CHAT_COMPONENT, chat), (TASK_COMPONENT, task), (FILES_COMPONENT, files)] {
         built.iter().try_for_each(|built| stage.laptop.write(name, fs::read(built)?))?;
     }
     if plays(scenes::CERTIFICATES) {

@@ -44,6 +44,9 @@ pub const CHAT_COMPONENT: &str = "./chat.wasm";
 /// The sample `task` on the laptop.
 pub const TASK_COMPONENT: &str = "./task.wasm";
 
+/// The sample `files` on the laptop.
+pub const FILES_COMPONENT: &str = "./files.wasm";
+
 pub struct Programs {
     /// What is installed at the start: the previous release if the week has an upgrade.
     pub first: PathBuf,
@@ -169,8 +172,8 @@ impl Stage {
         self.position(&self.laptop.json("get store shop")?["status"]["storage"]["leader"])
     }
 
-    fn position(&self, name: &Value) -> Result<usize> {
-        self.servers.iter().position(|server| name == server.name).with_context(|| format!("the leader is {name}"))
+    pub fn position(&self, name: &Value) -> Result<usize> {
+        self.servers.iter().position(|server| name == server.name).with_context(|| format!("{name} is no server"))
     }
 
     /// The number of ready instances by node, of those whose id contains `part`.

@@ -60,6 +60,11 @@ pub fn lose(stage: &Stage) -> Result<()> {
     // The worst machine to lose leads both groups.
     let lost = stage.storage_leader()?.max(1);
     stage.hand_leadership_to(lost)?;
+    lose_and_replace(stage, lost)
+}
+
+/// The server at the position `lost` is lost with its disk, and a new machine takes its place.
+pub fn lose_and_replace(stage: &Stage, lost: usize) -> Result<()> {
     let name = stage.servers[lost].name;
     let instances = stage.instances("")?.get(name).copied().unwrap_or(0);
     stage.traffic.balancer.set(lost, Service::Out);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{data, machines, upgrade};
+use super::{data, machines, upgrade, volume};
 use crate::rehearse::{
     balancer::Service,
     ledger::{self, Finding},
@@ -52,6 +52,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
 fn both_rounds(stage: &mut Stage) -> Result<()> {
     let (old, new) = (stage.programs.first.clone(), stage.programs.current.clone());
     round(stage, 0, &new).context("with one new server")?;
+    check_volume_is_refused(stage, 0)?;
     upgrade::install(stage, 1, &new)?;
     round(stage, 2, &old).context("with one old server")?;
     (0..2).try_for_each(|position| upgrade::install(stage, position, &old)).context("downgrading")?;
@@ -71,6 +72,20 @@ fn round(stage: &mut Stage, minority: usize, program: &Path) -> Result<()> {
     transfer(stage, minority)?;
     machines::drain(stage)?;
     compare_states(stage)
+}
+
+/// A node of 0.4 would run a component without its Volume. The server at the position `new` must say which node that is.
+fn check_volume_is_refused(stage: &Stage, new: usize) -> Result<()> {
+    if !describe(&stage.servers[(new + 1) % stage.servers.len()])?.contains("(0.4.") {
+        return Ok(());
+    }
+    transfer(stage, new)?;
+    let shell = &stage.servers[new].shell;
+    shell.write("volume.yaml", volume::MANIFEST)?;
+    let said = String::from_utf8(shell.command("apply -f volume.yaml").output()?.stderr)?;
+    let is_clear = ["E0414", "runs shoal 0.4.", "upgrade every node"].iter().all(|part| said.contains(part));
+    stage.check(is_clear, format!("a Volume is not refused because of the older nodes: {said}"));
+    Ok(())
 }
 
 /// Stops `minority` until the others have purged what it lacks from both logs, and starts it with `program`.

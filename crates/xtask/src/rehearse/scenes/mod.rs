@@ -21,6 +21,7 @@ mod setup;
 mod total_loss;
 mod upgrade;
 pub mod upstream;
+mod volume;
 
 use anyhow::{Result, bail};
 
@@ -72,6 +73,7 @@ pub const REGIONS: &str = "regions";
 pub const REGISTRY: &str = "registry";
 pub const TOTAL_LOSS: &str = "total-loss";
 pub const UPSTREAM: &str = "upstream";
+pub const VOLUME: &str = "volume";
 pub const WEBSOCKETS: &str = "websockets";
 
 const SCENES: &[Scene] = &[
@@ -108,6 +110,8 @@ const SCENES: &[Scene] = &[
     script("stalled-disk", "an API key is revoked while the disk of a server hangs", edge::stalled_disk),
     repeatable("power-cut", "the leader loses its power, and returns", machines::cut_power, &[Machine, Gateways]),
     repeatable("lost-machine", "the leader of the Stores is lost with its disk, and replaced", machines::lose, &[Machine, Gateways]),
+    // Before the scenes that restore a backup, which also look for its files.
+    script(VOLUME, "users upload files through a release, a drain and the loss of the machine that holds their Volume", volume::play),
     repeatable("restore", "a backup is restored beside the live cluster", restore::drill, &[Machine, Key]),
     repeatable(POSTGRESQL, "a second shop moves its orders into PostgreSQL, which then crashes", database::play, &[Key, Gateways]),
     script(

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use super::machines::serves_everything;
+use super::{machines::serves_everything, volume};
 use crate::rehearse::{
     ledger::{self, Finding},
     request::Request,
@@ -50,5 +50,6 @@ pub fn drill(stage: &Stage) -> Result<()> {
     stage.check(later == 0, format!("the copy has {later} orders that the live cluster took after the backup"));
     let is_listed = stage.laptop.list("get nodes")?.iter().any(|node| node["name"] == stage.spare.name);
     stage.check(!is_listed, "the live cluster lists the copy as a node");
+    volume::check_export(stage, &stage.spare.shell).context("in the copy")?;
     stage.spare.stop()
 }

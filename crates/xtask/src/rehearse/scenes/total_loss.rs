@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use harness::seaweedfs::{BUCKET, SeaweedFs};
 
-use super::{machines::serves_everything, setup};
+use super::{machines::serves_everything, setup, volume};
 use crate::{
     process,
     rehearse::{
@@ -54,6 +54,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     std::fs::remove_dir_all(stage.laptop.directory.join("config"))?;
     setup::log_in(stage)?;
     stage.wait_until_healthy()?;
+    volume::check_restored(stage)?;
     // An order requires the API key, which is a Secret.
     let order = stage.unique("restored");
     stage::ask(first, &Request::order(&order, &stage.traffic.key()))?;
