@@ -1,13 +1,17 @@
 //! Apps and Jobs that keep files in a Volume, embedded and in PostgreSQL.
 
+use std::{fs, process::Stdio};
+
+use api::client::Client;
 use cluster_tests::{
+    binary,
     cluster::Cluster,
     eventually, guest,
     node::Node,
     on_both_backends,
     postgres::Backend,
     raw,
-    volume::{Appenders, app, read, request, volume},
+    volume::{Appenders, app, read, request, volume, while_borrowed},
 };
 
 on_both_backends!(keeps_files_through_releases_a_job_and_a_restart);
@@ -33,6 +37,7 @@ async fn keeps_files_through_releases_a_job_and_a_restart(backend: &mut Backend)
     appenders.acknowledged(5).await;
     node.apply_with_permissions(&job("append, /mnt/migrated, once")).expect(0);
     assert_eq!(read(&node.http, "/migrated").await, "once");
+    assert!(node.run("describe job migrate").expect(0).out.contains("files:/data at /mnt"));
     appenders.acknowledged(5).await;
     assert_eq!(appenders.finish().await, Vec::<String>::new());
     let metrics = raw::get(&node.metrics, "localhost", "/metrics").await.unwrap().body;
@@ -44,6 +49,34 @@ async fn keeps_files_through_releases_a_job_and_a_restart(backend: &mut Backend)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_code_starts_only_after_its_migration_has_succeeded() {
+    let node = Node::start().await;
+    // The old code has a further, empty custom section, and mounts another directory than the new code and the Job.
+    let old_code = tempfile::NamedTempFile::with_suffix(".wasm").unwrap();
+    std::fs::write(&old_code, [std::fs::read(guest("files")).unwrap(), vec![0, 2, 1, b'x']].concat()).unwrap();
+    let old = |fields: &str| {
+        let manifest = app(&format!("{PATIENT}, {fields}")).replace("{data: /data}", "{old: /data}");
+        manifest.replace(guest("files").to_str().unwrap(), old_code.path().to_str().unwrap())
+    };
+    node.apply(&format!("{}---\n{}", volume(""), old(""))).expect(0);
+    assert_eq!(request(&node.http, "PUT", "/code", "old").await.unwrap().status, 200);
+
+    let release = |arguments| node.apply_with_permissions(&format!("{}---\n{}", app(PATIENT), job(arguments)));
+    for _ in 0..2 {
+        let output = release("exit, '1'");
+        let said = format!("{}{}", output.out, output.err);
+        assert!(output.code != 0 && said.contains("the Job `migrate` has not succeeded") && !said.contains("regardless"), "{said}");
+        assert_eq!(read(&node.http, "/code").await, "old");
+    }
+    // A failed Job does not hold back code that has already run.
+    node.apply_with_permissions(&old("env: {TURN: two}")).expect(0);
+    assert_eq!(read(&node.http, "/code").await, "old");
+
+    release("append, /mnt/migrated, once").expect(0);
+    assert_eq!(read(&node.http, "/migrated").await, "once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_volume_stays_readable_and_can_be_enlarged() {
     let node = Node::start().await;
     node.apply(&format!("{}---\n{}", volume("maxBytes: 1Mi"), app(""))).expect(0);
@@ -52,6 +85,9 @@ async fn a_full_volume_stays_readable_and_can_be_enlarged() {
     assert_eq!(request(&node.http, "PUT", "/second", &half).await.unwrap().status, 507);
     node.until_says("logs files", "raise its `maxBytes`").await;
     assert!(read(&node.http, "/first").await == half);
+    assert_eq!(request(&node.http, "PUT", "/rest", &half[..300_000]).await.unwrap().status, 200);
+    let why = node.run("why files").out;
+    assert!(why.lines().last().unwrap().contains("% full: writes that do not fit fail with ENOSPC"), "{why}");
     node.apply(&volume("maxBytes: 2Mi")).expect(0);
     eventually("room in the Volume", || async { (request(&node.http, "PUT", "/second", &half).await.ok()?.status == 200).then_some(()) })
         .await;
@@ -96,4 +132,56 @@ async fn a_drain_and_releases_fail_no_request_at_any_gateway() {
     eventually("another owner", || async { (cluster_tests::volume::owner(&cluster).await != owner).then_some(()) }).await;
     appenders.acknowledged(10).await;
     assert_eq!(appenders.finish().await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_app_wakes_with_its_files_and_why_names_a_borrower() {
+    let node = Node::start().await;
+    node.apply(&format!("{}---\n{}", volume(""), app(&format!("{PATIENT}, scale: {{min: 0, max: 1, stabilize: {{down: 1s}}}}")))).expect(0);
+    assert_eq!(request(&node.http, "PUT", "/note", "kept").await.unwrap().status, 200);
+    node.until_says("get apps", "idle").await;
+    let woken = request(&node.http, "GET", "/note", "").await.unwrap();
+    assert_eq!((woken.status, woken.body.as_str()), (200, "kept"));
+
+    node.until_says("get apps", "idle").await;
+    let check_why = |text: &str| {
+        let why = node.run("why files").expect(1);
+        assert!(why.out.contains(&format!("waits for the Volume `files`, which {text}")), "{why:?}");
+    };
+    let client = Client::with_servers(vec![node.api.parse().unwrap()]).with_name("ana");
+    while_borrowed(&client, "files", async { check_why("ana has borrowed") }).await;
+    node.write("job.yaml", &job("sleep, \"600000\""));
+    node.run("apply -f job.yaml --detach --accept-permissions").expect(0);
+    node.until_says("get volumes", "migrate/task").await;
+    check_why("the Job `migrate` has borrowed");
+    node.run("delete job migrate --yes").expect(0);
+    assert_eq!(read(&node.http, "/note").await, "kept");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dev_keeps_the_files_through_a_rebuild_and_a_restart() {
+    let start = async |directory: tempfile::TempDir| {
+        let mut dev = std::process::Command::new(binary());
+        dev.args("dev --api 127.0.0.1:0 --http 127.0.0.1:0 --data-dir data --ready-file ready.json".split(' '));
+        dev.current_dir(directory.path()).stdin(Stdio::null());
+        Node::spawn_with_shared_code(directory, dev).await
+    };
+    let directory = tempfile::tempdir().unwrap();
+    // The build appends a custom section, so that each version is another artifact.
+    let source = guest("files").display().to_string();
+    fs::write(directory.path().join("build.sh"), format!("cat '{source}' section > built.wasm")).unwrap();
+    fs::write(directory.path().join("section"), "").unwrap();
+    let built = app(&format!("{PATIENT}, build: {{command: sh build.sh, watch: [section]}}")).replace(&source, "./built.wasm");
+    fs::write(directory.path().join("app.yaml"), format!("{}---\n{built}", volume(""))).unwrap();
+    let node = start(directory).await;
+    node.until_says("get app files -o json", "\"serving\": 1").await;
+    read(&node.http, "/").await;
+    assert_eq!(request(&node.http, "PUT", "/note", "one").await.unwrap().status, 200);
+
+    node.write("section", "\0\x02\x01x");
+    node.until_says("get app files -o json", "\"serving\": 2").await;
+    assert_eq!(request(&node.http, "POST", "/note", ", two").await.unwrap().status, 200);
+    let node = start(node.cut_power()).await;
+    assert_eq!(read(&node.http, "/note").await, "one, two");
+    assert_eq!(node.stop().await, 0);
 }
