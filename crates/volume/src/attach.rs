@@ -1,6 +1,6 @@
 //! Takes a bucket over: fences the previous owner, and then loads the inodes.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use storage::{Item, KeyValue, ListQuery, command::Condition};
 use tokio::time::Instant;
@@ -9,7 +9,7 @@ use crate::{
     commit::{Ownership, replace_head},
     error::Loss,
     format::{HEAD_KEY, Head, INODE_PREFIX, InodeId, decode},
-    limits::STALL_MAX,
+    limits::{CLOCK_SKEW_MAX, STALL_MAX},
     planted::{self, Bug},
     shared::persist,
     tree::Tree,
@@ -45,7 +45,7 @@ async fn fence(bucket: &dyn KeyValue, grant: Grant) -> Result<Ownership, Loss> {
             None => (Condition::Absent, InodeId::FIRST),
             Some(stored) => {
                 let head = Head::decode(&stored.value)?;
-                if head.grant > grant.number && !planted::has(Bug::OlderGrantsReturn) {
+                if is_later_grant(head.grant, grant.number) && !planted::has(Bug::OlderGrantsReturn) {
                     return Err(Loss::TakenOver);
                 }
                 if !(InodeId::FIRST..InodeId(u64::MAX / 2)).contains(&head.next_inode) {
@@ -60,6 +60,13 @@ async fn fence(bucket: &dyn KeyValue, grant: Grant) -> Result<Ownership, Loss> {
         }
     }
     Err(Loss::Unavailable("its previous owner is still writing".to_owned()))
+}
+
+/// The number of a grant is its time in milliseconds. A stored number in the future comes from a cluster with another clock, before a
+/// restore or an adoption, and must not lock the Volume. A wrong guess loses nothing, because it only fences the other owner.
+fn is_later_grant(stored: u64, own: u64) -> bool {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    stored > own && Duration::from_millis(stored) <= now.max(Duration::from_millis(own)) + CLOCK_SKEW_MAX
 }
 
 async fn list_inodes(bucket: &dyn KeyValue) -> Result<Vec<Item>, Loss> {

@@ -97,7 +97,11 @@ fn next_step(state: &mut State, reached: Mark, mut is_due: bool) -> Step {
 impl Ownership {
     pub(crate) async fn confirm(&self, bucket: &dyn KeyValue) -> Result<(), Loss> {
         let stored = persist(|| bucket.get_current(HEAD_KEY.to_owned())).await?.ok_or(Loss::Missing)?;
-        if stored.version == self.version && stored.value == encode(&self.head) { Ok(()) } else { Err(Loss::TakenOver) }
+        if stored.version == self.version && stored.value == encode(&self.head) {
+            return Ok(());
+        }
+        let is_earlier = Head::decode(&stored.value).is_ok_and(|head| (head.grant, head.batch) < (self.head.grant, self.head.batch));
+        Err(if is_earlier { Loss::Reverted } else { Loss::TakenOver })
     }
 
     async fn commit(&mut self, bucket: &dyn KeyValue, outgoing: Outgoing) -> Result<(), Loss> {
@@ -106,7 +110,8 @@ impl Ownership {
         head.next_inode = outgoing.next_inode;
         let condition = if planted::has(Bug::UnconditionalBatches) { Condition::Always } else { Condition::Version(self.version) };
         let version = persist(|| replace_head(bucket, &head, condition, &outgoing.writes)).await?;
-        *self = Self { head, version: version.ok_or(Loss::TakenOver)? };
+        let Some(version) = version else { return self.confirm(bucket).await.and(Err(Loss::TakenOver)) };
+        *self = Self { head, version };
         Ok(())
     }
 }

@@ -27,11 +27,13 @@ pub enum FileError {
     Lost(#[from] Loss),
 }
 
-/// Why a Volume cannot be attached, or is no longer attached. Committed data is never affected.
+/// Why a Volume cannot be attached, or is no longer attached. The loss itself never affects committed data.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
     #[error("another owner has taken the Volume over")]
     TakenOver,
+    #[error("the storage of the Volume has returned to an earlier state, and has lost the changes since then")]
+    Reverted,
     #[error("the storage of the Volume has not answered: {0}")]
     Unavailable(String),
     #[error("the data of the Volume is missing from its storage")]

@@ -41,6 +41,9 @@ pub(crate) const COMMIT_DELAY: Duration = Duration::from_millis(50);
 /// How long a call to the bucket is repeated before the owner gives up. An election takes about a second.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
+/// How far a stored grant may lie in the future and still count as later. A cluster whose clock is behind waits for at most this long.
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(10);
+
 /// Pause before a failed call is repeated.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 

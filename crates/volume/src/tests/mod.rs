@@ -7,9 +7,13 @@ mod simulation;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
+use storage::{
+    KeyValue as _,
+    command::{Condition, Write},
+};
 
 use self::bucket::TestBucket;
-use crate::{FileError, Grant, Handle, Limits, Loss, OpenOptions, Output, Position, Volume};
+use crate::{FileError, Grant, Handle, Limits, Loss, OpenOptions, Output, Position, Volume, format::HEAD_KEY};
 
 const CREATE: OpenOptions = OpenOptions { create: true, exclusive: false, truncate: false, directory: false, write: true };
 
@@ -176,6 +180,29 @@ async fn a_long_stream_of_a_replaced_owner_ends() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(volume.pass(volume.ticket(Output::Continuation).unwrap()).await, Err(Loss::TakenOver));
     assert_eq!(volume.lost().await, Loss::TakenOver);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_from_the_future_does_not_lock_the_volume() {
+    let now = u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    for (stored, is_locked) in [(now, true), (now + 86_400_000, false)] {
+        let bucket = TestBucket::new(1 << 20);
+        attach(&bucket, 1, SMALL).await.unwrap();
+        attach(&bucket, stored, SMALL).await.unwrap();
+        assert_eq!(attach(&bucket, now - 1, SMALL).await.err(), is_locked.then_some(Loss::TakenOver));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_reports_a_storage_that_has_lost_its_changes() {
+    let bucket = TestBucket::new(1 << 20);
+    let volume = attach(&bucket, 1, SMALL).await.unwrap();
+    let earlier = bucket.get(HEAD_KEY.to_owned()).await.unwrap().unwrap().value;
+    volume.root().create_directory("committed").await.unwrap();
+    volume.commit().await.unwrap();
+    bucket.write(vec![Write::Set { key: HEAD_KEY.to_owned(), value: earlier, ttl_ms: None, condition: Condition::Always }]).await.unwrap();
+    volume.root().create_directory("later").await.unwrap();
+    assert_eq!(volume.commit().await, Err(Loss::Reverted));
 }
 
 #[tokio::test(start_paused = true)]

@@ -184,7 +184,7 @@ fn grant_of(state: &AssignmentState, placement: PlacementId, key: &ProgramKey) -
 
 fn failure(name: &Name, loss: &Loss) -> PlacementState {
     let code = match loss {
-        Loss::TakenOver | Loss::Unavailable(_) | Loss::Released => Code::E0444,
+        Loss::TakenOver | Loss::Reverted | Loss::Unavailable(_) | Loss::Released => Code::E0444,
         Loss::Missing | Loss::Damaged(_) => Code::E0445,
     };
     PlacementState::Failed { code: code.into(), message: format!("the instance cannot use the Volume `{name}`: {loss}") }
