@@ -127,7 +127,7 @@ pub fn error_from_response(status: StatusCode, headers: &HeaderMap) -> Option<Ca
         (_, code) if code.is_of_upstream() => CallErrorKind::BadGateway,
         (StatusCode::GATEWAY_TIMEOUT, _) => CallErrorKind::Timeout,
         (StatusCode::TOO_MANY_REQUESTS, _) => CallErrorKind::Returned,
-        (StatusCode::SERVICE_UNAVAILABLE, Code::E0503 | Code::E0512) => CallErrorKind::Gone,
+        (StatusCode::SERVICE_UNAVAILABLE, Code::E0431 | Code::E0503 | Code::E0512) => CallErrorKind::Gone,
         (StatusCode::SERVICE_UNAVAILABLE, _) => CallErrorKind::Overloaded,
         _ => CallErrorKind::Failed,
     };

@@ -243,6 +243,8 @@ impl Refusal {
                 CallErrorKind::Timeout => Code::E0505,
                 // The code of the backend service is more exact and reveals nothing about the guest.
                 CallErrorKind::Overloaded | CallErrorKind::Returned | CallErrorKind::BadGateway => error.code,
+                // The client must learn that its request may have had an effect.
+                CallErrorKind::Gone if error.code == Code::E0431 => error.code,
                 CallErrorKind::Gone => Code::E0503,
                 CallErrorKind::Unreachable => Code::E0515,
             },

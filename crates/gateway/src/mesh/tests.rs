@@ -31,6 +31,7 @@ fn restores_errors_from_responses() {
     check(MeshError::Refused(Code::E0503), CallErrorKind::Gone, "E0503", Retry::Unread);
     check(MeshError::Refused(Code::E0504), CallErrorKind::Overloaded, "E0504", Retry::Unread);
     check(MeshError::Refused(Code::E0308), CallErrorKind::Overloaded, "E0308", Retry::Unread);
+    check(call_error(CallErrorKind::Gone, Code::E0431, "a Volume").into(), CallErrorKind::Gone, "E0431", Retry::No);
     check(MeshError::Returned, CallErrorKind::Returned, "E0504", Retry::Unread);
     check(CallError::instance_stopped().into(), CallErrorKind::Timeout, "E0512", Retry::No);
     check(call_error(CallErrorKind::Failed, Code::E0304, "trap").into(), CallErrorKind::Failed, "E0304", Retry::No);
