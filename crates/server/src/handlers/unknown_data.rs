@@ -15,7 +15,10 @@ use control::{
 };
 use model::{Code, id::ObjectId};
 use providers::Part;
-use state::command::{AdoptPart, Change, Claim, DiscardData, ExternalAction};
+use state::{
+    Refused,
+    command::{AdoptPart, Change, Claim, DiscardData, ExternalAction},
+};
 
 use crate::{
     api_error::ApiError,
@@ -72,6 +75,7 @@ pub(crate) async fn plan_adoption(
     refuse_bound(&caller)?;
     let (declared, inventories) = look(&context).await;
     let mut adoptions = adoption::plan(&declared.state, &declared.claims, &inventories.found, &query)?;
+    refuse_attached_volumes(&declared.state, &adoptions)?;
     adoptions.skipped.extend(inventories.failed.iter().map(|(_, error)| error.to_string()));
     Ok(answer(adoptions))
 }
@@ -86,6 +90,7 @@ pub(crate) async fn adopt(
     let (declared, inventories) = look(&context).await;
     let state = &declared.state;
     let adoptions = adoption::plan(state, &declared.claims, &inventories.found, &query)?;
+    refuse_attached_volumes(state, &adoptions)?;
     for (target, found) in adoptions.taken.iter().filter(|(target, found)| target.id != found.holding.id) {
         unsupported_unknown_data(state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
         if state.part_ids().any(|id| id == found.holding.id) {
@@ -111,6 +116,15 @@ pub(crate) async fn adopt(
     let message = format!("buckets and topics taken over: {}; failed for {}: {error}", adoptions.taken.len(), names.join(", "));
     Err(ApiError::new(error.code(), message, "check the database, and the URL and the Secret in `provider`; then run it again")
         .status(error.status()))
+}
+
+/// The state machine would refuse only after the data has changed its owner in the database.
+fn refuse_attached_volumes(state: &state::State, adoptions: &Adoptions) -> Result<(), ApiError> {
+    let replaced = adoptions.taken.iter().filter(|(target, found)| target.id != found.holding.id);
+    let mut volumes = replaced.filter_map(|(target, _)| state.volume(&target.part.object).filter(|volume| volume.bucket == target.id));
+    let Some(volume) = volumes.find(|volume| state.is_attached(volume)) else { return Ok(()) };
+    let holder = state.volume_holder(volume).map(|placement| placement.instance.component.clone());
+    Err(Refused::VolumeAttached { volume: volume.id.clone(), action: "replace the data of", holder }.into())
 }
 
 /// The database comes first: if the rest fails, the data is unknown data of this cluster, which a repetition finds.

@@ -9,7 +9,7 @@ use cluster_tests::{
     eventually, guest,
     node::Node,
     on_both_backends,
-    postgres::Backend,
+    postgres::{Backend, Postgres},
     raw,
     volume::{Appenders, app, read, request, volume, while_borrowed},
 };
@@ -74,6 +74,25 @@ async fn new_code_starts_only_after_its_migration_has_succeeded() {
 
     release("append, /mnt/migrated, once").expect(0);
     assert_eq!(read(&node.http, "/migrated").await, "once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_adopts_the_files_only_while_no_instance_holds_its_volume() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let manifest = format!("{}---\n{}", volume(&postgres.provider()), app(PATIENT));
+    let backend = Backend(Some(postgres));
+    let (former, new) = (backend.node().await, backend.node().await);
+    former.apply(&manifest).expect(0);
+    new.apply(&manifest).expect(0);
+    let unknown = new.json("store unknown -o json")["items"][0].clone();
+    let adopt = format!("store adopt {} --from {} --replace --yes", unknown["id"].as_str().unwrap(), unknown["cluster"].as_str().unwrap());
+    assert!(new.run(&adopt).err.contains("E0417"));
+    assert_eq!(request(&former.http, "PUT", "/kept", "written after the refusal").await.unwrap().status, 200);
+
+    new.run("scale files/web=0").expect(0);
+    new.run(&adopt).expect(0);
+    new.run("scale files/web=1").expect(0);
+    assert_eq!(read(&new.http, "/kept").await, "written after the refusal");
 }
 
 #[tokio::test(flavor = "multi_thread")]
