@@ -8,6 +8,7 @@ use model::{
     Code,
     app::{App, AppSpec},
     frozen::RouteKeyV1,
+    id::ObjectId,
     problem::Problem,
     rollout::RolloutSpec,
     routing::route_collision::{HANDOVER_ANNOTATION, collide},
@@ -15,7 +16,7 @@ use model::{
 };
 use serde::Deserialize as _;
 
-use crate::{input::documents::Documents, output::plan_text, terminal::Terminal};
+use crate::{failure::Failure, input::documents::Documents, output::plan_text, terminal::Terminal};
 
 /// The last revision of `old`, or `None` if `documents` need none of its routes.
 pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App> {
@@ -27,12 +28,29 @@ pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App>
     }
     app.metadata.annotations.insert(HANDOVER_ANNOTATION.to_owned(), "true".to_owned());
     app.spec.rollout = RolloutSpec::default();
+    app.spec.rollout.auto_rollback &= volumes_of(&app).is_empty();
     for component in app.spec.components.values_mut() {
         // All routes go: an open route that stayed could receive the requests of a removed route with `auth`.
         component.routes.clear();
         component.scale = Scale::Unset;
     }
     Some(app)
+}
+
+/// Both apps run during a rename, and only one app can mount a Volume.
+pub(super) fn refuse_shared_volume(old: &AppView, documents: &Documents) -> Result<(), Failure> {
+    let Some(old) = wanted_revision(old).filter(|app| app.spec.job.is_none()) else { return Ok(()) };
+    let (id, held) = (old.id(), volumes_of(&old));
+    let apps = documents.apps.iter().map(|loaded| &loaded.app).filter(|new| new.spec.job.is_none());
+    let Some(volume) = apps.flat_map(volumes_of).find(|volume| held.contains(volume)) else { return Ok(()) };
+    let message = format!("the Volume `{}` cannot move to another app while `{}` runs", volume.name, id.name);
+    let help = format!("delete the old app first, which keeps the files:   shoal delete app {}{}", id.name, id.namespace.within());
+    Err(Failure::from_problem(Problem::new(Code::E0417, message).help(help)))
+}
+
+pub(super) fn volumes_of(app: &App) -> Vec<ObjectId> {
+    let mounts = app.spec.components.values().filter_map(|component| component.volume.as_ref());
+    mounts.map(|mount| ObjectId { namespace: app.id().namespace, name: mount.to.clone() }).collect()
 }
 
 /// Whether `app` still serves the routes that it is handing over.

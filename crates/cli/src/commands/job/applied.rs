@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use api::v1::{AppView, ApplyAnswer, Effect, ObjectAnswer, Outcome as Written, RunRequest};
-use model::{app::App, job::JobSpec};
+use model::job::JobSpec;
 use tokio::time::Instant;
 
 use crate::{
+    commands::route_handover::volumes_of,
     failure::{Exit, Failure, Outcome},
     input::documents::Documents,
     older_nodes, rollout_report,
@@ -22,17 +23,12 @@ pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
     let all = documents.apps.iter().map(|loaded| &loaded.app);
     let jobs = all.clone().filter(|app| app.spec.job.as_ref().is_some_and(JobSpec::runs_on_apply));
     let mut pairs = jobs.flat_map(|job| all.clone().filter(|app| app.spec.job.is_none()).map(move |app| (job, app)));
-    if let Some((job, app)) = pairs.find(|(job, app)| !share_a_volume(job, app)) {
+    if let Some((job, app)) = pairs.find(|(job, app)| !volumes_of(job).iter().any(|volume| volumes_of(app).contains(volume))) {
         let (job, app) = (job.id(), app.id());
         terminal.eprint(format!(
             "warning: app/{app} is deployed regardless of the result of job/{job}; for a migration, apply the Job alone first"
         ));
     }
-}
-
-fn share_a_volume(job: &App, app: &App) -> bool {
-    let volumes = |app: &App| -> Vec<_> { app.spec.components.values().filter_map(|one| Some(one.volume.as_ref()?.to.clone())).collect() };
-    job.id().namespace == app.id().namespace && volumes(job).iter().any(|volume| volumes(app).contains(volume))
 }
 
 /// Names the runs of an apply, and starts those that repeat a failed one, as an apply retries a failed rollout.

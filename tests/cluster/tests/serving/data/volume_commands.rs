@@ -1,8 +1,9 @@
 //! `shoal volume`: files go in and out while an app uses the Volume.
 
-use std::{fs, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use cluster_tests::{
+    node::Node,
     on_both_backends,
     postgres::Backend,
     volume::{Appenders, app, read, request, volume},
@@ -13,7 +14,7 @@ on_both_backends!(copies_exports_and_imports_files);
 async fn copies_exports_and_imports_files(backend: &mut Backend) {
     let node = backend.node().await;
     let provider = backend.0.as_ref().map(|postgres| postgres.provider()).unwrap_or_default();
-    let large = "0123456789".repeat(250_000);
+    let large = format!("SQLite format 3\0{}", "0123456789".repeat(250_000));
     let local = node.write("local/db", &large).parent().unwrap().to_owned();
     node.write("local/db-wal", "committed");
     let run = |words: &str| node.run(&format!("volume {}", words.replace("LOCAL", local.to_str().unwrap())));
@@ -45,7 +46,7 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     run("export files LOCAL/files.tar.gz --replace").expect(0);
     let listed = Command::new("tar").arg("tzf").arg(local.join("files.tar.gz")).output().unwrap();
     assert_eq!(String::from_utf8(listed.stdout).unwrap().replace("data/\n", "data\n"), "data\ndata/db\ndata/db-wal\ndata/log\n");
-    node.write("local/new/db", "newer");
+    node.write("local/new/db", "SQLite format 3\0newer");
     run("cp LOCAL/new/db files:/data/db --replace").expect(0);
     appenders.acknowledged(5).await;
     assert_eq!(appenders.finish().await, Vec::<String>::new());
@@ -59,4 +60,20 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     run("cp files:/ LOCAL/all --stop").expect(0);
     assert!(fs::read_to_string(local.join("all/data/db")).unwrap() == large);
     assert_eq!(fs::read_dir(local.join("all")).unwrap().count(), 1);
+    check_that_only_named_files_are_replaced(&node, &local).await;
+}
+
+async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
+    let run = |words: &str| node.run(&format!("volume {}", words.replace("LOCAL", local.to_str().unwrap()))).expect(0);
+    for name in ["data/travel", "data/travel-journal", "down/travel-journal", "media/picture"] {
+        node.write(&format!("local/{name}"), "not a database");
+    }
+    assert!(run("cp LOCAL/data files:/data --replace").out.ends_with("to files:/data\n"));
+    run("cp LOCAL/data/travel files:/data --replace");
+    run("cp files:/data/travel LOCAL/down --replace");
+    assert!(local.join("down/travel-journal").exists());
+
+    assert!(Command::new("tar").args(["cf", "media.tar", "media"]).current_dir(local).status().unwrap().success());
+    assert!(run("import files LOCAL/media.tar --replace").err.contains("kept files:/data"));
+    assert_eq!(read(&node.http, "/").await, "travel\ntravel-journal\n");
 }

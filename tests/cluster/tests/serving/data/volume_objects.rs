@@ -67,6 +67,10 @@ async fn a_volume_has_one_component_with_one_instance() {
     let node = Node::start().await;
     node.apply(&[volume(""), stopped_app("wiki")].join("---\n")).expect(0);
     refused(node.apply(&stopped_app("blog")), "shoal delete app wiki");
+    let labeled = |name| stopped_app(name).replace("metadata: {", "metadata: {labels: {repo: a}, ");
+    node.apply(&labeled("wiki")).expect(0);
+    node.write("renamed.yaml", &labeled("blog"));
+    refused(node.run("apply renamed.yaml --prune -l repo=a --yes"), "cannot move to another app while `wiki` runs");
     refused(node.run("scale wiki/web=2"), "more than one instance");
     refused(node.apply(&app("wiki", &format!("scale: {{perNode: true}}, {MOUNT}"))), "more than one instance");
     let link = "scale: {replicas: 0}, links: {store: {data: {to: notes, bucket: files}}}";

@@ -98,8 +98,8 @@ fn entries_of(file: &Path) -> Result<Vec<Entry>> {
             EntryType::XGlobalHeader => continue,
             EntryType::Directory if path.is_empty() => continue,
             EntryType::Directory => None,
-            // macOS adds such a file with the attributes of each entry.
-            EntryType::Regular if path.starts_with("._") && !path.contains('/') => continue,
+            // macOS adds such files with the attributes of each entry and of each directory.
+            EntryType::Regular if (path.starts_with("._") || path == ".DS_Store") && !path.contains('/') => continue,
             EntryType::Regular | EntryType::Continuous => {
                 ensure!(
                     path.contains('/'),
@@ -117,6 +117,8 @@ fn entries_of(file: &Path) -> Result<Vec<Entry>> {
     }
     // Without its end marker, an archive that was cut between two files would look complete.
     ensure!(archive.into_inner().seek(io::SeekFrom::End(0))? >= end + 512, "it is not a complete tar archive");
+    // tar writes a valid empty archive when its argument does not exist.
+    ensure!(!entries.is_empty(), "the archive is empty");
     Ok(entries)
 }
 
@@ -171,6 +173,7 @@ mod tests {
         for cut in [0, 700, 1_024, 1_540, 2_048] {
             assert_eq!(read(&ordinary[..cut]).unwrap_err(), "it is not a complete tar archive", "{cut}");
         }
+        assert_eq!(read(&tar_of(&[])).unwrap_err(), "the archive is empty");
         for (name, kind, expected) in [
             ("data/../../file", EntryType::Regular, "leads outside"),
             ("/etc/passwd", EntryType::Regular, "leads outside"),

@@ -15,7 +15,7 @@ use rustix::{
 };
 use volume::{Contents, Metadata, Snapshot};
 
-use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, transfer};
+use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, suffixes_of, transfer};
 use crate::{
     failure::{Exit, Failure, Outcome, io_error_text},
     session::Session,
@@ -57,28 +57,34 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
     let name = source.path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(source.volume.name.as_str());
     let names_directory = destination.is_dir() || destination.as_os_str().as_encoded_bytes().ends_with(b"/");
     let destination = if names_directory { destination.join(name) } else { destination.to_owned() };
-    let suffixes = || std::iter::once("").chain(SQLITE_SUFFIXES);
-    let check_destination = || suffixes().filter(|_| !replace).try_for_each(|suffix| refuse_existing(&with_suffix(&destination, suffix)));
-    check_destination()?;
+    let check_destination =
+        |suffixes: &[&str]| suffixes.iter().filter(|_| !replace).try_for_each(|suffix| refuse_existing(&with_suffix(&destination, suffix)));
+    check_destination(&[""])?;
     let staging = staging_beside(&destination)?;
-    let paths: Vec<_> = suffixes().map(|suffix| format!("{}{suffix}", source.path)).collect();
+    let path_of = |suffix: &str| format!("{}{suffix}", source.path);
+    let paths = SQLITE_SUFFIXES.map(path_of);
     let contents = if source.path.is_empty() { Contents::All } else { Contents::Paths(&paths) };
     let snapshot = transfer::snapshot(source, contents, stop, session).await?;
     let top = snapshot.metadata(&source.path).map_err(|error| source.failure(&error))?;
+    let suffixes =
+        if top.is_directory { &[""] } else { suffixes_of(snapshot.read(top)).map_err(|error| cannot_write(&destination, &error))? };
+    let is_directory = |suffix: &str| {
+        with_suffix(&destination, suffix).is_dir() || snapshot.metadata(&path_of(suffix)).is_ok_and(|file| file.is_directory)
+    };
+    let suffixes: Vec<_> = suffixes.iter().copied().filter(|suffix| suffix.is_empty() || !is_directory(suffix)).collect();
     // A local program may have created its database during the download.
-    check_destination()?;
+    check_destination(&suffixes)?;
     let mut copied = Vec::new();
     let mut write = || {
         let (new, old) = (staging.path().join("new"), staging.path().join("old"));
-        let suffixes = || suffixes().take(if top.is_directory { 1 } else { usize::MAX });
-        for (suffix, file) in suffixes().zip(&paths).filter_map(|(suffix, path)| Some((suffix, snapshot.metadata(path).ok()?))) {
+        for (suffix, file) in suffixes.iter().filter_map(|suffix| Some((suffix, snapshot.metadata(&path_of(suffix)).ok()?))) {
             let below = entries_below(&snapshot, &file, &source.path);
             write_entry(&snapshot, file, &with_suffix(&new, suffix))?;
             below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
             copied.extend(below.into_iter().chain([(String::new(), file)]));
         }
         for (from, to) in replace.then_some((&destination, &old)).into_iter().chain([(&new, &destination)]) {
-            let moves = suffixes().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
+            let moves = suffixes.iter().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
             moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| rename_new(&from, &to))?;
         }
         Ok(())

@@ -6,7 +6,10 @@ mod location;
 mod transfer;
 mod upload;
 
-use std::path::PathBuf;
+use std::{
+    io::{self, Read},
+    path::PathBuf,
+};
 
 use api::time::Time;
 use clap::{Args, Subcommand};
@@ -31,8 +34,10 @@ use crate::{
 /// The top-level directory in which an upload is prepared. It is not a valid name for a mount.
 const STAGING: &str = ".import";
 
-/// SQLite keeps committed or half-written transactions in files with these suffixes, so they travel with their database.
-const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-journal", "-shm"];
+/// The empty suffix is the database. SQLite keeps committed or half-written transactions in the other files.
+const SQLITE_SUFFIXES: [&str; 4] = ["", "-wal", "-journal", "-shm"];
+
+const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -94,7 +99,7 @@ enum VolumeCommand {
         volume: String,
         /// A tar archive, which may be compressed with gzip. `-` is standard input.
         file: PathBuf,
-        /// Delete the files that the Volume has. It needs room for the old and the new files.
+        /// Replace the top-level directories that the archive has. The Volume needs room for the old and the new files.
         #[arg(long)]
         replace: bool,
     },
@@ -151,6 +156,13 @@ pub async fn run(args: VolumeArgs, session: &Session) -> Outcome {
             upload::import(&file, &Location::find(&volume, "", session).await?, replace, session).await
         }
     }
+}
+
+/// The suffixes of the files that travel together with `file`. A database can be empty while its journal is not.
+fn suffixes_of(file: impl Read) -> io::Result<&'static [&'static str]> {
+    let mut start = Vec::new();
+    file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut start)?;
+    Ok(if start.is_empty() || start == SQLITE_MAGIC { &SQLITE_SUFFIXES } else { &[""] })
 }
 
 async fn list_files(location: &Location, output: &ListOutputArgs, session: &Session) -> Outcome {

@@ -7,10 +7,11 @@ use model::data_parts::counted;
 use volume::{Contents, FileError, Grant, Handle, Limits, OpenOptions, Position, Volume};
 
 use super::{
-    SQLITE_SUFFIXES, STAGING,
+    STAGING,
     archive::{self, Archive, Entry},
     download::with_suffix,
     location::{self, Location},
+    suffixes_of,
     transfer::{self, Loan, Progress},
 };
 use crate::{
@@ -31,26 +32,41 @@ struct Upload<'a> {
     directory: String,
     /// Relative to `directory`.
     entries: &'a [Entry],
-    /// The names in `directory` that it replaces. `None` stands for all names.
-    replaced: Option<Vec<String>>,
+    /// The names in `directory` that it replaces.
+    replaced: BTreeSet<String>,
     may_replace: bool,
 }
 
+/// Replaces only the top-level directories that the archive has, so a wrong archive cannot empty the Volume.
 pub(super) async fn import(file: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
     let archive = Archive::read(file).with_context(|| format!("cannot import {}", file.display()))?;
     let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
-    Upload { location, directory: String::new(), entries: &archive.entries, replaced: None, may_replace }.run(&names, session).await
+    let upload =
+        Upload { location, directory: String::new(), entries: &archive.entries, replaced: top_names(&archive.entries), may_replace };
+    upload.run(&names, session).await?;
+    let earlier = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
+    for (name, _) in earlier.iter().filter(|(path, _)| !path.contains('/') && path != STAGING && !upload.replaces(path)) {
+        session.terminal.hint(format!("kept {}:/{}, which the archive does not have", location.volume.name, sanitize_line(name)));
+    }
+    Ok(Exit::Done)
 }
 
 pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
-    let absolute = source.canonicalize().with_context(|| format!("cannot read {}", source.display()))?;
+    let unreadable = || format!("cannot read {}", source.display());
+    let absolute = source.canonicalize().with_context(unreadable)?;
     let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
+    let is_directory = |path: &str| names.metadata(path).is_ok_and(|existing| existing.is_directory);
+    let name = source.file_name().or(absolute.file_name()).and_then(|name| name.to_str());
+    let name = name.with_context(|| format!("{} has no name in UTF-8", source.display()))?;
     let is_file = !absolute.is_dir();
-    // A top-level entry is always a directory, even if no app has created it yet.
-    let is_into = location.names_directory || location.path.is_empty() || (is_file && !location.path.contains('/'));
-    let path = if is_into || names.metadata(&location.path).is_ok_and(|existing| existing.is_directory) {
-        let name = source.file_name().or(absolute.file_name()).and_then(|name| name.to_str());
-        location::join(&location.path, name.with_context(|| format!("{} has no name in UTF-8", source.display()))?)
+    // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
+    let is_into = if location.path.contains('/') {
+        is_directory(&location.path)
+    } else {
+        is_file || name != location.path && is_directory(&location.path)
+    };
+    let path = if is_into || location.names_directory || location.path.is_empty() {
+        location::join(&location.path, name)
     } else {
         location.path.clone()
     };
@@ -62,18 +78,24 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
             help,
         ));
     }
-    let suffixes: Vec<_> = std::iter::once("").chain(SQLITE_SUFFIXES.into_iter().filter(|_| is_file)).collect();
+    let suffixes = if absolute.is_file() { File::open(&absolute).and_then(suffixes_of).with_context(unreadable)? } else { &[""] };
     let mut entries = Vec::new();
-    for suffix in suffixes.iter().filter(|suffix| with_suffix(&absolute, suffix).exists()) {
+    for suffix in suffixes.iter().filter(|suffix| suffix.is_empty() || with_suffix(&absolute, suffix).is_file()) {
         archive::add_local(&with_suffix(&absolute, suffix), format!("{name}{suffix}"), &mut entries)?;
     }
-    let replaced = Some(suffixes.iter().map(|suffix| format!("{name}{suffix}")).collect());
-    Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace }.run(&names, session).await
+    let stale = suffixes.iter().filter(|suffix| !is_directory(&format!("{path}{suffix}"))).map(|suffix| format!("{name}{suffix}"));
+    let replaced = top_names(&entries).into_iter().chain(stale).collect();
+    Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace }.run(&names, session).await?;
+    Ok(Exit::Done)
+}
+
+fn top_names(entries: &[Entry]) -> BTreeSet<String> {
+    entries.iter().filter_map(|entry| entry.path.split('/').next()).map(str::to_owned).collect()
 }
 
 impl Upload<'_> {
     /// `names` allows a refusal before the app is stopped.
-    async fn run(&self, names: &volume::Snapshot, session: &Session) -> Outcome {
+    async fn run(&self, names: &volume::Snapshot, session: &Session) -> Result<(), Failure> {
         let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
         self.check_replaceable(existing.into_iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path))?;
         let sizes = || self.entries.iter().filter_map(|entry| Some(entry.contents.as_ref()?.bytes));
@@ -82,8 +104,10 @@ impl Upload<'_> {
         }
         transfer::with_loan(self.location, session, async |loan| self.run_with_loan(loan, sizes().sum(), session).await).await?;
         let files = counted(Some(sizes().count() as u64), "file");
-        session.terminal.print(format!("copied {files} ({}) to {}", transfer::mebibytes(sizes().sum()), self.location));
-        Ok(Exit::Done)
+        let place = |name: &String| format!("{}:/{}", self.location.volume.name, sanitize_line(&location::join(&self.directory, name)));
+        let places: Vec<_> = top_names(self.entries).iter().map(place).collect();
+        session.terminal.print(format!("copied {files} ({}) to {}", transfer::mebibytes(sizes().sum()), places.join(", ")));
+        Ok(())
     }
 
     async fn run_with_loan(&self, loan: &Loan, total_bytes: u64, session: &Session) -> Result<(), Failure> {
@@ -113,8 +137,7 @@ impl Upload<'_> {
     }
 
     fn replaces(&self, path: &str) -> bool {
-        let name = path.split('/').next().unwrap_or_default();
-        self.replaced.as_ref().map_or(name != STAGING, |names| names.iter().any(|replaced| replaced == name))
+        self.replaced.contains(path.split('/').next().unwrap_or_default())
     }
 
     /// `files` are the existing files below the directory.
@@ -155,9 +178,8 @@ impl Upload<'_> {
         let failure = |error: FileError| self.location.failure(&error);
         let place = |name: &str| location::join(&self.directory, name);
         let old = existing.iter().map(|(path, _)| path).filter(|path| !path.contains('/') && self.replaces(path));
-        let new: BTreeSet<_> = self.entries.iter().filter_map(|entry| entry.path.split('/').next()).collect();
         let mut moves: Vec<_> = old.map(|name| (place(name), format!("{STAGING}/old/{name}"))).collect();
-        moves.extend(new.into_iter().map(|name| (format!("{STAGING}/new/{name}"), place(name))));
+        moves.extend(top_names(self.entries).iter().map(|name| (format!("{STAGING}/new/{name}"), place(name))));
         if moves.len() > MOVES_MAX {
             let message = format!("the Volume and the archive together have more than {MOVES_MAX} top-level directories");
             return Err(Failure::new(Exit::Error, message, "put the files into the directories that `volume.paths` names"));
