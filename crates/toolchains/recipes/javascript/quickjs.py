@@ -90,8 +90,25 @@ UNICODE_SETS = {
     "if (s->unicode_sets) {\n            /* invalid characters": "if (inclass && s->unicode_sets) { /* invalid characters",
 }
 
+# Programs are tested on V8, and rely on these parts of its behavior that the standard does not define.
+LIKE_V8 = {
+    # `stack` is an ordinary property of each error. The slot only records that an error has had its stack.
+    "p->u.object_data = stack;": (
+        "p->u.object_data = JS_TRUE; JS_DefinePropertyValue(ctx, error_obj, JS_ATOM_stack, stack, JS_PROP_WRITABLE | JS_PROP_CONFIGURABLE);"
+    ),
+    'JS_CGETSET_DEF("stack", js_error_get_stack, js_error_set_stack ),': "",
+    "static JSValue js_array_sort(JSContext *ctx, JSValueConst this_val,": inserted("sort.c"),
+    "rqsort(array, pos, sizeof(*array), js_array_cmp_generic, &asc);": "shoal_sort(array, pos, &asc);",
+    "static JSValue js_regexp_exec(JSContext *ctx, JSValueConst this_val,": inserted("last_match.c"),
+    "group_name_ptr = lre_get_groupnames(re_bytecode);\n        if (": "shoal_record_match(ctx, str, capture, capture_count); {anchor}",
+    "last_index = end;\n        if (next_src_pos < start) {": (
+        "shoal_record_match(ctx, str, capture, lre_get_capture_count(re_bytecode)); {anchor}"
+    ),
+    'JS_CFUNC_DEF("escape", 1, js_regexp_escape ),': "{anchor} SHOAL_MATCH_PROPERTIES",
+}
+
 EDITS = {
-    "quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA | HEAP_SIZE,
+    "quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA | HEAP_SIZE | LIKE_V8,
     "quickjs/libregexp.c": UNICODE_SETS,
 }
 
