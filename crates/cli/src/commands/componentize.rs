@@ -34,6 +34,9 @@ pub struct ComponentizeArgs {
     /// JavaScript: locales for `Intl`, in addition to the locales in the source code: `de-DE,fr`.
     #[arg(long, value_name = "LOCALES", value_delimiter = ',')]
     locales: Vec<String>,
+    /// JavaScript: also include this path or package, which the program loads by a computed name; can be repeated.
+    #[arg(long, value_name = "PATH")]
+    include: Vec<String>,
     /// Python: also install this package, such as an optional database driver; can be repeated.
     #[arg(long = "with", value_name = "PACKAGE")]
     packages: Vec<String>,
@@ -41,8 +44,8 @@ pub struct ComponentizeArgs {
 
 pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
     let language = Language::of_entry(Path::new("."), &args.entry);
-    if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty()) {
-        let message = format!("--run and --locales are for JavaScript, and {} is {language:?}", args.entry.display());
+    if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty() || !args.include.is_empty()) {
+        let message = format!("--run, --locales and --include are for JavaScript, and {} is {language:?}", args.entry.display());
         return Err(Failure::usage(message, "remove these flags; to run another step first, chain the commands with `&&`"));
     }
     if language != Language::Python && !args.packages.is_empty() {

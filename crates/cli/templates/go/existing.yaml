@@ -11,4 +11,5 @@ spec:{rollout}
       {reuse}
       # The files that the program reads at run time. Its working directory is /app.
       files: [{files}]
+      env: {env}
       routes: [{{host: {name}.localhost}}]

@@ -13,5 +13,5 @@ spec:{rollout}
       resources: {{memory: 192Mi, cpuTime: 20s, queue: {{wait: 20s}}}}
       # The files that the program reads at run time. Its working directory is /app.
       files: [{files}]
-      env: {{NODE_ENV: production{settings}}}
+      env: {env}{args}
       routes: [{{host: {name}.localhost}}]

@@ -7,6 +7,7 @@ use serde_json::json;
 use toolchains::Language;
 
 use super::{
+    dockerfile,
     project::{names_in, shell_word},
     single_process,
 };
@@ -36,6 +37,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
         watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
+        env = json!(dockerfile::environment(directory).values),
     ))
 }
 

@@ -1,6 +1,6 @@
 //! The app.yaml of a project for Node.js.
 
-use std::{fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use anyhow::Context as _;
 use model::id::Name;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use toolchains::Language;
 
 use super::{
+    dockerfile, frameworks,
     project::{self, shell_word},
     single_process,
 };
@@ -26,25 +27,31 @@ const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
-    let is_svelte = ["dependencies", "devDependencies"].iter().any(|list| package[list]["@sveltejs/adapter-node"].is_string());
-    let entry = entry.or_else(|| is_svelte.then(|| "build/index.js".to_owned())).or_else(|| find_entry(directory, &package));
+    let framework = frameworks::of(&package);
+    let entry = entry.or_else(|| Some(framework?.entry.to_owned())).or_else(|| find_entry(directory, &package));
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
-    let (word, preload) = (shell_word(&entry), single_process::preload_flag(evidence));
-    let command = json!(format!("shoal componentize {word}{}{preload}", if is_built(&entry, &package) { " --run build" } else { "" }));
-    let files = if is_svelte { vec!["build"] } else { USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect() };
-    let watch = json!(sources(directory, &files).context("listing the project")?);
-    let files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", ");
-    // SvelteKit takes every request for one of HTTPS, and then refuses the forms of its own pages.
-    let settings = if is_svelte { ", PROTOCOL_HEADER: x-forwarded-proto" } else { "" };
+    // A server of the project's own can still serve the files of its framework.
+    let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
+    let build =
+        if framework.is_some() && package["scripts"]["build"].is_string() || is_built(&entry, &package) { " --run build" } else { "" };
+    let include: String = starter.iter().flat_map(|starter| starter.include).map(|path| format!(" --include {path}")).collect();
+    let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), single_process::preload_flag(evidence));
+    let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect();
+    let files: Vec<&str> = framework.map_or_else(usual_files, |framework| framework.files.to_vec());
+    let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
+    let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
+    let args = starter.filter(|starter| !starter.args.is_empty()).map(|starter| format!("\n      args: {}", json!(starter.args)));
     Ok(format!(
         include_str!("../../../templates/javascript/existing.yaml"),
         name = name,
         rollout = single_process::rollout(evidence),
         reuse = single_process::settings(Language::Javascript, evidence),
-        command = command,
-        watch = watch,
-        files = files,
-        settings = settings
+        command = json!(command),
+        watch = json!(sources(directory, &files).context("listing the project")?),
+        files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
+        env = json!(env),
+        args = args.unwrap_or_default(),
     ))
 }
 
@@ -171,6 +178,12 @@ mod tests {
             ("\u{feff}{\"main\": \"gone.js\"}", &["src/index.ts"], Some("src/index.ts")),
             (r#"{"main": "my app;.js"}"#, &["my app;.js"], Some("'my app;.js'")),
             ("{}", &[], None),
+            (r#"{"scripts": {"build": "nuxt build"}, "dependencies": {"nuxt": "4"}}"#, &[], Some(".output/server/index.mjs --run build")),
+            (
+                r#"{"scripts": {"build": "react-router build"}, "dependencies": {"@react-router/serve": "7"}}"#,
+                &[],
+                Some("node_modules/@react-router/serve/dist/cli.js --run build --include build/server"),
+            ),
             (r#"{"main": "a.js", "scripts": {"start": "node ."}}"#, &["a.js", "bin/www"], Some("a.js")),
             (r#"{"scripts": {"start": "pnpm exec tsx api.ts"}}"#, &["api.ts"], Some("api.ts")),
             (r#"{"main": "a.js", "scripts": {"start": "pm2 start all.json"}}"#, &["all.json", "a.js"], Some("a.js")),

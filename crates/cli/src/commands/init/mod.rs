@@ -1,5 +1,7 @@
 //! `shoal init`: writes the app.yaml for the project of Node.js, Python or Go in this directory. Never overwrites a file.
 
+mod dockerfile;
+mod frameworks;
 mod go;
 mod javascript;
 mod project;
@@ -78,6 +80,10 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
     }?;
     if let Some(evidence) = evidence {
         session.terminal.hint(format!("{evidence}, so the program gets one long-lived sandbox; {MANIFEST} explains how to scale out"));
+    }
+    let omitted = dockerfile::environment(directory).omitted.join(", ");
+    if !omitted.is_empty() {
+        session.terminal.hint(format!("the Dockerfile has secret or computed values for {omitted}; add them as `secrets` or `env`"));
     }
     let Some(stored) = stored else { return Ok(text) };
     let (text, hints) = stored.add_to(&text, directory, &name);

@@ -8,6 +8,7 @@ use serde_json::json;
 use toolchains::Language;
 
 use super::{
+    dockerfile,
     project::{self, shell_word},
     single_process,
 };
@@ -35,6 +36,7 @@ struct Start {
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let Start { application, settings } =
         COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
+    let settings: BTreeMap<_, _> = dockerfile::environment(directory).values.into_iter().chain(settings).collect();
     let entry = entry.or(Some(application).filter(|named| !named.is_empty())).or_else(|| find_entry(directory));
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which module has the application", "name it: shoal init shop.api:app"))?;
     let package_file = format!("{}/__init__.py", entry.trim_end_matches('/'));

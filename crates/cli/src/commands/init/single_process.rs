@@ -78,8 +78,11 @@ fn find(sources: &[Source], language: Language) -> Option<String> {
             let global = declared_state(if is_in_var_block { line.trim_start() } else { line });
             let finding = signs.iter().find(|sign| has_any(line, sign.words)).map(|sign| sign.finding);
             let finding = finding.or_else(|| (has_task_loop && line.contains("create_task(")).then_some(SCHEDULER));
-            let finding =
-                finding.or_else(|| global.filter(may_be_state).filter(|name| is_changed(name, line, text, language)).map(|_| DATA))?;
+            let is_changed_anywhere = |name: &&str| {
+                let mut users = sources.iter().filter(|other| other.path == *path || shares(name, line, path, other, language));
+                users.any(|user| is_changed(name, line, &user.text, language))
+            };
+            let finding = finding.or_else(|| global.filter(may_be_state).filter(is_changed_anywhere).map(|_| DATA))?;
             Some(format!("{}:{number} {finding}", path.escape_debug()))
         })
     })
@@ -101,6 +104,17 @@ fn declared_state(line: &str) -> Option<&str> {
     let value = rest.split_once('=').map_or(rest, |(_, value)| value).trim_start();
     let starts = ["[", "{", "new Map", "new Set", "map[", "make(map", "dict(", "set(", "defaultdict(", "0", "false", "False", "int"];
     starts.iter().any(|start| value.starts_with(start)).then_some(name)
+}
+
+/// Whether `name` in `other` is the global that `declaration` in the file `path` declares.
+fn shares(name: &str, declaration: &str, path: &str, other: &Source, language: Language) -> bool {
+    let has_name = |text: &str| text.split(|letter| !is_in_name(letter)).any(|word| word == name);
+    let is_imported = |start: &str| other.text.lines().any(|line| line.starts_with(start) && has_name(line));
+    match language {
+        Language::Go => Path::new(path).parent() == Path::new(&other.path).parent(),
+        Language::Javascript => declaration.starts_with("export ") && other.text.contains(name) && is_imported("import "),
+        Language::Python => other.text.contains(name) && is_imported("from "),
+    }
 }
 
 /// Whether a function in `text` changes the global `name`.
@@ -169,6 +183,19 @@ mod tests {
     use Language::{Go, Javascript, Python};
 
     use super::*;
+
+    #[test]
+    fn state_is_recognized_when_another_file_changes_it() {
+        for (language, declaring, other, is_state) in [
+            (Javascript, "export const carts = new Map();", "import { carts } from './a.js';\nserve(() => carts.set(1, 2));", true),
+            (Javascript, "export const carts = new Map();", "serve((carts) => carts.set(1, 2));", false),
+            (Python, "carts = {}", "from a import carts\ndef put():\n    carts[1] = 2", true),
+            (Go, "var carts = map[int]int{}", "func put() {\n\tcarts[1] = 2\n}", true),
+        ] {
+            let sources = [("a", declaring), ("b", other)].map(|(path, text)| Source { path: path.to_owned(), text: text.to_owned() });
+            assert_eq!(find(&sources, language).is_some(), is_state, "{other}");
+        }
+    }
 
     #[test]
     fn state_and_schedulers_are_recognized_but_not_constants_and_clients() {

@@ -1,0 +1,109 @@
+//! The settings that a project's Dockerfile gives to its container. Without them, programs often fall back to their development mode.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+/// A name with one of these parts holds a secret.
+const SECRET_PARTS: [&str; 12] =
+    ["SECRET", "PASSWORD", "PASSWD", "PASS", "PWD", "PASSPHRASE", "TOKEN", "KEY", "APIKEY", "CREDENTIALS", "SALT", "DSN"];
+
+/// The starts of names that configure the image, its tools or its addresses, and not the program.
+const OF_THE_IMAGE: [&str; 20] = [
+    "PATH=",
+    "HOME=",
+    "LANG=",
+    "LC_",
+    "LD_",
+    "DEBIAN_",
+    "PYTHON",
+    "PIP_",
+    "POETRY_",
+    "UV_",
+    "VIRTUAL_ENV=",
+    "NPM_",
+    "PNPM_",
+    "YARN_",
+    "NODE_OPTIONS=",
+    "GOOS=",
+    "GOARCH=",
+    "GOPATH=",
+    "CGO_",
+    "HOST=",
+];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Environment {
+    pub values: BTreeMap<String, String>,
+    /// The names of secrets, and of values that the build computes.
+    pub omitted: Vec<String>,
+}
+
+pub fn environment(directory: &Path) -> Environment {
+    fs::read(directory.join("Dockerfile")).map(|bytes| parse(&String::from_utf8_lossy(&bytes))).unwrap_or_default()
+}
+
+fn parse(text: &str) -> Environment {
+    let mut environment = Environment::default();
+    for (name, value) in last_stage(text) {
+        if OF_THE_IMAGE.iter().any(|start| format!("{name}=").to_uppercase().starts_with(start)) {
+            continue;
+        }
+        let is_secret = name.to_uppercase().split('_').any(|part| SECRET_PARTS.contains(&part)) || has_login(&value);
+        if is_secret || value.contains('$') {
+            environment.omitted.push(name);
+        } else {
+            environment.values.insert(name, value);
+        }
+    }
+    environment
+}
+
+fn has_login(value: &str) -> bool {
+    value.split_once("://").is_some_and(|(_, rest)| rest.contains('@') || rest.to_lowercase().contains("password="))
+}
+
+/// The variables of the last stage, including the variables of the stage that it is based on.
+fn last_stage(text: &str) -> BTreeMap<String, String> {
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let joined: String =
+        lines.map(|line| line.strip_suffix('\\').map_or_else(|| format!("{line}\n"), |start| format!("{start} "))).collect();
+    let (mut stages, mut name, mut variables) = (BTreeMap::new(), String::new(), BTreeMap::new());
+    for (instruction, rest) in joined.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
+        if instruction.eq_ignore_ascii_case("FROM") {
+            let words: Vec<_> = rest.split_whitespace().filter(|word| !word.starts_with("--")).map(str::to_lowercase).collect();
+            stages.insert(std::mem::replace(&mut name, words.get(2).cloned().unwrap_or_default()), variables);
+            variables = words.first().and_then(|base| stages.get(base)).cloned().unwrap_or_default();
+        } else if instruction.eq_ignore_ascii_case("ENV") {
+            variables.extend(assignments(rest));
+        }
+    }
+    variables
+}
+
+/// `A=1 B="two words"`, or the older form `A two words`.
+fn assignments(text: &str) -> Vec<(String, String)> {
+    let words = shlex::split(text).unwrap_or_default();
+    match &words[..] {
+        [name, value @ ..] if !name.contains('=') => vec![(name.clone(), value.join(" "))],
+        all => all.iter().filter_map(|word| word.split_once('=')).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variables_of_the_last_stage_are_taken_except_secrets() {
+        for (text, values, omitted) in [
+            ("\u{feff}FROM python\r\nenv MODE=live \\\r\n  # why\r\n  TITLE=\"My shop\"\r\n", "MODE=live TITLE=My shop", ""),
+            ("FROM node\nENV TITLE My shop\nENV TITLE_KEYWORD=a PATH=/bin PYTHONUNBUFFERED=1", "TITLE=My shop TITLE_KEYWORD=a", ""),
+            ("FROM node AS base\nENV A=1\nFROM base AS build\nENV B=2\nFROM --platform=x Base\nENV C=3", "A=1 C=3", ""),
+            ("FROM node AS build\nENV B=2\nFROM node", "", ""),
+            ("FROM node\nENV SECRET_KEY=a db_password=b DB=postgres://a:b@c/d VERSION=$ARG", "", "DB SECRET_KEY VERSION db_password"),
+        ] {
+            let found = parse(text);
+            let listed: Vec<_> = found.values.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            assert_eq!((listed.join(" ").as_str(), found.omitted.join(" ").as_str()), (values, omitted), "{text}");
+        }
+    }
+}
