@@ -90,6 +90,12 @@ const TASKS: Record<string, () => unknown> = {
     const cause = await undici.fetch(url).catch((error) => error.cause.code);
     console.log("undici:", await failure(() => undici.request(url)), cause);
   },
+  /** A package may begin to compile while it loads, and never need the result. */
+  async webAssembly() {
+    const compiled = WebAssembly.compile(new Uint8Array()).then(WebAssembly.instantiate);
+    await sleep(1);
+    console.log("WebAssembly:", await failure(() => compiled));
+  },
   omitted: () => fs.existsSync(join("public", "gone.txt")),
   async refusals() {
     const swedish = ["sv", "SE"].join("-").toUpperCase();

@@ -86,13 +86,14 @@ const CHANGES = [withPlainRequire, withCompiledHashing, withCompiledSqlite, with
 /** For all passes of the bundler, by path. */
 const located = new Map<string, Promise<OnLoadResult | undefined>>();
 
-/** Gives each file its own `__dirname`, `import.meta` and `require.main`. */
+/** Gives each file its own `__dirname`, `import.meta` and `require.main`, and a `WebAssembly` that explains its absence. */
 function locations(entry: string): Plugin {
   const locate = async (path: string): Promise<OnLoadResult | undefined> => {
     const original = readFileSync(path, "utf8");
     const source = CHANGES.reduce((text, change) => change(path, text), original);
     const loader = (/\.[cm]?([jt]sx?)$/.exec(path)?.[1] ?? "js") as Loader;
-    if (!/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source))
+    const assumesWebAssembly = source.includes("WebAssembly.") && !/typeof WebAssembly|\.WebAssembly|["']WebAssembly["']/.test(source);
+    if (!assumesWebAssembly && !/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source))
       return source === original ? undefined : { contents: source, loader };
     const [filename, main] = [inSandbox(path), path === entry];
     const meta = { url: pathToFileURL(filename).href, filename, dirname: dirname(filename), main };
@@ -109,6 +110,8 @@ function locations(entry: string): Plugin {
     const define = {
       ...Object.fromEntries(Object.entries(values).map(([name, value]) => [name, JSON.stringify(value)])),
       ...(main && { "require.main": "module" }),
+      ...(assumesWebAssembly && { WebAssembly: "__host.webAssembly" }),
+      "import.meta.resolve": "require.resolveImport",
     };
     const tsconfigRaw = loader.startsWith("ts") && existsSync("tsconfig.json") ? readFileSync("tsconfig.json", "utf8") : undefined;
     const { code } = await transform(source, {
@@ -146,8 +149,8 @@ async function link(entry: string, table?: Table): Promise<Output> {
     stdin: { contents, resolveDir: "." },
     bundle: true,
     platform: "node",
-    // Without this, packages get the variant for bundlers.
-    conditions: [],
+    // By default, packages would get their variant for bundlers.
+    conditions: ["module-sync"],
     target: "es2024",
     keepNames: true,
     sourcemap: "external",
@@ -188,7 +191,7 @@ function parsed(code: string, map: string, { inputs }: Metafile): Script {
   }
 }
 
-export async function bundle(given: string): Promise<Bundle> {
+export async function bundle(given: string, include: string[]): Promise<Bundle> {
   const found = [given, `${given}.js`, `${given}.ts`].find(existsSync);
   if (!found) throw new Error(`${given} does not exist; name the file that Node.js would run`);
   if (!/^(\.[cm]?[jt]sx?)?$/.test(extname(found))) throw new Error(`${given} is neither JavaScript nor TypeScript`);
@@ -197,7 +200,7 @@ export async function bundle(given: string): Promise<Bundle> {
     throw new Error("`emitDecoratorMetadata` needs tsc: name its output, as in `shoal componentize dist/main.js --run build`");
   }
   const entry = relative(".", realpathSync(found));
-  const discovery = new Discovery(entry);
+  const discovery = new Discovery(entry, include);
   let output = await link(entry);
   requireAvailable(output.metafile, ROOT);
   const { inputs } = output.metafile;

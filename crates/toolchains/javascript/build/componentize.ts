@@ -12,7 +12,7 @@ import { dependenciesOf, inSandbox, manifestOf } from "./paths.ts";
 import { warnOfUnsupported } from "./unsupported.ts";
 
 /** The arguments of the command. */
-type Order = { entry: string; to: string; script: string | null; locales: string[]; preload: boolean };
+type Order = { entry: string; to: string; script: string | null; locales: string[]; include: string[]; preload: boolean };
 
 const ERRORS_MAX = 6;
 
@@ -30,11 +30,11 @@ function* fileAssets(files: string[]): Generator<[string, Uint8Array]> {
   for (const [path, content] of contents) yield [`file${path}`, gzipSync(content)];
 }
 
-async function componentize({ entry, to, script, locales, preload }: Order): Promise<void> {
+async function componentize({ entry, to, script, locales, include, preload }: Order): Promise<void> {
   warnOfUnsupported();
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
-  const { code, isStrict, files, lines, ownSources, data, omitted, additions } = await bundle(entry);
+  const { code, isStrict, files, lines, ownSources, data, omitted, additions } = await bundle(entry, include);
   reportSubstitutions();
   if (additions.length > 0) console.error(`note: the program loads modules by computed names, so it includes ${additions.join(", ")}`);
   if (existsSync(".env") && files.some((file) => file.includes("node_modules/dotenv"))) {

@@ -93,11 +93,11 @@ export class Discovery {
   #tooLarge = new Set<string>();
   #reported = 0;
 
-  constructor(entry: string) {
+  constructor(entry: string, added: string[]) {
     this.#entry = entry;
     const include = this.#project.shoal?.include ?? [];
     if (!Array.isArray(include)) throw new Error("`shoal.include` in package.json must be a list of paths and package names");
-    for (const item of include) this.#include(`${item}`);
+    for (const item of [...include, ...added]) this.#include(`${item}`);
   }
 
   /** Returns whether modules have been added since the last call. */
@@ -138,7 +138,7 @@ export class Discovery {
       }
     } else if (item && !item.startsWith(".") && installedIn(".", packageName(item))) {
       this.#addNamed(item, ".", ["require", "import"]);
-    } else throw new Error(`\`${item}\` of \`shoal.include\` in package.json is neither a path nor an installed package`);
+    } else throw new Error(`\`${item}\` of \`shoal.include\` or --include is neither a path nor an installed package`);
   }
 
   #searchOwn(file: string, { strings, loads }: Facts, kinds: Set<LoadKind>, scansDirectories: boolean): void {
@@ -217,7 +217,9 @@ export class Discovery {
     }
   }
 
+  /** The JSON files of a tool are small, and programs locate the tool through its package.json. */
   #isTool(specifier: string): boolean {
+    if (specifier.endsWith(".json")) return false;
     const installed = installedIn(".", packageName(specifier));
     return !!installed && !!manifestOf(join(installed, packageName(specifier))).bin;
   }

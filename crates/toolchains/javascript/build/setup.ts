@@ -9,7 +9,7 @@ const PACKAGES: Record<string, string> = {
   assert: "assert/build/assert.js",
   buffer: "buffer/index.js",
   events: "events/events.js",
-  path: "path-browserify",
+  path: "path-unified",
   querystring: "unenv/node/querystring",
   stream: "readable-stream/lib/stream.js",
   "stream/promises": "readable-stream/lib/stream/promises.js",

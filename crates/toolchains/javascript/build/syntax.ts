@@ -128,7 +128,9 @@ class Section {
     const user = parent?.node;
     if (user?.type === "UnaryExpression") return;
     const isLiteral = user?.type === "CallExpression" && user.callee === node && user.arguments[0]?.type === "Literal";
-    const isOtherMember = user?.type === "MemberExpression" && Object(user.property).name !== "resolve";
+    const member = user?.type === "MemberExpression" && Object(user.property).name;
+    const isOtherMember = member !== false && member !== "resolve";
+    if (member === "resolveImport") this.facts.loads.add("import");
     const key = user?.type === "Property" && user.shorthand ? "require: " : "";
     this.#relocate(node, "require", node.end - node.start, !isLiteral && !isOtherMember, key);
   }

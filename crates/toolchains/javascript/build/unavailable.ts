@@ -9,6 +9,10 @@ import { BETTER_SQLITE_REMEDY, isBetterSqlite } from "./sqlite.ts";
 
 const NAMESPACE = "unavailable";
 
+const HAS_LOADER = /\.([cm]?[jt]sx?|json|txt|css|node)$/;
+/** Every extension but `.js`, which would make the bundler ask about most files. Its filters cannot negate. */
+const NOT_A_SCRIPT = /\.([^./]|[^j./][^./]|j[^s./]|[^./]{3,})$/;
+
 /** As `pluginData`, it resolves a module whether or not it is available. */
 export const UNCHECKED = "unchecked";
 
@@ -82,9 +86,10 @@ export const unavailableModules: Plugin = {
       return resolved.get(key);
     });
     // For `require("./routes/" + name)` esbuild takes every file of the directory.
-    bundler.onLoad({ filter: /\.(md|map|sql|html|ya?ml)$|\/\.DS_Store$/, namespace: "file" }, ({ path }) => ({
-      contents: `module.exports = {}; throw new SyntaxError(${JSON.stringify(`${basename(path)} is no module`)});`,
-    }));
+    bundler.onLoad({ filter: NOT_A_SCRIPT, namespace: "file" }, ({ path }) => {
+      const contents = `module.exports = {}; throw new SyntaxError(${JSON.stringify(`${basename(path)} is not a module`)});`;
+      return HAS_LOADER.test(path) ? undefined : { contents };
+    });
     bundler.onLoad({ filter: /./, namespace: NAMESPACE }, ({ path }) => ({ contents: `module.exports = {}; ${throwing(path)}` }));
   },
 };

@@ -14,7 +14,7 @@ const CHANGES: [pattern: RegExp, replacement: string][] = [
   [/^ {2}return function connect \(.*, callback\) \{$/m, `$& return void process.nextTick(callback, ${REFUSAL});`],
   // For a program with its own `connect`.
   [/llhttpInstance = (await llhttpPromise|lazyllhttp\(\))$/m, `throw ${REFUSAL}`],
-  // Version 8 expects Zstandard, which Node.js 20 lacks.
+  // Version 8 expects Zstandard, which the engine lacks.
   [/createZstdDecompress\.bind\(/, "createZstdDecompress?.bind("],
   [/^(module\.exports\.setGlobalDispatcher = )(\w+)$/m, `$1(agent) => { __host.warn(${IGNORED}); $2(agent) }`],
 ];

@@ -18,7 +18,7 @@ const PROBLEMS: Record<string, string> = {
   workerpool: THREADS,
 };
 
-const NODE_VERSION = 20;
+const NODE_VERSION = 24;
 
 /** Whether each alternative of a range, such as `^22.12 || >=24`, starts above the version that the runtime implements. */
 const needsNewerNode = (range: string): boolean =>

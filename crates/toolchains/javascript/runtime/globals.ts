@@ -45,6 +45,13 @@ define(globalThis, {
   console: {},
   Atomics: refusing("Atomics", "add compareExchange load notify store wait", `a sandbox has one thread; ${UPSTREAM}`),
   fetch,
+  navigator: {
+    userAgent: `Node.js/${Number.parseInt(process.versions.node, 10)}`,
+    platform: "linux",
+    hardwareConcurrency: 1,
+    language: "en-US",
+    languages: ["en-US"],
+  },
   performance: define(performance, userTiming),
   process,
   structuredClone,

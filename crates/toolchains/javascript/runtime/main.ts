@@ -1,6 +1,6 @@
 /** The runtime: the APIs of Node.js on the engine. The build evaluates it, and the program is evaluated by `prepare` or a first request. */
 import "./globals.ts";
-import { Exchange } from "./core/exchange.ts";
+import { type Exchange, HostExchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
 import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { printForRequest } from "./core/output.ts";
@@ -17,6 +17,7 @@ import { beginProcess, process } from "./node/process.ts";
 import { betterSqlite3 } from "./node/sqlite/better.ts";
 import { Console, standardStreams, util } from "./node/util.ts";
 import { serveFetch } from "./web/serve.ts";
+import { webAssembly } from "./web/webassembly.ts";
 import "./intl/index.ts";
 
 type Handler = (exchange: Exchange) => void;
@@ -44,7 +45,7 @@ tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
-Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported });
+Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported, webAssembly });
 Object.assign(host, { addModules: loader.add.bind(loader), loader: loader.of.bind(loader), newModule: loader.newModule.bind(loader) });
 
 function crash(error: unknown): never {
@@ -105,7 +106,7 @@ async function catchUp(): Promise<Handler> {
 }
 
 host.serve = (handle, method, isSecure, authority, target, headers) => {
-  const exchange = new Exchange(handle, { method, isSecure, authority, target, headers });
+  const exchange = new HostExchange(handle, { method, isSecure, authority, target, headers });
   turn({ cause: exchange.cause }, () => {
     const hasRestedSockets = hold();
     // A request must not find what an overdue timer removes.

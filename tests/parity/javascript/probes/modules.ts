@@ -81,3 +81,16 @@ export async function dataOfPackage() {
   await new Promise((resolve) => new Store({ pool, createTableIfMissing: true, pruneSessionInterval: false }).destroy("id", resolve));
   return queries;
 }
+
+export const resolvedImports = async () => [
+  import.meta.resolve("fs"),
+  import.meta.resolve("./gone.js").endsWith("/probes/gone.js"),
+  import.meta.resolve("pg").includes("/node_modules/pg/"),
+  await failure(() => import.meta.resolve("gone")),
+];
+
+export const membersThatPackagesRead = () => [
+  [load("node:path").win32.isAbsolute("C:/data"), load("node:path/win32").join("a", "b"), load("node:path").win32.posix.sep],
+  typeof new (load("node:dns").promises.Resolver)().resolve4,
+  "TYPED_ARRAY_SUPPORT" in Buffer,
+];

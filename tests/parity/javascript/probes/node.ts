@@ -1,5 +1,5 @@
 // The modules of Node.js.
-import { once } from "node:events";
+import { addAbortListener, once } from "node:events";
 import fs from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 import http from "node:http";
@@ -8,7 +8,7 @@ import net from "node:net";
 import stream, { Duplex, Readable } from "node:stream";
 import { json, text } from "node:stream/consumers";
 import url from "node:url";
-import { format, isDeepStrictEqual, promisify } from "node:util";
+import { aborted, format, isDeepStrictEqual, promisify } from "node:util";
 import zlib from "node:zlib";
 import { failure } from "./failure.ts";
 
@@ -124,3 +124,18 @@ export const legacyUrls = async () => [
 
 /** Programs do this when they load, even if they never use Brotli. */
 export const promisifiedBrotli = () => [typeof promisify(zlib.brotliCompress), typeof promisify(zlib.brotliDecompress)];
+
+export async function recentMembers() {
+  const controller = new AbortController();
+  const seen: string[] = [];
+  addAbortListener(controller.signal, () => seen.push("listener"));
+  const waiting = aborted(controller.signal, {});
+  controller.abort();
+  await waiting;
+  return [
+    seen,
+    [zlib.crc32("Grüße"), zlib.crc32(Buffer.from("b"), zlib.crc32("a"))],
+    [Buffer.copyBytesFrom(Uint16Array.of(1, 2, 3), 1, 1), `${Buffer.alloc(8, 1).readBigUint64LE()}`],
+    await (await fs.openAsBlob("public/hello.txt")).text(),
+  ];
+}

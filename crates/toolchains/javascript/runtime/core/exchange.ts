@@ -2,7 +2,7 @@
 
 import { type Cause, type Handle, host, type Input, type Pairs } from "./host.ts";
 import { loop, operate, release } from "./loop.ts";
-import { Reader, Writer } from "./pipes.ts";
+import { type Destination, Reader, type Source, Writer } from "./pipes.ts";
 import { preparation } from "./preload.ts";
 import { coded, type Failure } from "./support.ts";
 
@@ -12,23 +12,39 @@ const BUFFERED_LENGTH_MAX = 16 << 10;
 export interface RequestHead {
   method: string;
   isSecure: boolean;
+  /** The program has called its own port. */
+  isLocal?: boolean;
   authority: string;
   target: string;
   headers: Pairs;
 }
 
-export type ResponseParts = [status: number, headers: Pairs, body: Handle<"reader">];
+export type ResponseParts = [status: number, headers: Pairs, body: Source];
 
-type Responded = (error: Failure | undefined, response: ResponseParts) => void;
+export type Responded = (error: Failure | undefined, response: ResponseParts) => void;
+
+type HostResponded = (error: Failure | undefined, response: [status: number, headers: Pairs, body: Handle<"reader">]) => void;
 
 export function hasNoBody(status: number): boolean {
   return status === 204 || status === 205 || status === 304;
 }
 
-export class Exchange {
+export interface Exchange {
+  readonly head: RequestHead;
+  readonly isOpen: boolean;
+  /** Gets an error if the response could not be sent completely. */
+  onClose: ((error?: Failure) => void) | undefined;
+  /** Can be called once. */
+  body(): Source;
+  /** Returns a writer unless the body is given `whole`. */
+  respond(status: number, headers: Pairs, whole: Input | undefined): Destination | undefined;
+  abort(): void;
+}
+
+/** A request that the node has passed to the sandbox. */
+export class HostExchange implements Exchange {
   readonly head: RequestHead;
   readonly cause: Cause;
-  /** Gets an error if the response could not be sent completely. */
   onClose: ((error?: Failure) => void) | undefined;
   #handle: Handle<"exchange">;
   #writer: Writer | undefined;
@@ -40,12 +56,14 @@ export class Exchange {
     this.cause = { exchange: handle, headers: head.headers };
   }
 
-  /** Can be called once. */
+  get isOpen(): boolean {
+    return !this.#isClosed;
+  }
+
   body(): Reader {
     return new Reader(host.requestBody(this.#handle));
   }
 
-  /** Returns a writer unless the body is given `whole`. */
   respond(status: number, headers: Pairs, whole: Input | undefined): Writer | undefined {
     // With open sockets, ending early would let the loop rest between overlapping requests, which costs more than waiting.
     const awaitsDelivery = whole === undefined || whole.length > BUFFERED_LENGTH_MAX || loop.watchers.size > 0;
@@ -79,7 +97,7 @@ export class Exchange {
 
 export interface Call {
   /** Unless the body was given whole. */
-  writer: Writer | undefined;
+  writer: Destination | undefined;
   cancel(): void;
 }
 
@@ -104,7 +122,7 @@ function withTrace(headers: Pairs, url: string, cause: Cause | undefined): Pairs
 }
 
 /** A call prevents preloading until its response is read or dropped. The reason omits the path, which may contain a secret. */
-function tracked(url: string, done: Responded): Responded {
+function tracked(url: string, done: HostResponded): HostResponded {
   let isWaiting = true;
   let body: WeakRef<Handle<"reader">> | undefined;
   const isOpen = (): boolean => {
@@ -119,14 +137,15 @@ function tracked(url: string, done: Responded): Responded {
   };
 }
 
-export function call(method: string, url: string, headers: Pairs, whole: Input | undefined, done: Responded): Call {
+export function callHost(method: string, url: string, headers: Pairs, whole: Input | undefined, done: Responded): Call {
   let writer: Writer | undefined;
   const start = (id: number): void => {
     const cause = host.scope()?.cause;
     const handle = host.send(id, cause?.exchange, method, url, withTrace(headers, url, cause), whole);
     writer = handle && new Writer(handle);
   };
-  const id = operate(start, preparation ? tracked(url, done) : done);
+  const responded: HostResponded = (error, parts) => done(error, parts && [parts[0], parts[1], new Reader(parts[2])]);
+  const id = operate(start, preparation ? tracked(url, responded) : responded);
   const cancel = (): void => {
     host.cancel(id);
     writer?.abort();

@@ -1,7 +1,9 @@
 /** The reading and the writing end of a body or of a socket. */
 import { type Bytes, type Handle, host, type Input } from "./host.ts";
 import { operate } from "./loop.ts";
-import { type Callback, coded, type Failure } from "./support.ts";
+import { type Callback, coded, concat, type Failure } from "./support.ts";
+
+const UNREAD_LENGTH_MAX = 64 << 10;
 
 export interface Source {
   /** Undefined at the end. One call at a time. */
@@ -39,29 +41,15 @@ export class Reader implements Source {
 }
 
 /** Takes writes at any time, and passes them on in their order. */
-export class Writer {
-  #handle: Handle<"writer">;
+export abstract class Destination {
   /** No bytes stand for the end. */
-  #queue: [Input | undefined, Callback | undefined][] = [];
-  #running: number | undefined;
+  abstract write(bytes: Input | undefined, done?: Callback): void;
 
-  constructor(handle: Handle<"writer">) {
-    this.#handle = handle;
-  }
-
-  write(bytes: Input | undefined, done?: Callback): void {
-    this.#queue.push([bytes, done]);
-    this.#next();
-  }
+  /** The reader of a body sees that it is incomplete. */
+  abstract abort(): void;
 
   end(done?: Callback): void {
     this.write(undefined, done);
-  }
-
-  /** The reader of a body sees that it is incomplete. */
-  abort(): void {
-    if (this.#running !== undefined) host.cancel(this.#running);
-    host.closeWriter(this.#handle, false);
   }
 
   /** Writes all of `source`. It fails only if that does: a reader may leave. */
@@ -76,6 +64,27 @@ export class Writer {
       this.abort();
       throw error;
     }
+  }
+}
+
+export class Writer extends Destination {
+  #handle: Handle<"writer">;
+  #queue: [Input | undefined, Callback | undefined][] = [];
+  #running: number | undefined;
+
+  constructor(handle: Handle<"writer">) {
+    super();
+    this.#handle = handle;
+  }
+
+  write(bytes: Input | undefined, done?: Callback): void {
+    this.#queue.push([bytes, done]);
+    this.#next();
+  }
+
+  abort(): void {
+    if (this.#running !== undefined) host.cancel(this.#running);
+    host.closeWriter(this.#handle, false);
   }
 
   #next(): void {
@@ -93,5 +102,70 @@ export class Writer {
     } else {
       this.#running = operate((id) => host.write(id, this.#handle, bytes), written);
     }
+  }
+}
+
+/** Both ends of a body that stays in the sandbox. As with a socket, writes wait only while much is unread. */
+export class Pipe extends Destination implements Source {
+  #unread: Bytes[] = [];
+  #unreadLength = 0;
+  #waitingWrites: Callback[] = [];
+  #wakeReader: (() => void) | undefined;
+  #hasEnded = false;
+  #failure: { reason: unknown } | undefined;
+  #onEnd: Callback | undefined;
+
+  /** `onEnd` is called when the writer has ended, or with an error if either side leaves before that. */
+  constructor(whole?: Input, onEnd?: Callback) {
+    super();
+    this.#onEnd = onEnd;
+    if (whole === undefined) return;
+    this.write(whole);
+    this.end();
+  }
+
+  write(bytes: Input | undefined, done?: Callback): void {
+    if (bytes === undefined) this.#end();
+    else if (bytes.length > 0 && !this.#hasEnded) {
+      const copy = concat([bytes]);
+      this.#unread.push(copy);
+      this.#unreadLength += copy.length;
+    }
+    if (done) this.#waitingWrites.push(done);
+    this.#wake();
+  }
+
+  abort(): void {
+    this.close();
+  }
+
+  async next(): Promise<Bytes | undefined> {
+    while (this.#unread.length === 0 && !this.#hasEnded)
+      await new Promise<void>((resolve) => {
+        this.#wakeReader = resolve;
+      });
+    if (this.#failure) throw this.#failure.reason;
+    const bytes = this.#unread.shift();
+    this.#unreadLength -= bytes?.length ?? 0;
+    this.#wake();
+    return bytes;
+  }
+
+  close(reason: unknown = coded("ECONNRESET", "aborted")): void {
+    this.#failure ??= { reason };
+    this.#end(coded("ECONNRESET", "aborted"));
+    this.#wake();
+  }
+
+  #end(error?: Failure): void {
+    if (!this.#hasEnded) this.#onEnd?.(error);
+    this.#hasEnded = true;
+  }
+
+  #wake(): void {
+    this.#wakeReader?.();
+    if (!this.#failure && this.#unreadLength > UNREAD_LENGTH_MAX) return;
+    const error = this.#failure && coded("EPIPE", "write EPIPE");
+    for (const done of this.#waitingWrites.splice(0)) setImmediate(done, error);
   }
 }

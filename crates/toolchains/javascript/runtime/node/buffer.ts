@@ -17,6 +17,8 @@ const COMPILED = new Map(
     base64url: "base64url",
   }),
 );
+// Packages take this property of the polyfill for a sign of a browser.
+Reflect.deleteProperty(Buffer, "TYPED_ARRAY_SUPPORT");
 const statics = { ...Buffer } as unknown as Record<string, Method>;
 const methods: Record<string, Method> = { ...Buffer.prototype };
 
@@ -102,7 +104,13 @@ for (const name of ["utf8", "latin1", "ascii", "hex", "base64", "base64url", "uc
   };
 }
 
+for (const name of ["readBigUInt64BE", "readBigUInt64LE", "writeBigUInt64BE", "writeBigUInt64LE"])
+  Buffer.prototype[name.replace("UInt", "Uint")] = Buffer.prototype[name];
+
+Buffer.copyBytesFrom = (source, offset = 0, length = Infinity) => Buffer.from(view(source.subarray(offset, offset + length)));
+
 export const buffer = {
+  INSPECT_MAX_BYTES: 50,
   Buffer,
   SlowBuffer: Buffer,
   atob,

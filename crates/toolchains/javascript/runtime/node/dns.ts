@@ -29,17 +29,33 @@ async function lookup(hostname: string, given: Options = {}): Promise<Found | Fo
   return options.all ? found : found[0];
 }
 
+const RECORDS = "Any Caa Cname Mx Naptr Ns Ptr Soa Srv Tlsa Txt";
+const CODES = "BADNAME CANCELLED CONNREFUSED FORMERR NODATA NOTFOUND NOTIMP REFUSED SERVFAIL TIMEOUT";
+
 const LOOKUPS = { lookup, resolve4: (name: string) => addressesOf(name, 4), resolve6: (name: string) => addressesOf(name, 6) };
 const REST = {
-  ...refusing("dns", "resolve resolveCname resolveMx resolveSrv resolveTxt reverse setServers", "only addresses can be looked up"),
-  NODATA: "ENODATA",
-  NOTFOUND: "ENOTFOUND",
+  ...refusing("dns", `lookupService resolve ${RECORDS.replace(/\w+/g, "resolve$&")} reverse setServers`, "only addresses can be looked up"),
+  ...Object.fromEntries(CODES.split(" ").map((name) => [name, `E${name}`])),
+  ADDRCONFIG: 32,
+  ALL: 16,
+  V4MAPPED: 8,
+  getServers: (): string[] => [],
   // A connection tries all addresses.
   setDefaultResultOrder() {},
 };
 
-export const dnsPromises = { ...REST, ...LOOKUPS };
-export const dns: Record<string, unknown> = { ...REST, promises: dnsPromises };
+/** A resolver has the functions of its module, and no settings. */
+function withResolver(module: Record<string, unknown>): Record<string, unknown> {
+  const functions = (name: string): boolean => /^(resolve|reverse|[gs]etServers)/.test(name);
+  function Resolver(this: object): void {
+    for (const name of Object.keys(module).filter(functions)) if (!(name in this)) Reflect.set(this, name, module[name]);
+  }
+  Resolver.prototype.cancel = (): void => {};
+  return Object.assign(module, { Resolver });
+}
+
+export const dnsPromises = withResolver({ ...REST, ...LOOKUPS });
+export const dns = withResolver({ ...REST, promises: dnsPromises });
 
 for (const [name, work] of Object.entries(LOOKUPS)) {
   const withCallback = (hostname: string, ...rest: Options[]): void => {

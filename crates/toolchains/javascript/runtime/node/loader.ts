@@ -1,6 +1,6 @@
 /** Loads modules by computed names: from the table of the bundle (build/table.ts), or as CommonJS or JSON from the file system. */
 import path from "node:path";
-import { fileURLToPath } from "node:url";
+import { fileURLToPath, pathToFileURL } from "node:url";
 import { type BundledModule, host } from "../core/host.ts";
 import { coded, PROJECT, unsupported, warnOnce } from "../core/support.ts";
 import { exists, find } from "./fs/tree.ts";
@@ -57,13 +57,21 @@ export class Loader {
     const resolve = (name: string, options?: { paths?: string[] }): string =>
       this.#builtin(name) ? name : this.#resolve(name, options?.paths ?? [directory], "require");
     const require = (name: string): unknown => this.#builtin(name) ?? this.#require(resolve(name));
+    const resolveImport = (name: unknown): string => this.#urlOf(`${name}`, directory);
     const extensions = { ".js": true, ".json": true };
     const loads = {
-      require: Object.assign(require, { resolve, cache: this.#cache, extensions }),
+      require: Object.assign(require, { resolve, resolveImport, cache: this.#cache, extensions }),
       import: (name: unknown) => Promise.resolve().then(() => this.#import(`${name}`, directory)),
     };
     this.#loads.set(file, loads);
     return loads;
+  }
+
+  /** `import.meta.resolve`, which checks the existence only of packages. */
+  #urlOf(name: string, directory: string): string {
+    if (this.#builtin(name)) return name.startsWith("node:") ? name : `node:${name}`;
+    if (/^(\.{0,2}\/|\w+:)/.test(name)) return new URL(name, `${pathToFileURL(directory)}/`).href;
+    return pathToFileURL(this.#resolve(name, [directory], "import")).href;
   }
 
   #resolve(name: string, directories: string[], kind: Kind): string {

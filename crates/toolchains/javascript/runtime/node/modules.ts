@@ -32,6 +32,9 @@ import { zlib } from "./zlib.ts";
 
 const ALONE = `a sandbox has one thread and no processes; use a Job or a Queue, or ${UPSTREAM}`;
 
+/** `module.constants.compileCacheStatus.DISABLED` */
+const COMPILE_CACHE_DISABLED = 3;
+
 const ABSENT: Record<string, object> = {
   child_process: refusing("child_process", "ChildProcess exec execFile execFileSync execSync fork spawn spawnSync", ALONE),
   cluster: { ...refusing("cluster", "fork on setupPrimary", ALONE), isPrimary: true, isMaster: true, isWorker: false },
@@ -39,7 +42,11 @@ const ABSENT: Record<string, object> = {
     ...refusing("worker_threads", "Worker", ALONE),
     MessageChannel,
     MessagePort,
+    // Nothing is ever sent to another thread.
+    markAsUncloneable(): void {},
+    markAsUntransferable(): void {},
     isMainThread: true,
+    workerData: null,
     parentPort: null,
     threadId: 0,
   },
@@ -50,7 +57,8 @@ const ABSENT: Record<string, object> = {
     constants: http2Constants,
   },
   inspector: refusing("inspector", "Session open"),
-  readline: refusing("readline", "createInterface"),
+  readline: refusing("readline", "Interface createInterface"),
+  "readline/promises": refusing("readline", "Interface createInterface"),
   repl: refusing("repl", "start"),
   v8: { ...refusing("v8", "serialize deserialize getHeapSnapshot writeHeapSnapshot"), ...heapStatistics },
   vm: refusing("vm", "Script compileFunction createContext runInContext runInNewContext runInThisContext"),
@@ -60,6 +68,8 @@ const ABSENT: Record<string, object> = {
 const tracing = Object.getPrototypeOf(channels.tracingChannel("shoal"));
 const untraced = (work: AnyFunction, _context: unknown, self: unknown, ...values: unknown[]): unknown => work.apply(self, values);
 define(tracing, { ...refusing("TracingChannel", "subscribe"), hasSubscribers: false, traceSync: untraced, tracePromise: untraced });
+
+Object.assign(path, { posix: path, win32: Object.assign(path.win32, { posix: path, win32: path.win32 }) });
 
 const MODULES: Record<string, object> = {
   ...ABSENT,
@@ -92,6 +102,11 @@ const MODULES: Record<string, object> = {
   "fs/promises": fsPromises,
   module: {
     createRequire: (file: string | URL) => loader.of(`${file}`.startsWith("file:") ? url.fileURLToPath(file) : `${file}`).require,
+    ...refusing("module", "findPackageJSON register registerHooks stripTypeScriptTypes", "the build has already loaded all modules"),
+    // The component holds compiled code, and stacks already name the sources.
+    enableCompileCache: () => ({ status: COMPILE_CACHE_DISABLED }),
+    flushCompileCache(): void {},
+    findSourceMap: (): undefined => undefined,
     globalPaths: [],
     isBuiltin: (name: string) => !!builtinModule(name),
     get builtinModules() {
@@ -109,6 +124,7 @@ const MODULES: Record<string, object> = {
   // Without the prefix, this is the name of a package.
   "node:sqlite": sqlite,
   "path/posix": path,
+  "path/win32": path.win32,
   perf_hooks: perfHooks,
   "stream/consumers": consumers,
   "stream/promises": { finished, pipeline },

@@ -4,7 +4,7 @@ import { host } from "../core/host.ts";
 import { nextTick } from "../core/loop.ts";
 import { PROJECT, refusing, unsupported, warnOnce } from "../core/support.ts";
 
-const VERSION = "20.20.0";
+const VERSION = "24.16.0";
 const variables: Record<string, string> = {};
 let startedAt = 0;
 let isExiting = false;
@@ -27,7 +27,7 @@ function cpuUsage(): NodeJS.CpuUsage {
   return { user: Number.NaN, system: Number.NaN };
 }
 
-export const process = Object.assign(new EventEmitter(), refusing("process", "binding chdir dlopen kill"), {
+export const process = Object.assign(new EventEmitter(), refusing("process", "abort binding chdir dlopen execve kill"), {
   [Symbol.toStringTag]: "process",
   env: new Proxy(variables, { set: (all, name, value) => Reflect.set(all, name, `${value}`) }),
   argv: ["node"],
@@ -36,12 +36,14 @@ export const process = Object.assign(new EventEmitter(), refusing("process", "bi
   execPath: "node",
   title: "node",
   pid: 1,
+  ppid: 0,
   platform: "linux",
   arch: "wasm32",
   version: `v${VERSION}`,
   versions: { node: VERSION },
-  release: { name: "node" },
-  features: {},
+  release: { name: "node", lts: "Krypton" },
+  features: { require_module: true },
+  config: { variables: {}, target_defaults: {} },
   exitCode: undefined as number | undefined,
   nextTick,
   hrtime: Object.assign(hrtime, { bigint: () => BigInt(Math.round(performance.now() * 1e6)) }),
@@ -49,6 +51,8 @@ export const process = Object.assign(new EventEmitter(), refusing("process", "bi
   cpuUsage,
   cwd: () => PROJECT,
   umask: () => 0o22,
+  // The build has already mapped the lines of stacks to their sources.
+  setSourceMapsEnabled(): void {},
   uptime: (): number => performance.now() / 1000,
   emitWarning: (warning: unknown): void => host.print(2, `Warning: ${warning}\n`),
   exit(code?: number): never {

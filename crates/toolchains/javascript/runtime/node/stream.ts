@@ -133,6 +133,7 @@ export const stream = Stream;
 export const consumers = {
   buffer: async (source: Readable) => asBuffer(await collect(source)),
   arrayBuffer: async (source: Readable) => (await collect(source)).buffer,
+  bytes: collect,
   blob: async (source: Readable) => new Blob([await collect(source)]),
   text: async (source: Readable) => decodeText(await collect(source)),
   json: async (source: Readable) => JSON.parse(decodeText(await collect(source))),
@@ -142,6 +143,11 @@ const { once } = EventEmitter;
 
 export const events = Object.assign(EventEmitter, {
   errorMonitor: Symbol("events.errorMonitor"),
+  getMaxListeners: (emitter: Partial<EventEmitter>) => emitter.getMaxListeners?.() ?? EventEmitter.defaultMaxListeners,
+  addAbortListener(signal: AbortSignal, listener: () => void): object {
+    signal.aborted ? queueMicrotask(listener) : signal.addEventListener("abort", listener, { once: true });
+    return { [Symbol.dispose]: () => signal.removeEventListener("abort", listener) };
+  },
   getEventListeners: (emitter: EventEmitter, name: string) => emitter.listeners(name),
   setMaxListeners(count: number, ...emitters: Partial<EventEmitter>[]): void {
     if (emitters.length === 0) EventEmitter.defaultMaxListeners = count;

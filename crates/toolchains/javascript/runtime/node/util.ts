@@ -22,7 +22,10 @@ function isDeepStrictEqual(left: unknown, right: unknown): boolean {
 
 export const util = {
   ...base,
-  ...refusing("util", "parseArgs getSystemErrorName"),
+  ...refusing("util", "MIMEType diff getCallSites getSystemErrorMap getSystemErrorMessage getSystemErrorName parseArgs"),
+  aborted: (signal: AbortSignal) =>
+    new Promise<unknown>((resolve) => (signal.aborted ? resolve(undefined) : signal.addEventListener("abort", resolve, { once: true }))),
+  debug: base.debuglog,
   format,
   formatWithOptions,
   inspect,
@@ -43,6 +46,8 @@ export const util = {
     isUint8Array: (value: unknown) => value instanceof Uint8Array,
     // JavaScript cannot tell, and `got` asks about every socket.
     isProxy: () => false,
+    isExternal: () => false,
+    isModuleNamespaceObject: (value: unknown) => Object(value)[Symbol.toStringTag] === "Module",
     isKeyObject: (value: unknown) => value instanceof KeyObject,
     isCryptoKey: (value: unknown) => value instanceof CryptoKey,
   },

@@ -87,10 +87,20 @@ function convert(codec: Codec, input: unknown, { finishFlush = FLUSH.finish, max
   return asBuffer(concat(pieces));
 }
 
+const CRC_TABLE = Int32Array.from({ length: 256 }, (_, byte) => {
+  let remainder = byte;
+  for (let bit = 0; bit < 8; bit++) remainder = (remainder >>> 1) ^ (remainder & 1 ? 0xedb88320 : 0);
+  return remainder;
+});
+
+function crc32(data: unknown, earlier = 0): number {
+  return ~toBytes(data).reduce((sum: number, byte: number) => CRC_TABLE[(sum ^ byte) & 0xff] ^ (sum >>> 8), ~earlier) >>> 0;
+}
+
 /** Programs give these functions to `promisify` when they load, long before they need them. */
 const brotli = refusing("zlib", "brotliCompress brotliCompressSync brotliDecompress brotliDecompressSync", "use gzip");
 
-export const zlib: Record<string, unknown> = { ...constants, ...brotli, constants };
+export const zlib: Record<string, unknown> = { ...constants, ...brotli, constants, crc32 };
 
 for (const [name, format, packs] of KINDS) {
   const codec = (options: Options): Codec => {

@@ -1,9 +1,10 @@
 /** `fetch`, over the HTTP client of the host. */
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { Codec, FLUSH } from "../core/codec.ts";
-import { call, hasNoBody, type ResponseParts } from "../core/exchange.ts";
+import { hasNoBody, type ResponseParts } from "../core/exchange.ts";
 import { type Bytes, host } from "../core/host.ts";
-import { Reader, type Source } from "../core/pipes.ts";
+import { call } from "../core/own-port.ts";
+import type { Source } from "../core/pipes.ts";
 import { refuseOptions, unsupported } from "../core/support.ts";
 import { Body, isWhole, type Whole } from "./body.ts";
 import type { AbortSignal } from "./events.ts";
@@ -40,8 +41,8 @@ export async function fetch(input: unknown, options?: RequestOptions): Promise<R
       const [status, pairs, reader] = await send(attempt);
       const fields = received(pairs);
       const location = REDIRECTS.includes(status) && redirect !== "manual" ? fields.get("location") : null;
-      if (location === null) return responseTo(attempt, status, fields, new Reader(reader), redirects > 0);
-      host.closeReader(reader);
+      if (location === null) return responseTo(attempt, status, fields, reader, redirects > 0);
+      reader.close();
       if (redirect === "error") throw new Error("unexpected redirect");
       follow(attempt, status, new URL(host.decode(host.encode(location, "latin1"), "utf8"), attempt.url));
     }
@@ -77,7 +78,7 @@ function follow(attempt: Attempt, status: number, next: URL): void {
   attempt.url = next;
 }
 
-function responseTo({ url, method, signal }: Attempt, status: number, headers: Headers, reader: Reader, redirected: boolean): Response {
+function responseTo({ url, method, signal }: Attempt, status: number, headers: Headers, reader: Source, redirected: boolean): Response {
   const head = {
     status,
     statusText: Reflect.get(STATUS_CODES, status) ?? "",

@@ -116,6 +116,7 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("options", true, "codes: ERR_NOT_SUPPORTED."),
         ("refusals", true, "warning: worker_threads.Worker is not available in Shoal: a sandbox has one thread"),
         ("undici", true, "undici: ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
+        ("webAssembly", true, "WebAssembly: ERR_NOT_SUPPORTED"),
         ("omitted", true, "add {from: ./public, to: /app/public} to `files`"),
         ("hash", false, "CPU time"),
         ("bcrypt", false, "CPU time"),
@@ -264,10 +265,37 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn modules_are_chosen_as_in_node_js() {
+    let program = "import { variant } from 'dual'; import { driver, tool } from './other.cjs'; console.log(variant, driver, tool)";
+    let other = "exports.driver = require('dual').variant + require('./drivers/' + ['memory'][0]); exports.tool = require('runner')";
+    let files = [
+        ("package.json", r#"{"type": "module"}"#),
+        ("app.js", program),
+        ("other.cjs", other),
+        ("drivers/package.json", "{}"),
+        ("drivers/memory.js", "module.exports = '+memory'"),
+        ("drivers/setup.sh", "echo not a module"),
+        ("node_modules/dual/package.json", r#"{"exports": {"module-sync": "./sync.mjs", "default": "./other.cjs"}}"#),
+        ("node_modules/dual/sync.mjs", "export const variant = 'sync'"),
+        ("node_modules/dual/other.cjs", "exports.variant = 'other'"),
+        ("node_modules/runner/package.json", r#"{"dependencies": {"tool": "1"}}"#),
+        ("node_modules/runner/index.js", "module.exports = require.resolve('tool/package.json')"),
+        ("node_modules/tool/package.json", r#"{"bin": "cli.js"}"#),
+    ];
+    let Some(project) = project_with(&files) else { return };
+    shoal(project.path(), "componentize app.js").expect(0);
+    let node = parity::node_with_code("javascript").await;
+    let spec = format!("{{source: {}, suspend: true, retries: 0}}", project.path().join("app.wasm").display());
+    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: modules}}, spec: {spec}}}")).expect(0);
+    let ran = node.run("job run modules").expect(0);
+    assert!(ran.out.contains("sync sync+memory /app/node_modules/tool/package.json"), "{ran:?}");
+}
+
 #[test]
 fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
     let files = [
-        ("package.json", r#"{"engines": {"node": "^22 || >=24"}, "dependencies": {"library": "1"}, "devDependencies": {"tool": "1"}}"#),
+        ("package.json", r#"{"engines": {"node": "^26 || >=28"}, "dependencies": {"library": "1"}, "devDependencies": {"tool": "1"}}"#),
         (".npmrc", "offline=true"),
         ("app.js", "require('library')"),
         ("node_modules/library/package.json", r#"{"name": "library", "version": "1.0.0"}"#),
@@ -277,7 +305,7 @@ fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
     ];
     let Some(project) = project_with(&files) else { return };
     let built = shoal(project.path(), "componentize app.js").expect(0);
-    assert!(built.err.contains("package.json asks for Node.js ^22 || >=24"), "{built:?}");
+    assert!(built.err.contains("package.json asks for Node.js ^26 || >=28"), "{built:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,8 @@
 /** `http.request`, over the HTTP client of the host. */
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
-import { type Call, call, type ResponseParts } from "../../core/exchange.ts";
+import type { Call, ResponseParts } from "../../core/exchange.ts";
 import type { Input, Pairs } from "../../core/host.ts";
-import { Reader } from "../../core/pipes.ts";
+import { call } from "../../core/own-port.ts";
 import { type Callback, coded, define, refuseOptions, takeCallback, unsupported, warnOnce } from "../../core/support.ts";
 import { TOKEN } from "../../web/headers.ts";
 import { ignoreOptions, integer, invalidType, outOfRange, requireOptionTypes, requireType } from "../arguments.ts";
@@ -213,8 +213,7 @@ export class ClientRequest extends OutgoingMessage {
     this.#waiting = undefined;
   }
 
-  #receive([statusCode, headers, body]: ResponseParts): void {
-    const reader = new Reader(body);
+  #receive([statusCode, headers, reader]: ResponseParts): void {
     const { maxHeaderSize, joinDuplicateHeaders } = this.#options;
     if (maxHeaderSize && headerBytes(headers) > maxHeaderSize) this.destroy(coded("HPE_HEADER_OVERFLOW", "Parse Error: Header overflow"));
     if (this.destroyed) {

@@ -3,6 +3,7 @@ import { EventEmitter } from "node:events";
 import { STATUS_CODES } from "unenv/node/internal/http/constants";
 import { type Exchange, hasNoBody } from "../../core/exchange.ts";
 import { host, type Input, type Pairs } from "../../core/host.ts";
+import { ownServers } from "../../core/own-port.ts";
 import type { Source } from "../../core/pipes.ts";
 import { type Callback, coded, define, takeCallback, unsupported, warnOnce } from "../../core/support.ts";
 import { ignoreOptions, integer, requireOptionTypes, requireType } from "../arguments.ts";
@@ -194,6 +195,11 @@ export class Server extends EventEmitter {
   closeIdleConnections(): void {}
 }
 
+ownServers.on = (port) => {
+  const { server } = listening;
+  return server?.listening && server[PORT] === port ? (exchange) => serveNode(server, exchange) : undefined;
+};
+
 function noteListener(this: Server, name: string): void {
   if (name === "connection") this[TRACKS_CONNECTIONS] = true;
   if (name === "upgrade") warnOnce("the event `upgrade` is not available in Shoal: set `websocket: true` on the route");
@@ -210,7 +216,7 @@ class UnannouncedBody implements Source {
   }
 
   async next(): ReturnType<Source["next"]> {
-    if (this.#exchange.cause.exchange) this.#source ??= this.#exchange.body();
+    if (this.#exchange.isOpen) this.#source ??= this.#exchange.body();
     return this.#source?.next();
   }
 
@@ -230,7 +236,7 @@ export function serveNode(server: Server, exchange: Exchange): void {
   // Parsers skip a body that no header announces, and the host does not pass that one on.
   const body = exchange.body();
   const begin = (first?: Uint8Array): void => {
-    if (first) headers.push(["transfer-encoding", "chunked"]);
+    if (first && !headers.some((pair) => pair[0] === "transfer-encoding")) headers.push(["transfer-encoding", "chunked"]);
     emitRequest(server, exchange, first && body, first);
   };
   body.next().then(begin, () => exchange.abort());
@@ -249,7 +255,7 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   if (first) request.push(asBuffer(first));
   else if (body instanceof UnannouncedBody) request.complete = true;
   // The gateway has appended its peer. Loopback in its place would pass checks for local callers.
-  const forwarded = `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`;
+  const forwarded = head.isLocal ? "127.0.0.1" : `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`;
   socket.remoteAddress = forwarded.slice(forwarded.lastIndexOf(",") + 1).trim();
   socket.encrypted = head.isSecure || undefined;
   socket.server = server;
