@@ -90,6 +90,7 @@ def leave() -> None:
 TASKS: dict[str, Callable[[], object]] = {
     "exit": leave,
     "raise": lambda: {}[0],
+    "long": lambda: print("x" * 9000 + " the end"),
     "refusals": refusals,
     "caught": caught,
     "tls": tls,

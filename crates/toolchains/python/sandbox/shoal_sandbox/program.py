@@ -50,12 +50,22 @@ def start(archive: memoryview) -> Entry:
     for name in [name for name in sys.modules if name.partition(".")[0] in own]:
         del sys.modules[name]
     replace(logging, _startTime=time.time_ns())
+    for stream in (sys.stdout, sys.stderr):
+        replace(stream.buffer, write=functools.partial(write_all, stream.buffer.write))
     sys.argv[:1] = [entry["file"]]
     # Libraries call `Path.home()` when they are imported. Below /tmp, a program would lose its data without an error.
     os.environ.setdefault("HOME", PROJECT)
     replace(time, tzset=check_time_zone)
     check_time_zone()
     return entry
+
+
+def write_all(write: Callable[[memoryview], int], data: bytes) -> int:
+    """WASI writes at most 4,096 bytes at once, and an unbuffered text stream would drop the rest."""
+    rest = whole = memoryview(data).cast("B")
+    while rest:
+        rest = rest[write(rest) :]
+    return len(whole)
 
 
 def check_time_zone() -> None:

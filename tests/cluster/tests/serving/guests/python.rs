@@ -131,6 +131,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     for (task, succeeds, said) in [
         ("exit", false, &["last words"][..]),
         ("raise", false, &["File \"/app/job.py\", line", "KeyError: 0"]),
+        ("long", true, &["x the end"]),
         ("refusals", true, &refusals),
         ("tls", true, &["collected: True", "reason: SSL CALLBACK_FAILED"]),
         ("hash", false, &["CPU time"]),
