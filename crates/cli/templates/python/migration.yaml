@@ -9,6 +9,8 @@ spec:
     command: shoal componentize manage.py --to manage.wasm
     watch: {watch}
   args: [migrate, --noinput]
+  # The app is stopped during every attempt, and a failed migration needs a person.
+  retries: 0
   resources: {{memory: 320Mi, cpuTime: 5m}}
   env: {env}
   {volume}

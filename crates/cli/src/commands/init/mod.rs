@@ -16,7 +16,7 @@ use clap::Args;
 use model::id::Name;
 use toolchains::Language;
 
-use self::stored_files::StoredFiles;
+use self::stored_files::{Scope, StoredFiles};
 use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
@@ -33,6 +33,9 @@ pub struct InitArgs {
     /// The app, and its host NAME.localhost; by default the name of the directory.
     #[arg(long, value_name = "NAME")]
     name: Option<Name>,
+    /// Keep the SQLite database and the uploads in a Volume, even if the project can also use a database server or S3.
+    #[arg(long)]
+    volume: bool,
 }
 
 pub fn run(args: &InitArgs, session: &Session) -> Outcome {
@@ -71,7 +74,18 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
     let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
     let name = args.name.clone().or_else(|| own_name.parse().ok());
     let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))?;
-    let stored = StoredFiles::find(directory, language);
+    let stored = StoredFiles::find(directory, language, if args.volume { Scope::All } else { Scope::WithoutFallbacks });
+    match StoredFiles::find(directory, language, Scope::All) {
+        None if args.volume => {
+            let help = "leave out --volume, and add the Volume to the manifest; `shoal explain volume` shows its fields";
+            return Err(Failure::usage("the sources name neither a SQLite database nor an upload directory", help));
+        }
+        Some(all) if Some(&all) != stored.as_ref() => session.terminal.hint(format!(
+            "{}, but the project can also use a database server or S3; to keep all its files, remove {MANIFEST} and run:   shoal init --volume",
+            all.evidence
+        )),
+        _ => {}
+    }
     let evidence = stored.as_ref().map(|stored| stored.evidence.clone()).or_else(|| single_process::evidence(directory, language));
     let text = match language {
         Language::Go => go::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use model::id::Name;
 use toolchains::Language;
 
-use super::project::{Source, shell_word, sources};
+use super::project::{Source, names_in, shell_word, sources};
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
 const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
@@ -25,17 +25,27 @@ pub struct StoredFiles {
     has_django_database: bool,
 }
 
+/// Which of the files that a project names count as its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// Not the files for which the project also names a database server or an object store.
+    WithoutFallbacks,
+}
+
 impl StoredFiles {
-    pub fn find(directory: &Path, language: Language) -> Option<Self> {
-        Self::of_sources(&sources(directory, language))
+    pub fn find(directory: &Path, language: Language, scope: Scope) -> Option<Self> {
+        Self::of_sources(&sources(directory, language), scope)
     }
 
-    fn of_sources(sources: &[Source]) -> Option<Self> {
-        let mentions = |words: &[&str]| sources.iter().any(|source| words.iter().any(|word| source.text.to_lowercase().contains(word)));
-        let (has_sqlite, has_local_uploads) = (mentions(&["sqlite"]) && !mentions(&OTHER_DATABASES), !mentions(&OBJECT_STORES));
+    fn of_sources(sources: &[Source], scope: Scope) -> Option<Self> {
+        let code: Vec<_> = sources.iter().flat_map(|source| code_lines(&source.text)).map(|(line, _)| line.to_lowercase()).collect();
+        let mentions = |words: &[&str]| code.iter().any(|line| words.iter().any(|word| line.contains(word)));
+        let is_fallback = |others: &[&str]| scope == Scope::WithoutFallbacks && mentions(others);
+        let (has_sqlite, has_local_uploads) = (mentions(&["sqlite"]) && !is_fallback(&OTHER_DATABASES), !is_fallback(&OBJECT_STORES));
         let (mut evidence, mut paths, mut has_django_database) = (None, Vec::new(), false);
         for Source { path, text } in sources {
-            for (line, number) in text.lines().zip(1_u32..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*'])) {
+            for (line, number) in code_lines(text) {
                 let literals = || line.split(['"', '\'', '`']).skip(1).step_by(2).map(path_of_literal);
                 let is_temporary = literals().any(|literal| literal.starts_with("/tmp"));
                 let is_django = has_sqlite && line.contains(DJANGO_SQLITE);
@@ -99,27 +109,42 @@ impl StoredFiles {
 
     /// What the user must do about databases that exist, and about files that no mount covers.
     fn hints(&self, directory: &Path, name: &Name, mounts: &BTreeMap<Name, String>) -> Vec<String> {
+        let in_volume = |path: &str| {
+            let absolute = if path.starts_with('/') { path.to_owned() } else { format!("/app/{}", path.trim_start_matches("./")) };
+            mounts.iter().find_map(|(key, mount)| Some(format!("{name}:/{key}/{}", absolute.strip_prefix(&format!("{mount}/"))?)))
+        };
+        let import = |existing: String| {
+            let (source, within) = (existing.trim_end_matches('/'), in_volume(&existing)?);
+            // `cp` puts a directory into its destination.
+            let destination = if source == existing { &within } else { &within[..=within.trim_end_matches('/').rfind('/')?] };
+            let command = format!("shoal volume cp {} {} --replace", shell_word(source), shell_word(destination));
+            Some(format!("the Volume starts without {}; to import it after the first apply:   {command}", existing.escape_debug()))
+        };
         let mut hints = Vec::new();
         for path in &self.paths {
-            let absolute = if path.starts_with('/') { path.clone() } else { format!("/app/{}", path.trim_start_matches("./")) };
-            let within =
-                mounts.iter().find_map(|(key, mount)| Some(format!("{name}:/{key}/{}", absolute.strip_prefix(&format!("{mount}/"))?)));
-            let shown = path.escape_debug();
-            hints.extend(match within {
-                None => {
-                    Some(format!("the program cannot write `{shown}`; move it to a directory of its own, and add that to `volume.paths`"))
-                }
-                Some(within) if is_database(path) && !path.starts_with('/') && directory.join(path).is_file() => Some(format!(
-                    "the Volume starts without {shown}; to import it after the first apply:   shoal volume cp {} {} --replace",
-                    shell_word(path),
-                    shell_word(&within)
-                )),
-                Some(_) => None,
-            });
+            if in_volume(path).is_none() {
+                let shown = path.escape_debug();
+                hints
+                    .push(format!("the program cannot write `{shown}`; move it to a directory of its own, and add that to `volume.paths`"));
+            }
+            hints.extend(existing_data(directory, path).into_iter().filter_map(import));
         }
         hints.dedup();
         hints
     }
+}
+
+/// The lines that are not comments, with their numbers.
+fn code_lines(text: &str) -> impl Iterator<Item = (&str, u32)> {
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
+}
+
+/// Where the project has data for `path`. The sources often name only the file, and compute its directory.
+fn existing_data(project: &Path, path: &str) -> Vec<String> {
+    let path = path.trim_start_matches("./");
+    let below = names_in(project).into_iter().filter(|_| is_database(path)).map(|directory| format!("{directory}/{path}"));
+    let has_data = |place: &String| project.join(place).is_file() || !names_in(&project.join(place)).is_empty();
+    [path.to_owned()].into_iter().chain(below).filter(|place| !path.is_empty() && !path.starts_with('/') && has_data(place)).collect()
 }
 
 /// The `volume` line of a component or a Job.
@@ -155,7 +180,7 @@ mod tests {
         for (file, text) in [("manage.py", ""), ("wsgi.py", ""), ("settings.py", settings), ("db.sqlite3", "")] {
             fs::write(project.path().join(file), text).unwrap();
         }
-        let stored = StoredFiles::find(project.path(), Language::Python).unwrap();
+        let stored = StoredFiles::find(project.path(), Language::Python, Scope::WithoutFallbacks).unwrap();
         let app = super::super::python::manifest(project.path(), &name, None, Some(&stored.evidence)).ok().unwrap();
         let (text, hints) = stored.add_to(&app, project.path(), &name);
         fs::write(project.path().join("app.yaml"), &text).unwrap();
@@ -166,6 +191,22 @@ mod tests {
             matches!(&hints[..], [hint] if hint.ends_with("shoal volume cp db.sqlite3 shop:/project/db.sqlite3 --replace")),
             "{hints:?}"
         );
+    }
+
+    #[test]
+    fn existing_data_is_found_below_the_project_and_fallbacks_count_on_request() {
+        let (project, name) = (tempfile::tempdir().unwrap(), "shop".parse().unwrap());
+        let program = "import psycopg\nsqlite3.connect(instance / 'app.db')\nUPLOAD_FOLDER = 'media'";
+        for (file, text) in [("app.py", program), ("instance/app.db", ""), ("media/a.png", "")] {
+            fs::create_dir_all(project.path().join(file).parent().unwrap()).unwrap();
+            fs::write(project.path().join(file), text).unwrap();
+        }
+        let commands = |scope| {
+            let (_, hints) = StoredFiles::find(project.path(), Language::Python, scope).unwrap().add_to("", project.path(), &name);
+            hints.iter().filter_map(|hint| Some(hint.split_once("shoal volume cp ")?.1)).collect::<Vec<_>>().join(", ")
+        };
+        assert_eq!(commands(Scope::WithoutFallbacks), "media shop:/project/ --replace");
+        assert_eq!(commands(Scope::All), "instance/app.db shop:/project/instance/app.db --replace, media shop:/project/ --replace");
     }
 
     #[test]
@@ -184,11 +225,12 @@ mod tests {
             ("sqlite3.connect('/tmp/cache.db')", &[], None),
             ("sqlite3.connect(':memory:')", &[], None),
             ("# sqlite3.connect('old.db')", &[], None),
+            ("# Use PostgreSQL one day.\nsqlite3.connect('app.db')", &[], Some("project=/app")),
             ("dj_database_url.config(default='sqlite:///dev.db')", &[], None),
             ("import boto3\nMEDIA_ROOT = 'media'", &[], None),
             ("const upload = multer();", &[], None),
         ] {
-            let found = StoredFiles::of_sources(&[Source { path: "app".to_owned(), text: text.to_owned() }]);
+            let found = StoredFiles::of_sources(&[Source { path: "app".to_owned(), text: text.to_owned() }], Scope::WithoutFallbacks);
             let mounts = found.map(|found| found.mounts(packaged).iter().map(|(key, path)| format!("{key}={path}")).collect::<Vec<_>>());
             assert_eq!(mounts.map(|mounts| mounts.join(" ")).as_deref(), expected, "{text}");
         }
