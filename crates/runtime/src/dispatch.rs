@@ -14,6 +14,7 @@ use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
+    limits::GATED_BYTES_MAX,
     logs::SandboxLog,
     memory_limit::Reserved,
     pending_response::{PendingResponse, StartedRequest},
@@ -22,12 +23,17 @@ use crate::{
     request::{OwnSandbox, RequestContext},
     response_body::ResponseBody,
     reuse::{self, policy::SandboxMode},
+    volumes::{
+        SharedVolume,
+        client_buffers::{self, ReadAheadBody},
+        gated_body::GatedBody,
+    },
 };
 
 impl Program {
     /// Handles a request, in a new sandbox or a reused one. The caller's task and the response body drive an unshared
-    /// sandbox: dropping either ends it. A shared sandbox continues without the request. If nothing has to wait, the
-    /// request is in its sandbox when this function returns.
+    /// sandbox: dropping either ends it. A shared sandbox continues without the request. If nothing has to wait and
+    /// the program has no Volume, the request is in its sandbox when this function returns.
     pub fn handle<B>(
         self: &Arc<Self>,
         request: http::Request<B>,
@@ -37,12 +43,33 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let response = self.dispatch(request, context);
-        match self.volume.as_ref().map(|volume| volume.volume().clone()) {
-            None => Either::Left(response.map_ok(ResponseBody::direct)),
+        match &self.volume {
+            None => Either::Left(self.dispatch(request, context).map_ok(ResponseBody::direct)),
             // Boxed, so that the future of other programs does not grow.
-            Some(volume) => Either::Right(Box::pin(response.and_then(|response| ResponseBody::gated(response, volume)))),
+            Some(volume) => {
+                Either::Right(Box::pin(Arc::clone(self).handle_with_volume(Arc::clone(&volume.mounts.shared), request, context)))
+            }
         }
+    }
+
+    async fn handle_with_volume<B>(
+        self: Arc<Self>,
+        shared: Arc<SharedVolume>,
+        request: http::Request<B>,
+        context: RequestContext,
+    ) -> Result<http::Response<ResponseBody>, SandboxError>
+    where
+        B: Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let room = Some(&shared.client_room).filter(|_| self.reuse.policy.mode != SandboxMode::Concurrent);
+        let response = self.dispatch(client_buffers::receive(request, room).await, context).await?;
+        let mut response = response.map(|body| GatedBody::new(body, shared.volume.clone(), GATED_BYTES_MAX, SandboxError::from));
+        response.body_mut().pass_head().await?;
+        Ok(response.map(|body| match room.filter(|_| !body.is_read()) {
+            Some(room) => ResponseBody::read_ahead(ReadAheadBody::new(body, self, Arc::clone(room))),
+            None => ResponseBody::gated(body),
+        }))
     }
 
     /// The response has not passed the gate of a Volume, so it must not leave the node.

@@ -210,6 +210,15 @@ pub(crate) const FILE_WRITE_BYTES_MAX: usize = 1 << 20;
 /// Bytes of a response, or of the lines of a task, that are read ahead while they wait for a Volume. Most pages fit.
 pub(crate) const GATED_BYTES_MAX: usize = 256 << 10;
 
+/// What a held frame counts beside its data, so that empty frames are bounded too.
+pub(crate) const FRAME_BYTES: usize = 128;
+
+/// Bytes of uploads and responses that a Volume holds for slow clients. Several uploads of the default `maxBody` fit.
+pub(crate) const CLIENT_BUFFERS_BYTES_MAX: usize = 64 << 20;
+
+/// How often a response that waits for its client checks whether other requests wait for its sandbox.
+pub(crate) const SLOW_CLIENT_INTERVAL: Duration = Duration::from_millis(100);
+
 /// How often a sandbox that waits for a Volume tries to end the sandbox that has it.
 pub(crate) const VOLUME_TURN_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -7,9 +7,12 @@ use std::{
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use volume::Volume;
 
-use crate::{body::SandboxBody, error::SandboxError, limits, volumes::gated_body::GatedBody};
+use crate::{
+    body::SandboxBody,
+    error::SandboxError,
+    volumes::{client_buffers::ReadAheadBody, gated_body::GatedBody},
+};
 
 /// Polling it runs the guest, and dropping it early abandons the request.
 pub struct ResponseBody(Kind);
@@ -17,6 +20,7 @@ pub struct ResponseBody(Kind);
 enum Kind {
     Direct(SandboxBody),
     Gated(Box<GatedBody<SandboxBody>>),
+    ReadAhead(Box<ReadAheadBody>),
 }
 
 impl ResponseBody {
@@ -24,11 +28,12 @@ impl ResponseBody {
         response.map(|body| Self(Kind::Direct(body)))
     }
 
-    /// Waits until the head of `response` has passed the gate of `volume`.
-    pub(crate) async fn gated(response: http::Response<SandboxBody>, volume: Volume) -> Result<http::Response<Self>, SandboxError> {
-        let mut response = response.map(|body| Box::new(GatedBody::new(body, volume, limits::GATED_BYTES_MAX, SandboxError::from)));
-        response.body_mut().pass_head().await?;
-        Ok(response.map(|body| Self(Kind::Gated(body))))
+    pub(crate) fn gated(body: GatedBody<SandboxBody>) -> Self {
+        Self(Kind::Gated(Box::new(body)))
+    }
+
+    pub(crate) fn read_ahead(body: ReadAheadBody) -> Self {
+        Self(Kind::ReadAhead(Box::new(body)))
     }
 }
 
@@ -40,6 +45,7 @@ impl Body for ResponseBody {
         match &mut self.get_mut().0 {
             Kind::Direct(body) => Pin::new(body).poll_frame(context),
             Kind::Gated(body) => Pin::new(body).poll_frame(context),
+            Kind::ReadAhead(body) => Pin::new(body).poll_frame(context),
         }
     }
 
@@ -47,6 +53,7 @@ impl Body for ResponseBody {
         match &self.0 {
             Kind::Direct(body) => body.is_end_stream(),
             Kind::Gated(body) => body.is_end_stream(),
+            Kind::ReadAhead(body) => body.is_end_stream(),
         }
     }
 
@@ -54,6 +61,7 @@ impl Body for ResponseBody {
         match &self.0 {
             Kind::Direct(body) => body.size_hint(),
             Kind::Gated(body) => body.size_hint(),
+            Kind::ReadAhead(body) => body.size_hint(),
         }
     }
 }

@@ -6,7 +6,7 @@ use model::app::{Reuse, ReuseMode};
 use tokio::time::Instant;
 
 use super::machine::Limits;
-use crate::{handler::Handler, program_config::ProgramConfig, room::InstanceLimits};
+use crate::{handler::Handler, limits::VOLUME_HANDOVER_MIN, program_config::ProgramConfig, room::InstanceLimits};
 
 /// How many requests a sandbox handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,6 +96,11 @@ impl ReusePolicy {
     /// sandboxes it gets, whereas with affinity it can rely on the state of a single or a shared sandbox.
     pub(crate) fn lends_sandboxes(&self) -> bool {
         self.mode == SandboxMode::Serial && self.sandboxes_max > 1
+    }
+
+    /// How long a request may keep a Volume from queued requests, if its sandbox is closed or waits for its client.
+    pub(crate) fn volume_grace(&self) -> Duration {
+        (self.queue_timeout / 2).max(VOLUME_HANDOVER_MIN)
     }
 
     /// Whether a sandbox created at `born` with `requests` requests must be replaced.

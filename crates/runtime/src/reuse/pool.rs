@@ -134,7 +134,7 @@ impl SandboxPool {
         None
     }
 
-    pub(super) fn has_queued_requests(&self) -> bool {
+    pub(crate) fn has_queued_requests(&self) -> bool {
         self.gate.has_queued_requests()
     }
 

@@ -366,7 +366,7 @@ impl GuestDriver {
         if program.volume.is_none() || !shared_sandbox.is_closed() {
             return false;
         }
-        let grace = (program.reuse.policy.queue_timeout / 2).max(limits::VOLUME_HANDOVER_MIN);
+        let grace = program.reuse.policy.volume_grace();
         while self.handover_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(grace))).as_mut().poll(context).is_ready() {
             if program.reuse.has_queued_requests() {
                 return true;

@@ -11,8 +11,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use volume::{Loss, Output, Passage, Ticket, Volume};
 
-/// What a held frame counts beside its data, so that empty frames are bounded too.
-const FRAME_BYTES: usize = 128;
+use crate::limits::FRAME_BYTES;
 
 /// Keeps reading while the gate is closed. Reading a response runs its guest, which can then finish and leave its sandbox to the next
 /// request. That is how serial requests share a commit.
@@ -56,6 +55,11 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> GatedBody<B> {
             passage.as_mut().poll(context)
         })
         .await
+    }
+
+    /// Whether it has read everything, so that its guest needs no further polls.
+    pub(crate) fn is_read(&self) -> bool {
+        self.source.is_none()
     }
 
     fn read_ahead(&mut self, context: &mut Context<'_>) {

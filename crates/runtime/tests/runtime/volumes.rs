@@ -124,6 +124,29 @@ async fn server(outputs: mpsc::UnboundedSender<()>) -> u16 {
 }
 
 #[tokio::test]
+async fn a_slow_client_does_not_keep_the_only_sandbox() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let program = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });
+    let large: Vec<u8> = (0..3_000_001_u32).map(|index| (index % 251) as u8).collect();
+    let head = |method| http::Request::builder().method(method).uri("/large").header("host", "files.localhost");
+
+    let (frames, mut sent) = mpsc::channel::<Result<_, std::convert::Infallible>>(1);
+    let body = http_body_util::StreamBody::new(futures_util::stream::poll_fn(move |context| sent.poll_recv(context)));
+    let upload =
+        tokio::spawn(program.handle(head("PUT").header("content-length", large.len()).body(body).unwrap(), request_context("upload")));
+    for part in large.chunks(1 << 20) {
+        frames.send(Ok(http_body::Frame::data(Bytes::copy_from_slice(part)))).await.unwrap();
+        assert_eq!(call(&program, "POST", "/log", b"meanwhile").await.unwrap().0, 200);
+    }
+    drop(frames);
+    assert_eq!(upload.await.unwrap().unwrap().status(), 200);
+
+    let unread = program.handle(head("GET").body(Full::<Bytes>::default()).unwrap(), request_context("download")).await.unwrap();
+    assert_eq!(call(&program, "POST", "/log", b"meanwhile").await.unwrap().0, 200);
+    assert!(unread.into_body().collect().await.unwrap().to_bytes() == large);
+}
+
+#[tokio::test]
 async fn the_next_owner_reads_what_was_acknowledged_and_the_replaced_owner_cannot_answer() {
     let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
     let old = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });

@@ -18,7 +18,8 @@ pub fn add_waiting_requests(answer: &mut WhyAnswer, view: &StateView, subject: &
         // Without a request in flight they wait for a first instance, which other steps explain.
         if let Some(load) = loads.get(&id).filter(|load| load.waiting > 0.0 && load.in_flight_1s > 0.0) {
             let scale = record.scale.get(name).map(|scale| (scale, record.replicas.get(name).copied().unwrap_or_default()));
-            answer.steps.push(waiting_step(&id, scale, component.resources.max_in_flight, load));
+            let limit = component.resources.max_in_flight;
+            answer.steps.push(if component.volume.is_some() { volume_step(&id, load) } else { waiting_step(&id, scale, limit, load) });
         }
     }
 }
@@ -37,6 +38,14 @@ pub fn add_memory(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
             format!("an instance of {id} uses up to {used}, reserves {booked} and may use {limit}"),
         ));
     }
+}
+
+/// The usual remedies are refused for a component with a Volume.
+fn volume_step(id: &ComponentId, load: &LoadTotals) -> WhyStep {
+    let requests = if load.waiting > 1.0 { "requests wait" } else { "request waits" };
+    let text = format!("{} {requests} for {id}, which has one sandbox because of its Volume", load.waiting);
+    let help = "move long requests to a Job or another component; for more instances, move the data to PostgreSQL or a Store".to_owned();
+    WhyStep { help: Some(help), ..step("capacity", WhyState::Warns, text) }
 }
 
 fn waiting_step(id: &ComponentId, scale: Option<(&ScaleV1, u32)>, max_in_flight: u32, load: &LoadTotals) -> WhyStep {
