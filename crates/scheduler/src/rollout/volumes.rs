@@ -53,21 +53,21 @@ fn awaits_grant(observed: &ObservedState, placement: &Placement) -> bool {
 }
 
 /// The Job that must succeed on the Volume of `placement` before its revision starts for the first time. A migration that is applied
-/// together with an App thereby runs before the new code. A failed Job does not hold back code that has already run, so a restart or an
-/// undo is always possible.
+/// together with an App thereby runs before the new code. A Job that has failed or has no node does not hold back code and files that have
+/// already run, so a restart or an undo is always possible.
 pub(crate) fn due_job(state: &State, placement: &Placement) -> Option<VolumeWaitCause> {
     let ComponentId { app, component } = &placement.instance.component;
     let revision = state.revision(app, placement.revision).filter(|revision| revision.frozen.job().is_none())?;
     let volume = state.volume_of(placement).filter(|_| !state.has_started(revision, component) && !state.is_drill())?;
-    let code = |revision: &Revision| revision.component(component.as_str()).map(|spec| spec.digest);
-    let is_new_code = || !state.revisions(app).any(|other| state.has_started(other, component) && code(other) == code(revision));
+    let has_same_code = |other: &Revision| other.frozen.artifacts() == revision.frozen.artifacts();
+    let is_new_code = || !state.revisions(app).any(|other| state.has_started(other, component) && has_same_code(other));
     state.volume_users(&volume.id).find_map(|(job, _)| {
         state.revision(&job.id, job.wanted)?.frozen.job().filter(|spec| spec.runs_on_apply())?;
         let will_run = job_work::is_undecided(state, job) && !matches!(job.rollout, Rollout::Failed { .. });
         match Work::of(state, job) {
             Work::Done(_) => None,
             Work::Open(_) if !will_run => is_new_code().then(|| VolumeWaitCause::FailedJob(job.id.clone())),
-            Work::Open(_) | Work::UnderWay(_) => Some(VolumeWaitCause::DueJob(job.id.name.clone())),
+            _ => (job.pending.is_empty() || is_new_code()).then(|| VolumeWaitCause::DueJob(job.id.name.clone())),
         }
     })
 }
