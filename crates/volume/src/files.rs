@@ -11,7 +11,7 @@ use crate::{
     error::FileError,
     format::{BLOCK_COST_BYTES, BlockId, Inode, InodeId, blocks_of},
     journal::Journal,
-    limits::{BLOCK_BYTES, FILE_BYTES_MAX, HEAD_RESERVE_BYTES, INODE_RESERVE_BYTES, INODES_MAX, Limits, READ_BYTES_MAX},
+    limits::{BLOCK_BYTES, FILE_BYTES_MAX, HEAD_RESERVE_BYTES, INODE_RESERVE_BYTES, Limits, READ_BYTES_MAX},
     planted::{self, Bug},
     tree::{LOCK_SUFFIX, Tree},
 };
@@ -21,7 +21,7 @@ pub(crate) struct Files {
     pub(crate) cache: Cache,
     pub(crate) journal: Journal,
     pub(crate) max_bytes: u64,
-    write_blocks: u64,
+    limits: Limits,
     /// The number of handles of each open inode.
     handles: BTreeMap<InodeId, u32>,
     /// The deleted and truncated files whose blocks wait for [`Self::collect_garbage`]. Those blocks still count against `max_bytes`.
@@ -67,7 +67,7 @@ impl Files {
         let unfinished: Vec<_> = tree.inodes().filter(|(_, inode)| is_unfinished(inode)).map(|(id, _)| id).collect();
         let journal = Journal::new(limits.batch_keys, next_inode);
         let (handles, garbage) = (BTreeMap::new(), BTreeSet::new());
-        let mut files = Self { tree, cache, journal, max_bytes, write_blocks: limits.write_blocks, handles, garbage };
+        let mut files = Self { tree, cache, journal, max_bytes, limits: *limits, handles, garbage };
         unfinished.into_iter().for_each(|id| files.clean_up(id));
         files
     }
@@ -116,7 +116,7 @@ impl Files {
     fn create(&mut self, parent: InodeId, name: &str, is_directory: bool) -> Result<InodeId, FileError> {
         self.check_linked(parent)?;
         let inode = Inode { parent, is_directory, size: 0, blocks: 0, modified_nanos: now_nanos(), name: name.to_owned() };
-        self.make_room(|files| files.has_space(inode.cost_bytes(), 0) && files.tree.inodes().len() <= INODES_MAX)?;
+        self.make_room(|files| files.has_space(inode.cost_bytes(), 0) && files.tree.inodes().len() <= files.limits.inodes)?;
         self.journal.begin(2);
         let id = self.journal.allocate_inode();
         self.tree.put(id, inode.clone());
@@ -206,7 +206,7 @@ impl Files {
         if start >= FILE_BYTES_MAX {
             return Err(FileError::TooLarge.into());
         }
-        let end = (start + data.len() as u64).min((start / BLOCK_BYTES + self.write_blocks) * BLOCK_BYTES);
+        let end = (start + data.len() as u64).min((start / BLOCK_BYTES + self.limits.write_blocks) * BLOCK_BYTES);
         // Above a lowered limit, the bucket refuses the block that fills a hole.
         let may_fill_holes = self.make_room(|files| files.tree.used_bytes() + HEAD_RESERVE_BYTES <= files.max_bytes).is_ok();
         self.make_room_for_size(id, end)?;
@@ -280,7 +280,7 @@ impl Files {
         if !unneeded.is_empty() {
             self.cache.truncate(id, unneeded.start);
         }
-        if unneeded.end - unneeded.start <= self.write_blocks || self.journal.is_new(id) {
+        if unneeded.end - unneeded.start <= self.limits.write_blocks || self.journal.is_new(id) {
             self.delete_unneeded(id, u64::MAX);
         } else {
             self.garbage.insert(id);

@@ -16,6 +16,7 @@ use crate::{error::Loss, limits::BLOCK_BYTES};
 
 pub(crate) const HEAD_KEY: &str = "head";
 pub(crate) const INODE_PREFIX: &str = "i/";
+pub(crate) const BLOCK_PREFIX: &str = "b/";
 
 /// What a block counts against `maxBytes`.
 pub(crate) const BLOCK_COST_BYTES: u64 = ENTRY_OVERHEAD_BYTES + 27 + BLOCK_BYTES;

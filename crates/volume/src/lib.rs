@@ -25,7 +25,7 @@ pub use crate::{
     files::{OpenOptions, Position},
     gate::{Output, Passage, Ticket},
     handle::Handle,
-    limits::Limits,
+    limits::{INODES_MAX, Limits},
     snapshot::{Contents, Snapshot, SnapshotError},
     tree::{DirectoryEntry, Metadata},
     volume::{Usage, Volume},

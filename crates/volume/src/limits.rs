@@ -18,7 +18,7 @@ pub(crate) const PATH_BYTES_MAX: usize = 4_096;
 pub(crate) const DEPTH_MAX: usize = PATH_BYTES_MAX / 2;
 
 /// Files and directories. Every new owner loads all inodes before it answers.
-pub(crate) const INODES_MAX: usize = 50_000;
+pub const INODES_MAX: usize = 50_000;
 
 /// Bytes of `maxBytes` that only `head` may use.
 pub(crate) const HEAD_RESERVE_BYTES: u64 = 1 << 10;
@@ -56,6 +56,12 @@ pub(crate) const SNAPSHOT_ATTEMPTS_MAX: u32 = 3;
 /// Pages of changes that a snapshot reads beyond twice the pages of its listing.
 pub(crate) const SNAPSHOT_EXTRA_PAGES_MAX: u64 = 200;
 
+/// Pages that a snapshot lists before it applies the changes so far. A bucket remembers only about 10 MiB of deleted blocks.
+pub(crate) const SNAPSHOT_PAGES_PER_CATCH_UP: u64 = 4;
+
+/// Files that a snapshot lists one by one. For more files, it copies all blocks of the Volume, which takes fewer calls.
+pub(crate) const SNAPSHOT_LISTINGS_MAX: usize = 500;
+
 /// The sizes of batches and of the cache. Tests lower them, so that small files reach every boundary.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
@@ -67,11 +73,13 @@ pub struct Limits {
     pub pending_batches: usize,
     /// Blocks in the cache. Uncommitted blocks stay beyond this limit.
     pub cache_blocks: usize,
+    /// Files and directories. An upload needs more for a moment, because it keeps the old files beside the new files.
+    pub inodes: usize,
 }
 
 impl Default for Limits {
     /// Batches just below the 1 MiB of a request to a bucket, 8 MiB of uncommitted changes, and a cache of 32 MiB.
     fn default() -> Self {
-        Self { batch_keys: storage::limits::WRITES_MAX - 1, write_blocks: 16, pending_batches: 8, cache_blocks: 8_192 }
+        Self { batch_keys: storage::limits::WRITES_MAX - 1, write_blocks: 16, pending_batches: 8, cache_blocks: 8_192, inodes: INODES_MAX }
     }
 }

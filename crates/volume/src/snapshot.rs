@@ -1,6 +1,6 @@
 //! A consistent copy of a Volume that has another owner, who may keep writing.
 //!
-//! The keys are listed first, and the changes since then are applied afterwards. Every batch writes `head` last, so the copy holds a prefix
+//! The keys are listed, and their changes are applied between the pages and afterwards. Every batch writes `head` last, so the copy holds a prefix
 //! of the file operations as soon as a page of changes ends with `head`.
 
 use std::{
@@ -16,8 +16,8 @@ use storage::{Item, KeyValue, ListQuery, Page, StoreError};
 
 use crate::{
     error::{FileError, Loss},
-    format::{BlockId, HEAD_KEY, Head, INODE_PREFIX, InodeId, decode},
-    limits::{BLOCK_BYTES, SNAPSHOT_ATTEMPTS_MAX, SNAPSHOT_EXTRA_PAGES_MAX},
+    format::{BLOCK_PREFIX, BlockId, HEAD_KEY, Head, INODE_PREFIX, InodeId, decode},
+    limits::{BLOCK_BYTES, SNAPSHOT_ATTEMPTS_MAX, SNAPSHOT_EXTRA_PAGES_MAX, SNAPSHOT_LISTINGS_MAX, SNAPSHOT_PAGES_PER_CATCH_UP},
     shared::persist,
     tree::{Metadata, Tree},
 };
@@ -60,6 +60,8 @@ struct Copy<'a> {
     records: BTreeMap<String, Bytes>,
     spool: &'a mut Spool,
     pages: u64,
+    /// The revision up to which changes are applied. `None` before the first page.
+    since: Option<u64>,
     progress: &'a mut dyn FnMut(u64),
 }
 
@@ -82,9 +84,10 @@ impl Snapshot {
         let mut spool = Spool { file: spool, offsets: BTreeMap::new(), length: 0 };
         for _ in 0..SNAPSHOT_ATTEMPTS_MAX {
             (spool.offsets, spool.length) = (BTreeMap::new(), 0);
-            let copy = Copy { bucket, records: BTreeMap::new(), spool: &mut spool, pages: 0, progress: &mut progress };
-            if let Some(tree) = copy.run(is_initialized, contents).await? {
-                return Ok(Self { tree, spool });
+            let copy = Copy { bucket, records: BTreeMap::new(), spool: &mut spool, pages: 0, since: None, progress: &mut progress };
+            match copy.run(is_initialized, contents).await {
+                Err(SnapshotError::TooBusy) => {}
+                ended => return Ok(Self { tree: ended?, spool }),
             }
         }
         Err(SnapshotError::TooBusy)
@@ -107,57 +110,58 @@ impl Snapshot {
 }
 
 impl Copy<'_> {
-    /// `None` if the attempt must be repeated.
-    async fn run(mut self, is_initialized: bool, contents: Contents<'_>) -> Result<Option<Tree>, SnapshotError> {
+    async fn run(mut self, is_initialized: bool, contents: Contents<'_>) -> Result<Tree, SnapshotError> {
         let Contents::Paths(paths) = contents else {
-            let since = self.list("").await?;
-            return self.catch_up(since).await?.map(|_| self.tree(is_initialized)).transpose();
+            self.list("").await?;
+            self.catch_up().await?;
+            return self.tree(is_initialized);
         };
-        let since = self.list(HEAD_KEY).await?;
+        self.list(HEAD_KEY).await?;
         self.list(INODE_PREFIX).await?;
-        let Some(since) = self.catch_up(since).await? else { return Ok(None) };
+        self.catch_up().await?;
         let before = self.tree(is_initialized)?;
         let listed = files_at(&before, paths);
-        for file in &listed {
-            self.list(&file.block_prefix()).await?;
+        let has_many = listed.len() > SNAPSHOT_LISTINGS_MAX;
+        for prefix in if has_many { vec![BLOCK_PREFIX.to_owned()] } else { listed.iter().map(|file| file.block_prefix()).collect() } {
+            self.list(&prefix).await?;
         }
-        if self.catch_up(since).await?.is_none() {
-            return Ok(None);
-        }
+        self.catch_up().await?;
         // The changes had all blocks of new files, but no blocks of an old file that was renamed to one of the paths.
         let existed: BTreeSet<_> = before.inodes().map(|(id, _)| id).collect();
         let is_complete = |tree: &Tree| files_at(tree, paths).iter().all(|file| listed.contains(file) || !existed.contains(file));
-        Ok(Some(self.tree(is_initialized)?).filter(is_complete))
+        Some(self.tree(is_initialized)?).filter(|tree| has_many || is_complete(tree)).ok_or(SnapshotError::TooBusy)
     }
 
-    /// Copies the keys with `prefix`. Returns the revision of the first page.
-    async fn list(&mut self, prefix: &str) -> Result<u64, SnapshotError> {
+    /// Copies the keys with `prefix`.
+    async fn list(&mut self, prefix: &str) -> Result<(), SnapshotError> {
         let mut query = ListQuery { prefix: prefix.to_owned(), with_values: true, ..ListQuery::default() };
-        let mut first_revision = None;
         loop {
             let page = persist(|| self.bucket.list(query.clone(), Duration::ZERO)).await?;
-            let revision = *first_revision.get_or_insert(page.revision);
+            self.since.get_or_insert(page.revision);
             self.pages += 1;
             self.apply(page.items)?;
+            if self.pages.is_multiple_of(SNAPSHOT_PAGES_PER_CATCH_UP) {
+                self.catch_up().await?;
+            }
             if page.cursor.is_none() {
-                return Ok(revision);
+                return Ok(());
             }
             query.cursor = page.cursor;
         }
     }
 
-    /// Applies the changes after `since` until the copy is consistent, and returns its revision. `None` if that has failed.
-    async fn catch_up(&mut self, mut since: u64) -> Result<Option<u64>, SnapshotError> {
+    /// Applies changes until they end with a whole batch.
+    async fn catch_up(&mut self) -> Result<(), SnapshotError> {
         for _ in 0..2 * self.pages + SNAPSHOT_EXTRA_PAGES_MAX {
-            let Some(page) = self.changes(since).await? else { break };
+            let Some(page) = self.changes(self.since.expect("a page has been listed")).await? else { break };
             let is_consistent = page.items.last().is_none_or(|item| item.key == HEAD_KEY);
-            since = page.revision;
+            self.since = Some(page.revision);
             self.apply(page.items)?;
             if is_consistent {
-                return Ok(Some(since));
+                return Ok(());
             }
         }
-        Ok(None)
+        Err(SnapshotError::TooBusy)
     }
 
     /// `None` if the bucket has forgotten them.

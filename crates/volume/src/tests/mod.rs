@@ -13,12 +13,12 @@ use storage::{
 };
 
 use self::bucket::TestBucket;
-use crate::{FileError, Grant, Handle, Limits, Loss, OpenOptions, Output, Position, Volume, format::HEAD_KEY};
+use crate::{Contents, FileError, Grant, Handle, Limits, Loss, OpenOptions, Output, Position, Snapshot, Volume, format::HEAD_KEY};
 
 const CREATE: OpenOptions = OpenOptions { create: true, exclusive: false, truncate: false, directory: false, write: true };
 
 /// Files of a few blocks cross all of these limits.
-const SMALL: Limits = Limits { batch_keys: 5, write_blocks: 3, pending_batches: 4, cache_blocks: 4 };
+const SMALL: Limits = Limits { batch_keys: 5, write_blocks: 3, pending_batches: 4, cache_blocks: 4, inodes: 1_000 };
 
 async fn attach(bucket: &Arc<TestBucket>, number: u64, limits: Limits) -> Result<Volume, Loss> {
     Volume::attach(bucket.clone(), Grant { number, max_bytes: bucket.max_bytes(), is_initialized: number > 1 }, limits).await
@@ -203,6 +203,22 @@ async fn an_owner_reports_a_storage_that_has_lost_its_changes() {
     bucket.write(vec![Write::Set { key: HEAD_KEY.to_owned(), value: earlier, ttl_ms: None, condition: Condition::Always }]).await.unwrap();
     volume.root().create_directory("later").await.unwrap();
     assert_eq!(volume.commit().await, Err(Loss::Reverted));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_many_files_takes_few_calls() {
+    let bucket = TestBucket::new(8 << 20);
+    let volume = attach(&bucket, 1, Limits::default()).await.unwrap();
+    volume.root().create_directory("data").await.unwrap();
+    for name in (0..600).map(|number| format!("data/{number}")) {
+        volume.root().open(&name, CREATE).await.unwrap().write_all(Position::End, name.as_bytes()).await.unwrap();
+    }
+    volume.commit().await.unwrap();
+    let before = bucket.calls();
+    let snapshot =
+        Snapshot::take(&*bucket, true, Contents::Paths(&["data".to_owned()]), tempfile::tempfile().unwrap(), drop).await.unwrap();
+    assert_eq!(std::io::read_to_string(snapshot.read(snapshot.metadata("data/599").unwrap())).unwrap(), "data/599");
+    assert!(bucket.calls() - before < 20);
 }
 
 #[tokio::test(start_paused = true)]

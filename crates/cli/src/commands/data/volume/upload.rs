@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs::File, os::unix::fs::FileExt as _, path::Pat
 
 use anyhow::Context as _;
 use model::data_parts::counted;
-use volume::{Contents, FileError, Grant, Handle, Limits, OpenOptions, Position, Volume};
+use volume::{Contents, FileError, Grant, Handle, INODES_MAX, Limits, OpenOptions, Position, Volume};
 
 use super::{
     STAGING,
@@ -60,16 +60,8 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     let name = name.with_context(|| format!("{} has no name in UTF-8", source.display()))?;
     let is_file = !absolute.is_dir();
     // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
-    let is_into = if location.path.contains('/') {
-        is_directory(&location.path)
-    } else {
-        is_file || name != location.path && is_directory(&location.path)
-    };
-    let path = if is_into || location.names_directory || location.path.is_empty() {
-        location::join(&location.path, name)
-    } else {
-        location.path.clone()
-    };
+    let is_into = if location.path.contains('/') { is_directory(&location.path) } else { is_file || name != location.path };
+    let path = if is_into || location.names_directory { location::join(&location.path, name) } else { location.path.clone() };
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", &path));
     if (is_file && directory.is_empty()) || path.split('/').next() == Some(STAGING) {
         let help = format!("name a key of `volume.paths`, as in `{}:/data`", location.volume.name);
@@ -97,7 +89,13 @@ impl Upload<'_> {
     /// `names` allows a refusal before the app is stopped.
     async fn run(&self, names: &volume::Snapshot, session: &Session) -> Result<(), Failure> {
         let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
-        self.check_replaceable(existing.into_iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path))?;
+        self.check_replaceable(existing.iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path.clone()))?;
+        let before = names.metadata("").map_or(0, |root| names.walk(&root).len());
+        let after = before - existing.iter().filter(|(path, _)| self.replaces(path)).count() + self.entries.len();
+        if after > INODES_MAX {
+            let message = format!("{} would have {after} files and directories, and a Volume has at most {INODES_MAX}", self.location);
+            return Err(Failure::new(Exit::Error, message, "keep many files in S3"));
+        }
         let sizes = || self.entries.iter().filter_map(|entry| Some(entry.contents.as_ref()?.bytes));
         if sizes().sum::<u64>() > self.location.volume.max_bytes.0 {
             return Err(self.location.failure(&FileError::NoSpace));
@@ -114,7 +112,9 @@ impl Upload<'_> {
         let failure = |error: FileError| self.location.failure(&error);
         let bucket = Arc::new(session.client().await?.volume_data(self.location.id(), Some(loan.transfer)));
         let grant = Grant { number: loan.grant.number, max_bytes: loan.grant.max_bytes, is_initialized: loan.grant.is_initialized };
-        let volume = Volume::attach(bucket, grant, Limits::default()).await.map_err(|loss| failure(loss.into()))?;
+        let volume = Volume::attach(bucket, grant, Limits { inodes: 2 * INODES_MAX, ..Limits::default() })
+            .await
+            .map_err(|loss| failure(loss.into()))?;
         let root = volume.root();
         // The app has run since the first check.
         let existing = below(&root, &self.directory).await.map_err(failure)?;
