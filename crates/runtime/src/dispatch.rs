@@ -25,6 +25,7 @@ use crate::{
     reuse::{self, policy::SandboxMode},
     volumes::{
         SharedVolume,
+        absence::Absence,
         client_buffers::{self, ReadAheadBody},
         gated_body::GatedBody,
     },
@@ -63,11 +64,15 @@ impl Program {
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
         let room = Some(&shared.client_room).filter(|_| self.reuse.policy.mode != SandboxMode::Concurrent);
-        let response = self.dispatch(client_buffers::receive(request, room).await, context).await?;
-        let mut response = response.map(|body| GatedBody::new(body, shared.volume.clone(), GATED_BYTES_MAX, SandboxError::from));
+        let instance = self.memory_budget.instances.instance(context.ordinal, self.memory_budget.bytes);
+        let request = client_buffers::receive(request, room, Absence::new(Arc::clone(&instance))).await;
+        let absence = Arc::new(Absence::new(instance));
+        let gate =
+            |body| GatedBody::new(body, shared.volume.clone(), GATED_BYTES_MAX, SandboxError::from).with_absence(Arc::clone(&absence));
+        let mut response = self.dispatch(request, context).await?.map(gate);
         response.body_mut().pass_head().await?;
         Ok(response.map(|body| match room.filter(|_| !body.is_read()) {
-            Some(room) => ResponseBody::read_ahead(ReadAheadBody::new(body, self, Arc::clone(room))),
+            Some(room) => ResponseBody::read_ahead(ReadAheadBody::new(body, self, Arc::clone(room), absence)),
             None => ResponseBody::gated(body),
         }))
     }

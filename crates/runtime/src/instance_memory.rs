@@ -5,7 +5,7 @@ use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{
-            AtomicBool, AtomicU64,
+            AtomicBool, AtomicU32, AtomicU64,
             Ordering::{Relaxed, SeqCst},
         },
     },
@@ -33,6 +33,8 @@ pub(crate) struct InstanceMemory {
     is_watched: AtomicBool,
     /// Reservations that wait for memory of the node.
     starved: AtomicU64,
+    /// Requests that the instance has accepted, and that need no sandbox now. See [`crate::volumes::absence`].
+    pub(crate) absent_requests: AtomicU32,
 }
 
 /// Its instance has no further room until it is dropped.
@@ -87,6 +89,7 @@ impl InstanceMemory {
             watcher: Mutex::default(),
             is_watched: AtomicBool::new(false),
             starved: AtomicU64::new(0),
+            absent_requests: AtomicU32::new(0),
         })
     }
 
@@ -192,6 +195,10 @@ impl InstanceMemory {
         if self.waiting.load(SeqCst) > 0 {
             self.grant_waiters(&mut self.queue());
         }
+        self.wake_watcher();
+    }
+
+    pub(crate) fn wake_watcher(&self) {
         if self.is_watched.load(SeqCst) {
             let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
             self.is_watched.store(false, SeqCst);

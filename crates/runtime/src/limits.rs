@@ -216,6 +216,9 @@ pub(crate) const FRAME_BYTES: usize = 128;
 /// Bytes of uploads and responses that a Volume holds for slow clients. Several uploads of the default `maxBody` fit.
 pub(crate) const CLIENT_BUFFERS_BYTES_MAX: usize = 64 << 20;
 
+/// How long the next request waits for an upload to arrive, before it goes ahead.
+pub(crate) const PROMPT_UPLOAD_MAX: Duration = Duration::from_millis(20);
+
 /// How often a response that waits for its client checks whether other requests wait for its sandbox.
 pub(crate) const SLOW_CLIENT_INTERVAL: Duration = Duration::from_millis(100);
 

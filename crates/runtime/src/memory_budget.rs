@@ -91,7 +91,7 @@ impl InstanceMemories {
         self.limits.get_or_init(|| limits);
     }
 
-    fn instance(&self, ordinal: u32, bytes: u64) -> Arc<InstanceMemory> {
+    pub(crate) fn instance(&self, ordinal: u32, bytes: u64) -> Arc<InstanceMemory> {
         if let Some(instance) = self.by_ordinal.load().get(&ordinal) {
             return Arc::clone(instance);
         }

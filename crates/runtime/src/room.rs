@@ -1,7 +1,10 @@
 //! How many requests the sandboxes and the memory of an instance allow. Must never keep a request from a sandbox: callers
 //! use it to queue requests where another instance can still take them.
 
-use std::{sync::Arc, task::Waker};
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    task::Waker,
+};
 
 use crate::{component_metrics::ComponentMetrics, instance_memory::InstanceMemory, limits::MEMORY_UNIT_BYTES};
 
@@ -59,9 +62,10 @@ impl InstanceLimits {
 }
 
 impl InstanceRoom {
-    /// The requests that fit into the sandboxes that it has, and into those for which memory is free.
+    /// The requests that fit into the sandboxes that it has, and into those for which memory is free, and the requests that need no sandbox now.
     pub fn requests_max(&self) -> u32 {
-        self.limits.requests_in(self.memory.reservations_max(self.metrics.estimate_bytes()))
+        let in_sandboxes = self.limits.requests_in(self.memory.reservations_max(self.metrics.estimate_bytes()));
+        in_sandboxes.saturating_add(self.memory.absent_requests.load(SeqCst))
     }
 
     /// The cores that its sandboxes can use on a node of any size.
@@ -83,7 +87,7 @@ impl InstanceRoom {
         u32::try_from(self.memory.reservations()).unwrap_or(u32::MAX).saturating_sub(self.metrics.lingering())
     }
 
-    /// Wakes `waker` once, when memory is released. Replaces the waker of an earlier call.
+    /// Wakes `waker` once, when memory is released or a request leaves its sandbox. Replaces the waker of an earlier call.
     pub fn wake_on_growth(&self, waker: &Waker) {
         self.memory.wake_on_release(waker);
     }

@@ -6,7 +6,7 @@
 use std::{
     collections::VecDeque,
     error::Error,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
@@ -22,6 +22,7 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+use super::absence::Absence;
 use crate::{error::SandboxError, limits, logs::SandboxLog, program::Program};
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -41,6 +42,8 @@ pub(crate) struct ReadAheadBody {
     hint: SizeHint,
     has_ended: bool,
     _task: AbortOnDropHandle<()>,
+    /// Lasts beyond the task, until the client has the response.
+    _absence: Arc<Absence>,
 }
 
 struct Piece<E> {
@@ -52,8 +55,21 @@ struct Piece<E> {
     room: Option<OwnedSemaphorePermit>,
 }
 
+/// A prompt upload keeps its turn. Otherwise all queued requests would enter the instance, and a handover could not pass them on.
+pub(crate) async fn receive<B>(request: Request<B>, room: Option<&Arc<Semaphore>>, absence: Absence) -> Request<ReceivedBody>
+where
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let mut receiving = pin!(buffer(request, room));
+    if let Ok(received) = timeout(limits::PROMPT_UPLOAD_MAX, &mut receiving).await {
+        return received;
+    }
+    absence.begin();
+    receiving.await
+}
+
 /// A body without a length may be a stream whose client waits for the response, so it is passed on at once.
-pub(crate) async fn receive<B>(request: Request<B>, room: Option<&Arc<Semaphore>>) -> Request<ReceivedBody>
+async fn buffer<B>(request: Request<B>, room: Option<&Arc<Semaphore>>) -> Request<ReceivedBody>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
@@ -70,19 +86,25 @@ where
 }
 
 impl ReadAheadBody {
-    pub(crate) fn new<B>(body: B, program: Arc<Program>, room: Arc<Semaphore>) -> Self
+    pub(crate) fn new<B>(body: B, program: Arc<Program>, room: Arc<Semaphore>, absence: Arc<Absence>) -> Self
     where
         B: Body<Data = Bytes, Error = SandboxError> + Send + Unpin + 'static,
     {
         let (sender, pieces) = mpsc::unbounded_channel();
         let hint = body.size_hint();
-        let task = tokio::spawn(async move { read_ahead(body, &sender, &program, &room).await });
-        Self { pieces, hint, has_ended: false, _task: AbortOnDropHandle::new(task) }
+        let of_task = Arc::clone(&absence);
+        let task = tokio::spawn(async move { read_ahead(body, &sender, &program, &room, &of_task).await });
+        Self { pieces, hint, has_ended: false, _task: AbortOnDropHandle::new(task), _absence: absence }
     }
 }
 
-async fn read_ahead<B>(mut body: B, pieces: &mpsc::UnboundedSender<Piece<SandboxError>>, program: &Program, room: &Arc<Semaphore>)
-where
+async fn read_ahead<B>(
+    mut body: B,
+    pieces: &mpsc::UnboundedSender<Piece<SandboxError>>,
+    program: &Program,
+    room: &Arc<Semaphore>,
+    absence: &Absence,
+) where
     B: Body<Data = Bytes, Error = SandboxError> + Unpin,
 {
     // Admits one piece that has found no room.
@@ -96,6 +118,7 @@ where
             blocked = if program.reuse.has_queued_requests() { blocked + begin.elapsed() } else { Duration::ZERO };
             if blocked >= program.reuse.policy.volume_grace() {
                 SandboxLog::new(program.log(), None).log_failure(&format!("a response was cut: {BLOCKS_OTHERS}"), "");
+                absence.begin();
                 return;
             }
         }

@@ -4,6 +4,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use volume::{Loss, Output, Passage, Ticket, Volume};
 
+use super::absence::Absence;
 use crate::limits::FRAME_BYTES;
 
 /// Keeps reading while the gate is closed. Reading a response runs its guest, which can then finish and leave its sandbox to the next
@@ -27,6 +29,8 @@ pub(crate) struct GatedBody<B: Body> {
     passage: Option<Passage>,
     /// Of the bytes that have not left.
     hint: SizeHint,
+    /// Of a response. It begins when the source has ended.
+    absence: Option<Arc<Absence>>,
 }
 
 struct Held<E> {
@@ -40,7 +44,11 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> GatedBody<B> {
     pub(crate) fn new(source: B, volume: Volume, held_bytes_max: usize, map_loss: fn(Loss) -> B::Error) -> Self {
         let hint = source.size_hint();
         let source = Some(source).filter(|source| !source.is_end_stream());
-        Self { source, volume, map_loss, held: VecDeque::new(), held_bytes: 0, held_bytes_max, passage: None, hint }
+        Self { source, volume, map_loss, held: VecDeque::new(), held_bytes: 0, held_bytes_max, passage: None, hint, absence: None }
+    }
+
+    pub(crate) fn with_absence(self, absence: Arc<Absence>) -> Self {
+        Self { absence: Some(absence), ..self }
     }
 
     /// Waits until the head that belongs to this body may leave.
@@ -74,6 +82,7 @@ impl<B: Body<Data = Bytes, Error: Unpin> + Unpin> GatedBody<B> {
             self.held_bytes += held.data_bytes() + FRAME_BYTES;
             self.held.push_back(held);
         }
+        self.absence.iter().filter(|_| self.source.is_none()).for_each(|absence| absence.begin());
     }
 
     fn poll_gate(&mut self, ticket: Result<Ticket, Loss>, context: &mut Context<'_>) -> Poll<Result<(), Loss>> {

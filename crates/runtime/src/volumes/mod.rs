@@ -3,6 +3,7 @@
 //! [`gated_body`] holds responses and the bodies of outgoing requests, and [`task_output`] holds the lines of a task. The other channels
 //! are gated in their capabilities: `http`, `keyvalue`, `io` for TCP of WASI 0.2, and `sockets` for TCP of WASI 0.3.
 
+pub(crate) mod absence;
 pub(crate) mod client_buffers;
 pub(crate) mod gated_body;
 pub(crate) mod task_output;

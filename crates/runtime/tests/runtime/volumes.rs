@@ -2,6 +2,7 @@
 
 use std::{
     sync::{Arc, Mutex},
+    task::Poll,
     time::Duration,
 };
 
@@ -121,6 +122,26 @@ async fn server(outputs: mpsc::UnboundedSender<()>) -> u16 {
         }
     });
     port
+}
+
+#[tokio::test]
+async fn a_response_at_the_gate_makes_room_for_the_next_request() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let settings = ProgramConfig { volume: bucket.attach(1).await, ..config() };
+    let (instances, metrics) = (Arc::clone(&settings.instances), Arc::clone(&settings.metrics));
+    let program = bench.sample_with("files", settings);
+    let room = instances.room(0, metrics).unwrap();
+    bucket.is_held.send_replace(true);
+    let release = async {
+        std::future::poll_fn(|context| {
+            room.wake_on_growth(context.waker());
+            if room.requests_max() == 3 { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        bucket.is_held.send_replace(false);
+    };
+    let (first, second, ()) = tokio::join!(call(&program, "POST", "/log", b"a"), call(&program, "POST", "/log", b"b"), release);
+    assert_eq!((first.unwrap().0, second.unwrap().0, room.requests_max()), (200, 200, 1));
 }
 
 #[tokio::test]

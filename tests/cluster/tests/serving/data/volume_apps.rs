@@ -13,6 +13,10 @@ use cluster_tests::{
     raw,
     volume::{Appenders, app, read, request, volume, while_borrowed},
 };
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
 
 on_both_backends!(keeps_files_through_releases_a_job_and_a_restart);
 
@@ -93,6 +97,30 @@ async fn a_new_cluster_adopts_the_files_only_while_no_instance_holds_its_volume(
     new.run(&adopt).expect(0);
     new.run("scale files/web=1").expect(0);
     assert_eq!(read(&new.http, "/kept").await, "written after the refusal");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_that_stop_sending_or_reading_do_not_block_other_requests() {
+    let node = Node::start().await;
+    node.apply(&format!("{}---\n{}", volume(""), app(PATIENT))).expect(0);
+    // More than the buffers of a connection hold.
+    for _ in 0..16 {
+        assert_eq!(request(&node.http, "POST", "/large", &"x".repeat(1 << 20)).await.unwrap().status, 200);
+    }
+    let begin = async |text: &str| {
+        let mut stream = TcpStream::connect(&node.http).await.unwrap();
+        stream.write_all(text.replace("HOST", "HTTP/1.1\r\nhost: files.localhost\r\nconnection: close").as_bytes()).await.unwrap();
+        stream
+    };
+    let mut upload = begin("PUT /slow HOST\r\ncontent-length: 4\r\n\r\nsl").await;
+    let mut download = begin("GET /large HOST\r\n\r\n").await;
+    download.read_exact(&mut [0; 12]).await.unwrap();
+    assert_eq!(request(&node.http, "PUT", "/other", "other").await.unwrap().status, 200);
+
+    upload.write_all(b"ow").await.unwrap();
+    upload.read_to_end(&mut Vec::new()).await.unwrap();
+    assert_eq!(read(&node.http, "/slow").await, "slow");
+    assert!(download.read_to_end(&mut Vec::new()).await.unwrap() > 16 << 20);
 }
 
 #[tokio::test(flavor = "multi_thread")]
