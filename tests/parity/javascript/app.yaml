@@ -14,6 +14,7 @@ spec:
         NODE_ENV: production
         SECRET: from the manifest
         PORT: "3000"
+        ALLOW_OWN_PORT: "true"
         PEER: "http://127.0.0.1:${var.peer}"
         DATABASE_URL: "postgres://shoal:secret@localhost:${var.postgres}/postgres"
         REDIS_URL: "rediss://:secret@localhost:${var.redis}"

@@ -83,6 +83,8 @@ function withoutSourceMap(path: string, source: string): string {
 
 const CHANGES = [withPlainRequire, withCompiledHashing, withCompiledSqlite, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
 
+const CHECKS_WEBASSEMBLY = /typeof[\s(]*WebAssembly|\.WebAssembly|["']WebAssembly["']|try\s*\{[^}]{0,400}WebAssembly\./;
+
 /** For all passes of the bundler, by path. */
 const located = new Map<string, Promise<OnLoadResult | undefined>>();
 
@@ -92,7 +94,7 @@ function locations(entry: string): Plugin {
     const original = readFileSync(path, "utf8");
     const source = CHANGES.reduce((text, change) => change(path, text), original);
     const loader = (/\.[cm]?([jt]sx?)$/.exec(path)?.[1] ?? "js") as Loader;
-    const assumesWebAssembly = source.includes("WebAssembly.") && !/typeof WebAssembly|\.WebAssembly|["']WebAssembly["']/.test(source);
+    const assumesWebAssembly = source.includes("WebAssembly.") && !CHECKS_WEBASSEMBLY.test(source);
     if (!assumesWebAssembly && !/__dirname|__filename|import\.meta|require\.main|module\.parent/.test(source))
       return source === original ? undefined : { contents: source, loader };
     const [filename, main] = [inSandbox(path), path === entry];
@@ -170,7 +172,7 @@ async function link(entry: string, table?: Table): Promise<Output> {
     );
     const [map, code] = outputFiles.map((file) => file.text);
     if (table?.requiresAsynchronous(code)) return link(entry, table);
-    return { script: parsed(withModuleObjects(withExtensions(code)), map, metafile), map, metafile };
+    return { script: parsed(withModuleObjects(withChosenExports(withExtensions(code))), map, metafile), map, metafile };
   } catch (error) {
     if (!table?.tolerate((error as BuildFailure).errors ?? [])) throw error;
     return link(entry, table);
@@ -236,6 +238,11 @@ function additions(own: string[], packages: string[], imported: string[]): strin
 function withExtensions(code: string): string {
   const lookup = '["", ".js", ".json", "/index.js"].map((ending) => $2[$3 + ending]).find(Boolean)';
   return code.replace(/^(var __glob = .*\n.* = )(\w+)\[(\w+)\]/m, `$1${lookup}`);
+}
+
+/** As in Node.js, `require` of an ES module gives its export with the name "module.exports", if it has that export. */
+function withChosenExports(code: string): string {
+  return code.replace(/^var __toCommonJS\d* = \((\w+)\) => /m, '$&"module.exports" in $1 ? $1["module.exports"] : ');
 }
 
 /** The `module` of esbuild has only `exports`. Its helper gets an object whose only key is the path of the file. */

@@ -1,11 +1,16 @@
-/** A request of the program to its own server. It stays in the sandbox, as it would stay on the machine with Node.js. */
+/**
+ * A request of the program to its own server, which stays in the sandbox. It bypasses the routes and their `auth`, and a program may fetch
+ * URLs that its users choose, so the manifest must allow such requests.
+ */
 import { type Call, callHost, type Exchange, hasNoBody, type RequestHead, type Responded } from "./exchange.ts";
 import type { Input, Pairs } from "./host.ts";
 import { Pipe } from "./pipes.ts";
-import { coded, type Failure } from "./support.ts";
+import { coded, type Failure, warnOnce } from "./support.ts";
 
 const LOOPBACK_URL = /^http:\/\/((?:localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1?\])(?::(\d+))?)(\/.*)/s;
 const HTTP_PORT = 80;
+const NOT_ALLOWED =
+  'to let the program call its own port, add `ALLOW_OWN_PORT: "true"` to `env`; such calls bypass the `auth` of its routes';
 
 /** Returns the handler of the server that listens on `port`, if there is such a server. */
 export const ownServers: { on?(port: number): ((exchange: Exchange) => void) | undefined } = {};
@@ -59,8 +64,12 @@ class LocalExchange implements Exchange {
 export function call(method: string, url: string, headers: Pairs, whole: Input | undefined, done: Responded): Call {
   const [, authority, port = HTTP_PORT, target] = LOOPBACK_URL.exec(url) ?? [];
   const serve = authority && ownServers.on?.(Number(port));
-  if (!serve) return callHost(method, url, headers, whole, done);
-  const sent: Pairs = headers.map(([name, value]) => [name.toLowerCase(), value]);
+  const isAllowed = serve && process.env.ALLOW_OWN_PORT === "true";
+  if (serve && !isAllowed) warnOnce(NOT_ALLOWED);
+  if (!isAllowed) return callHost(method, url, headers, whole, done);
+  const lowercase: Pairs = headers.map(([name, value]) => [name.toLowerCase(), value]);
+  // Programs trust these headers, because only the node can set them.
+  const sent = lowercase.filter(([name]) => !name.startsWith("x-shoal-"));
   if (!sent.some(([name]) => name === "host")) sent.unshift(["host", authority]);
   const exchange = new LocalExchange({ method, isSecure: false, isLocal: true, authority, target, headers: sent }, whole, done);
   setImmediate(() => exchange.isOpen && serve(exchange));

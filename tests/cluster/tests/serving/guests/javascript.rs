@@ -268,7 +268,7 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
 #[tokio::test(flavor = "multi_thread")]
 async fn modules_are_chosen_as_in_node_js() {
     let program = "import { variant } from 'dual'; import { driver, tool } from './other.cjs'; console.log(variant, driver, tool)";
-    let other = "exports.driver = require('dual').variant + require('./drivers/' + ['memory'][0]); exports.tool = require('runner')";
+    let other = "exports.driver = require('dual')() + require('./drivers/' + ['memory'][0]); exports.tool = require('runner')";
     let files = [
         ("package.json", r#"{"type": "module"}"#),
         ("app.js", program),
@@ -277,7 +277,7 @@ async fn modules_are_chosen_as_in_node_js() {
         ("drivers/memory.js", "module.exports = '+memory'"),
         ("drivers/setup.sh", "echo not a module"),
         ("node_modules/dual/package.json", r#"{"exports": {"module-sync": "./sync.mjs", "default": "./other.cjs"}}"#),
-        ("node_modules/dual/sync.mjs", "export const variant = 'sync'"),
+        ("node_modules/dual/sync.mjs", "export const variant = 'sync', f = () => variant; export { f as 'module.exports' }"),
         ("node_modules/dual/other.cjs", "exports.variant = 'other'"),
         ("node_modules/runner/package.json", r#"{"dependencies": {"tool": "1"}}"#),
         ("node_modules/runner/index.js", "module.exports = require.resolve('tool/package.json')"),
