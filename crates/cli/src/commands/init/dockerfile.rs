@@ -3,8 +3,10 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 /// A name with one of these parts holds a secret.
-const SECRET_PARTS: [&str; 12] =
-    ["SECRET", "PASSWORD", "PASSWD", "PASS", "PWD", "PASSPHRASE", "TOKEN", "KEY", "APIKEY", "CREDENTIALS", "SALT", "DSN"];
+const SECRET_PARTS: [&str; 9] = ["PASS", "PWD", "KEY", "KEYS", "APIKEY", "AUTH", "SALT", "DSN", "PIN"];
+
+/// So does a name that contains one of these words anywhere, as `PGPASSWORD` does.
+const SECRET_WORDS: [&str; 6] = ["SECRET", "PASSW", "PASSPHRASE", "TOKEN", "CREDENTIAL", "WEBHOOK"];
 
 /// The starts of names that configure the image, its tools or its addresses, and not the program.
 const OF_THE_IMAGE: [&str; 20] = [
@@ -33,7 +35,7 @@ const OF_THE_IMAGE: [&str; 20] = [
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Environment {
     pub values: BTreeMap<String, String>,
-    /// The names of secrets, and of values that the build computes.
+    /// The names of secrets, of paths in the image, and of values that the build computes.
     pub omitted: Vec<String>,
 }
 
@@ -47,8 +49,9 @@ fn parse(text: &str) -> Environment {
         if OF_THE_IMAGE.iter().any(|start| format!("{name}=").to_uppercase().starts_with(start)) {
             continue;
         }
-        let is_secret = name.to_uppercase().split('_').any(|part| SECRET_PARTS.contains(&part)) || has_login(&value);
-        if is_secret || value.contains('$') {
+        // A path of the image does not exist in a sandbox, and could lead a database out of its Volume.
+        let is_path = value.starts_with('/') || value.starts_with("file:/") || value.contains(":///");
+        if is_secret(&name.to_uppercase(), &value) || is_path || value.contains('$') {
             environment.omitted.push(name);
         } else {
             environment.values.insert(name, value);
@@ -57,8 +60,9 @@ fn parse(text: &str) -> Environment {
     environment
 }
 
-fn has_login(value: &str) -> bool {
-    value.split_once("://").is_some_and(|(_, rest)| rest.contains('@') || rest.to_lowercase().contains("password="))
+fn is_secret(name: &str, value: &str) -> bool {
+    let has_login = value.split_once(':').is_some_and(|(_, rest)| rest.contains('@')) || value.to_lowercase().contains("password=");
+    has_login || name.split('_').any(|part| SECRET_PARTS.contains(&part)) || SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// The variables of the last stage, including the variables of the stage that it is based on.
@@ -100,6 +104,7 @@ mod tests {
             ("FROM node AS base\nENV A=1\nFROM base AS build\nENV B=2\nFROM --platform=x Base\nENV C=3", "A=1 C=3", ""),
             ("FROM node AS build\nENV B=2\nFROM node", "", ""),
             ("FROM node\nENV SECRET_KEY=a db_password=b DB=postgres://a:b@c/d VERSION=$ARG", "", "DB SECRET_KEY VERSION db_password"),
+            ("FROM go\nENV PGPASSWORD=a DB=u:p@tcp(db)/x FILE=/data/a.db FROM=a@b.example", "FROM=a@b.example", "DB FILE PGPASSWORD"),
         ] {
             let found = parse(text);
             let listed: Vec<_> = found.values.iter().map(|(name, value)| format!("{name}={value}")).collect();

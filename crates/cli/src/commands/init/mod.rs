@@ -97,7 +97,9 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
     }
     let omitted = dockerfile::environment(directory).omitted.join(", ");
     if !omitted.is_empty() {
-        session.terminal.hint(format!("the Dockerfile has secret or computed values for {omitted}; add them as `secrets` or `env`"));
+        session.terminal.hint(format!(
+            "the Dockerfile has secrets, paths or computed values in {omitted}; add what the app needs as `secrets` or `env`"
+        ));
     }
     let Some(stored) = stored else { return Ok(text) };
     let (text, hints) = stored.add_to(&text, directory, &name);

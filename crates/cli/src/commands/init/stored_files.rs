@@ -114,10 +114,8 @@ impl StoredFiles {
             mounts.iter().find_map(|(key, mount)| Some(format!("{name}:/{key}/{}", absolute.strip_prefix(&format!("{mount}/"))?)))
         };
         let import = |existing: String| {
-            let (source, within) = (existing.trim_end_matches('/'), in_volume(&existing)?);
-            // `cp` puts a directory into its destination.
-            let destination = if source == existing { &within } else { &within[..=within.trim_end_matches('/').rfind('/')?] };
-            let command = format!("shoal volume cp {} {} --replace", shell_word(source), shell_word(destination));
+            let source = if existing.ends_with('/') { format!("{existing}.") } else { existing.clone() };
+            let command = format!("shoal volume cp {} {} --replace", shell_word(&source), shell_word(&in_volume(&existing)?));
             Some(format!("the Volume starts without {}; to import it after the first apply:   {command}", existing.escape_debug()))
         };
         let mut hints = Vec::new();
@@ -205,8 +203,8 @@ mod tests {
             let (_, hints) = StoredFiles::find(project.path(), Language::Python, scope).unwrap().add_to("", project.path(), &name);
             hints.iter().filter_map(|hint| Some(hint.split_once("shoal volume cp ")?.1)).collect::<Vec<_>>().join(", ")
         };
-        assert_eq!(commands(Scope::WithoutFallbacks), "media shop:/project/ --replace");
-        assert_eq!(commands(Scope::All), "instance/app.db shop:/project/instance/app.db --replace, media shop:/project/ --replace");
+        assert_eq!(commands(Scope::WithoutFallbacks), "media/. shop:/project/media/ --replace");
+        assert_eq!(commands(Scope::All), "instance/app.db shop:/project/instance/app.db --replace, media/. shop:/project/media/ --replace");
     }
 
     #[test]
