@@ -18,6 +18,9 @@ pub(crate) const HEAD_KEY: &str = "head";
 pub(crate) const INODE_PREFIX: &str = "i/";
 pub(crate) const BLOCK_PREFIX: &str = "b/";
 
+/// The top-level directory in which an upload is prepared. It is not a valid name for a mount.
+pub const STAGING: &str = ".import";
+
 /// What a block counts against `maxBytes`.
 pub(crate) const BLOCK_COST_BYTES: u64 = ENTRY_OVERHEAD_BYTES + 27 + BLOCK_BYTES;
 

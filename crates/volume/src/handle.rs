@@ -80,6 +80,22 @@ impl Handle {
         self.change(|files| Ok(files.remove(self.id, path, true)?)).await
     }
 
+    /// Removes the directory `path` with everything below it, if it exists.
+    pub async fn remove_tree(&self, path: &str) -> Result<(), FileError> {
+        let mut directories = vec![path.to_owned()];
+        while let Some(path) = directories.last() {
+            let first = self.shared.with(|state| state.files.tree.find(self.id, path).map(|id| state.files.tree.entry_after(id, "")))?;
+            match first {
+                Ok(Some(entry)) if entry.is_directory => directories.push(format!("{path}/{}", entry.name)),
+                Ok(Some(entry)) => self.remove_file(&format!("{path}/{}", entry.name)).await?,
+                Ok(None) => self.remove_directory(path).await?,
+                Err(FileError::NotFound) => drop(directories.pop()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces a file or an empty directory at `new_path` atomically.
     pub async fn rename(&self, path: &str, new_base: &Self, new_path: &str) -> Result<(), FileError> {
         if !Arc::ptr_eq(&self.shared, &new_base.shared) {

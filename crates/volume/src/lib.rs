@@ -23,6 +23,7 @@ pub use crate::{
     attach::Grant,
     error::{FileError, Loss},
     files::{OpenOptions, Position},
+    format::STAGING,
     gate::{Output, Passage, Ticket},
     handle::Handle,
     limits::{INODES_MAX, Limits},

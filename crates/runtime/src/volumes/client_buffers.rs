@@ -115,10 +115,13 @@ async fn read_ahead<B>(
         while piece.room.is_none() && !piece.is_last {
             let begin = Instant::now();
             piece.room = timeout(limits::SLOW_CLIENT_INTERVAL, Arc::clone(&spare).acquire_owned()).await.ok().and_then(Result::ok);
+            // Otherwise the next request would wait in the gateway, where this loop cannot see it.
+            if piece.room.is_none() {
+                absence.begin();
+            }
             blocked = if program.reuse.has_queued_requests() { blocked + begin.elapsed() } else { Duration::ZERO };
             if blocked >= program.reuse.policy.volume_grace() {
                 SandboxLog::new(program.log(), None).log_failure(&format!("a response was cut: {BLOCKS_OTHERS}"), "");
-                absence.begin();
                 return;
             }
         }

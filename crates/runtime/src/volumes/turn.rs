@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use volume::{FileError, Handle, OpenOptions, Volume};
+use volume::{FileError, Handle, OpenOptions, STAGING, Volume};
 
 use super::VolumeMounts;
 use crate::{error::SandboxError, limits};
@@ -89,6 +89,8 @@ impl ProgramVolume {
     async fn open_mounts(&self) -> Result<Vec<(Handle, String)>, FileError> {
         self.volume().remove_lock_directories()?;
         let root = self.volume().root();
+        // An interrupted upload would keep its space.
+        root.remove_tree(STAGING).await?;
         let mut mounts = Vec::new();
         for (directory, path) in &self.mounts.paths {
             match root.create_directory(directory.as_str()).await {

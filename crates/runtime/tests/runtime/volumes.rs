@@ -145,6 +145,20 @@ async fn a_response_at_the_gate_makes_room_for_the_next_request() {
 }
 
 #[tokio::test]
+async fn a_sandbox_removes_the_remains_of_an_interrupted_upload() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let mounts = bucket.attach(1).await.unwrap();
+    let root = mounts.shared.volume().root();
+    for path in [".import", ".import/new"] {
+        root.create_directory(path).await.unwrap();
+    }
+    root.open(".import/new/file", volume::OpenOptions { create: true, ..Default::default() }).await.unwrap();
+    let program = bench.sample_with("files", ProgramConfig { volume: Some(mounts), ..config() });
+    assert_eq!(call(&program, "POST", "/log", b"a").await.unwrap().0, 200);
+    assert_eq!(root.entry_after("").unwrap().unwrap().name, "data");
+}
+
+#[tokio::test]
 async fn a_slow_client_does_not_keep_the_only_sandbox() {
     let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
     let program = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });

@@ -121,6 +121,15 @@ async fn clients_that_stop_sending_or_reading_do_not_block_other_requests() {
     upload.read_to_end(&mut Vec::new()).await.unwrap();
     assert_eq!(read(&node.http, "/slow").await, "slow");
     assert!(download.read_to_end(&mut Vec::new()).await.unwrap() > 16 << 20);
+
+    // The buffers of the Volume hold fewer responses, so a later download begins only when an earlier download has been cut.
+    let mut stalled = Vec::new();
+    for _ in 0..7 {
+        let (mut download, mut status) = (begin("GET /large HOST\r\n\r\n").await, [0; 12]);
+        download.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+        stalled.push(download);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -69,6 +69,7 @@ async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
         node.write(&format!("local/{name}"), "not a database");
     }
     assert!(run("cp LOCAL/data files:/data --replace").out.ends_with("to files:/data\n"));
+    assert!(run("cp LOCAL/media/. files:/other").out.ends_with("to files:/other\n"));
     run("cp LOCAL/data/travel files:/data --replace");
     run("cp files:/data/travel LOCAL/down --replace");
     assert!(local.join("down/travel-journal").exists());

@@ -15,7 +15,7 @@ use api::time::Time;
 use clap::{Args, Subcommand};
 use model::id::Timestamp;
 use serde::Serialize;
-use volume::{Contents, Metadata};
+use volume::{Contents, Metadata, STAGING};
 
 use self::location::Location;
 use crate::{
@@ -30,9 +30,6 @@ use crate::{
     },
     session::Session,
 };
-
-/// The top-level directory in which an upload is prepared. It is not a valid name for a mount.
-const STAGING: &str = ".import";
 
 /// The empty suffix is the database. SQLite keeps committed or half-written transactions in the other files.
 const SQLITE_SUFFIXES: [&str; 4] = ["", "-wal", "-journal", "-shm"];
@@ -73,7 +70,7 @@ enum VolumeCommand {
     Cp {
         /// A local path, or VOLUME:PATH.
         source: String,
-        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it.
+        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it. A local `DIR/.` takes its place instead.
         destination: String,
         /// Replace the file or the whole directory if it exists.
         #[arg(long)]

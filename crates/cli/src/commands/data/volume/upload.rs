@@ -61,7 +61,9 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     let is_file = !absolute.is_dir();
     // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
     let is_into = if location.path.contains('/') { is_directory(&location.path) } else { is_file || name != location.path };
-    let path = if is_into || location.names_directory { location::join(&location.path, name) } else { location.path.clone() };
+    let is_itself = !is_file && !location.path.is_empty() && source.as_os_str().as_encoded_bytes().ends_with(b"/.");
+    let path =
+        if (is_into || location.names_directory) && !is_itself { location::join(&location.path, name) } else { location.path.clone() };
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", &path));
     if (is_file && directory.is_empty()) || path.split('/').next() == Some(STAGING) {
         let help = format!("name a key of `volume.paths`, as in `{}:/data`", location.volume.name);
@@ -90,7 +92,8 @@ impl Upload<'_> {
     async fn run(&self, names: &volume::Snapshot, session: &Session) -> Result<(), Failure> {
         let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
         self.check_replaceable(existing.iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path.clone()))?;
-        let before = names.metadata("").map_or(0, |root| names.walk(&root).len());
+        let before = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
+        let before = before.iter().filter(|(path, _)| path.split('/').next() != Some(STAGING)).count();
         let after = before - existing.iter().filter(|(path, _)| self.replaces(path)).count() + self.entries.len();
         if after > INODES_MAX {
             let message = format!("{} would have {after} files and directories, and a Volume has at most {INODES_MAX}", self.location);
@@ -120,7 +123,7 @@ impl Upload<'_> {
         let existing = below(&root, &self.directory).await.map_err(failure)?;
         self.check_replaceable(existing.iter().filter(|(_, is_directory)| !is_directory).map(|(path, _)| path.clone()))?;
         let result = async {
-            remove_staging(&root).await.map_err(failure)?;
+            root.remove_tree(STAGING).await.map_err(failure)?;
             self.stage(&root, total_bytes, session).await?;
             self.publish(&root, &existing).await?;
             volume.commit().await.map_err(|loss| failure(loss.into()))?;
@@ -128,10 +131,10 @@ impl Upload<'_> {
             Ok(())
         };
         let result = result.await;
-        let removed = remove_staging(&root).await;
+        let removed = root.remove_tree(STAGING).await;
         volume.collect_garbage();
         if let Err(error) = removed.and(volume.release().await.map_err(FileError::from)) {
-            session.terminal.hint(format!("`/{STAGING}` uses space in the Volume until the next upload: {error}"));
+            session.terminal.hint(format!("`/{STAGING}` uses space in the Volume until its app starts: {error}"));
         }
         result
     }
@@ -218,12 +221,4 @@ async fn below(root: &Handle, directory: &str) -> Result<Vec<(String, bool)>, Fi
         }
     }
     Ok(found)
-}
-
-async fn remove_staging(root: &Handle) -> Result<(), FileError> {
-    for (path, is_directory) in below(root, STAGING).await?.into_iter().rev() {
-        let path = format!("{STAGING}/{path}");
-        if is_directory { root.remove_directory(&path).await? } else { root.remove_file(&path).await? }
-    }
-    root.remove_directory(STAGING).await.or_else(|error| if error == FileError::NotFound { Ok(()) } else { Err(error) })
 }
