@@ -182,7 +182,7 @@ mod tests {
             (
                 r#"{"scripts": {"build": "react-router build"}, "dependencies": {"@react-router/serve": "7"}}"#,
                 &[],
-                Some("node_modules/@react-router/serve/dist/cli.js --run build --include build/server"),
+                Some("'node_modules/@react-router/serve/dist/cli.js' --run build --include build/server"),
             ),
             (r#"{"main": "a.js", "scripts": {"start": "node ."}}"#, &["a.js", "bin/www"], Some("a.js")),
             (r#"{"scripts": {"start": "pnpm exec tsx api.ts"}}"#, &["api.ts"], Some("api.ts")),
