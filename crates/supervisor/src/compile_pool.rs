@@ -1,6 +1,7 @@
 //! The supervisor's end of the link to a worker. Sends the certificates first and after every change, and runs one
 //! compile process per core for the worker's requests.
 
+mod budget;
 mod priority;
 
 use std::{io, process::Stdio, sync::Arc, time::Instant};
@@ -21,10 +22,11 @@ use tokio::{
 use tokio_util::codec::{FramedRead, LinesCodec};
 use worker::supervisor_link::{LINES_WAITING_MAX, ToSupervisor, ToWorker, json_line, write_lines};
 
+use self::budget::Budget;
 use super::{
     child::{ChildEvent, child_command, config_json},
     compile::{CODE_DESCRIPTOR, CompileConfig, CompileOutput, ModuleSource},
-    limits::{COMPILE_OUTPUT_BYTES_MAX, COMPILE_WAIT_MAX, COMPILES_WAITING_MAX},
+    limits::{COMPILE_OUTPUT_BYTES_MAX, COMPILES_WAITING_MAX},
     node::Node,
     sockets::PassedDescriptors,
 };
@@ -150,33 +152,35 @@ async fn compile(node: &Node, digest: Digest, worker_id: Option<u32>) -> ToWorke
         return failed(digest, Code::E0405, full, true);
     }
     let start = Instant::now();
-    match tokio::time::timeout(COMPILE_WAIT_MAX, compile_parts(node, digest, worker_id)).await {
-        Ok(Ok(())) => {
+    match compile_parts(node, digest, worker_id).await {
+        Ok(()) => {
             let millis = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
             tracing::info!(artifact = %digest.short(), took.ms = millis, "compiled an artifact");
             ToWorker::Compiled { digest, millis }
         }
-        Ok(Err(failure)) => failure,
-        // An expensive component reaches the limit of CPU time instead. The next attempt finds the modules that are stored.
-        Err(_) => {
-            let message = format!("compiling did not finish in {} s; the node may be too busy", COMPILE_WAIT_MAX.as_secs());
-            failed(digest, Code::E0309, message, true)
-        }
+        Err(failure) => failure,
     }
 }
 
 /// Compiles the component, and each of its missing modules in a process of its own. The component is stored last: the worker opens it
 /// as soon as it finds it.
 async fn compile_parts(node: &Node, artifact: Digest, worker_id: Option<u32>) -> Result<(), ToWorker> {
-    let mut component = write_code(node, CompileConfig::of(node, artifact, None, worker_id)).await?;
+    let mut budget = Budget::default();
+    let mut component = write_code(node, CompileConfig::of(node, artifact, None, worker_id), &mut budget).await?;
     for module in std::mem::take(&mut component.missing) {
-        compile_module(node, artifact, module, component.config.yields_to).await?;
+        compile_module(node, artifact, module, component.config.yields_to, &mut budget).await?;
     }
     store_code(node, component).await
 }
 
 /// One compiler at a time for a module: an App and its Job arrive together, and lack the same ones.
-async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource, yields_to: Option<u32>) -> Result<(), ToWorker> {
+async fn compile_module(
+    node: &Node,
+    artifact: Digest,
+    module: ModuleSource,
+    yields_to: Option<u32>,
+    budget: &mut Budget,
+) -> Result<(), ToWorker> {
     /// By the first byte of the digest.
     static TURNS: [Mutex<()>; 256] = [const { Mutex::const_new(()) }; 256];
     let ModuleSource { digest, kind, .. } = module;
@@ -185,7 +189,7 @@ async fn compile_module(node: &Node, artifact: Digest, module: ModuleSource, yie
     if tokio::task::spawn_blocking(move || store.has_intact(&digest, kind)).await.expect("reading code does not panic") {
         return Ok(());
     }
-    store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module), yields_to)).await?).await
+    store_code(node, write_code(node, CompileConfig::of(node, artifact, Some(module), yields_to), budget).await?).await
 }
 
 fn code_store_of(node: &Node) -> CodeStore {
@@ -193,11 +197,11 @@ fn code_store_of(node: &Node) -> CodeStore {
 }
 
 /// Runs one compile process. This is where its file gets the digest of its input, on which the process has no influence.
-async fn write_code(node: &Node, mut config: CompileConfig) -> Result<WrittenCode, ToWorker> {
+async fn write_code(node: &Node, mut config: CompileConfig, budget: &mut Budget) -> Result<WrittenCode, ToWorker> {
     let artifact = config.artifact;
     loop {
         let pending = code_store_of(node).begin(&config.digest()).map_err(|error| not_stored(artifact, error))?;
-        match run_child(node, &config, &pending).await {
+        match run_child(node, &config, &pending, budget).await {
             Ok(CompilerExit::Output(CompileOutput::Compiled { kind, missing })) => {
                 return Ok(WrittenCode { config, pending, kind, missing });
             }
@@ -230,7 +234,7 @@ fn not_stored(artifact: Digest, error: CodeStoreError) -> ToWorker {
 }
 
 /// The output of a compile process, or why it has none.
-async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -> io::Result<CompilerExit> {
+async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode, budget: &mut Budget) -> io::Result<CompilerExit> {
     let digest = config.artifact;
     let mut lent = PassedDescriptors::default();
     lent.add(CODE_DESCRIPTOR, pending.file())?;
@@ -245,6 +249,10 @@ async fn run_child(node: &Node, config: &CompileConfig, pending: &PendingCode) -
         bytes = crate::compile_memory::until_starved(process) => {
             let message = format!("the node has no memory left for the compiler, which had {} MiB and needs more", bytes >> 20);
             return Ok(CompilerExit::Failed(failed(digest, Code::E0315, message, true)));
+        }
+        // The next attempt finds the modules that are stored.
+        reason = budget.until_exceeded(process.as_raw_pid().cast_unsigned()) => {
+            return Ok(CompilerExit::Failed(failed(digest, Code::E0309, reason, true)));
         }
         () = priority::until_starved_of_cpu(process.as_raw_pid().cast_unsigned(), config.yields_to) => return Ok(CompilerExit::Starved),
     };

@@ -104,12 +104,14 @@ pub const COMPILE_CPU_SECONDS_MAX: u64 = 300;
 pub const COMPILE_CPU_GRACE_SECONDS: u64 = 5;
 
 /// Nice value of a compile process. Beside a busy thread it gets a tenth of a core: a deployment finishes on a busy
-/// machine, and requests lose no more than that. At 19 it would get a seventieth, and [`COMPILE_WAIT_MAX`] would end it
-/// after nine seconds of work.
+/// machine, and requests lose no more than that. At 19 it would get a seventieth.
 pub const COMPILE_NICE: i32 = 10;
 
-/// Timeout of a compilation: twice its CPU time, because requests have priority.
-pub const COMPILE_WAIT_MAX: Duration = Duration::from_secs(600);
+/// CPU time of all processes that compile one artifact: the limit of a process, for the component and again for its modules.
+pub const COMPILE_TOTAL_CPU_MAX: Duration = Duration::from_secs(2 * COMPILE_CPU_SECONDS_MAX);
+
+/// A compile process that gets no CPU time for this long is taken to hang. A pause for memory is much shorter.
+pub const COMPILE_STALL_MAX: Duration = Duration::from_secs(600);
 
 /// Largest code file in bytes: three times the largest artifact.
 pub const CODE_BYTES_MAX: u64 = 1 << 30;
