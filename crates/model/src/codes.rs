@@ -88,6 +88,8 @@ codes! {
     E0313 "egress denied"
     E0314 "the sandbox ended"
     E0315 "node memory full"
+    E0316 "outgoing requests wait"
+    E0317 "event streams occupy every sandbox"
     E0401 "routes collide"
     E0402 "not found"
     E0403 "changed in the meantime"

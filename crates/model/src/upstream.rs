@@ -84,7 +84,7 @@ impl Upstream {
         let mut allow: Vec<EgressRule> = self.targets.iter().map(|target| target.0.clone()).collect();
         allow.sort();
         allow.dedup();
-        Egress { allow }
+        Egress::allowing(allow)
     }
 }
 

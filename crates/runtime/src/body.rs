@@ -20,6 +20,8 @@ use crate::{
     program::Program,
     reuse::{
         abandoned::{Continuation, Unread},
+        event_streams::OpenStream,
+        policy::SandboxMode,
         shared_sandbox::ResponseWaiter,
     },
 };
@@ -34,6 +36,7 @@ pub(crate) struct SandboxBody {
     peeked: PeekedFrame,
     remaining: RemainingBody,
     response_context: ResponseContext,
+    _event_stream: Option<Box<OpenStream>>,
 }
 
 /// The first frame, when it was read before the response head is sent.
@@ -159,7 +162,10 @@ impl SandboxBody {
         {
             return Err(response_context.bad_response(format!("its `content-length` is {declared}, and its body has {bytes} bytes")));
         }
-        let mut body = Self { body, guest, waiter, peeked: PeekedFrame::Nothing, remaining, response_context };
+        let ResponseContext { program, ordinal, .. } = &response_context;
+        let occupies_sandbox = guest.is_some() && program.reuse.policy.mode == SandboxMode::Serial;
+        let stream = occupies_sandbox.then(|| program.event_streams.track(*ordinal, &head.headers)).flatten().map(Box::new);
+        let mut body = Self { body, guest, waiter, peeked: PeekedFrame::Nothing, remaining, response_context, _event_stream: stream };
         if !bodiless && declared.is_none_or(|bytes| bytes == 0) && body.guest.is_none() {
             body.peek_frame();
         }

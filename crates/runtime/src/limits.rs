@@ -310,9 +310,12 @@ pub(crate) const SLOTS_PER_PERMIT_AFTER_RESPONSE: u32 = 8;
 /// the ephemeral ports of an address.
 pub(crate) const EGRESS_IN_FLIGHT_MAX: usize = 256;
 
-/// Concurrent outgoing requests per sandbox. More of them wait, so that one request cannot use up the limit of its
-/// component.
-pub(crate) const EGRESS_IN_FLIGHT_OF_SANDBOX_MAX: usize = 32;
+/// Concurrent outgoing requests per sandbox without `egress.maxInFlight`. More of them wait, so that one request cannot use up
+/// the limit of its component.
+pub(crate) const EGRESS_IN_FLIGHT_OF_SANDBOX_DEFAULT: usize = 32;
+
+/// A longer wait for that limit is logged. Many quick calls wait less, and few programs have a shorter timeout.
+pub(crate) const EGRESS_WAIT_UNREPORTED_MAX: Duration = Duration::from_millis(400);
 
 /// Nested calls between components for one client request. More indicate a loop.
 pub(crate) const LINK_DEPTH_MAX: u8 = 8;

@@ -4,6 +4,7 @@ pub mod capacity;
 pub mod data;
 pub mod edge;
 pub mod links;
+pub mod logged_limits;
 pub mod nodes;
 pub mod preload;
 pub mod recent_requests;

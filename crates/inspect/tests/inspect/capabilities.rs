@@ -12,7 +12,7 @@ use model::{
 use crate::support;
 
 fn component(mode: Option<ReuseMode>, rules: &[&str]) -> Component {
-    let egress = Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() };
+    let egress = Egress::allowing(rules.iter().map(|rule| rule.parse().unwrap()).collect());
     Component { reuse: mode.map(|mode| Reuse { mode: Some(mode), ..Reuse::default() }), egress, ..support::component() }
 }
 

@@ -17,6 +17,9 @@ pub struct Egress {
     /// The rules, sorted and once each; one that fits is enough.
     #[serde(default)]
     pub allow: Vec<EgressRule>,
+    /// Outgoing requests of one sandbox that may be in flight, including calls over links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_in_flight: Option<u32>,
 }
 
 /// What the rules say about a destination before its name is resolved.
@@ -34,9 +37,14 @@ pub enum Verdict {
 }
 
 impl Egress {
-    /// Whether nothing may be reached.
+    /// These rules, with the default limit.
+    pub fn allowing(allow: Vec<EgressRule>) -> Self {
+        Self { allow, max_in_flight: None }
+    }
+
+    /// Whether nothing is set.
     pub fn is_empty(&self) -> bool {
-        self.allow.is_empty()
+        self.allow.is_empty() && self.max_in_flight.is_none()
     }
 
     /// Whether any rule allows sockets.

@@ -5,7 +5,7 @@ use expect_test::expect;
 use super::*;
 
 fn egress(rules: &[&str]) -> Egress {
-    Egress { allow: rules.iter().map(|rule| rule.parse().expect("a rule")).collect() }
+    Egress::allowing(rules.iter().map(|rule| rule.parse().expect("a rule")).collect())
 }
 
 /// What happens to a call of `url`'s parts once its host resolved to `address`.
@@ -296,7 +296,7 @@ fn denied_destination_suggests_allowing_rule() {
         let allowing = EgressRule::allowing(Scheme::Https, host, 443);
         assert_eq!(allowing.as_ref().map(ToString::to_string).as_deref(), rule, "{host}");
         if let Some(rule) = allowing {
-            assert_ne!(Egress { allow: vec![rule] }.decide(Scheme::Https, host, 443), Verdict::Denied, "{host}");
+            assert_ne!(Egress::allowing(vec![rule]).decide(Scheme::Https, host, 443), Verdict::Denied, "{host}");
         }
     }
 }

@@ -8,6 +8,8 @@ record! {
     pub EGRESS "Egress" {
         /// `https://HOST:PORT`, `https://*.SUFFIX:PORT` or `https://CIDR:PORT`, also with `http`, and with `tcp` for sockets. Loopback, link-local and metadata addresses require a rule for the exact address.
         "allow": Shape::List(&Shape::Egress),
+        /// Outgoing HTTP requests of one sandbox that may be in flight, including calls over links. Further requests wait [32].
+        "maxInFlight": Shape::Integer { min: 1, max: crate::limits::COMPONENT_CONNECTIONS_MAX as u64 },
     }
 }
 

@@ -11,10 +11,10 @@ use crate::{limits, logs::SandboxLog};
 /// Hashes and times of logged denials. The same text is logged again only after a while, because a reused sandbox may
 /// live for days.
 #[derive(Default)]
-pub(super) struct DenialLog(Mutex<Vec<(Instant, u64)>>);
+pub(crate) struct DenialLog(Mutex<Vec<(Instant, u64)>>);
 
 impl DenialLog {
-    pub(super) fn log(&self, log: &SandboxLog, text: impl FnOnce() -> String) {
+    pub(crate) fn log(&self, log: &SandboxLog, text: impl FnOnce() -> String) {
         if let Some(text) = self.rate_limit(Instant::now(), text) {
             log.write_host_line(text);
         }

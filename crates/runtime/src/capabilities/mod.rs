@@ -5,7 +5,7 @@ mod capability;
 mod cli;
 pub(crate) mod clocks;
 mod config;
-mod denial_log;
+pub(crate) mod denial_log;
 mod filesystem;
 pub(crate) mod host_context;
 pub(crate) mod host_state;

@@ -2,6 +2,7 @@
 
 pub(crate) mod abandoned;
 mod concurrent;
+pub(crate) mod event_streams;
 pub(crate) mod eviction;
 mod idle_cpu;
 mod machine;

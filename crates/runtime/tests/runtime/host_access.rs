@@ -35,7 +35,7 @@ pub async fn server(response: &'static str) -> (SocketAddr, mpsc::Receiver<Strin
 }
 
 pub fn config_with_egress(rules: &[String]) -> ProgramConfig {
-    ProgramConfig { egress: Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() }, ..config() }
+    ProgramConfig { egress: Egress::allowing(rules.iter().map(|rule| rule.parse().unwrap()).collect()), ..config() }
 }
 
 /// The egress rules suggested in the log line.

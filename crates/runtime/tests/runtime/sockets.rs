@@ -40,7 +40,7 @@ async fn server() -> u16 {
 }
 
 fn guest(bench: &TestRuntime, rules: &[String]) -> Arc<Program> {
-    let egress = Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() };
+    let egress = Egress::allowing(rules.iter().map(|rule| rule.parse().unwrap()).collect());
     bench.sample_with("sockets", ProgramConfig { egress, timeout: Duration::from_secs(60), cpu_time: Duration::from_secs(60), ..config() })
 }
 

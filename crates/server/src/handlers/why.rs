@@ -134,6 +134,7 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
     why::regions::add_regions(answer, state_view, subject, &load);
     let (entries, coverage) = query_logs(context, Scope::App(&subject.app), &subject.log_query(), RECENT_REQUESTS_WAIT_MAX).await;
     why::recent_requests::add_failed_requests(answer, subject, serving, &entries);
+    why::logged_limits::add_reached_limits(answer, serving, &entries);
     if let Some(coverage) = coverage {
         let (name, within) = (&subject.app.name, subject.app.namespace.within());
         add_coverage(

@@ -179,6 +179,9 @@ pub const VOLUME_SCHEMA: u32 = 18;
 /// The first schema with `storage` of the Cluster. Below it, `apply` enforces the default limit.
 pub const STORAGE_LIMIT_SCHEMA: u32 = 18;
 
+/// The schema of the nodes that know `egress.maxInFlight`.
+pub const EGRESS_LIMIT_SCHEMA: u32 = 18;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -12,9 +12,9 @@ use model::{
 use crate::{
     State,
     command::{
-        ALLOW_HEADERS_SCHEMA, BOOKING_SCHEMA, CONTENT_ENCODING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, KEEP_RUNNING_SCHEMA, LINKS_SCHEMA,
-        PLACEMENT_SCHEMA, REBALANCE_SCHEMA, REGIONS_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, SOURCES_SCHEMA,
-        STORE_SCHEMA, UPSTREAM_SCHEMA, VOLUME_SCHEMA,
+        ALLOW_HEADERS_SCHEMA, BOOKING_SCHEMA, CONTENT_ENCODING_SCHEMA, CRON_SCHEMA, EDGE_SCHEMA, EGRESS_LIMIT_SCHEMA, KEEP_RUNNING_SCHEMA,
+        LINKS_SCHEMA, PLACEMENT_SCHEMA, REBALANCE_SCHEMA, REGIONS_SCHEMA, ROUTE_OPTIONS_SCHEMA, SCHEDULING_SCHEMA, SITE_FILES_SCHEMA,
+        SOURCES_SCHEMA, STORE_SCHEMA, UPSTREAM_SCHEMA, VOLUME_SCHEMA,
     },
 };
 
@@ -73,6 +73,7 @@ const SUBMITTED: &[SubmittedFeature] = &[
     ("triggers.cron", CRON_SCHEMA, |one| !one.component.cron_triggers().is_empty()),
     ("triggers", STORE_SCHEMA, |one| one.component.triggers.is_some()),
     ("egress.allow", STORE_SCHEMA, |one| one.component.egress.allows_tcp()),
+    ("egress.maxInFlight", EGRESS_LIMIT_SCHEMA, |one| one.component.egress.max_in_flight.is_some()),
     ("resources.reserve", BOOKING_SCHEMA, |one| one.component.resources.reserve.is_some()),
     ("placement.regions", REGIONS_SCHEMA, |one| one.component.placement.regions.is_some()),
     ("links.store.reads", REGIONS_SCHEMA, |one| one.component.links.store.values().any(|link| link.reads.is_some())),

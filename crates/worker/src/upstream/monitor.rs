@@ -164,7 +164,7 @@ mod tests {
 
     fn monitor(url: &str, rules: &[String], directory: &std::path::Path) -> Monitor {
         let runtime = Runtime::start(&Settings::for_this_machine(), Arc::new(NoGuests)).unwrap();
-        let egress = Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() };
+        let egress = Egress::allowing(rules.iter().map(|rule| rule.parse().unwrap()).collect());
         let context = UpstreamContext {
             component: "shop/legacy".parse().unwrap(),
             revision: RevisionNumber(1),

@@ -111,7 +111,7 @@ fn abilities() -> impl Strategy<Value = (Vec<FileMount>, Option<Reuse>, Egress)>
         .prop_filter("the defaults are left out", |reuse| *reuse != Reuse::default());
     let rule = "https?://([a-z]{1,5}\\.[a-z]{2}|\\*\\.[a-z]{2}|10\\.0\\.0\\.[0-9]|10\\.1\\.0\\.0/16|\\[2001:db8::[1-9]\\]):[1-9][0-9]{0,3}";
     let egress = collection::btree_set(rule.prop_map(|rule| rule.parse().expect("the pattern makes rules")), 0..4)
-        .prop_map(|rules| Egress { allow: rules.into_iter().collect() });
+        .prop_map(|rules| Egress::allowing(rules.into_iter().collect()));
     (files, option::of(reuse), egress)
 }
 

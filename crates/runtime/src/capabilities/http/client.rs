@@ -148,7 +148,7 @@ impl EgressClient {
         &self,
         (request, link): (Request<WasiBody>, Option<LinkCall>),
         options: Option<RequestOptions>,
-        of_sandbox: Arc<Semaphore>,
+        of_sandbox: impl Future<Output = OwnedSemaphorePermit>,
         waiting: [impl Send; 2],
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let (head, body) = request.into_parts();
@@ -177,14 +177,14 @@ impl EgressClient {
         (mut request, link): (Request<Upload>, Option<LinkCall>),
         request_body: &RequestBody,
         timeouts: RequestTimeouts,
-        of_sandbox: Arc<Semaphore>,
+        of_sandbox: impl Future<Output = OwnedSemaphorePermit>,
         waiting: [impl Send; 2],
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let connect_by = Instant::now() + timeouts.connect;
         let [head, body] = waiting;
         let acquire = async {
             Ok::<_, EgressFailure>([
-                acquire_permit(of_sandbox, connect_by).await?,
+                timeout_at(connect_by, of_sandbox).await.map_err(|_| Error::ConnectionLimitReached)?,
                 acquire_permit(Arc::clone(&self.in_flight), connect_by).await?,
             ])
         };

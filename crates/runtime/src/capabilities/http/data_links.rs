@@ -12,7 +12,7 @@ use storage::{
     limits::{BODY_BYTES_MAX, VALUE_BYTES_MAX},
     queue::Topics,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::OwnedSemaphorePermit;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use crate::{
@@ -31,14 +31,14 @@ pub(super) enum DataLink {
     OwnApp(AppId, Option<Arc<dyn LinkClient>>),
 }
 
-/// `in_flight` limits the requests of the sandbox, and with them the values that the host holds for it.
+/// `permit` limits the requests of the sandbox, and with them the values that the host holds for it.
 pub(super) async fn call(
     link: DataLink,
     request: Request<WasiBody>,
-    in_flight: Arc<Semaphore>,
+    permit: impl Future<Output = OwnedSemaphorePermit>,
     queued: [QueuedBytes; 2],
 ) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
-    let permit = in_flight.acquire_owned().await.map_err(|_| Error::ConnectionLimitReached)?;
+    let permit = permit.await;
     drop(queued);
     let (head, mut body) = request.into_parts();
     let mut value = BytesMut::new();

@@ -15,6 +15,7 @@ pub(super) mod linker;
 mod links;
 pub(super) mod resolver;
 pub(super) mod response_progress;
+mod sandbox_egress;
 pub(crate) mod spin;
 pub(crate) mod stream;
 pub(crate) mod target_connector;
@@ -28,7 +29,6 @@ use model::{
     id::{AppId, ComponentId, Name, RevisionNumber},
     links::LINK_DOMAIN,
 };
-use tokio::sync::Semaphore;
 use wasmtime::component::ResourceTable;
 use wasmtime_wasi_http::{
     DEFAULT_FORBIDDEN_HEADERS, Error, ForbiddenHeaderFilter, RequestOptions, WasiBody, WasiHttpCtx, WasiHttpCtxView, WasiHttpHooks,
@@ -42,10 +42,10 @@ use self::{
     destination::{Destination, EgressDenial},
     http_context::is_local_address,
     links::LinkTable,
+    sandbox_egress::SandboxEgress,
 };
 use super::{
     capability::Capability,
-    denial_log::DenialLog,
     host_context::HostContext,
     retained_memory::{QueuedBytes, QueuedRequests},
 };
@@ -123,12 +123,6 @@ struct OutboundHttp {
     /// Created by the first request.
     counts: Option<Arc<SandboxEgress>>,
     queued_requests: QueuedRequests,
-}
-
-/// Limits and logged denials of one sandbox.
-struct SandboxEgress {
-    in_flight: Arc<Semaphore>,
-    denials: DenialLog,
 }
 
 impl Capability for Http {
@@ -281,7 +275,8 @@ impl OutboundHttp {
                 propagate_trace(trace, request.headers_mut());
             }
             let queued = self.queued_requests.add(&mut request);
-            return note_failure(self.log.clone(), data_links::call(link, request, Arc::clone(&self.counts().in_flight), queued));
+            let permit = Arc::clone(self.counts()).permit(self.log.clone());
+            return note_failure(self.log.clone(), data_links::call(link, request, permit, queued));
         }
         egress.count_call();
         let refused = match self.check_request(&request) {
@@ -336,12 +331,7 @@ impl OutboundHttp {
     }
 
     fn counts(&mut self) -> &Arc<SandboxEgress> {
-        self.counts.get_or_insert_with(|| {
-            Arc::new(SandboxEgress {
-                in_flight: Arc::new(Semaphore::new(limits::EGRESS_IN_FLIGHT_OF_SANDBOX_MAX)),
-                denials: DenialLog::default(),
-            })
-        })
+        self.counts.get_or_insert_with(|| Arc::new(SandboxEgress::new(self.egress.rules())))
     }
 }
 
@@ -353,7 +343,7 @@ async fn send(
     (request, waiting): (Request<WasiBody>, [QueuedBytes; 2]),
     options: Option<RequestOptions>,
 ) -> Result<(Response<WasiBody>, SendCompletion), Error> {
-    match egress.client.send((request, link), options, Arc::clone(&counts.in_flight), waiting).await {
+    match egress.client.send((request, link), options, Arc::clone(&counts).permit(log.clone()), waiting).await {
         // The connection runs in its own task, so there is nothing to wait for.
         Ok(response) => Ok((response, Box::new(async { Ok(()) }))),
         Err(EgressFailure::Denied(denied)) => {

@@ -78,7 +78,7 @@ proptest! {
         is_unresolved in any::<bool>(),
     ) {
         let allow: Vec<EgressRule> = rules.iter().filter_map(|rule| rule.parse().ok()).collect();
-        let egress = Egress { allow: allow.clone() };
+        let egress = Egress::allowing(allow.clone());
         let destination = Destination::from_uri(&format!("{scheme}://{host}:{port}/").parse::<Uri>().unwrap()).unwrap();
         let addresses = destination.address().map_or(resolved, |address| vec![address]);
         let everywhere = |is: bool| is.then_some(IpAddr::from(Ipv4Addr::UNSPECIFIED)).into_iter().collect();
@@ -131,7 +131,7 @@ fn rejects_invalid_destinations() {
 fn cluster_sockets_need_explicit_address_rule() {
     let peer: IpAddr = "10.0.0.9".parse().unwrap();
     let check = |cluster: &PortPolicy, rule: &str, own, expected: Result<(), EgressDenial>| {
-        let egress = Egress { allow: vec![rule.parse().unwrap()] };
+        let egress = Egress::allowing(vec![rule.parse().unwrap()]);
         let destination = Destination { scheme: model::egress::Scheme::Http, host: "peer.example".into(), port: 7000 };
         let judged = destination.check_addresses(&destination.decide(&egress), &[peer], cluster, |_| own);
         let judged = judged.map(|sockets| assert_eq!(sockets, ["10.0.0.9:7000".parse().unwrap()]));
@@ -158,7 +158,7 @@ fn denial_suggests_rule_that_allows_request() {
     let check = |url: &str, resolved: &[&str], rules: &[&str], expected: &str| {
         let destination = Destination::from_uri(&url.parse().unwrap()).unwrap();
         let resolved: Vec<IpAddr> = resolved.iter().map(|address| address.parse().unwrap()).collect();
-        let egress = Egress { allow: rules.iter().map(|rule| rule.parse().unwrap()).collect() };
+        let egress = Egress::allowing(rules.iter().map(|rule| rule.parse().unwrap()).collect());
         let cluster = if destination.port == 7070 { &cluster } else { &PortPolicy::default() };
         let denied = match destination.decide(&egress) {
             Verdict::Denied => destination.denial_without_rule(cluster, |_| false),

@@ -120,11 +120,15 @@ fn client_with_rules(rules: &[String]) -> EgressClient {
 
 fn client_with_context(context: Arc<HttpContext>, rules: &[String]) -> EgressClient {
     let allow = rules.iter().map(|rule| rule.parse().unwrap()).collect();
-    EgressClient::new(Arc::new(Egress { allow }), None, context)
+    EgressClient::new(Arc::new(Egress::allowing(allow)), None, context)
 }
 
-fn request_permits() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(limits::EGRESS_IN_FLIGHT_OF_SANDBOX_MAX))
+async fn permit_of(permits: Arc<Semaphore>) -> tokio::sync::OwnedSemaphorePermit {
+    permits.acquire_owned().await.unwrap()
+}
+
+async fn request_permits() -> tokio::sync::OwnedSemaphorePermit {
+    permit_of(Arc::new(Semaphore::new(1))).await
 }
 
 async fn send(
@@ -169,7 +173,7 @@ fn a_large_node_allows_more_connections_within_the_bound_of_the_plan() {
     let (http, tcp) = ("https://api.example", "tcp://db.example:5432");
     for (rule, sandboxes, expected) in [(http, None, 1_024), (tcp, Some(8), 1_024), (tcp, Some(9), 256), (tcp, None, 256)] {
         let reuse = model::app::Reuse { mode: Some(model::app::ReuseMode::Serial), sandboxes, ..Default::default() };
-        let client = EgressClient::new(Arc::new(Egress { allow: vec![rule.parse().unwrap()] }), Some(&reuse), Arc::clone(&context));
+        let client = EgressClient::new(Arc::new(Egress::allowing(vec![rule.parse().unwrap()])), Some(&reuse), Arc::clone(&context));
         assert_eq!(client.connections_max, expected, "{rule}, {sandboxes:?}");
     }
 }
