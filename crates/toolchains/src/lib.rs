@@ -11,8 +11,10 @@ pub mod javascript;
 mod language;
 mod progress;
 pub mod python;
+mod unsupported;
 
 pub use cache::is_installed;
 pub use error::Error;
 pub use language::Language;
 pub use progress::Progress;
+pub use unsupported::Unsupported;

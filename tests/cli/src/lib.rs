@@ -41,6 +41,11 @@ impl TestDirectory {
         Self { directory }
     }
 
+    /// Adds a file.
+    pub fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.directory.path().join(name), text).expect("the directory is writable");
+    }
+
     /// Runs `shoal` without a terminal and without configuration from the environment.
     pub fn shoal(&self, arguments: &[&str]) -> CommandOutput {
         let mut command = Command::new(binary());

@@ -54,6 +54,21 @@ fn schema_prints_the_json_schema_of_manifests() {
 }
 
 #[test]
+fn init_offers_an_upstream_to_a_project_that_cannot_run() {
+    let directory = TestDirectory::new();
+    directory.write("package.json", r#"{"scripts": {"start": "next start"}, "dependencies": {"next": "16"}}"#);
+    let refused = directory.shoal(&["init", "--name", "shop"]);
+    assert!(
+        refused.code == 64 && refused.err.contains("cannot run in a sandbox: next has") && refused.err.contains("--upstream"),
+        "{refused:?}"
+    );
+    assert_eq!(directory.shoal(&["init", "--name", "shop", "--upstream", "127.0.0.1"]).code, 64);
+    assert_eq!(directory.shoal(&["init", "--name", "shop", "--upstream", "http://127.0.0.1:3000"]).code, 0);
+    let linted = directory.shoal(&["lint", "-f", "app.yaml"]);
+    assert_eq!(linted.code, 0, "{linted:?}");
+}
+
+#[test]
 fn prints_completions_for_every_shell() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let output = TestDirectory::new().shoal(&["completions", shell]);

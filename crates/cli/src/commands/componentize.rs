@@ -4,6 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     process::Stdio,
+    time::{Duration, Instant},
 };
 
 use anyhow::Context as _;
@@ -16,6 +17,9 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     session::Session,
 };
+
+/// A large program builds for minutes, mostly without output.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args, Serialize)]
 pub struct ComponentizeArgs {
@@ -65,7 +69,14 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         Language::Python => toolchains::python::builder(&progress).await?,
     });
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
-    let status = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).status().await.context("starting the toolchain")?;
+    let mut process = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).spawn().context("starting the toolchain")?;
+    let begin = Instant::now();
+    let status = loop {
+        match tokio::time::timeout(PROGRESS_INTERVAL, process.wait()).await {
+            Ok(status) => break status.context("waiting for the toolchain")?,
+            Err(_) => progress(&format!("still building {}, for {} s", args.entry.display(), begin.elapsed().as_secs())),
+        }
+    };
     // The script has printed the reason.
     Ok(if status.success() { Exit::Done } else { Exit::Error })
 }

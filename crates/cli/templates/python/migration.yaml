@@ -6,7 +6,7 @@ metadata: {{name: "{name}-manage"}}
 spec:
   source: ./manage.wasm
   build:
-    command: shoal componentize manage.py --to manage.wasm
+    command: shoal componentize manage.py --to manage.wasm{packages}
     watch: {watch}
   args: [migrate, --noinput]
   # The app is stopped during every attempt, and a failed migration needs a person.

@@ -1,21 +1,14 @@
-"""Packages that install, but are known not to work in a sandbox."""
+"""Packages that install, but are known not to work in a sandbox. `shoal init` reads the same list."""
 
+import json
 from collections.abc import Container
+from pathlib import Path
+from typing import Any
 
-UPSTREAM = "run the program behind an `upstream`"
-GREENLETS = f"needs greenlets, which a sandbox does not have; use asyncio, or {UPSTREAM}"
-PROCESSES = f"needs child processes, which a sandbox does not have; {UPSTREAM}"
-
-PROBLEMS = {
-    "psycopg_pool": "starts threads in `ConnectionPool`, which a sandbox does not have; use `AsyncConnectionPool`, or no pool",
-    "gevent": GREENLETS,
-    "eventlet": GREENLETS,
-    "playwright": PROCESSES,
-    "prisma": PROCESSES,
-    "sentry_sdk": f"sends events from a thread, which a sandbox does not have, so they are lost; use `shoal logs`, or {UPSTREAM}",
-}
+KNOWN: list[dict[str, Any]] = json.loads(Path(__file__).with_suffix(".json").read_text("utf-8"))
 
 
 def warnings(files: Container[str]) -> list[str]:
-    """`files` has the paths of the installed modules in the sandbox."""
-    return [f"warning: {name} {problem}" for name, problem in PROBLEMS.items() if f"/packages/{name}/__init__.py" in files]
+    """`files` has the paths of the installed modules in the sandbox. The build has more exact checks for the rows with `onlyInit`."""
+    problems = [(name, row["problem"]) for row in KNOWN if not row.get("onlyInit") for name in row["packages"]]
+    return [f"warning: {name} {problem}" for name, problem in problems if f"/packages/{name}/__init__.py" in files]

@@ -1,21 +1,23 @@
-//! The frameworks whose build writes the server. Nothing of that output exists in a new project, so `init` cannot search for it.
+//! The frameworks that provide the server, or whose build writes it. A new project has no file that listens, so `init` cannot search for it.
 
 use serde_json::Value;
 
 pub struct Framework {
     /// A project that depends on this package uses the framework.
     package: &'static str,
+    /// If it is not empty, `npm start` must run this command, which `entry` implements. The further words are the arguments of `entry`.
+    command: &'static str,
     /// The file that Node.js would run.
     pub entry: &'static str,
     /// What the entry loads by a computed name.
     pub include: &'static [&'static str],
-    pub args: &'static [&'static str],
+    args: &'static [&'static str],
     /// The directories that the server reads while it runs.
     pub files: &'static [&'static str],
     pub env: &'static [(&'static str, &'static str)],
 }
 
-const PLAIN: Framework = Framework { package: "", entry: "", include: &[], args: &[], files: &[], env: &[] };
+const PLAIN: Framework = Framework { package: "", command: "", entry: "", include: &[], args: &[], files: &[], env: &[] };
 
 const FRAMEWORKS: &[Framework] = &[
     Framework {
@@ -36,10 +38,32 @@ const FRAMEWORKS: &[Framework] = &[
         files: &["build/client"],
         // Otherwise the server searches for a free port.
         env: &[("PORT", "3000")],
+        ..PLAIN
     },
+    Framework { package: "fastify-cli", command: "fastify start ", entry: "node_modules/fastify-cli/start.js", ..PLAIN },
 ];
 
 /// The framework of the project whose package.json is `package`.
 pub fn of(package: &Value) -> Option<&'static Framework> {
-    FRAMEWORKS.iter().find(|framework| ["dependencies", "devDependencies"].iter().any(|list| package[list][framework.package].is_string()))
+    let is_listed = |name: &str| ["dependencies", "devDependencies"].iter().any(|list| package[list][name].is_string());
+    FRAMEWORKS.iter().find(|framework| is_listed(framework.package) && start_script(package).contains(framework.command))
+}
+
+fn start_script(package: &Value) -> &str {
+    package["scripts"]["start"].as_str().unwrap_or_default()
+}
+
+impl Framework {
+    pub fn args(&self, package: &Value) -> Vec<String> {
+        match start_script(package).split_once(self.command).filter(|_| !self.command.is_empty()) {
+            Some((_, rest)) => shlex::split(rest).unwrap_or_default(),
+            None => self.args.iter().map(|word| (*word).to_owned()).collect(),
+        }
+    }
+
+    /// The npm script that builds the project: `build`, or a script that `npm start` runs first.
+    pub fn build_script(package: &Value) -> Option<&str> {
+        let first = start_script(package).split_once("&&").and_then(|(first, _)| first.trim().strip_prefix("npm run "));
+        ["build"].into_iter().chain(first).find(|script| package["scripts"][script].is_string())
+    }
 }

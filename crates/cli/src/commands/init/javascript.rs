@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use toolchains::Language;
 
 use super::{
-    dockerfile, frameworks,
+    dockerfile,
+    frameworks::{self, Framework},
     project::{self, shell_word},
     single_process,
 };
@@ -32,16 +33,21 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
     // A server of the project's own can still serve the files of its framework.
     let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
-    let build =
-        if framework.is_some() && package["scripts"]["build"].is_string() || is_built(&entry, &package) { " --run build" } else { "" };
-    let include: String = starter.iter().flat_map(|starter| starter.include).map(|path| format!(" --include {path}")).collect();
+    let script = Framework::build_script(&package).filter(|_| framework.is_some() || is_built(&entry, &package));
+    let build = script.map(|script| format!(" --run {}", shell_word(script))).unwrap_or_default();
+    let args = starter.map(|starter| starter.args(&package)).unwrap_or_default();
+    let named = args.iter().map(String::as_str).filter(|word| word.contains('.') && word.ends_with("js"));
+    let included =
+        starter.filter(|starter| !starter.include.is_empty()).map_or_else(|| named.collect(), |starter| starter.include.to_vec());
+    let include: String = included.iter().map(|path| format!(" --include {}", shell_word(path))).collect();
     let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), single_process::preload_flag(evidence));
     let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect();
-    let files: Vec<&str> = framework.map_or_else(usual_files, |framework| framework.files.to_vec());
+    let files: Vec<&str> =
+        framework.filter(|framework| !framework.files.is_empty()).map_or_else(usual_files, |framework| framework.files.to_vec());
     let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
-    let args = starter.filter(|starter| !starter.args.is_empty()).map(|starter| format!("\n      args: {}", json!(starter.args)));
+    let args = (!args.is_empty()).then(|| format!("\n      args: {}", json!(args)));
     Ok(format!(
         include_str!("../../../templates/javascript/existing.yaml"),
         name = name,
@@ -184,6 +190,12 @@ mod tests {
                 &[],
                 Some("'node_modules/@react-router/serve/dist/cli.js' --run build --include build/server"),
             ),
+            (
+                r#"{"scripts": {"start": "npm run tsc && fastify start -l info dist/app.js", "tsc": "tsc"}, "dependencies": {"fastify-cli": "8"}}"#,
+                &[],
+                Some("node_modules/fastify-cli/start.js --run tsc --include dist/app.js"),
+            ),
+            (r#"{"scripts": {"start": "node a.js"}, "devDependencies": {"fastify-cli": "8"}}"#, &["a.js"], Some("a.js")),
             (r#"{"main": "a.js", "scripts": {"start": "node ."}}"#, &["a.js", "bin/www"], Some("a.js")),
             (r#"{"scripts": {"start": "pnpm exec tsx api.ts"}}"#, &["api.ts"], Some("api.ts")),
             (r#"{"main": "a.js", "scripts": {"start": "pm2 start all.json"}}"#, &["all.json", "a.js"], Some("a.js")),

@@ -1,5 +1,6 @@
 //! `shoal init`: writes the app.yaml for the project of Node.js, Python or Go in this directory. Never overwrites a file.
 
+mod dependencies;
 mod dockerfile;
 mod frameworks;
 mod go;
@@ -8,15 +9,19 @@ mod project;
 mod python;
 mod single_process;
 mod stored_files;
+mod verdict;
 
 use std::{fs, io::Write as _, path::Path};
 
 use anyhow::Context as _;
 use clap::Args;
-use model::id::Name;
+use model::{id::Name, upstream::UpstreamTarget};
 use toolchains::Language;
 
-use self::stored_files::{Scope, StoredFiles};
+use self::{
+    stored_files::{Scope, StoredFiles},
+    verdict::Verdict,
+};
 use super::schema;
 use crate::{
     failure::{Exit, Failure, Outcome},
@@ -36,6 +41,9 @@ pub struct InitArgs {
     /// Keep the SQLite database and the uploads in a Volume, even if the project can also use a database server or S3.
     #[arg(long)]
     volume: bool,
+    /// Write the manifest for a server that you run yourself at this URL, such as `http://127.0.0.1:3000`. Shoal proxies requests to it.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["entry", "volume"])]
+    upstream: Option<UpstreamTarget>,
 }
 
 pub fn run(args: &InitArgs, session: &Session) -> Outcome {
@@ -47,22 +55,46 @@ pub fn run(args: &InitArgs, session: &Session) -> Outcome {
             "rename or remove it, and run `shoal init` again",
         ));
     }
-    create(MANIFEST, &schema::with_editor_comment(&manifest(&directory, args, session)?))?;
-    if Path::new(schema::PROJECT_FILE).symlink_metadata().is_err() {
-        create(schema::PROJECT_FILE, &schema::text())?;
+    if let Some(target) = &args.upstream {
+        let (name, target) = (name_of(&directory, args)?, serde_json::json!(target.to_string()));
+        write(&format!(include_str!("../../../templates/upstream.yaml"), name = name, target = target))?;
+        session.terminal.hint(format!("wrote {MANIFEST}; next: start your server, and run:   shoal apply"));
+        return Ok(Exit::Done);
     }
+    let language = language_of(&directory, args)?;
+    let verdict = Verdict::of_project(&directory, language);
+    let offer = "run the program yourself, with Shoal as its gateway:   shoal init --upstream http://127.0.0.1:PORT";
+    let text = match (manifest(&directory, language, args, session), verdict.blockers.first()) {
+        (Err(_), Some(blocker)) => return Err(Failure::usage(format!("this project cannot run in a sandbox: {blocker}"), offer)),
+        (text, _) => text?,
+    };
+    write(&text)?;
     session
         .terminal
         .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
-    session.terminal.hint("next: shoal dev");
+    verdict.blockers.iter().chain(&verdict.limits).for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
+    if verdict.blockers.is_empty() {
+        session.terminal.hint("no dependency is known to prevent this project from running in a sandbox");
+        session.terminal.hint("next: shoal dev");
+    } else {
+        session.terminal.eprint(format!("warning: this project cannot run in a sandbox as it is; instead of {MANIFEST}, {offer}"));
+    }
     Ok(Exit::Done)
+}
+
+fn write(manifest: &str) -> anyhow::Result<()> {
+    create(MANIFEST, &schema::with_editor_comment(manifest))?;
+    if Path::new(schema::PROJECT_FILE).symlink_metadata().is_err() {
+        create(schema::PROJECT_FILE, &schema::text())?;
+    }
+    Ok(())
 }
 
 fn create(path: &str, text: &str) -> anyhow::Result<()> {
     fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {path}"))
 }
 
-fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<String, Failure> {
+fn language_of(directory: &Path, args: &InitArgs) -> Result<Language, Failure> {
     let language = match &args.entry {
         Some(entry) => Language::of_entry(directory, Path::new(entry)),
         None => Language::of_project(directory),
@@ -71,9 +103,17 @@ fn manifest(directory: &Path, args: &InitArgs, session: &Session) -> Result<Stri
         let help = "run this command in a Node.js, Python or Go project, or create a project with `shoal new`";
         return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml or go.mod", help));
     }
+    Ok(language)
+}
+
+fn name_of(directory: &Path, args: &InitArgs) -> Result<Name, Failure> {
     let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
     let name = args.name.clone().or_else(|| own_name.parse().ok());
-    let name = name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))?;
+    name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))
+}
+
+fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Session) -> Result<String, Failure> {
+    let name = name_of(directory, args)?;
     let stored = StoredFiles::find(directory, language, if args.volume { Scope::All } else { Scope::WithoutFallbacks });
     match StoredFiles::find(directory, language, Scope::All) {
         None if args.volume => {

@@ -68,6 +68,11 @@ pub fn sources(project: &Path, language: Language) -> Vec<Source> {
     found
 }
 
+/// The lines that are not comments, with their numbers.
+pub fn code_lines(text: &str) -> impl Iterator<Item = (&str, u32)> {
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
+}
+
 pub fn names_in(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();

@@ -8,15 +8,18 @@ use serde_json::json;
 use toolchains::Language;
 
 use super::{
-    dockerfile,
+    dependencies, dockerfile,
     project::{self, shell_word},
-    single_process,
+    single_process, verdict,
 };
 use crate::failure::Failure;
 
 /// Files that have the command of a server.
 const COMMAND_FILES: [&str; 2] = ["Procfile", "Dockerfile"];
 const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
+
+/// Packages whose module has the same name.
+const FRAMEWORKS: [&str; 4] = ["django", "flask", "fastapi", "sqlmodel"];
 
 const USUAL_ENTRIES: [&str; 9] =
     ["wsgi.py", "asgi.py", "app.py", "main.py", "server.py", "app/main.py", "src/app.py", "src/main.py", "app/__init__.py"];
@@ -36,7 +39,8 @@ struct Start {
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
     let Start { application, settings } =
         COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
-    let settings: BTreeMap<_, _> = dockerfile::environment(directory).values.into_iter().chain(settings).collect();
+    let settings: BTreeMap<_, _> =
+        static_files(directory).into_iter().chain(dockerfile::environment(directory).values).chain(settings).collect();
     let entry = entry.or(Some(application).filter(|named| !named.is_empty())).or_else(|| find_entry(directory));
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which module has the application", "name it: shoal init shop.api:app"))?;
     let package_file = format!("{}/__init__.py", entry.trim_end_matches('/'));
@@ -46,11 +50,31 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         name = name,
         rollout = single_process::rollout(evidence),
         reuse = single_process::settings(Language::Python, evidence),
-        command = json!(format!("shoal componentize {}{}", shell_word(&entry), single_process::preload_flag(evidence))),
+        command = json!(format!(
+            "shoal componentize {}{}{}",
+            shell_word(&entry),
+            unlisted_packages(directory),
+            single_process::preload_flag(evidence)
+        )),
         watch = json!(sources(directory).context("listing the project")?),
         memory = memory_limits(directory),
         env = json!(settings),
     ))
+}
+
+/// The flags that install the frameworks of a project without any list of packages, such as a new project of Django.
+pub fn unlisted_packages(directory: &Path) -> String {
+    let sources = if dependencies::has_python_list(directory) { Vec::new() } else { project::sources(directory, Language::Python) };
+    let lines = || sources.iter().flat_map(|source| source.text.lines());
+    let is_imported = |name: &&str| lines().any(|line| verdict::imports(line, name, Language::Python));
+    FRAMEWORKS.into_iter().filter(is_imported).map(|name| format!(" --with {name}")).collect()
+}
+
+/// Only `runserver` serves the static files of Django, unless the project has WhiteNoise.
+fn static_files(directory: &Path) -> Option<(String, String)> {
+    let sources = project::sources(directory, Language::Python);
+    let mentions = |word: &str| sources.iter().flat_map(|source| project::code_lines(&source.text)).any(|(line, _)| line.contains(word));
+    (mentions("django.contrib.staticfiles") && !mentions("whitenoise")).then(|| ("DJANGO_SERVE_STATIC".to_owned(), "true".to_owned()))
 }
 
 /// Argon2 takes up to 100 MiB for each password, and all four sandboxes may check a password at once.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toolchains::Language;
 
-use super::project::{Source, sources};
+use super::project::{Source, code_lines, sources};
 
 const SCHEDULER: &str = "runs a timer or a scheduler";
 const SESSIONS: &str = "keeps sessions in memory";
@@ -73,7 +73,7 @@ fn find(sources: &[Source], language: Language) -> Option<String> {
     sources.iter().filter(|source| !is_for_browsers(source)).find_map(|Source { path, text }| {
         let has_task_loop = language == Language::Python && text.contains("while True") && text.contains("asyncio.sleep(");
         let mut is_in_var_block = false;
-        text.lines().zip(1_u32..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*'])).find_map(|(line, number)| {
+        code_lines(text).find_map(|(line, number)| {
             is_in_var_block = line == "var (" || (is_in_var_block && line != ")");
             let global = declared_state(if is_in_var_block { line.trim_start() } else { line });
             let finding = signs.iter().find(|sign| has_any(line, sign.words)).map(|sign| sign.finding);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use model::id::Name;
 use toolchains::Language;
 
-use super::project::{Source, names_in, shell_word, sources};
+use super::project::{Source, code_lines, names_in, shell_word, sources};
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
 const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
@@ -81,9 +81,15 @@ impl StoredFiles {
         );
         text += &format!("---\napiVersion: shoal.dev/v1\nkind: Volume\nmetadata: {{name: \"{name}\"}}\nspec: {{maxBytes: 128Mi}}\n");
         if self.has_django_database && directory.join("manage.py").is_file() {
-            let (watch, env) = (field("watch"), field("env"));
-            text +=
-                &format!(include_str!("../../../templates/python/migration.yaml"), name = name, watch = watch, env = env, volume = volume);
+            let (watch, env, packages) = (field("watch"), field("env"), super::python::unlisted_packages(directory));
+            text += &format!(
+                include_str!("../../../templates/python/migration.yaml"),
+                name = name,
+                watch = watch,
+                env = env,
+                volume = volume,
+                packages = packages
+            );
         }
         (text, hints)
     }
@@ -130,11 +136,6 @@ impl StoredFiles {
         hints.dedup();
         hints
     }
-}
-
-/// The lines that are not comments, with their numbers.
-fn code_lines(text: &str) -> impl Iterator<Item = (&str, u32)> {
-    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
 }
 
 /// Where the project has data for `path`. The sources often name only the file, and compute its directory.

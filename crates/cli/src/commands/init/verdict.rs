@@ -1,0 +1,140 @@
+//! Predicts whether a project can run in a sandbox, from its dependencies and its sources. It knows only common packages.
+
+use std::{collections::BTreeMap, path::Path};
+
+use toolchains::{Language, Unsupported};
+
+use super::{
+    dependencies::{self, Dependency},
+    project::{self, Source},
+};
+
+const NATIVE_ADDON: &str = "is a native addon, which no sandbox can load; use a package of pure JavaScript";
+const EVENT_STREAM_SIGNS: [&str; 2] = ["text/event-stream", "EventSourceResponse"];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// Why the program cannot run. Each sentence names a package and a remedy.
+    pub blockers: Vec<String>,
+    /// What fails in a program that otherwise runs.
+    pub limits: Vec<String>,
+}
+
+impl Verdict {
+    pub fn of_project(directory: &Path, language: Language) -> Self {
+        let mut sources = project::sources(directory, language);
+        // Tools read these files, and the server does not.
+        sources.retain(|source| !source.path.contains(".config.") && !source.path.ends_with("conf.py"));
+        Self::of(&dependencies::of(directory, language), &sources, language)
+    }
+
+    fn of(dependencies: &BTreeMap<String, Dependency>, sources: &[Source], language: Language) -> Self {
+        let mut known = language.unsupported_packages();
+        let is_new = |name: &&String| !known.iter().any(|row| row.packages.contains(name));
+        let packages = dependencies.iter().filter(|(_, one)| one.is_native_addon).map(|(name, _)| name).filter(is_new).cloned().collect();
+        known.push(Unsupported { packages, problem: NATIVE_ADDON.to_owned(), blocks: true, below: None, signs: Vec::new() });
+        let mut verdict = Self::default();
+        for (row, name) in known.iter().flat_map(|row| row.packages.iter().map(move |name| (row, name))) {
+            let listed_as = if language == Language::Python { dependencies::normalized(name) } else { name.clone() };
+            let Some(subject) = dependencies.get(&listed_as).and_then(|dependency| affected(row, name, dependency)) else { continue };
+            let is_sign = |line: &str| match &row.signs[..] {
+                [] => imports(line, name, language),
+                signs => signs.iter().any(|sign| line.contains(sign)),
+            };
+            // Lists of packages often have entries that the program never loads.
+            if let Some(place) = first_place(sources, is_sign).or_else(|| row.signs.contains(&String::new()).then(String::new)) {
+                let findings = if row.blocks { &mut verdict.blockers } else { &mut verdict.limits };
+                findings.push(format!("{place}{subject} {}", row.problem));
+            }
+        }
+        if language == Language::Python {
+            let place = first_place(sources, |line| EVENT_STREAM_SIGNS.iter().any(|sign| line.contains(sign)));
+            let problem = "an event stream occupies a Python sandbox until it ends, so other requests can wait; see `shoal explain E0317`";
+            verdict.limits.extend(place.map(|place| format!("{place}{problem}")));
+        }
+        verdict
+    }
+}
+
+/// The name of the package, with its version if that matters. None if this version does not have the problem.
+fn affected(row: &Unsupported, name: &str, dependency: &Dependency) -> Option<String> {
+    let Some(first_good) = &row.below else { return Some(name.to_owned()) };
+    let numbers = |version: &str| -> Vec<u32> { version.split('.').map_while(|part| part.parse().ok()).chain([0, 0]).take(3).collect() };
+    dependency.version.as_ref().filter(|version| numbers(version) < numbers(first_good)).map(|version| format!("{name} {version}"))
+}
+
+/// `FILE:LINE: ` of the first line of code that matches.
+fn first_place(sources: &[Source], matches: impl Fn(&str) -> bool) -> Option<String> {
+    sources.iter().find_map(|Source { path, text }| {
+        let (_, number) = project::code_lines(text).find(|(line, _)| matches(line))?;
+        Some(format!("{}:{number}: ", path.escape_debug()))
+    })
+}
+
+/// Whether `line` imports the package `name`, or a part of it.
+pub fn imports(line: &str, name: &str, language: Language) -> bool {
+    let quotes_name = || line.split(['"', '\'']).skip(1).step_by(2).any(|path| path == name || path.starts_with(&format!("{name}/")));
+    match language {
+        Language::Go => quotes_name(),
+        Language::Javascript => {
+            ["from ", "import", "require("].iter().any(|word| line.contains(word)) && !line.starts_with("import type ") && quotes_name()
+        }
+        Language::Python => {
+            let modules = line.trim_start().strip_prefix("import ").or_else(|| line.trim_start().strip_prefix("from ")?.split(' ').next());
+            modules.is_some_and(|modules| modules.split(',').any(|module| module.trim().split(['.', ' ']).next() == Some(name)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// The start of each blocker, and of each limit after a `?`.
+    fn check(files: &[(&str, &str)], expected: &[&str]) {
+        let project = tempfile::tempdir().unwrap();
+        files.iter().for_each(|(name, text)| fs::write(project.path().join(name), text).unwrap());
+        let verdict = Verdict::of_project(project.path(), Language::of_project(project.path()));
+        let found: Vec<_> = verdict.blockers.into_iter().chain(verdict.limits.iter().map(|limit| format!("?{limit}"))).collect();
+        assert!(found.len() == expected.len() && found.iter().zip(expected).all(|(one, start)| one.starts_with(start)), "{found:?}");
+    }
+
+    #[test]
+    fn a_javascript_package_counts_if_the_server_imports_it() {
+        let package =
+            r#"{"dependencies": {"sharp": "1", "ws": "8", "fast": "1", "vite": "7", "bcrypt": "6"}, "devDependencies": {"next": "1"}}"#;
+        let lock = r#"{"packages": {"node_modules/fast": {"dependencies": {"nan": "2"}}, "node_modules/bcrypt": {"dependencies": {"nan": "2"}},
+            "node_modules/vite": {"optionalDependencies": {"vite-linux": "1"}}, "node_modules/vite-linux": {"cpu": ["x64"]}}}"#;
+        let with = |source| [("package.json", package), ("package-lock.json", lock), ("vite.config.ts", "import 'vite'"), ("a.ts", source)];
+        check(&with("import bcrypt from 'bcrypt';\n// import 'sharp';\nimport type A from 'sharp';\nconst mode = 'fast';"), &[]);
+        check(&with("import ws from \"ws\";\nconst sharp = require('sharp');"), &["a.ts:2: sharp is a native", "?a.ts:1: ws cannot"]);
+        check(&with("import 'fast/a.js';\nimport('vite');"), &["a.ts:1: fast is a native", "a.ts:2: vite is a native"]);
+        check(&[("package.json", "\u{feff}{\"dependencies\": {\"next\": \"16\"}}")], &["next has a server"]);
+    }
+
+    #[test]
+    fn a_python_package_counts_by_its_pinned_version() {
+        let app = ("app.py", "import os, numpy as np\nfrom fastapi import FastAPI");
+        check(&[app, ("requirements.txt", "fastapi\npydantic>=1.9\npsutil==7\n# numpy\nbcrypt==3.2")], &[]);
+        check(
+            &[app, ("requirements.txt", "NumPy\r\npydantic[email] == 1.9.0\r\n")],
+            &["app.py:1: numpy has", "app.py:2: pydantic 1.9.0 is"],
+        );
+        check(&[app, ("requirements.txt", "n\0u\0m\0p\0y\0\r\0\n\0")], &["app.py:1: numpy has"]);
+        check(&[app, ("pyproject.toml", "[project]\ndependencies = [\"pydantic==2.12\", \"numpy>2\"]")], &["app.py:1: numpy has"]);
+        check(&[app, ("uv.lock", "[[package]]\nname = \"pydantic\"\nversion = \"2.11.7\"")], &["app.py:2: pydantic 2.11.7 is too old"]);
+        check(&[("app.py", "Response(events(), mimetype='text/event-stream')")], &["?app.py:1: an event stream"]);
+    }
+
+    #[test]
+    fn a_go_module_counts_in_any_major_version() {
+        let module =
+            ("go.mod", "module shop\n\nrequire (\n\tgithub.com/dgraph-io/badger/v4 v4.1.0\n\tgo.etcd.io/bbolt v1.3.0 // indirect\n)");
+        check(
+            &[module, ("main.go", "import (\n\tdb \"github.com/dgraph-io/badger/v4\"\n)")],
+            &["main.go:2: github.com/dgraph-io/badger maps"],
+        );
+    }
+}
