@@ -5,7 +5,7 @@ import struct
 
 PAGE_BYTES = 1 << 16
 HEADER_BYTES = 8
-CORE_MODULE, COMPONENT_EXPORT = 1, 11
+CORE_MODULE, COMPONENT_TYPE, COMPONENT_EXPORT = 1, 7, 11
 MEMORY, EXPORT, CODE, DATA, DATA_COUNT = 5, 7, 10, 11, 12
 I32_CONST, END = b"\x41", b"\x0b"
 
@@ -19,6 +19,10 @@ PRELOAD_MARKER = "shoal-preload"
 FEATURE_MARKERS = ("shoal-lifecycle", "shoal-volumes")
 
 Section = tuple[int, bytes]
+
+# One unused type, `future`. A node runs a component with any asynchronous type on its engine with the deep stack. On the other engine,
+# the native stack overflows before CPython's own check can raise `RecursionError`.
+DEEP_STACK_MARKER: Section = (COMPONENT_TYPE, b"\x01\x65\x00")
 
 
 def read_number(stream: io.BytesIO) -> int:
@@ -59,7 +63,7 @@ def with_archive(component: bytes, place: int, archive: bytes, preloads: bool) -
     sections = read_sections(component)
     position = next(at for at, (kind, body) in enumerate(sections) if kind == CORE_MODULE and MEMORY in dict(read_sections(body)))
     sections[position] = CORE_MODULE, grown(sections[position][1], place, archive, preloads)
-    return write_sections(component, [*sections, feature_markers(sections)])
+    return write_sections(component, [*sections, feature_markers(sections), DEEP_STACK_MARKER])
 
 
 def feature_markers(sections: list[Section]) -> Section:

@@ -154,14 +154,26 @@ def read_toml(file: Path) -> dict[str, Any]:
 
 
 def own_metadata(project: Path) -> dict[str, bytes]:
-    """What an installation of the project would add, since programs ask `importlib.metadata` for their version."""
+    """What an installation of the project would add, since programs ask `importlib.metadata` for their version and their plugins."""
     description = read_toml(project / "pyproject.toml") if (project / "pyproject.toml").is_file() else {}
     facts = description.get("tool", {}).get("poetry", {}) | description.get("project", {})
-    if "name" not in facts or "version" not in facts:
+    entry_points = entry_points_of(facts)
+    if "name" not in facts or not ("version" in facts or entry_points):
         return {}
-    name, version = facts["name"], facts["version"]
-    content = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
-    return {f"{re.sub('[-_./]+', '_', name)}-{version}.dist-info/METADATA": content.encode()}
+    # Only the project's build backend can compute a dynamic version.
+    name, version = facts["name"], facts.get("version", "0.0.0")
+    files = {"METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n", "entry_points.txt": entry_points}
+    return {f"{re.sub('[-_./]+', '_', name)}-{version}.dist-info/{file}": text.encode() for file, text in files.items() if text}
+
+
+def entry_points_of(facts: dict[str, Any]) -> str:
+    """The text of entry_points.txt. Poetry calls the groups `plugins`, and also has scripts that are tables."""
+    scripts = {"console_scripts": facts.get("scripts", {}), "gui_scripts": facts.get("gui-scripts", {})}
+    lines = []
+    for group, members in (scripts | facts.get("plugins", {}) | facts.get("entry-points", {})).items():
+        if listed := [f"{name} = {target}\n" for name, target in members.items() if isinstance(target, str)]:
+            lines += [f"[{group}]\n", *listed]
+    return "".join(lines)
 
 
 def with_includes(file: Path, seen: set[Path]) -> str:

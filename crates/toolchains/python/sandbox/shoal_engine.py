@@ -16,6 +16,7 @@ snapshot.prepare()
 from asyncio import CancelledError  # noqa: E402
 
 from shoal_sandbox import compiler, program  # noqa: E402
+from shoal_sandbox.files.temporary import warn_of_kept_file  # noqa: E402
 from shoal_sandbox.serve.exchange import Exchange  # noqa: E402
 
 
@@ -53,6 +54,7 @@ class IncomingHandler(exports.IncomingHandler):
             except (Exception, CancelledError) as failure:
                 program.report(failure)
             exchange.close()
+            warn_of_kept_file()
         except BaseException as cause:
             program.end(cause)
 

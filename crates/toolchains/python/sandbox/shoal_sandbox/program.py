@@ -7,6 +7,7 @@ import importlib
 import logging
 import os
 import runpy
+import site
 import sys
 import time
 import traceback
@@ -19,7 +20,7 @@ from . import fork, preload
 from .files import modules, volume
 from .files.tree import PROJECT, disk
 from .patching import after_import, replace
-from .serve import asgi, wsgi
+from .serve import asgi, django_static, wsgi
 from .serve.exchange import WAKE_METHOD, Exchange
 from .warmup import warm_up
 
@@ -57,6 +58,8 @@ def start(archive: memoryview) -> Entry:
     os.environ.setdefault("HOME", PROJECT)
     replace(time, tzset=check_time_zone)
     check_time_zone()
+    # Packages extend the path, or install hooks, through `.pth` files.
+    site.addsitedir("/packages")
     return entry
 
 
@@ -102,6 +105,8 @@ class App:
         asyncio.set_event_loop(self.loop)
         self.application = find(entry)
         self.is_asgi = asgi.is_asgi(self.application)
+        if os.environ.get("DJANGO_SERVE_STATIC", "").lower() in ("1", "true"):
+            self.application = django_static.wrap(self.application, self.is_asgi)
         self.is_suspended = False
 
     def prepare(self) -> str | None:
@@ -157,6 +162,13 @@ def end(cause: BaseException) -> NoReturn:
     sys.stderr.flush()
     host.exit_with_code(int(code or 0) & 0xFF)
     raise cause
+
+
+@after_import("getpass")
+def name_user(getpass: Any) -> None:
+    """A sandbox has no database of users."""
+    names = ("LOGNAME", "USER", "LNAME", "USERNAME")
+    replace(getpass, getuser=lambda: next(filter(None, map(os.environ.get, names)), "nobody"))
 
 
 @after_import("zoneinfo")

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
+from . import thread_pool
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
 from .refusals import UPSTREAM, refused
@@ -61,27 +62,47 @@ def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
             asyncio._enter_task(loop, task)
 
 
-def settle(future: Any, work: Callable[[], Any]) -> None:
-    """A loop may cancel the future while the work waits."""
+class FinishedFuture(Future[Any]):
+    """Its work has already run. A wait still times out if a thread would not have finished the work by then."""
+
+    # When a thread would finish, had it started when `submit` returned.
+    ends_at = 0.0
+
+    def result(self, timeout: float | None = None) -> Any:
+        self.wait_for_thread(timeout)
+        return super().result(timeout)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        self.wait_for_thread(timeout)
+        return super().exception(timeout)
+
+    def wait_for_thread(self, timeout: float | None) -> None:
+        """Takes no time, because the work has taken it. `map` passes what is left of a timeout that all its calls have used up."""
+        if timeout is not None and 0 < timeout < self.ends_at - time.monotonic():
+            self.ends_at -= timeout
+            raise TimeoutError
+        self.ends_at = 0.0
+
+
+def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
+    """Runs `work`, and returns a function that gives its outcome to `future`. A loop may cancel the future until then."""
     try:
-        result = contextvars.Context().run(work)
+        outcome, deliver = contextvars.Context().run(work), future.set_result
     except BaseException as failure:
-        if not future.cancelled():
-            future.set_exception(failure)
-    else:
-        if not future.cancelled():
-            future.set_result(result)
+        outcome, deliver = failure, future.set_exception
+    return lambda: None if future.cancelled() else deliver(outcome)
 
 
 def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     if pool._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    future: Future[Any] = Future()
+    future, begin = FinishedFuture(), time.monotonic()
     loop = asyncio._get_running_loop()
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
-        settle(future, functools.partial(work, *arguments, **options))
+        perform(future, functools.partial(work, *arguments, **options))()
+    future.ends_at = 2 * time.monotonic() - begin
     return future
 
 
@@ -98,7 +119,9 @@ def run_once(loop: Any) -> None:
     future, work = loop._work.popleft()
     if not future.cancelled():
         with another_thread(loop, may_go_on=True):
-            settle(future, work)
+            deliver = perform(future, work)
+        # As a timer, the outcome comes after the timeouts that have expired during the work.
+        loop.call_at(loop.time(), deliver)
 
 
 class Lock:
@@ -191,6 +214,11 @@ def adapt_asgiref(sync: Any) -> None:
 @after_import("multiprocessing.process")
 def adapt_multiprocessing(process: Any) -> None:
     replace(process.BaseProcess, start=refuse_process)
+
+
+@after_import("multiprocessing.pool")
+def adapt_thread_pool(pool: Any) -> None:
+    replace(pool, ThreadPool=thread_pool.ThreadPool)
 
 
 @after_import("multiprocessing.connection")

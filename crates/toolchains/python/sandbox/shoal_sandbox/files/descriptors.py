@@ -139,6 +139,14 @@ class NullDevice(OpenMemoryFile):
         return len(piece)
 
 
+class RandomDevice(NullDevice):
+    def load(self, length: int, offset: int) -> bytes:
+        return os.urandom(min(length, TRANSFER_BYTES_MAX))
+
+
+DEVICES = {os.devnull: NullDevice, "/dev/random": RandomDevice, "/dev/urandom": RandomDevice}
+
+
 class OpenVolumeFile(OpenFile):
     def __init__(self, path: str, flags: int) -> None:
         self.descriptor = host_open_descriptor(path, flags & ACCESS or os.O_RDONLY)
@@ -185,8 +193,8 @@ def register(file: OpenFile) -> int:
 def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
     refuse_relative(dir_fd)
     whole = disk.absolute(path)
-    if whole == os.devnull:
-        return register(NullDevice(TemporaryFile(mode), flags))
+    if whole in DEVICES:
+        return register(DEVICES[whole](TemporaryFile(mode), flags))
     try:
         node = disk.find(path)
     except FileNotFoundError:

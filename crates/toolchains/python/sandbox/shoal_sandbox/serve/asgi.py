@@ -1,6 +1,7 @@
 """Calls an application of ASGI 3, as uvicorn does. Its loop runs while the sandbox has a request, or is woken by the node."""
 
 import asyncio
+import contextlib
 import contextvars
 import inspect
 import os
@@ -22,8 +23,11 @@ CATCH_UP_ROUNDS = 16
 # The node wakes a sandbox with `reuse.keepRunning` at least this often.
 WAKE_SECONDS_MAX = 1.0
 
-# Version 2.4 tells frameworks that `send` fails once the client has left.
-VERSIONS = {"version": "3.0", "spec_version": "2.4"}
+# WASI has no event for a client that leaves, so an application that waits for it checks the response this often.
+DISCONNECT_CHECK_SECONDS = 0.25
+
+# From version 2.4, frameworks wait for `send` to fail, and never notice that the client of a silent stream has left.
+VERSIONS = {"version": "3.0", "spec_version": "2.3"}
 
 current: contextvars.ContextVar[Request] = contextvars.ContextVar("request")
 
@@ -95,7 +99,10 @@ class Request:
                 if piece != b"":
                     return {"type": "http.request", "body": piece or b"", "more_body": not self.is_read}
                 await self.wait(self.exchange.body(), for_writing=False)
-        await self.ended.wait()
+        while not (self.ended.is_set() or self.exchange.has_client_left()):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(DISCONNECT_CHECK_SECONDS):
+                    await self.ended.wait()
         return {"type": "http.disconnect"}
 
     async def send(self, message: Message) -> None:
@@ -214,7 +221,7 @@ class Server:
         exchange = request.exchange
         try:
             await self.application(request.scope(self.state), request.receive, request.send)
-            if not exchange.is_finished:
+            if not (exchange.is_finished or exchange.has_client_left()):
                 raise RuntimeError("the application has returned without finishing its response")
         finally:
             exchange.fail_if_unanswered()

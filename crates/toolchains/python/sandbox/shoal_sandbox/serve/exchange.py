@@ -55,6 +55,15 @@ class Exchange:
         self.has_answered = True
         wasi.ResponseOutparam.set(self.answer, Ok(response))
 
+    def has_client_left(self) -> bool:
+        """The node tells only by closing the body of a response that has begun."""
+        try:
+            if self.outgoing:
+                self.outgoing.write(memoryview(b""))
+        except OSError:
+            return True
+        return False
+
     def finish(self) -> None:
         body, self.outgoing, self.is_finished = self.outgoing, None, True
         if body:

@@ -1,0 +1,24 @@
+"""Serves the static files of a Django project, as `manage.py runserver` does. No production server of Django serves them."""
+
+import sys
+from importlib import import_module
+from typing import Any
+from urllib.parse import unquote
+
+
+def wrap(application: Any, is_asgi: bool) -> Any:
+    """A path that no finder knows goes to `application`, which may serve the output of `collectstatic`."""
+    if "django.apps" not in sys.modules or not sys.modules["django.apps"].apps.is_installed("django.contrib.staticfiles"):
+        print("warning: DJANGO_SERVE_STATIC has no effect, because `django.contrib.staticfiles` is not installed", file=sys.stderr)
+        return application
+    handlers, finders = (import_module(f"django.contrib.staticfiles.{name}") for name in ("handlers", "finders"))
+    standard: Any = handlers.ASGIStaticFilesHandler if is_asgi else handlers.StaticFilesHandler
+
+    def should_handle(handler: Any, path: str) -> bool:
+        if not standard._should_handle(handler, path):
+            return False
+        name = unquote(path.removeprefix(handler.base_url.path))
+        # A finder raises an error for a path outside its directory.
+        return not name.startswith("/") and ".." not in name.split("/") and "\0" not in name and bool(finders.find(name))
+
+    return type("StaticFiles", (standard,), {"_should_handle": should_handle})(application)
