@@ -153,6 +153,7 @@ async function link(entry: string, table?: Table): Promise<Output> {
     platform: "node",
     // By default, packages would get their variant for bundlers.
     conditions: ["module-sync"],
+    mainFields: ["main"],
     target: "es2024",
     keepNames: true,
     sourcemap: "external",

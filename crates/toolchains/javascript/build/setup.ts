@@ -1,5 +1,5 @@
 /** Runs once after the toolchain is unpacked: evaluates the runtime, and packs what all programs share. */
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { build, type Plugin } from "esbuild";
 import { BASE_IMAGE, Engine, TOOLS } from "./engine.ts";
 import { packIntl } from "./locales.ts";
@@ -18,6 +18,12 @@ const PACKAGES: Record<string, string> = {
   util: "util/util.js",
 };
 
+/** A file, a text in it, and its replacement. Each gives the runtime access to something that the package keeps private. */
+const PATCHES: [RegExp, string, string][] = [
+  [/\/events\/events\.js$/, "EventEmitter.init.call(this)", "EventEmitter.init.call(this, arguments[0])"],
+  [/\/event-target-shim\/index\.mjs$/, "export default EventTarget;", "export default $$2;"],
+];
+
 const GLOBALS: Record<string, string> = { process: "globalThis.process", "abort-controller": "globalThis" };
 
 const packages: Plugin = {
@@ -28,6 +34,13 @@ const packages: Plugin = {
       if (name in GLOBALS) return { path: name, namespace: "global" };
       return name in PACKAGES ? bundler.resolve(PACKAGES[name], { kind, resolveDir: TOOLS }) : undefined;
     });
+    for (const [filter, old, replacement] of PATCHES) {
+      bundler.onLoad({ filter }, ({ path }) => {
+        const source = readFileSync(path, "utf8");
+        if (!source.includes(old)) throw new Error(`${path} lacks \`${old}\``);
+        return { contents: source.replace(old, () => replacement) };
+      });
+    }
     bundler.onLoad({ filter: /./, namespace: "global" }, ({ path }) => ({ contents: `module.exports = ${GLOBALS[path]}` }));
   },
 };

@@ -1,5 +1,5 @@
 /** Modules that are missing or native. One fails the build if the program cannot start without it, and otherwise throws when it is imported. */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import { basename, join } from "node:path";
 import type { Metafile, OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from "esbuild";
@@ -56,10 +56,19 @@ function isUndeclaredTool({ path, importer }: OnResolveArgs, project: Manifest):
   return listed.some((other) => root.endsWith(`node_modules/${other}`)) && !dependenciesOf(manifestOf(root)).includes(name);
 }
 
+/** Node.js ignores the field `module`, so it counts only for a package that has no other entry. */
+function forBundlers(name: string, directory: string): OnResolveResult | undefined {
+  const packages = name === packageName(name) && installedIn(directory, name);
+  const root = packages && join(packages, name);
+  const { module, exports } = root ? (manifestOf(root) as { module?: string; exports?: unknown }) : {};
+  const file = root && module && !exports && [module, `${module}.js`].map((name) => join(root, name)).find(existsSync);
+  return file ? { path: realpathSync(file) } : undefined;
+}
+
 async function resolve(bundler: PluginBuild, { path, kind, importer, resolveDir }: OnResolveArgs): Promise<OnResolveResult> {
   const found = await bundler.resolve(path, { kind, importer, resolveDir, pluginData: UNCHECKED });
   if (path.startsWith("wasi:")) return unavailable(`'${path}' cannot be imported: reach Stores and Queues with \`fetch\``);
-  if (found.errors.length > 0) return unavailable(`'${path}' is not installed: add it to package.json`);
+  if (found.errors.length > 0) return forBundlers(path, resolveDir) ?? unavailable(`'${path}' is not installed: add it to package.json`);
   const refusal = nativeAddon(path, found.path);
   return refusal ? unavailable(refusal) : found;
 }

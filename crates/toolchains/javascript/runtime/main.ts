@@ -4,6 +4,7 @@ import { type Exchange, HostExchange } from "./core/exchange.ts";
 import { host } from "./core/host.ts";
 import { drain, fireTimers, hasDueTimers, hold, isEmpty, loop, nextTick, turn, within } from "./core/loop.ts";
 import { printForRequest } from "./core/output.ts";
+import { allowsOwnPort } from "./core/own-port.ts";
 import { beginPreparation } from "./core/preload.ts";
 import { define, tag, unsupported, warnOnce } from "./core/support.ts";
 import { webcrypto } from "./node/crypto/index.ts";
@@ -125,7 +126,7 @@ host.prepare = () => {
 
 host.run = () => {
   loop.isJob = true;
-  listening.onChange = () => crash("the program of a Job gets no requests, so it cannot listen");
+  listening.onChange = () => allowsOwnPort() || crash("the program of a Job gets no requests, so it cannot listen");
   loop.onEmpty = () => {
     process.emit("beforeExit", process.exitCode ?? 0);
     drain();

@@ -6,6 +6,10 @@ declare module "node-inspect-extracted" {
 declare module "event-target-shim" {
   export const Event: typeof globalThis.Event;
   export const EventTarget: typeof globalThis.EventTarget;
+  export function setErrorHandler(handler: (error: unknown) => void): void;
+  export function setWarningHandler(handler: () => void): void;
+  /** Added by build/setup.ts. */
+  export default function listsOf(target: object): Record<string, { listeners: { callback: unknown }[] } | undefined>;
 }
 
 declare module "unenv/node/constants" {

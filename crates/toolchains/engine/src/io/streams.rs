@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, pin::pin};
 
-use futures::future::{Either, LocalBoxFuture, select};
+use futures::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use wit_bindgen::{StreamReader, StreamResult, StreamWriter, spawn_local};
 
 use super::operation::{self, Cancelled};
@@ -34,6 +34,7 @@ pub struct Writer {
 pub fn install(host: &Object) {
     export!(host, read(id: u32, slot: Slot<Reader>) { drop(spawn_local(operation::prepare(id, |cancelled| read(slot, cancelled)))) });
     export!(host, isOpen(slot: Slot<Reader>) { slot.take().map(|reader| slot.set(Some(reader))).is_some() });
+    export!(host, hasEnded(slot: Slot<Reader>) { has_ended(&slot) });
     export!(host, closeReader(slot: Slot<Reader>) { slot.set(None) });
     export!(host, write(id: u32, slot: Slot<Writer>, bytes: Input) {
         let (writer, bytes) = (slot.take(), bytes.into_vec());
@@ -55,6 +56,19 @@ pub fn slot<T>(value: T) -> Slot<T> {
 
 pub fn reader(stream: StreamReader<u8>, outcome: impl Future<Output = Fallible<()>> + 'static) -> Slot<Reader> {
     slot(Reader { stream: Some(stream), outcome: Box::pin(outcome) })
+}
+
+/// Whether the stream is known to have no more bytes. A read of no bytes tells that without waiting, and consumes nothing.
+fn has_ended(slot: &Slot<Reader>) -> bool {
+    let Some(mut reader) = slot.take() else { return false };
+    let status = reader.stream.as_mut().map(|stream| {
+        let mut reading = pin!(stream.read(Vec::new()));
+        reading.as_mut().now_or_never().unwrap_or_else(|| reading.cancel()).0
+    });
+    reader.stream.take_if(|_| status == Some(StreamResult::Dropped));
+    let has_ended = reader.stream.is_none();
+    slot.set(Some(reader));
+    has_ended
 }
 
 /// None at the end. A cancelled read loses nothing: it returns what has arrived.

@@ -130,6 +130,7 @@ interface Io {
   read(id: number, reader: Handle<"reader">): void;
   /** False during a read, and after the end. */
   isOpen(reader: Handle<"reader">): boolean;
+  hasEnded(reader: Handle<"reader">): boolean;
   closeReader(reader: Handle<"reader">): void;
   write(id: number, writer: Handle<"writer">, bytes: Input): void;
   closeWriter(writer: Handle<"writer">, isComplete: boolean): void;

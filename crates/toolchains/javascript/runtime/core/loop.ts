@@ -44,6 +44,8 @@ export const loop = {
   onEmpty: undefined as (() => void) | undefined,
   /** Called when the program has nothing more to run in this turn. */
   afterTurn: undefined as (() => void) | undefined,
+  /** Called once, when the work of all requests is done. */
+  onceIdle: undefined as (() => void) | undefined,
 };
 
 const operations = new Map<number, Operation>();
@@ -161,6 +163,10 @@ export function turn(scope: Scope | undefined, work: () => void): void {
     drain();
   }
   loop.afterTurn?.();
+  if (loop.onceIdle && holdCount === 0 && !loop.isJob && isEmpty(host.now() + AFTER_REQUESTS_MS_MAX)) {
+    loop.onceIdle();
+    loop.onceIdle = undefined;
+  }
   host.swapScope(undefined);
   plan();
 }

@@ -15,6 +15,8 @@ const NOT_ALLOWED =
 /** Returns the handler of the server that listens on `port`, if there is such a server. */
 export const ownServers: { on?(port: number): ((exchange: Exchange) => void) | undefined } = {};
 
+export const allowsOwnPort = (): boolean => process.env.ALLOW_OWN_PORT === "true";
+
 class LocalExchange implements Exchange {
   readonly head: RequestHead;
   readonly request: Pipe;
@@ -64,7 +66,7 @@ class LocalExchange implements Exchange {
 export function call(method: string, url: string, headers: Pairs, whole: Input | undefined, done: Responded): Call {
   const [, authority, port = HTTP_PORT, target] = LOOPBACK_URL.exec(url) ?? [];
   const serve = authority && ownServers.on?.(Number(port));
-  const isAllowed = serve && process.env.ALLOW_OWN_PORT === "true";
+  const isAllowed = serve && allowsOwnPort();
   if (serve && !isAllowed) warnOnce(NOT_ALLOWED);
   if (!isAllowed) return callHost(method, url, headers, whole, done);
   const lowercase: Pairs = headers.map(([name, value]) => [name.toLowerCase(), value]);

@@ -8,6 +8,8 @@ const UNREAD_LENGTH_MAX = 64 << 10;
 export interface Source {
   /** Undefined at the end. One call at a time. */
   next(): Promise<Bytes | undefined>;
+  /** Whether the end is known without waiting. It does not tell whether the source was complete. */
+  hasEnded?(): boolean;
   /** Makes `next` fail with `reason`. */
   close(reason?: unknown): void;
 }
@@ -31,6 +33,10 @@ export class Reader implements Source {
       };
       this.#running = operate((id) => host.read(id, this.#handle), done);
     });
+  }
+
+  hasEnded(): boolean {
+    return host.hasEnded(this.#handle);
   }
 
   close(reason: unknown = coded("ECONNRESET", "aborted")): void {

@@ -11,19 +11,20 @@ import * as http2Constants from "unenv/node/internal/http2/constants";
 import os from "unenv/node/os";
 import punycode from "unenv/node/punycode";
 import * as webStreams from "web-streams-polyfill";
-import { type AnyFunction, define, refusing, UPSTREAM } from "../core/support.ts";
+import { type AnyFunction, define, PROJECT, refusing, UPSTREAM } from "../core/support.ts";
 import * as transforms from "../web/transforms.ts";
 import { asyncHooks } from "./async-hooks.ts";
 import { buffer } from "./buffer.ts";
 import { crypto } from "./crypto/index.ts";
 import { dns, dnsPromises } from "./dns.ts";
+import { events } from "./events.ts";
 import { fs, fsPromises } from "./fs/index.ts";
 import { http, https } from "./http/index.ts";
 import { Loader } from "./loader.ts";
 import { heapStatistics, perfHooks } from "./monitoring.ts";
 import { net } from "./net.ts";
 import { sqlite } from "./sqlite/index.ts";
-import { consumers, events, stream } from "./stream.ts";
+import { consumers, stream } from "./stream.ts";
 import { timerPromises, timers } from "./timers.ts";
 import { tls } from "./tls/index.ts";
 import { url } from "./url.ts";
@@ -108,6 +109,9 @@ const MODULES: Record<string, object> = {
     flushCompileCache(): void {},
     findSourceMap: (): undefined => undefined,
     globalPaths: [],
+    // Undocumented, and used by `resolve-from`.
+    _nodeModulePaths: (directory: string) => [path.resolve(directory, "node_modules")],
+    _resolveFilename: (name: string, parent?: { filename?: string }) => loader.of(parent?.filename ?? `${PROJECT}/`).require.resolve(name),
     isBuiltin: (name: string) => !!builtinModule(name),
     get builtinModules() {
       return Object.keys(MODULES);

@@ -1,9 +1,8 @@
-/** `node:stream` and `node:events`: what the packages `readable-stream` and `events` lack. */
-import { EventEmitter } from "node:events";
-import Stream, { addAbortSignal, Duplex, type DuplexOptions, Readable, Writable } from "node:stream";
+/** `node:stream`: what the package `readable-stream` lacks. */
+import Stream, { Duplex, type DuplexOptions, Readable, Writable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { ReadableStream, WritableStream } from "web-streams-polyfill";
-import { type AnyFunction, type Callback, concat, define, unsupported, view } from "../core/support.ts";
+import { type Callback, concat, define, unsupported, view } from "../core/support.ts";
 import { Blob, decodeText } from "../web/forms.ts";
 import { asBuffer } from "./buffer.ts";
 import { abortError } from "./timers.ts";
@@ -138,40 +137,3 @@ export const consumers = {
   text: async (source: Readable) => decodeText(await collect(source)),
   json: async (source: Readable) => JSON.parse(decodeText(await collect(source))),
 };
-
-const { once } = EventEmitter;
-
-export const events = Object.assign(EventEmitter, {
-  errorMonitor: Symbol("events.errorMonitor"),
-  getMaxListeners: (emitter: Partial<EventEmitter>) => emitter.getMaxListeners?.() ?? EventEmitter.defaultMaxListeners,
-  addAbortListener(signal: AbortSignal, listener: () => void): object {
-    signal.aborted ? queueMicrotask(listener) : signal.addEventListener("abort", listener, { once: true });
-    return { [Symbol.dispose]: () => signal.removeEventListener("abort", listener) };
-  },
-  getEventListeners: (emitter: EventEmitter, name: string) => emitter.listeners(name),
-  setMaxListeners(count: number, ...emitters: Partial<EventEmitter>[]): void {
-    if (emitters.length === 0) EventEmitter.defaultMaxListeners = count;
-    for (const emitter of emitters) emitter.setMaxListeners?.(count);
-  },
-  once(emitter: EventEmitter, name: string, { signal }: { signal?: AbortSignal } = {}): Promise<unknown[]> {
-    if (!signal) return once(emitter, name);
-    return new Promise((resolve, reject) => {
-      const abort = (): void => reject(abortError(signal));
-      signal.aborted ? abort() : signal.addEventListener("abort", abort);
-      once(emitter, name)
-        .then(resolve, reject)
-        .finally(() => signal.removeEventListener("abort", abort));
-    });
-  },
-  on(emitter: EventEmitter, name: string, options?: { signal?: AbortSignal; close?: string[] }): AsyncIterator<unknown[]> {
-    const queue = new Readable({ objectMode: true, read() {} }).on("error", () => {});
-    const listen = (event: string, listener: AnyFunction): void => {
-      emitter.on(event, listener);
-      queue.once("close", () => emitter.off(event, listener));
-    };
-    listen(name, (...values) => queue.push(values));
-    listen("error", (error) => queue.destroy(error as Error));
-    for (const event of options?.close ?? []) listen(event, () => queue.push(null));
-    return (options?.signal ? addAbortSignal(options.signal, queue) : queue)[Symbol.asyncIterator]();
-  },
-});

@@ -59,6 +59,10 @@ class Timeout implements Timer {
     return this;
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   [Symbol.toPrimitive](): number {
     if (this.#work) numbered.set(this.#number, this);
     return this.#number;
@@ -83,8 +87,19 @@ export function abortError(signal?: AbortSignal): Error {
   return Object.assign(coded("ABORT_ERR", "The operation was aborted"), { name: "AbortError", cause: signal?.reason });
 }
 
-function wait(millis: number, value: unknown, { signal, ref = true }: Options = {}): Promise<unknown> {
+/** The checks of arguments.ts need globals that do not exist yet when this module loads. */
+const invalidOption = (name: string, kind: string): Error => coded("ERR_INVALID_ARG_TYPE", `"${name}" must be ${kind}`, TypeError);
+
+export function requireSignal(signal: unknown): void {
+  if (signal !== undefined && !("aborted" in Object(signal))) throw invalidOption("options.signal", "an instance of AbortSignal");
+}
+
+function wait(millis: number, value: unknown, options: Options = {}): Promise<unknown> {
   return new Promise((resolve, reject) => {
+    if (Object(options) !== options) throw invalidOption("options", "an object");
+    const { signal, ref = true } = options;
+    requireSignal(signal);
+    if (typeof ref !== "boolean") throw invalidOption("options.ref", "a boolean");
     const end = (): void => {
       timer.close();
       signal?.removeEventListener("abort", end);
@@ -100,7 +115,8 @@ export const timerPromises = {
   setTimeout: (millis?: number, value?: unknown, options?: Options) => wait(delay(millis), value, options),
   setImmediate: (value?: unknown, options?: Options) => wait(0, value, options),
   async *setInterval(millis?: number, value?: unknown, options?: Options): AsyncGenerator<unknown> {
-    for (;;) yield wait(delay(millis), value, options);
+    // The interval continues while the program handles a value.
+    for (let dueAt = host.now() + delay(millis); ; dueAt += delay(millis)) yield wait(Math.max(0, dueAt - host.now()), value, options);
   },
   scheduler: { wait: (millis: number, options?: Options) => wait(delay(millis), undefined, options), yield: () => wait(0, undefined) },
 };

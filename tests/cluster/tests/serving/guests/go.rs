@@ -152,6 +152,8 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals_and_tickers
     crate::guests::lifecycle::check(&node, project.path()).await;
     parity::keep_code(&node, "go");
     check_start_errors(&node, project.path());
+    super::limits::check_go(&node).await;
+    parity::keep_code(&node, "go");
 }
 
 /// The error has the program's own line, even from standard output, and the setting that is missing.

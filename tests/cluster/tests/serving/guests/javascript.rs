@@ -249,6 +249,13 @@ async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
     crate::guests::lifecycle::check_javascript(&node).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_are_reported() {
+    if project_with(&[]).is_some() {
+        super::limits::check_javascript(&parity::node_with_code("javascript").await).await;
+    }
+}
+
 #[test]
 fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     let addon = ["node_modules/sqlite3/package.json", "node_modules/sqlite3/index.js", "node_modules/sqlite3/binding.gyp"];

@@ -6,6 +6,7 @@ pub(crate) mod go;
 pub(crate) mod javascript;
 pub(crate) mod languages;
 pub(crate) mod lifecycle;
+mod limits;
 pub(crate) mod native_packages;
 pub(crate) mod parity;
 pub(crate) mod preloading;

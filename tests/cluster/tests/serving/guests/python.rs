@@ -59,6 +59,15 @@ async fn programs_run_as_on_cpython() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn limits_are_reported_and_do_not_end_the_program() {
+    if has_tools() {
+        let node = parity::node_with_code("python").await;
+        super::limits::check_python(&node).await;
+        parity::keep_code(&node, "python");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn files_and_sqlite_in_a_volume_survive_their_sandbox() {
     if has_tools() {
         volumes::check_overlay(&volumes::node_after_file_checks("python", "componentize main.py").await);

@@ -9,6 +9,7 @@ import { type Failure, PROJECT, warnOnce } from "../../core/support.ts";
 import { performance } from "../process.ts";
 import { failure, type Inode, MemoryDirectory, type MemoryFile } from "./inodes.ts";
 import { inVolume, mountPaths, type Place, placeOf } from "./mounts.ts";
+import { checkWhenIdle } from "./temporary.ts";
 
 const TEMPORARY = "/tmp";
 
@@ -40,6 +41,7 @@ export const isPacked = (file: string): boolean => packedFiles().sizes.has(file)
 export function inMemory(file: string): MemoryFile | MemoryDirectory | undefined {
   if (!isTemporary(file)) return undefined;
   temporary ??= Object.assign(new MemoryDirectory(0o1777), { nlink: 1 });
+  checkWhenIdle(temporary);
   let inode: MemoryFile | MemoryDirectory | undefined = temporary;
   for (const name of file.split("/").slice(2)) {
     if (inode && !inode.isDirectory) throw failure("ENOTDIR");

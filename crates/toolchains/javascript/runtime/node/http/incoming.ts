@@ -80,7 +80,9 @@ export class IncomingMessage extends Readable {
       this.socket?._unrefTimer();
       this.push(bytes ? asBuffer(bytes) : null);
     };
-    if (this.#body) this.#body.next().then(received, (cause) => this.destroy(Object.assign(coded("ECONNRESET", "aborted"), { cause })));
+    // A request that is complete before its first read has announced no body.
+    const body = this.complete && this.#body?.hasEnded?.() ? undefined : this.#body;
+    if (body) body.next().then(received, (cause) => this.destroy(Object.assign(coded("ECONNRESET", "aborted"), { cause })));
     else received();
   }
 

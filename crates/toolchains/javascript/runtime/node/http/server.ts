@@ -215,8 +215,14 @@ class UnannouncedBody implements Source {
     this.#exchange = exchange;
   }
 
+  /** Programs rely on `end` and `close` of a GET request coming before the reactions of promises. */
+  hasEnded(): boolean {
+    if (this.#source) return false;
+    if (this.#exchange.isOpen) this.#source = this.#exchange.body();
+    return !this.#source || !!this.#source.hasEnded?.();
+  }
+
   async next(): ReturnType<Source["next"]> {
-    if (this.#exchange.isOpen) this.#source ??= this.#exchange.body();
     return this.#source?.next();
   }
 

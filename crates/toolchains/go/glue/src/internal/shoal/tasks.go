@@ -3,6 +3,7 @@ package shoal
 import (
 	"runtime"
 	"slices"
+	"syscall"
 )
 
 // The host ends a sandbox that works for 30 s without a client.
@@ -140,6 +141,9 @@ func (t *task) exit(due int64) {
 	if heir == nil && due != 0 && !hasWarned && !runtime.ShoalKeepsRunning() {
 		hasWarned = true
 		print("warning: timers and goroutines are suspended until the next request; to keep them running, set `reuse.keepRunning`\n")
+	}
+	if heir == nil && !isJob {
+		syscall.ShoalWarnOfKeptFile()
 	}
 	heir.inherit(t)
 	if heir != nil && (heir.isDone || !hasAlarmFor(due)) {

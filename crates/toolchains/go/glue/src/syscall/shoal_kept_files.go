@@ -1,0 +1,53 @@
+package syscall
+
+import "internal/stringslite"
+
+var shoalHasWarnedOfFile bool
+
+// ShoalWarnOfKeptFile logs, once per sandbox, a file that stays in /tmp after all requests. Its program may take it for stored.
+func ShoalWarnOfKeptFile() {
+	if shoalHasWarnedOfFile {
+		return
+	}
+	if path := shoalFiles[shoalTemporary].node.keptFile("/tmp"); path != "" {
+		shoalHasWarnedOfFile = true
+		print("warning: E0115: \"" + shoalPrintable(path) + "\" is lost when this sandbox ends, and no other sandbox sees it; keep data in a Volume\n")
+	}
+}
+
+// keptFile returns the path of any file at or below the node that the program may need.
+func (n *shoalNode) keptFile(path string) string {
+	if n.children == nil {
+		return path
+	}
+	for name, child := range n.children {
+		if shoalIsDispensable(name) {
+			continue
+		}
+		if found := child.keptFile(path + "/" + name); found != "" {
+			return found
+		}
+	}
+	return ""
+}
+
+// shoalIsDispensable says whether a word in the name marks a file that the program can do without.
+func shoalIsDispensable(name string) bool {
+	var word []byte
+	for _, letter := range []byte(name + ".") {
+		if lower := letter | 0x20; 'a' <= lower && lower <= 'z' {
+			word = append(word, lower)
+			continue
+		}
+		for _, start := range [...]string{"tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"} {
+			switch rest, found := stringslite.CutPrefix(string(word), start); rest {
+			case "", "s", "dir", "file", "et", "orary":
+				if found {
+					return true
+				}
+			}
+		}
+		word = word[:0]
+	}
+	return stringslite.HasPrefix(name, "tmp")
+}

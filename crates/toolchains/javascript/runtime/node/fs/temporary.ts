@@ -1,0 +1,26 @@
+/** Warns about a file that stays in `/tmp` after all requests. Its program may take it for stored. */
+import { loop } from "../../core/loop.ts";
+import { warnOnce } from "../../core/support.ts";
+import type { MemoryDirectory } from "./inodes.ts";
+
+/** A name with one of these words belongs to a file that the program can do without. */
+const DISPENSABLE = /^tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])/;
+
+let hasWarned = false;
+
+function* filesBelow(directory: MemoryDirectory, path: string): Generator<string> {
+  for (const [name, inode] of directory.entries) {
+    if (!DISPENSABLE.test(name.toLowerCase())) yield* inode.isDirectory ? filesBelow(inode, `${path}/${name}`) : [`${path}/${name}`];
+  }
+}
+
+/** Checks `root`, which is `/tmp`, when the requests have finished. */
+export function checkWhenIdle(root: MemoryDirectory): void {
+  if (hasWarned) return;
+  loop.onceIdle ??= () => {
+    const [path] = filesBelow(root, "/tmp");
+    hasWarned = !!path;
+    if (path)
+      warnOnce(`E0115: ${JSON.stringify(path)} is lost when this sandbox ends, and no other sandbox sees it; keep data in a Volume`);
+  };
+}

@@ -1,0 +1,103 @@
+//! A limit that changes a result is in the log and in `why`, and a request cannot end a program that it would not end natively.
+//! The programs are in tests/parity/limits.
+
+use std::path::Path;
+
+use cluster_tests::{node::Node, raw};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
+
+use crate::guests::parity::{self, shoal};
+
+const HOST: &str = "limits.localhost";
+
+pub async fn check_python(node: &Node) {
+    let files = [
+        ("app.py", include_str!("../../../../parity/limits/app.py")),
+        ("pyproject.toml", include_str!("../../../../parity/limits/pyproject.toml")),
+    ];
+    let project = parity::directory_with(&files);
+    shoal(project.path(), "componentize app.py").expect(0);
+    deploy(node, project.path(), "reuse: {mode: serial, sandboxes: 1, maxRequests: 0, keepRunning: true}");
+    assert_eq!(get(node, "/timeouts").await, r#"[["TimeoutError", "done", "done"], "TimeoutError"]"#);
+    assert_eq!(get(node, "/system").await, r#"[[[1, 2], 8, 5], "nobody", ["tax"], "distutils"]"#);
+    assert!(!node.run("why limits").expect(0).out.contains("E0317"), "no request has waited for a stream");
+
+    let mut stream = TcpStream::connect(&node.http).await.unwrap();
+    stream.write_all(format!("GET /events HTTP/1.1\r\nhost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    let leave = async {
+        node.until_says("why limits", "event streams occupied every sandbox").await;
+        drop(stream);
+    };
+    let (clients, ()) = tokio::join!(get(node, "/clients"), leave);
+    assert_eq!(clients, r#"["http.request", "http.disconnect"]"#);
+
+    assert_eq!(get(node, "/recursion").await, r#"[["RecursionError"], 400, 1]"#);
+    assert_eq!(get(node, "/clients").await, clients, "the sandbox has kept its state");
+    check_kept_files(node).await;
+}
+
+pub async fn check_javascript(node: &Node) {
+    let project = parity::directory_with(&[("app.ts", include_str!("../../../../parity/limits/app.ts"))]);
+    shoal(project.path(), "componentize app.ts").expect(0);
+    let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", peer.local_addr().unwrap());
+    for limit in [3, 2] {
+        deploy(node, project.path(), &format!("env: {{PEER: '{url}'}}, egress: {{allow: ['{url}'], maxInFlight: {limit}}}"));
+        let answer = async {
+            let mut calls = Vec::new();
+            for _ in 0..limit {
+                calls.push(peer.accept().await.unwrap().0);
+            }
+            if limit < 3 {
+                node.until_says("why limits", "raise `egress.maxInFlight`").await;
+            }
+            for _ in 0..3 {
+                let mut call = if let Some(call) = calls.pop() { call } else { peer.accept().await.unwrap().0 };
+                let _ = call.read(&mut [0; 4096]).await.unwrap();
+                call.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\nok").await.unwrap();
+            }
+        };
+        assert_eq!(tokio::join!(get(node, "/calls"), answer).0, r#"["ok","ok","ok"]"#);
+        assert_eq!(node.run("logs limits").out.contains("E0316: outgoing requests wait, because the sandbox has"), limit < 3);
+    }
+    assert_eq!(get(node, "/order").await, r#"["end","close"]"#);
+    check_kept_files(node).await;
+}
+
+pub async fn check_go(node: &Node) {
+    let project =
+        parity::directory_with(&[("main.go", include_str!("../../../../parity/limits/main.go")), ("go.mod", "module limits\n\ngo 1.24\n")]);
+    shoal(project.path(), "componentize .").expect(0);
+    deploy(node, project.path(), "");
+    check_kept_files(node).await;
+}
+
+/// A warning names only the first file of a sandbox, so a warning about the scratch file would hide the upload.
+async fn check_kept_files(node: &Node) {
+    for path in ["/scratch", "/scratch", "/upload"] {
+        get(node, path).await;
+    }
+    let log = node.until_says("logs limits --tail 500", "warning: E0115: ").await.out;
+    assert!(log.contains("/tmp/photo.png") && !log.contains("page.cache"), "{log}");
+    node.until_says("why limits", "kept a file in `/tmp`").await;
+    node.run("delete app limits --yes").expect(0);
+}
+
+fn deploy(node: &Node, project: &Path, settings: &str) {
+    let source = project.join("app.wasm");
+    let resources = "{memory: 256Mi, cpuTime: 2m, timeout: 3m, queue: {wait: 3m}}";
+    let web =
+        format!("{{source: {}, scale: {{replicas: 1}}, resources: {resources}, routes: [{{host: {HOST}}}], {settings}}}", source.display());
+    let spec = format!("{{rollout: {{autoRollback: false}}, components: {{web: {web}}}}}");
+    node.apply_with_permissions(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: limits}}, spec: {spec}}}")).expect(0);
+}
+
+async fn get(node: &Node, path: &str) -> String {
+    let answer = raw::get(&node.http, HOST, path).await.unwrap();
+    assert_eq!(answer.status, 200, "{path}: {}\n{}", answer.body, node.run("logs limits").out);
+    answer.body
+}

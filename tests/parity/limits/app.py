@@ -1,0 +1,110 @@
+"""What would end a Python sandbox, or silently differ from a native run. Each path is the name of a function."""
+
+import asyncio
+import copy
+import functools
+import getpass
+import importlib.metadata
+import json
+import multiprocessing.pool
+import pathlib
+import pickle
+import re
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+DEPTH = 100_000
+left: list[str] = []
+
+
+def nested(wrap: Any) -> Any:
+    return functools.reduce(lambda inner, _: wrap(inner), range(DEPTH), None)
+
+
+@functools.cache
+def cached(depth: int) -> int:
+    return depth and cached(depth - 1) + 1
+
+
+class Forwarder:
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self, f"{name}_")
+
+    def __repr__(self) -> str:
+        return f"{self!r}"
+
+
+def sort_again(_: Any) -> Any:
+    return sorted([1, 2], key=sort_again)
+
+
+RECURSIONS = [
+    lambda: json.loads("[" * DEPTH + "]" * DEPTH),
+    lambda: json.loads('{"a":' * DEPTH + "1" + "}" * DEPTH),
+    lambda: json.dumps(nested(lambda inner: [inner])),
+    lambda: repr(nested(lambda inner: {"a": inner})),
+    lambda: nested(lambda inner: [inner]) == nested(lambda inner: [inner]),
+    lambda: pickle.dumps(nested(lambda inner: (inner,))),
+    lambda: copy.deepcopy(nested(lambda inner: [inner])),
+    lambda: re.compile("(" * DEPTH + ")" * DEPTH),
+    lambda: cached(DEPTH),
+    lambda: Forwarder().missing,
+    lambda: repr(Forwarder()),
+    lambda: sort_again(0),
+]
+
+
+def outcome(work: Any) -> str:
+    try:
+        work()
+    except (RecursionError, TimeoutError) as error:
+        return type(error).__name__
+    return "done"
+
+
+async def recursion() -> Any:
+    return sorted({outcome(work) for work in RECURSIONS}), cached(400), len(json.loads("[" * 900 + "]" * 900))
+
+
+async def timeouts() -> Any:
+    with ThreadPoolExecutor() as pool:
+        slow, quick = pool.submit(time.sleep, 2), outcome(lambda: pool.submit(abs, 1).result(timeout=60))
+        waits = [outcome(lambda: slow.result(timeout=0.01)), outcome(slow.result), quick]
+    try:
+        return waits, await asyncio.wait_for(asyncio.to_thread(time.sleep, 0.2), 0.1)
+    except TimeoutError:
+        return waits, "TimeoutError"
+
+
+async def system() -> Any:
+    import distutils  # setuptools provides it through a `.pth` file.
+
+    with multiprocessing.pool.ThreadPool(2) as pool, open("/dev/urandom", "rb") as device:
+        results = pool.map(abs, [-1, -2]), pool.apply_async(pow, (2, 3)).get(60), len(device.read(5))
+    return results, getpass.getuser(), list(importlib.metadata.entry_points(group="shop.plugins").names), distutils.__name__
+
+
+async def scratch() -> Any:
+    pathlib.Path("/tmp/page.cache").touch()
+    return bool(tempfile.mkstemp())
+
+
+async def upload() -> Any:
+    return pathlib.Path("/tmp/photo.png").write_text("png")
+
+
+async def clients() -> Any:
+    return left
+
+
+async def app(scope: Any, receive: Any, send: Any) -> None:
+    if scope["type"] != "http":
+        return
+    is_stream = scope["path"] == "/events"
+    body = "data: 1\n\n" if is_stream else json.dumps(await globals()[scope["path"][1:]]())
+    await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", b"text/event-stream")] * is_stream})
+    await send({"type": "http.response.body", "body": body.encode(), "more_body": is_stream})
+    if is_stream:
+        left.extend([(await receive())["type"] for _ in range(2)])

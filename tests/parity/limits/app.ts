@@ -1,0 +1,15 @@
+// Reaches the limits that do not fail a request.
+import fs from "node:fs";
+import http from "node:http";
+
+http
+  .createServer(async (request, response) => {
+    const seen: unknown[] = [];
+    if (request.url === "/scratch") fs.writeFileSync("/tmp/page.cache", "");
+    if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");
+    if (request.url === "/calls") seen.push(...(await Promise.all([1, 2, 3].map(async () => (await fetch(`${process.env.PEER}`)).text()))));
+    for (const name of ["end", "close"]) request.resume().on(name, () => seen.push(name));
+    if (request.url === "/order") await null;
+    response.end(JSON.stringify(seen));
+  })
+  .listen(3000);
