@@ -19,7 +19,16 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
 
 /// The Cargo.toml of the JavaScript engine, in a copy that has the patched sources of QuickJS.
 pub fn javascript_manifest(root: &Path) -> Result<PathBuf> {
+    path_from_recipe(root, "manifest")
+}
+
+/// The sources of QuickJS without Shoal's changes.
+pub fn original_quickjs(root: &Path) -> Result<PathBuf> {
+    Ok(path_from_recipe(root, "original")?.join("quickjs"))
+}
+
+fn path_from_recipe(root: &Path, action: &str) -> Result<PathBuf> {
     let mut command = Command::new("python3");
-    command.args(["-B", "-m", "recipes.javascript.lint", "--work"]).arg(process::cache_directory()?.join("engines/work")).arg("manifest");
+    command.args(["-B", "-m", "recipes.javascript.lint", "--work"]).arg(process::cache_directory()?.join("engines/work")).arg(action);
     Ok(process::output(command.current_dir(root.join("crates/toolchains")))?.trim_end().into())
 }

@@ -6,6 +6,8 @@
 #[cfg(target_os = "linux")]
 mod bench;
 #[cfg(target_os = "linux")]
+mod compatibility;
+#[cfg(target_os = "linux")]
 mod conformance;
 #[cfg(target_os = "linux")]
 mod demo;
@@ -25,6 +27,10 @@ mod rehearse;
 #[cfg(target_os = "linux")]
 mod release;
 mod simulate;
+#[cfg(target_os = "linux")]
+mod starters;
+#[cfg(target_os = "linux")]
+mod suites;
 mod test;
 mod tidy;
 
@@ -47,6 +53,8 @@ const HELP: &str = "usage: cargo xtask COMMAND
   rehearse         run operational scenarios on three machines under traffic, as root; `rehearse --help` has details
   fuzz TARGET      run a fuzz target for a while; `fuzz --help` names them
   conformance DIR  run third-party components on a real node
+  starters         compare the default projects of popular frameworks with native runs; `starters --help` has details
+  suites SUITE     run test262, or the tests of Node.js or CPython, against the runtimes; `suites --help` has details
   bench            measure the figures of docs/benchmarks.md; `bench --help` has details";
 
 /// The exit code of a wrong command line, as in sysexits.h.
@@ -82,6 +90,10 @@ fn dispatch(root: &Path, name: &str, rest: &[String]) -> Result<()> {
         "tidy" => tidy::run(root),
         #[cfg(target_os = "linux")]
         "conformance" => conformance::run(root, rest),
+        #[cfg(target_os = "linux")]
+        "starters" => starters::run(root, rest),
+        #[cfg(target_os = "linux")]
+        "suites" => suites::run(root, rest),
         "simulate" => simulate::run(root, rest),
         #[cfg(target_os = "linux")]
         "rehearse" => rehearse::run(root, rest),
