@@ -70,7 +70,7 @@ enum VolumeCommand {
     Cp {
         /// A local path, or VOLUME:PATH.
         source: String,
-        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it. A local `DIR/.` takes its place instead.
+        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it. A local `DIR/.` becomes that directory, unless a file would be lost.
         destination: String,
         /// Replace the file or the whole directory if it exists.
         #[arg(long)]

@@ -35,14 +35,16 @@ struct Upload<'a> {
     /// The names in `directory` that it replaces.
     replaced: BTreeSet<String>,
     may_replace: bool,
+    /// For `DIR/.`, with which `cp` deletes nothing: `entries` must have every file that they replace.
+    keeps_all_names: bool,
 }
 
 /// Replaces only the top-level directories that the archive has, so a wrong archive cannot empty the Volume.
 pub(super) async fn import(file: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
     let archive = Archive::read(file).with_context(|| format!("cannot import {}", file.display()))?;
     let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
-    let upload =
-        Upload { location, directory: String::new(), entries: &archive.entries, replaced: top_names(&archive.entries), may_replace };
+    let (entries, replaced) = (&archive.entries, top_names(&archive.entries));
+    let upload = Upload { location, directory: String::new(), entries, replaced, may_replace, keeps_all_names: false };
     upload.run(&names, session).await?;
     let earlier = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
     for (name, _) in earlier.iter().filter(|(path, _)| !path.contains('/') && path != STAGING && !upload.replaces(path)) {
@@ -79,7 +81,8 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     }
     let stale = suffixes.iter().filter(|suffix| !is_directory(&format!("{path}{suffix}"))).map(|suffix| format!("{name}{suffix}"));
     let replaced = top_names(&entries).into_iter().chain(stale).collect();
-    Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace }.run(&names, session).await?;
+    let upload = Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace, keeps_all_names: is_itself };
+    upload.run(&names, session).await?;
     Ok(Exit::Done)
 }
 
@@ -144,9 +147,16 @@ impl Upload<'_> {
     }
 
     /// `files` are the existing files below the directory.
-    fn check_replaceable(&self, mut files: impl Iterator<Item = String>) -> Result<(), Failure> {
-        let Some(path) = files.find(|path| !self.may_replace && self.replaces(path)) else { return Ok(()) };
-        let (volume, path) = (&self.location.volume.name, sanitize_line(&location::join(&self.directory, &path)));
+    fn check_replaceable(&self, files: impl Iterator<Item = String>) -> Result<(), Failure> {
+        let volume = &self.location.volume.name;
+        let shown = |path: &str| sanitize_line(&location::join(&self.directory, path));
+        let replaced: Vec<_> = files.filter(|path| self.replaces(path)).collect();
+        let new: BTreeSet<_> = self.entries.iter().map(|entry| &entry.path).collect();
+        if let Some(path) = replaced.iter().find(|path| self.keeps_all_names && !new.contains(path)) {
+            let message = format!("{volume}:/{} would be deleted, because the source does not have it", shown(path));
+            return Err(Failure::new(Exit::Conflict, message, "add that file to the source, or copy the entries of the source one by one"));
+        }
+        let Some(path) = replaced.first().filter(|_| !self.may_replace).map(|path| shown(path)) else { return Ok(()) };
         let help = format!("add --replace; to keep a copy first:   shoal volume export {volume} {volume}-before-import.tar");
         Err(Failure::new(Exit::Conflict, format!("{volume}:/{path} exists, and would be replaced"), help))
     }
