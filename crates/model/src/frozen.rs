@@ -302,7 +302,10 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
         };
         let has_data = |one: &Component| {
             let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
-            has_own || one.volume.is_some() || !one.effective_egress().is_empty() || one.links.http.values().any(|link| stays(&link.to))
+            has_own
+                || one.volume.is_some()
+                || !one.effective_egress().allow.is_empty()
+                || one.links.http.values().any(|link| stays(&link.to))
         };
         let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
         if next == found {

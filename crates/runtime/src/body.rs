@@ -164,7 +164,9 @@ impl SandboxBody {
         }
         let ResponseContext { program, ordinal, .. } = &response_context;
         let occupies_sandbox = guest.is_some() && program.reuse.policy.mode == SandboxMode::Serial;
-        let stream = occupies_sandbox.then(|| program.event_streams.track(*ordinal, &head.headers)).flatten().map(Box::new);
+        let stream = occupies_sandbox.then(|| program.event_streams.track(*ordinal, &head.headers)).flatten();
+        let sandboxes = || program.reuse.policy.instance.cores(program.metrics.estimate_bytes());
+        let stream = stream.map(|stream| Box::new(stream.watched(sandboxes(), response_context.log())));
         let mut body = Self { body, guest, waiter, peeked: PeekedFrame::Nothing, remaining, response_context, _event_stream: stream };
         if !bodiless && declared.is_none_or(|bytes| bytes == 0) && body.guest.is_none() {
             body.peek_frame();

@@ -314,7 +314,13 @@ pub(crate) const EGRESS_IN_FLIGHT_MAX: usize = 256;
 /// the limit of its component.
 pub(crate) const EGRESS_IN_FLIGHT_OF_SANDBOX_DEFAULT: usize = 32;
 
-/// A longer wait for that limit is logged. Many quick calls wait less, and few programs have a shorter timeout.
+/// Concurrent calls of one sandbox to Stores and Queues, whatever `egress.maxInFlight` is. The host holds a value for each call.
+pub(crate) const DATA_CALLS_OF_SANDBOX_MAX: usize = 32;
+
+/// Event streams that occupy every serial sandbox for longer are logged. Some protocols answer each request with a short stream.
+pub(crate) const EVENT_STREAM_UNREPORTED_MAX: Duration = Duration::from_secs(3);
+
+/// A longer wait for a limit of outgoing requests is logged. Many quick calls wait less, and few programs have a shorter timeout.
 pub(crate) const EGRESS_WAIT_UNREPORTED_MAX: Duration = Duration::from_millis(400);
 
 /// Nested calls between components for one client request. More indicate a loop.

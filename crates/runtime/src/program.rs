@@ -79,7 +79,7 @@ impl Program {
     ) -> Result<Self, OpenError> {
         let handler = Handler::from_linked(&linked, config.is_task)?;
         let policy = ReusePolicy::from_config(&config, &handler);
-        config.instances.set_limits(policy.instance_limits(&config));
+        config.instances.set_limits(policy.instance);
         let grants = Grants::from_config(&config, &shared.host_context)?;
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),

@@ -1,4 +1,5 @@
-//! Reports requests that wait because event streams occupy every serial sandbox. A stream may never end, unlike other responses.
+//! Reports event streams that occupy every serial sandbox of an instance. A stream may never end, unlike other responses.
+//! The requests that it delays wait in the gateway, so they cannot trigger the report.
 
 use std::{
     collections::BTreeMap,
@@ -6,8 +7,9 @@ use std::{
 };
 
 use http::{HeaderMap, header};
+use tokio::task::AbortHandle;
 
-use crate::{capabilities::denial_log::DenialLog, logs::SandboxLog};
+use crate::{capabilities::denial_log::DenialLog, limits, logs::SandboxLog};
 
 /// The event streams of one program.
 #[derive(Default)]
@@ -21,6 +23,7 @@ pub(crate) struct EventStreams {
 pub(crate) struct OpenStream {
     streams: Arc<EventStreams>,
     ordinal: u32,
+    report: Option<AbortHandle>,
 }
 
 impl EventStreams {
@@ -29,17 +32,7 @@ impl EventStreams {
         const TYPE: &[u8] = b"text/event-stream";
         headers.get(header::CONTENT_TYPE)?.as_bytes().get(..TYPE.len()).filter(|start| start.eq_ignore_ascii_case(TYPE))?;
         *self.open().entry(ordinal).or_default() += 1;
-        Some(OpenStream { streams: Arc::clone(self), ordinal })
-    }
-
-    /// Called for a request that has found no idle sandbox among the `sandboxes` of its instance.
-    pub(super) fn report_wait(&self, ordinal: u32, sandboxes: u32, log: &SandboxLog) {
-        if self.count(ordinal) >= sandboxes {
-            self.reports.log(log, || {
-                let remedy = "raise `reuse.sandboxes`, or serve the streams from another component";
-                format!("E0317: requests wait, because event streams occupy every sandbox of the instance ({sandboxes}); {remedy}")
-            });
-        }
+        Some(OpenStream { streams: Arc::clone(self), ordinal, report: None })
     }
 
     fn count(&self, ordinal: u32) -> u32 {
@@ -51,8 +44,25 @@ impl EventStreams {
     }
 }
 
+impl OpenStream {
+    /// Logs E0317 if this stream lasts, and the instance then has a stream in each of its `sandboxes`.
+    pub(crate) fn watched(mut self, sandboxes: u32, log: SandboxLog) -> Self {
+        let (streams, ordinal) = (Arc::clone(&self.streams), self.ordinal);
+        let report = async move {
+            tokio::time::sleep(limits::EVENT_STREAM_UNREPORTED_MAX).await;
+            if streams.count(ordinal) >= sandboxes {
+                let text = || format!("E0317: event streams occupy every sandbox of the instance ({sandboxes}), so other requests wait");
+                streams.reports.log(&log, text);
+            }
+        };
+        self.report = Some(tokio::spawn(report).abort_handle());
+        self
+    }
+}
+
 impl Drop for OpenStream {
     fn drop(&mut self) {
+        self.report.iter().for_each(AbortHandle::abort);
         self.streams.open().retain(|ordinal, count| {
             *count -= u32::from(*ordinal == self.ordinal);
             *count > 0

@@ -37,6 +37,7 @@ pub(crate) struct ReusePolicy {
     queue_max: usize,
     /// Longest time in the queue.
     pub(crate) queue_timeout: Duration,
+    pub(crate) instance: InstanceLimits,
 }
 
 impl ReusePolicy {
@@ -57,16 +58,24 @@ impl ReusePolicy {
             SandboxMode::Serial | SandboxMode::Concurrent => (mode, Some(1), max_requests),
         };
         let in_flight = config.max_in_flight.max(1);
+        let (sandboxes_max, concurrent_max) = (sandboxes.unwrap_or(in_flight).clamp(1, in_flight), max_concurrent.max(1));
+        let (sandboxes, requests_per_sandbox) = match mode {
+            SandboxMode::Fresh => (u32::MAX, 1),
+            SandboxMode::Serial => (sandboxes_max, 1),
+            SandboxMode::Concurrent => (sandboxes_max, concurrent_max),
+        };
+        let (memory_bytes, max_in_flight) = (config.instance_memory_bytes, config.max_in_flight);
         Self {
             mode,
-            sandboxes_max: sandboxes.unwrap_or(in_flight).clamp(1, in_flight),
+            sandboxes_max,
             sandboxes_fitting: (config.instance_memory_bytes / config.memory_bytes.max(1)) as usize,
-            concurrent_max: max_concurrent.max(1),
+            concurrent_max,
             requests_max: max_requests,
             age_max: max_age.map(|age| age.duration()),
             keeps_running: keep_running == Some(true),
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
+            instance: InstanceLimits { memory_bytes, sandboxes, requests_per_sandbox, max_in_flight },
         }
     }
 
@@ -81,15 +90,6 @@ impl ReusePolicy {
             idle_timeout,
             lends: self.lends_sandboxes(),
         }
-    }
-
-    pub(crate) fn instance_limits(&self, config: &ProgramConfig) -> InstanceLimits {
-        let (sandboxes, requests_per_sandbox) = match self.mode {
-            SandboxMode::Fresh => (u32::MAX, 1),
-            SandboxMode::Serial => (self.sandboxes_max, 1),
-            SandboxMode::Concurrent => (self.sandboxes_max, self.concurrent_max),
-        };
-        InstanceLimits { memory_bytes: config.instance_memory_bytes, sandboxes, requests_per_sandbox, max_in_flight: config.max_in_flight }
     }
 
     /// Whether a request may take an idle sandbox of another instance. A client cannot tell which of several serial

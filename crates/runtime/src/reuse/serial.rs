@@ -75,9 +75,6 @@ where
         let arrived = Instant::now();
         let (sender, answer) = oneshot::channel();
         let log = SandboxLog::for_request(program.log(), &context.request_id, context.trace.as_ref());
-        if !context.is_check {
-            program.event_streams.report_wait(context.ordinal, program.reuse.policy.sandboxes_max, &log);
-        }
         let ticket = enqueue(&program, Request::Serial(sender, log), &context, limit, arrived);
         let mut grant = Grant { program: &program, queued: Queued { pool: &program.reuse, ticket, answer } };
         let sandbox = (&mut grant.queued.answer).await.expect("the machine answers every request whose client waits")?;

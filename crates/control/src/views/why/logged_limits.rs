@@ -25,14 +25,14 @@ const LIMITS: [Limit; 3] = [
     Limit {
         code: Code::E0316,
         is_from_guest: false,
-        effect: "had outgoing requests that waited for the limit of a sandbox, so their timeouts may have expired",
-        help: "raise `egress.maxInFlight`",
+        effect: "had outgoing requests that waited for a limit, so their timeouts may have expired",
+        help: "raise `egress.maxInFlight`, unless the log names the limit of the component",
     },
     Limit {
         code: Code::E0317,
         is_from_guest: false,
-        effect: "kept requests waiting, because event streams occupied every sandbox of an instance",
-        help: "raise `reuse.sandboxes`, or serve the streams from another component",
+        effect: "could not start other requests, because event streams occupied every sandbox of an instance",
+        help: "serve the streams from another component; without a Volume or `keepRunning`, you can also raise `reuse.sandboxes`",
     },
 ];
 

@@ -143,19 +143,20 @@ impl EgressClient {
     /// Sends `request`, to a linked component or to an external host, and waits for the response head. `of_sandbox`
     /// limits the requests of one sandbox; all permits are held until the response body is dropped. `waiting` (for head
     /// and body) is dropped when the request leaves the queue; the part for the body also when the body turns out to be
-    /// empty.
+    /// empty. `report_wait` is called during a long wait for the limit of the component.
     pub(super) async fn send(
         &self,
         (request, link): (Request<WasiBody>, Option<LinkCall>),
         options: Option<RequestOptions>,
         of_sandbox: impl Future<Output = OwnedSemaphorePermit>,
         waiting: [impl Send; 2],
+        report_wait: impl FnOnce() + Send,
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let (head, body) = request.into_parts();
         let request_body = RequestBody::new(body);
         let request = Request::from_parts(head, request_body.upload());
         let timeouts = RequestTimeouts::from_options(options, link.is_some());
-        let response = self.exchange((request, link), &request_body, timeouts, of_sandbox, waiting).await;
+        let response = self.exchange((request, link), &request_body, timeouts, of_sandbox, waiting, report_wait).await;
         if response.is_err() {
             self.drain_in_background(request_body);
         }
@@ -179,14 +180,13 @@ impl EgressClient {
         timeouts: RequestTimeouts,
         of_sandbox: impl Future<Output = OwnedSemaphorePermit>,
         waiting: [impl Send; 2],
+        report_wait: impl FnOnce() + Send,
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let connect_by = Instant::now() + timeouts.connect;
         let [head, body] = waiting;
         let acquire = async {
-            Ok::<_, EgressFailure>([
-                timeout_at(connect_by, of_sandbox).await.map_err(|_| Error::ConnectionLimitReached)?,
-                acquire_permit(Arc::clone(&self.in_flight), connect_by).await?,
-            ])
+            let permits = async { [of_sandbox.await, super::sandbox_egress::acquire(&self.in_flight, report_wait).await] };
+            timeout_at(connect_by, permits).await.map_err(|_| Error::ConnectionLimitReached)
         };
         let bodiless = async {
             request_body.wait_until_empty().await;
@@ -288,13 +288,6 @@ impl EgressClient {
 fn check_header_size<B>(response: &Response<B>) -> Result<(), Error> {
     let bytes: usize = response.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes > limits::HEADER_BYTES_MAX { Err(Error::HttpResponseHeaderSectionSize(u32::try_from(bytes).ok())) } else { Ok(()) }
-}
-
-async fn acquire_permit(semaphore: Arc<Semaphore>, by: Instant) -> Result<OwnedSemaphorePermit, EgressFailure> {
-    match timeout_at(by, semaphore.acquire_owned()).await {
-        Ok(Ok(permit)) => Ok(permit),
-        Ok(Err(_)) | Err(_) => Err(Error::ConnectionLimitReached.into()),
-    }
 }
 
 /// Resolves when a connection has taken the request; never, when that fails.

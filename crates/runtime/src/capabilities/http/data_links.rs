@@ -35,7 +35,7 @@ pub(super) enum DataLink {
 pub(super) async fn call(
     link: DataLink,
     request: Request<WasiBody>,
-    permit: impl Future<Output = OwnedSemaphorePermit>,
+    permit: impl Future<Output = [OwnedSemaphorePermit; 2]>,
     queued: [QueuedBytes; 2],
 ) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
     let permit = permit.await;

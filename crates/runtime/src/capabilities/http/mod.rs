@@ -275,7 +275,7 @@ impl OutboundHttp {
                 propagate_trace(trace, request.headers_mut());
             }
             let queued = self.queued_requests.add(&mut request);
-            let permit = Arc::clone(self.counts()).permit(self.log.clone());
+            let permit = Arc::clone(self.counts()).data_permits(self.log.clone());
             return note_failure(self.log.clone(), data_links::call(link, request, permit, queued));
         }
         egress.count_call();
@@ -343,7 +343,9 @@ async fn send(
     (request, waiting): (Request<WasiBody>, [QueuedBytes; 2]),
     options: Option<RequestOptions>,
 ) -> Result<(Response<WasiBody>, SendCompletion), Error> {
-    match egress.client.send((request, link), options, Arc::clone(&counts).permit(log.clone()), waiting).await {
+    let cause = || "the component has reached its limit on this node; run it on more nodes".to_owned();
+    let permit = Arc::clone(&counts).permit(log.clone());
+    match egress.client.send((request, link), options, permit, waiting, || counts.report_wait(&log, cause)).await {
         // The connection runs in its own task, so there is nothing to wait for.
         Ok(response) => Ok((response, Box::new(async { Ok(()) }))),
         Err(EgressFailure::Denied(denied)) => {

@@ -180,11 +180,11 @@ async fn limits_requests_in_flight() {
     let options = Some(RequestOptions { connect_timeout: Some(Duration::from_millis(50)), ..RequestOptions::default() });
     let one = Arc::new(Semaphore::new(1));
     let request = || Request::get(server.url("127.0.0.1")).body(body("")).unwrap();
-    let held = client.send((request(), None), None, permit_of(Arc::clone(&one)), [(), ()]).await.ok().unwrap();
-    let second = client.send((request(), None), options, permit_of(Arc::clone(&one)), [(), ()]).await;
+    let held = client.send((request(), None), None, permit_of(Arc::clone(&one)), [(), ()], || {}).await.ok().unwrap();
+    let second = client.send((request(), None), options, permit_of(Arc::clone(&one)), [(), ()], || {}).await;
     assert!(matches!(failed(second), Error::ConnectionLimitReached), "the first body still holds the permit");
     drop(held);
-    assert!(client.send((request(), None), None, permit_of(one), [(), ()]).await.is_ok());
+    assert!(client.send((request(), None), None, permit_of(one), [(), ()], || {}).await.is_ok());
 }
 
 /// The body has no known length; it is empty if it ends without a frame.
@@ -199,7 +199,7 @@ async fn queued_request_releases_body_bytes_when_empty() {
         let request = Request::post(server.url("127.0.0.1")).body(body.boxed_unsync()).unwrap();
         let parts = [Arc::new(()), Arc::new(())];
         let counts = || parts.each_ref().map(|part| Arc::strong_count(part) - 1);
-        let mut future = Box::pin(client.send((request, None), None, permit_of(Arc::clone(&permits)), parts.clone()));
+        let mut future = Box::pin(client.send((request, None), None, permit_of(Arc::clone(&permits)), parts.clone(), || {}));
         assert!(futures_util::poll!(&mut future).is_pending());
         assert_eq!(counts(), [1, 1], "the body may still get frames");
         if !piece.is_empty() {

@@ -136,7 +136,7 @@ async fn send(
     request: Request<WasiBody>,
     options: Option<RequestOptions>,
 ) -> Result<Response<WasiBody>, EgressFailure> {
-    client.send((request, None), options, request_permits(), [(), ()]).await
+    client.send((request, None), options, request_permits(), [(), ()], || {}).await
 }
 
 /// The response text or the error.
