@@ -5,7 +5,7 @@ use serde::Deserialize;
 use crate::language::Language;
 
 /// A problem that several packages share.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub struct Unsupported {
     pub packages: Vec<String>,
     /// Follows the name of a package, as `CAUSE; REMEDY`.
@@ -18,6 +18,9 @@ pub struct Unsupported {
     /// One of these texts in the sources shows that the program is affected. By default, an import of the package shows it.
     #[serde(default)]
     pub signs: Vec<String>,
+    /// A program that also depends on one of these packages can run without the unsupported package.
+    #[serde(default)]
+    pub alternatives: Vec<String>,
 }
 
 impl Language {

@@ -1,15 +1,25 @@
 //! Reads the packages that a project depends on, from its lock file and its lists. Nothing is installed or resolved.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use serde_json::Value;
 use toolchains::Language;
 
-/// In the order of their precedence: a lock file has the exact versions.
 const PYTHON_LOCK_FILES: [&str; 3] = ["uv.lock", "poetry.lock", "pdm.lock"];
-const PYTHON_LISTS: [&str; 6] =
-    ["requirements.txt", "requirements/base.txt", "requirements/production.txt", "requirements/prod.txt", "pyproject.toml", "Pipfile"];
-const OTHER_PYTHON_LISTS: [&str; 3] = ["Pipfile.lock", "setup.py", "setup.cfg"];
+const PYTHON_LISTS: [&str; 4] = ["requirements.txt", "requirements/base.txt", "requirements/production.txt", "requirements/prod.txt"];
+
+/// Files that list packages only if they contain this text. Otherwise they have settings of tools.
+const OTHER_PYTHON_LISTS: [(&str, &str); 5] = [
+    ("pyproject.toml", "dependencies"),
+    ("Pipfile", "packages"),
+    ("Pipfile.lock", "default"),
+    ("setup.py", "install_requires"),
+    ("setup.cfg", "install_requires"),
+];
 
 /// A package that depends on one of these loads or builds a native addon.
 const ADDON_TOOLS: [&str; 6] = ["node-gyp-build", "node-addon-api", "nan", "bindings", "prebuild-install", "@mapbox/node-pre-gyp"];
@@ -35,7 +45,12 @@ pub fn of(project: &Path, language: Language) -> BTreeMap<String, Dependency> {
 
 /// Whether a project in Python has any file that lists its packages.
 pub fn has_python_list(project: &Path) -> bool {
-    PYTHON_LISTS.iter().chain(&OTHER_PYTHON_LISTS).any(|name| project.join(name).is_file())
+    PYTHON_LISTS.iter().any(|name| project.join(name).is_file())
+        || OTHER_PYTHON_LISTS.iter().any(|(name, text)| read(project, name).contains(text))
+}
+
+pub fn version_numbers(version: &str) -> Vec<u32> {
+    version.split('.').map_while(|part| part.parse().ok()).chain([0, 0]).take(3).collect()
 }
 
 pub fn normalized(python_name: &str) -> String {
@@ -43,7 +58,7 @@ pub fn normalized(python_name: &str) -> String {
 }
 
 /// Empty if the file is missing. Every text that matters here is ASCII, so dropping zeros also reads UTF-16.
-fn read(project: &Path, name: &str) -> String {
+fn read(project: &Path, name: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(project.join(name)).unwrap_or_default()).replace(['\0', '\u{feff}', '\u{fffd}'], "")
 }
 
@@ -73,27 +88,50 @@ fn keys(object: &Value) -> impl Iterator<Item = &str> {
     object.as_object().into_iter().flatten().map(|(key, _)| key.as_str())
 }
 
+/// Like the build, this omits groups and extras.
 fn of_python(project: &Path) -> BTreeMap<String, Dependency> {
-    let mut found: BTreeMap<String, Dependency> = BTreeMap::new();
-    let mut add = |name: &str, version: Option<&str>| {
-        let known = &mut found.entry(normalized(name)).or_default().version;
-        *known = known.take().or(version.map(str::to_owned));
-    };
-    for lock in PYTHON_LOCK_FILES.iter().filter_map(|name| read(project, name).parse::<toml::Table>().ok()) {
-        // Of several versions, the version for the newest Python comes last.
-        for package in lock.get("package").and_then(toml::Value::as_array).into_iter().flatten().rev() {
-            let text = |key: &str| package.get(key).and_then(toml::Value::as_str);
-            add(text("name").unwrap_or_default(), text("version"));
-        }
-    }
+    let toml = |name: &str| toml::from_str::<Value>(&read(project, name)).unwrap_or_default();
+    let (description, pipfile) = (toml("pyproject.toml"), toml("Pipfile"));
     let pipenv: Value = serde_json::from_str(&read(project, "Pipfile.lock")).unwrap_or_default();
-    keys(&pipenv["default"]).for_each(|name| add(name, pipenv["default"][name]["version"].as_str().and_then(|pin| pin.strip_prefix("=="))));
-    for text in PYTHON_LISTS.map(|name| read(project, name)) {
-        // In TOML, a requirement is a string or a key.
-        let candidates = text.lines().flat_map(|line| line.split('#').next().unwrap_or_default().split(['"', '\'']));
-        candidates.filter_map(requirement).for_each(|(name, version)| add(name, version));
+    let lists = [&description["project"]["dependencies"], &description["tool"]["poetry"]["dependencies"], &pipfile["packages"]];
+    let mut pending: Vec<String> = lists.into_iter().flat_map(requirements_in).chain(listed_lines(project)).collect();
+    let pinned = |name| format!("{name}{}", pipenv["default"][name]["version"].as_str().unwrap_or_default());
+    pending.extend(keys(&pipenv["default"]).map(pinned));
+    let locks = PYTHON_LOCK_FILES.map(toml);
+    let mut locked: Vec<&Value> = locks.iter().filter_map(|lock| lock["package"].as_array()).flatten().collect();
+    let mut found: BTreeMap<String, Dependency> = BTreeMap::new();
+    while let Some(line) = pending.pop() {
+        let Some((name, pin)) = requirement(&line).map(|(name, pin)| (normalized(name), pin)) else { continue };
+        let entries: Vec<_> =
+            locked.extract_if(.., |entry| entry["name"].as_str().is_some_and(|other| normalized(other) == name)).collect();
+        pending.extend(entries.iter().flat_map(|entry| requirements_in(&entry["dependencies"])));
+        let known = &mut found.entry(name).or_default().version;
+        // Of several versions, the newest version is for the newest Python.
+        let versions = entries.iter().filter_map(|entry| entry["version"].as_str()).chain(pin).chain(known.as_deref());
+        *known = versions.max_by_key(|version| version_numbers(version)).map(str::to_owned);
     }
     found
+}
+
+/// In TOML, a requirement is a string, a key, or a table with a name.
+fn requirements_in(list: &Value) -> Vec<String> {
+    let items = list.as_array().into_iter().flatten().filter_map(|item| item.as_str().or(item["name"].as_str()));
+    items.chain(keys(list)).map(str::to_owned).collect()
+}
+
+/// The lines of requirements.txt and its alternatives, and of the files that they include.
+fn listed_lines(project: &Path) -> Vec<String> {
+    let (mut pending, mut seen, mut lines) = (PYTHON_LISTS.map(|name| project.join(name)).to_vec(), BTreeSet::new(), Vec::new());
+    while let Some(file) = pending.pop() {
+        let Some(file) = file.canonicalize().ok().filter(|file| file.is_file() && seen.insert(file.clone())) else { continue };
+        for line in read(project, &file).lines().filter_map(|line| line.split('#').next()).map(str::trim) {
+            match line.strip_prefix("--requirement").or(line.strip_prefix("-r")) {
+                Some(included) => pending.extend(file.parent().map(|parent| parent.join(included.trim_start_matches([' ', '='])))),
+                None => lines.push(line.to_owned()),
+            }
+        }
+    }
+    lines
 }
 
 /// The name and the pinned version in `Django[argon2]==5.2.1 ; python_version > "3"`.

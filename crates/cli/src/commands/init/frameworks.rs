@@ -56,7 +56,8 @@ fn start_script(package: &Value) -> &str {
 impl Framework {
     pub fn args(&self, package: &Value) -> Vec<String> {
         match start_script(package).split_once(self.command).filter(|_| !self.command.is_empty()) {
-            Some((_, rest)) => shlex::split(rest).unwrap_or_default(),
+            // A pipe usually leads to a formatter for the log.
+            Some((_, rest)) => shlex::split(rest.split(['|', '&', '>']).next().unwrap_or_default()).unwrap_or_default(),
             None => self.args.iter().map(|word| (*word).to_owned()).collect(),
         }
     }

@@ -64,20 +64,25 @@ pub fn run(args: &InitArgs, session: &Session) -> Outcome {
     let language = language_of(&directory, args)?;
     let verdict = Verdict::of_project(&directory, language);
     let offer = "run the program yourself, with Shoal as its gateway:   shoal init --upstream http://127.0.0.1:PORT";
-    let text = match (manifest(&directory, language, args, session), verdict.blockers.first()) {
-        (Err(_), Some(blocker)) => return Err(Failure::usage(format!("this project cannot run in a sandbox: {blocker}"), offer)),
-        (text, _) => text?,
-    };
+    let warn = || verdict.blockers.iter().chain(&verdict.limits).for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
+    let text = manifest(&directory, language, args, session).map_err(|failure| {
+        // Such a framework has no entry to find.
+        if let Some(blocker) = verdict.blockers.first().filter(|_| verdict.is_server_unsupported) {
+            return Failure::usage(format!("this project cannot run in a sandbox: {blocker}"), offer);
+        }
+        warn();
+        failure
+    })?;
     write(&text)?;
     session
         .terminal
         .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
-    verdict.blockers.iter().chain(&verdict.limits).for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
+    warn();
     if verdict.blockers.is_empty() {
         session.terminal.hint("no dependency is known to prevent this project from running in a sandbox");
         session.terminal.hint("next: shoal dev");
     } else {
-        session.terminal.eprint(format!("warning: this project cannot run in a sandbox as it is; instead of {MANIFEST}, {offer}"));
+        session.terminal.eprint(format!("warning: this project cannot run in a sandbox as it is; remove {MANIFEST}, and {offer}"));
     }
     Ok(Exit::Done)
 }

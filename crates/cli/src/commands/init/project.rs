@@ -50,6 +50,10 @@ pub fn sources(project: &Path, language: Language) -> Vec<Source> {
         Language::Javascript => &[".js", ".ts", ".mjs", ".mts", ".cjs"],
         Language::Python => &[".py"],
     };
+    files_with(project, extensions)
+}
+
+pub fn files_with(project: &Path, extensions: &[&str]) -> Vec<Source> {
     let (mut found, mut directories) = (Vec::new(), VecDeque::from([PathBuf::new()]));
     while let Some(directory) = directories.pop_front().filter(|_| found.len() < SOURCES_MAX) {
         for name in names_in(&project.join(&directory)).into_iter().filter(|name| !name.starts_with('.')) {

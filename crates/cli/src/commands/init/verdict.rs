@@ -10,6 +10,8 @@ use super::{
 };
 
 const NATIVE_ADDON: &str = "is a native addon, which no sandbox can load; use a package of pure JavaScript";
+/// A server that renders pages also runs these files.
+const PAGE_EXTENSIONS: [&str; 5] = [".tsx", ".jsx", ".astro", ".vue", ".svelte"];
 const EVENT_STREAM_SIGNS: [&str; 2] = ["text/event-stream", "EventSourceResponse"];
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -18,11 +20,16 @@ pub struct Verdict {
     pub blockers: Vec<String>,
     /// What fails in a program that otherwise runs.
     pub limits: Vec<String>,
+    /// Whether the first blocker is the framework that provides the server.
+    pub is_server_unsupported: bool,
 }
 
 impl Verdict {
     pub fn of_project(directory: &Path, language: Language) -> Self {
         let mut sources = project::sources(directory, language);
+        if language == Language::Javascript {
+            sources.extend(project::files_with(directory, &PAGE_EXTENSIONS));
+        }
         // Tools read these files, and the server does not.
         sources.retain(|source| !source.path.contains(".config.") && !source.path.ends_with("conf.py"));
         Self::of(&dependencies::of(directory, language), &sources, language)
@@ -32,7 +39,7 @@ impl Verdict {
         let mut known = language.unsupported_packages();
         let is_new = |name: &&String| !known.iter().any(|row| row.packages.contains(name));
         let packages = dependencies.iter().filter(|(_, one)| one.is_native_addon).map(|(name, _)| name).filter(is_new).cloned().collect();
-        known.push(Unsupported { packages, problem: NATIVE_ADDON.to_owned(), blocks: true, below: None, signs: Vec::new() });
+        known.push(Unsupported { packages, problem: NATIVE_ADDON.to_owned(), blocks: true, ..Unsupported::default() });
         let mut verdict = Self::default();
         for (row, name) in known.iter().flat_map(|row| row.packages.iter().map(move |name| (row, name))) {
             let listed_as = if language == Language::Python { dependencies::normalized(name) } else { name.clone() };
@@ -42,9 +49,18 @@ impl Verdict {
                 signs => signs.iter().any(|sign| line.contains(sign)),
             };
             // Lists of packages often have entries that the program never loads.
-            if let Some(place) = first_place(sources, is_sign).or_else(|| row.signs.contains(&String::new()).then(String::new)) {
-                let findings = if row.blocks { &mut verdict.blockers } else { &mut verdict.limits };
-                findings.push(format!("{place}{subject} {}", row.problem));
+            if row.signs.contains(&String::new()) {
+                verdict.blockers.insert(0, format!("{subject} {}", row.problem));
+                verdict.is_server_unsupported = true;
+                continue;
+            }
+            // An indented import of Python runs only for one feature, or has a fallback.
+            let is_lazy = |line: &str| language == Language::Python && row.signs.is_empty() && line.starts_with([' ', '\t']);
+            let has_alternative = row.alternatives.iter().any(|other| dependencies.contains_key(other));
+            if let Some(place) = first_place(sources, |line| row.blocks && !has_alternative && is_sign(line) && !is_lazy(line)) {
+                verdict.blockers.push(format!("{place}{subject} {}", row.problem));
+            } else if let Some(place) = first_place(sources, is_sign) {
+                verdict.limits.push(format!("{place}{subject} {}", row.problem));
             }
         }
         if language == Language::Python {
@@ -59,7 +75,7 @@ impl Verdict {
 /// The name of the package, with its version if that matters. None if this version does not have the problem.
 fn affected(row: &Unsupported, name: &str, dependency: &Dependency) -> Option<String> {
     let Some(first_good) = &row.below else { return Some(name.to_owned()) };
-    let numbers = |version: &str| -> Vec<u32> { version.split('.').map_while(|part| part.parse().ok()).chain([0, 0]).take(3).collect() };
+    let numbers = dependencies::version_numbers;
     dependency.version.as_ref().filter(|version| numbers(version) < numbers(first_good)).map(|version| format!("{name} {version}"))
 }
 
@@ -112,6 +128,10 @@ mod tests {
         check(&with("import ws from \"ws\";\nconst sharp = require('sharp');"), &["a.ts:2: sharp is a native", "?a.ts:1: ws cannot"]);
         check(&with("import 'fast/a.js';\nimport('vite');"), &["a.ts:1: fast is a native", "a.ts:2: vite is a native"]);
         check(&[("package.json", "\u{feff}{\"dependencies\": {\"next\": \"16\"}}")], &["next has a server"]);
+        check(&[("package.json", package), ("page.tsx", "import sharp from 'sharp';")], &["page.tsx:1: sharp is a native"]);
+        let settings = ("db.js", "dialect: 'sqlite'");
+        check(&[("package.json", r#"{"dependencies": {"sqlite3": "5"}}"#), settings], &["db.js:1: sqlite3 is"]);
+        check(&[("package.json", r#"{"dependencies": {"sqlite3": "5", "pg": "8"}}"#), settings], &["?db.js:1: sqlite3 is"]);
     }
 
     #[test]
@@ -124,7 +144,12 @@ mod tests {
         );
         check(&[app, ("requirements.txt", "n\0u\0m\0p\0y\0\r\0\n\0")], &["app.py:1: numpy has"]);
         check(&[app, ("pyproject.toml", "[project]\ndependencies = [\"pydantic==2.12\", \"numpy>2\"]")], &["app.py:1: numpy has"]);
-        check(&[app, ("uv.lock", "[[package]]\nname = \"pydantic\"\nversion = \"2.11.7\"")], &["app.py:2: pydantic 2.11.7 is too old"]);
+        let lock = "package = [{name = 'fastapi', dependencies = [{name = 'pydantic'}]}, {name = 'pydantic', version = '2.11.7'}, {name = 'numpy'}]";
+        let description = "project.dependencies = ['fastapi']\ndependency-groups.dev = ['numpy']";
+        check(&[app, ("uv.lock", lock), ("pyproject.toml", description)], &["app.py:2: pydantic 2.11.7 is too old"]);
+        check(&[app, ("requirements.txt", "pydantic==2.12.1 ; python_version >= '3.9'\npydantic==2.9 ; python_version < '3.9'")], &[]);
+        check(&[app, ("requirements.txt", "-r common.txt"), ("common.txt", "numpy\n-r requirements.txt")], &["app.py:1: numpy has"]);
+        check(&[("app.py", "try:\n    import psutil"), ("requirements.txt", "psutil")], &["?app.py:2: psutil has"]);
         check(&[("app.py", "Response(events(), mimetype='text/event-stream')")], &["?app.py:1: an event stream"]);
     }
 
