@@ -12,7 +12,7 @@ import pickle
 import re
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from typing import Any
 
 DEPTH = 100_000
@@ -72,6 +72,10 @@ async def timeouts() -> Any:
     with ThreadPoolExecutor() as pool:
         slow, quick = pool.submit(time.sleep, 2), outcome(lambda: pool.submit(abs, 1).result(timeout=60))
         waits = [outcome(lambda: slow.result(timeout=0.01)), outcome(slow.result), quick]
+        assert list(pool.map(time.sleep, [0.01], timeout=60)) == [None]
+        assert [future.result(timeout=0.01) for future in as_completed([pool.submit(time.sleep, 0.1)])] == [None]
+    # Work that waits only for other work does not time out.
+    await asyncio.gather(asyncio.to_thread(time.sleep, 3), asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9))
     try:
         return waits, await asyncio.wait_for(asyncio.to_thread(time.sleep, 0.2), 0.1)
     except TimeoutError:

@@ -83,6 +83,9 @@ class Program:
         if name in engine.facts()["standard"]:
             remedy = "import it in `try`, or run the program behind an `upstream`"
             return f"`{name}` of the standard library needs an operating system, which a sandbox is not; {remedy}"
+        # A .pth file of setuptools provides it.
+        if name == "distutils" and self.find("_distutils_hack"):
+            return None
         own = (path for path in [*self.modules, *self.directories] if path.startswith("/app/"))
         is_elsewhere = any(path.endswith((f"/{name}.py", f"/{name}")) for path in own)
         if is_elsewhere or (chain and chain[-1].startswith("/")):

@@ -158,10 +158,11 @@ def own_metadata(project: Path) -> dict[str, bytes]:
     description = read_toml(project / "pyproject.toml") if (project / "pyproject.toml").is_file() else {}
     facts = description.get("tool", {}).get("poetry", {}) | description.get("project", {})
     entry_points = entry_points_of(facts)
-    if "name" not in facts or not ("version" in facts or entry_points):
+    if "name" not in facts or not ("version" in facts or "plugins" in facts or "entry-points" in facts):
         return {}
-    # Only the project's build backend can compute a dynamic version.
     name, version = facts["name"], facts.get("version", "0.0.0")
+    if "version" not in facts:
+        print(f"warning: only a build backend can compute the version of {name}, so `importlib.metadata` reports 0.0.0", file=sys.stderr)
     files = {"METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n", "entry_points.txt": entry_points}
     return {f"{re.sub('[-_./]+', '_', name)}-{version}.dist-info/{file}": text.encode() for file, text in files.items() if text}
 

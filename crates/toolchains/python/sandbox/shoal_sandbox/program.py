@@ -4,6 +4,7 @@ import asyncio
 import atexit
 import functools
 import importlib
+import io
 import logging
 import os
 import runpy
@@ -58,7 +59,8 @@ def start(archive: memoryview) -> Entry:
     os.environ.setdefault("HOME", PROJECT)
     replace(time, tzset=check_time_zone)
     check_time_zone()
-    # Packages extend the path, or install hooks, through `.pth` files.
+    # Packages extend the path, or install hooks, through `.pth` files. `site` would read them with the unchanged `_io`.
+    replace(site, io=io)
     site.addsitedir("/packages")
     return entry
 

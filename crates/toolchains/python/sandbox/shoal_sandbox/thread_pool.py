@@ -19,13 +19,14 @@ class AsyncResult:
             error_callback(self.failure)
 
     def ready(self) -> bool:
-        return True
+        return self.future.done()
 
     def successful(self) -> bool:
         return self.failure is None
 
     def wait(self, timeout: float | None = None) -> None:
         """The work has already run."""
+        self.future.done()
 
     def get(self, timeout: float | None = None) -> Any:
         try:
@@ -54,6 +55,7 @@ class ThreadPool:
     def join(self) -> None:
         if self.is_running:
             raise ValueError("Pool is still running")
+        self.executor.shutdown()
 
     def apply(self, func: Work, args: Iterable[Any] = (), kwds: dict[str, Any] | None = None) -> Any:
         return self.apply_async(func, args, kwds).get()

@@ -68,6 +68,15 @@ class FinishedFuture(Future[Any]):
     # When a thread would finish, had it started when `submit` returned.
     ends_at = 0.0
 
+    def __init__(self, pool: Any) -> None:
+        super().__init__()
+        self.pool = pool
+
+    def done(self) -> bool:
+        """After the program has learned that the work has finished, no wait times out."""
+        self.ends_at = 0.0
+        return super().done()
+
     def result(self, timeout: float | None = None) -> Any:
         self.wait_for_thread(timeout)
         return super().result(timeout)
@@ -77,8 +86,8 @@ class FinishedFuture(Future[Any]):
         return super().exception(timeout)
 
     def wait_for_thread(self, timeout: float | None) -> None:
-        """Takes no time, because the work has taken it. `map` passes what is left of a timeout that all its calls have used up."""
-        if timeout is not None and 0 < timeout < self.ends_at - time.monotonic():
+        """Takes no time, because the work has taken it."""
+        if timeout is not None and 0 < timeout < self.ends_at - time.monotonic() and not self.pool._shutdown:
             self.ends_at -= timeout
             raise TimeoutError
         self.ends_at = 0.0
@@ -96,7 +105,7 @@ def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
 def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     if pool._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    future, begin = FinishedFuture(), time.monotonic()
+    future, begin = FinishedFuture(pool), time.monotonic()
     loop = asyncio._get_running_loop()
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
@@ -108,7 +117,7 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
 
 def run_in_executor(loop: Any, _: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
     future: asyncio.Future[Any] = loop.create_future()
-    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments)))
+    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments), loop.time()))
     return future
 
 
@@ -116,12 +125,23 @@ def run_once(loop: Any) -> None:
     """Work runs between the rounds of a loop, so that the loop can go on when the work waits for it."""
     if not getattr(loop, "_work", None):
         return asyncio.BaseEventLoop._run_once(loop)  # type: ignore[attr-defined, no-any-return]
-    future, work = loop._work.popleft()
-    if not future.cancelled():
-        with another_thread(loop, may_go_on=True):
-            deliver = perform(future, work)
-        # As a timer, the outcome comes after the timeouts that have expired during the work.
+    future, work, queued_at = loop._work.popleft()
+    if future.cancelled():
+        return None
+    begin = loop.time()
+    with another_thread(loop, may_go_on=True):
+        deliver = perform(future, work)
+    # A thread would have started at once. Only a timeout that it would have exceeded comes before the outcome.
+    ends_at = queued_at + loop.time() - begin
+    if loop._scheduled and loop._scheduled[0].when() < ends_at and has_timer_between(loop, queued_at, ends_at):
         loop.call_at(loop.time(), deliver)
+    else:
+        deliver()
+    return None
+
+
+def has_timer_between(loop: Any, begin: float, end: float) -> bool:
+    return any(begin < timer.when() < end and not timer.cancelled() for timer in loop._scheduled)
 
 
 class Lock:
@@ -235,12 +255,28 @@ def explain_greenlet(concurrency: Any) -> None:
 
 
 def install() -> None:
-    initialize = ThreadPoolExecutor.__init__
+    initialize, map_lazily = ThreadPoolExecutor.__init__, ThreadPoolExecutor.map
+    # `wait` and `as_completed` read the states of their futures in this context.
+    observing = vars(sys.modules["concurrent.futures._base"])["_AcquireFutures"]
+    observe = observing.__enter__
 
     def create(pool: Any, max_workers: Any = None, thread_name_prefix: str = "", initializer: Any = None, initargs: Any = ()) -> None:
         initialize(pool, max_workers, thread_name_prefix, initializer, initargs)
         pool._prepare = initializer and (lambda: initializer(*initargs))
 
+    def map_all(pool: Any, work: Any, *iterables: Any, timeout: float | None = None, **options: Any) -> Iterator[Any]:
+        """Threads would run the calls at once, so each call gets the whole timeout."""
+        if timeout is None or options.get("buffersize"):
+            return map_lazily(pool, work, *iterables, **options)
+        futures = [pool.submit(work, *arguments) for arguments in zip(*iterables, strict=False)]
+        return (future.result(timeout) for future in futures)
+
+    def observe_all(observed: Any) -> None:
+        for future in observed.futures:
+            future.done()
+        observe(observed)
+
+    replace(observing, __enter__=observe_all)
     replace(threading.Thread, start=refuse_thread)
     replace(_thread, start_new_thread=refuse_thread, start_new=refuse_thread)
     replace(subprocess.Popen, __init__=refuse_process)
@@ -248,7 +284,7 @@ def install() -> None:
     replace(asyncio.SelectorEventLoop, _make_subprocess_transport=refuse_process)
     replace(threading, Lock=Lock, _allocate_lock=Lock)
     replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"])
-    replace(ThreadPoolExecutor, __init__=create, submit=submit)
+    replace(ThreadPoolExecutor, __init__=create, submit=submit, map=map_all)
     # Servers such as uvicorn import it, also where they do not run.
     processes = sys.modules["_multiprocessing"] = types.ModuleType("_multiprocessing")
     replace(processes, SemLock=ProcessLock, sem_unlink=refuse_process, flags={})

@@ -26,8 +26,11 @@ WAKE_SECONDS_MAX = 1.0
 # WASI has no event for a client that leaves, so an application that waits for it checks the response this often.
 DISCONNECT_CHECK_SECONDS = 0.25
 
+VERSIONS = {"version": "3.0", "spec_version": "2.4"}
+
 # From version 2.4, frameworks wait for `send` to fail, and never notice that the client of a silent stream has left.
-VERSIONS = {"version": "3.0", "spec_version": "2.3"}
+# With version 2.3 they call `receive` during the response, which would consume the body of another method.
+VERSIONS_FOR_GET = VERSIONS | {"spec_version": "2.3"}
 
 current: contextvars.ContextVar[Request] = contextvars.ContextVar("request")
 
@@ -58,7 +61,7 @@ class Request:
             headers.append((b"cookie", b"; ".join(cookies)))
         return {
             "type": "http",
-            "asgi": dict(VERSIONS),
+            "asgi": dict(VERSIONS_FOR_GET if exchange.method == "GET" else VERSIONS),
             "http_version": "1.1",
             "method": exchange.method,
             "scheme": exchange.scheme,
@@ -106,6 +109,16 @@ class Request:
         return {"type": "http.disconnect"}
 
     async def send(self, message: Message) -> None:
+        try:
+            await self.write(message)
+        except OSError:
+            if self.exchange.method != "GET" or self.ended.is_set() or not self.exchange.has_client_left():
+                raise
+            # Version 2.3 reports this through `receive`. If the application ignores that, its next message fails.
+            self.ended.set()
+            await asyncio.sleep(DISCONNECT_CHECK_SECONDS)
+
+    async def write(self, message: Message) -> None:
         exchange = self.exchange
         expected = "http.response.body" if exchange.has_answered else "http.response.start"
         if message["type"] != expected or exchange.is_finished:
@@ -213,7 +226,8 @@ class Server:
         for _ in range(CATCH_UP_ROUNDS):
             loop.stop()
             loop.run_forever()
-            if not (loop._ready or getattr(loop, "_work", None)):
+            due = self.next_timer()
+            if not (loop._ready or getattr(loop, "_work", None) or (due is not None and due <= loop.time())):
                 return
 
     async def answer(self, request: Request) -> None:

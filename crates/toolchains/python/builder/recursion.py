@@ -1,0 +1,84 @@
+"""Makes recursions in CPython's C code raise `RecursionError`, instead of a trap that ends the sandbox.
+
+CPython measures only the stack in linear memory. Some recursions hardly use that stack, and would fill the native stack first. So each
+of them passes through a function that reserves some bytes of the measured stack.
+"""
+
+import io
+
+from component import CODE, CORE_MODULE, END, I32_CONST, name, number, read_number, read_sections, vector, write_sections
+from errors import BuildError
+
+RECURSIVE = (
+    # A call from C to Python.
+    "_PyEval_Vector",
+    # Operations on nested data.
+    *("_Py_Dealloc", "PyObject_RichCompare", "PyObject_Repr", "PyObject_Str"),
+    # The modules json and pickle.
+    *("scan_once_unicode", "encoder_listencode_obj", "save"),
+)
+
+# More bytes would lower the depth of the data that programs can handle. Fewer bytes would let the native stack overflow.
+RESERVED_BYTES = 384
+
+CUSTOM, TYPE, IMPORT, FUNCTION = 0, 1, 2, 3
+FUNCTION_NAMES = 1
+CALL, LOCAL_GET, I32_ADD, I32_SUB = b"\x10", b"\x20", b"\x6a", b"\x6b"
+
+# The stack pointer is the first global.
+GET_POINTER, SET_POINTER = b"\x23\0", b"\x24\0"
+FIRST_GLOBAL = name("env") + name("__stack_pointer")
+
+
+def with_measured_recursions(component: bytes) -> bytes:
+    sections = read_sections(component)
+    position = next(at for at, (kind, body) in enumerate(sections) if kind == CORE_MODULE and name("scan_once_unicode") in body)
+    sections[position] = CORE_MODULE, wrapped(sections[position][1])
+    return write_sections(component, sections)
+
+
+def wrapped(library: bytes) -> bytes:
+    """Moves each recursive function to the end of the library, so no index changes."""
+    sections = read_sections(library)
+    parts = dict(sections)
+    code, declarations = io.BytesIO(parts[CODE]), io.BytesIO(parts[FUNCTION])
+    bodies = [read_bytes(code) for _ in range(read_number(code))]
+    types = [read_number(declarations) for _ in range(read_number(declarations))]
+    names = next(body for kind, body in sections if kind == CUSTOM and body.startswith(name("name")))
+    indices, parameters = function_indices(names), parameter_counts(parts[TYPE])
+    # Every function has a name, and the imported functions come first.
+    imported = max(indices.values()) + 1 - len(bodies)
+    if FIRST_GLOBAL not in parts[IMPORT].partition(name("__memory_base"))[0] or not indices.keys() >= set(RECURSIVE):
+        raise BuildError("the library of CPython has an unexpected form; this is a bug in Shoal")
+    for own in (indices[function] - imported for function in RECURSIVE):
+        bodies.append(bodies[own])
+        types.append(types[own])
+        bodies[own] = wrapper(imported + len(bodies) - 1, parameters[types[own]])
+    changed = {FUNCTION: vector([number(index) for index in types]), CODE: vector([number(len(body)) + body for body in bodies])}
+    return write_sections(library, [(kind, changed.get(kind, body)) for kind, body in sections])
+
+
+def wrapper(function: int, parameters: int) -> bytes:
+    reserve, release = (GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True) + step + SET_POINTER for step in (I32_SUB, I32_ADD))
+    arguments = b"".join(LOCAL_GET + number(index) for index in range(parameters))
+    return vector([]) + reserve + arguments + CALL + number(function) + release + END
+
+
+def read_bytes(stream: io.BytesIO) -> bytes:
+    return stream.read(read_number(stream))
+
+
+def function_indices(names: bytes) -> dict[str, int]:
+    section = io.BytesIO(names.removeprefix(name("name")))
+    while section.read(1)[0] != FUNCTION_NAMES:
+        read_bytes(section)
+    entries = io.BytesIO(read_bytes(section))
+    listed = [(read_number(entries), read_bytes(entries)) for _ in range(read_number(entries))]
+    return {text.decode(): index for index, text in listed}
+
+
+def parameter_counts(types: bytes) -> list[int]:
+    """A type is one byte, its parameters and its results."""
+    stream = io.BytesIO(types)
+    signatures = [(stream.read(1), read_bytes(stream), read_bytes(stream)) for _ in range(read_number(stream))]
+    return [len(parameters) for _, parameters, _ in signatures]
