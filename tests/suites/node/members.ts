@@ -24,8 +24,7 @@ function* members(owner: string, module: object): Generator<string> {
 }
 
 /** Shoal refuses these modules as a whole. */
-const REFUSED =
-  /^(_|node:(sea|test)|child_process|cluster|dgram|domain|http2|inspector|readline|repl|sys|trace_events|tty|v8|vm|wasi|worker)/;
+const REFUSED = /^(_|node:(sea|test)|child_process|cluster|dgram|domain|http2|inspector|repl|sys|trace_events|tty|v8|vm|wasi|worker)/;
 
 const modules = builtinModules.filter((name) => !REFUSED.test(name)).map((name) => [name, process.getBuiltinModule(name)] as const);
 const lines = [...modules, ["global", globalThis] as const].flatMap(([name, module]) => [...members(name, module as object)]);

@@ -81,7 +81,23 @@ function withoutSourceMap(path: string, source: string): string {
   return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
 }
 
-const CHANGES = [withPlainRequire, withCompiledHashing, withCompiledSqlite, withoutOverflowRecovery, withoutSourceMap, withoutUndiciParser];
+/** Early releases of UglifyJS 2 evaluate their sources with `node:vm`. Jade, the default of Express, loads such a release for a filter. */
+function withoutOldUglify(path: string, source: string): string {
+  const isOld = path.endsWith("/uglify-js/tools/node.js") && source.includes("vm.createContext(");
+  return isOld
+    ? `exports.minify = exports.parse = () => { throw __host.unsupported("this release of uglify-js", "use a newer release") };`
+    : source;
+}
+
+const CHANGES = [
+  withPlainRequire,
+  withoutOldUglify,
+  withCompiledHashing,
+  withCompiledSqlite,
+  withoutOverflowRecovery,
+  withoutSourceMap,
+  withoutUndiciParser,
+];
 
 const CHECKS_WEBASSEMBLY = /typeof[\s(]*WebAssembly|\.WebAssembly|["']WebAssembly["']|try\s*\{[^}]{0,400}WebAssembly\./;
 

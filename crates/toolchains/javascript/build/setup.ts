@@ -20,7 +20,12 @@ const PACKAGES: Record<string, string> = {
 
 /** A file, a text in it, and its replacement. Each gives the runtime access to something that the package keeps private. */
 const PATCHES: [RegExp, string, string][] = [
-  [/\/events\/events\.js$/, "EventEmitter.init.call(this)", "EventEmitter.init.call(this, arguments[0])"],
+  [
+    /\/events\/events\.js$/,
+    "EventEmitter.init.call(this);\n}",
+    // Streams read the symbol while they load.
+    'EventEmitter.init.call(this, arguments[0]) } EventEmitter.captureRejectionSymbol = Symbol.for("nodejs.rejection");',
+  ],
   [/\/event-target-shim\/index\.mjs$/, "export default EventTarget;", "export default $$2;"],
 ];
 

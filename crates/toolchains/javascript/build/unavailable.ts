@@ -65,16 +65,17 @@ function forBundlers(name: string, directory: string): OnResolveResult | undefin
   return file ? { path: realpathSync(file) } : undefined;
 }
 
-async function resolve(bundler: PluginBuild, { path, kind, importer, resolveDir }: OnResolveArgs): Promise<OnResolveResult> {
+/** Leaves an available module to esbuild. A result of a plugin has no `type`, which decides what a default import of CommonJS gives. */
+async function resolve(bundler: PluginBuild, { path, kind, importer, resolveDir }: OnResolveArgs): Promise<OnResolveResult | undefined> {
   const found = await bundler.resolve(path, { kind, importer, resolveDir, pluginData: UNCHECKED });
   if (path.startsWith("wasi:")) return unavailable(`'${path}' cannot be imported: reach Stores and Queues with \`fetch\``);
   if (found.errors.length > 0) return forBundlers(path, resolveDir) ?? unavailable(`'${path}' is not installed: add it to package.json`);
   const refusal = nativeAddon(path, found.path);
-  return refusal ? unavailable(refusal) : found;
+  return refusal ? unavailable(refusal) : undefined;
 }
 
 /** For all passes of the bundler. esbuild reads the directories again for each call of `resolve`, which takes milliseconds. */
-const resolved = new Map<string, Promise<OnResolveResult>>();
+const resolved = new Map<string, Promise<OnResolveResult | undefined>>();
 
 /** Packages that find the same installation get the same module. In the project, tsconfig.json can map a name to another file. */
 function keyOf({ path, kind, importer, resolveDir }: OnResolveArgs): string {

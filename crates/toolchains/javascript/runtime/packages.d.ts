@@ -3,6 +3,10 @@ declare module "node-inspect-extracted" {
   export { format, formatWithOptions, inspect, stripVTControlCharacters } from "node:util";
 }
 
+declare module "@pkgjs/parseargs" {
+  export function parseArgs(settings?: object): object;
+}
+
 declare module "event-target-shim" {
   export const Event: typeof globalThis.Event;
   export const EventTarget: typeof globalThis.EventTarget;

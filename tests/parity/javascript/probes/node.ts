@@ -1,14 +1,16 @@
 // The modules of Node.js.
-import { addAbortListener, once } from "node:events";
+import { Console } from "node:console";
+import { addAbortListener, EventEmitter, on, once } from "node:events";
 import fs from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 import http from "node:http";
 import { createRequire } from "node:module";
 import net from "node:net";
-import stream, { Duplex, Readable } from "node:stream";
+import { createInterface } from "node:readline";
+import stream, { Duplex, Readable, Writable } from "node:stream";
 import { json, text } from "node:stream/consumers";
 import url from "node:url";
-import { aborted, format, isDeepStrictEqual, promisify } from "node:util";
+import { aborted, format, isDeepStrictEqual, parseArgs, promisify } from "node:util";
 import zlib from "node:zlib";
 import { failure } from "./failure.ts";
 
@@ -138,4 +140,44 @@ export async function recentMembers() {
     [Buffer.copyBytesFrom(Uint16Array.of(1, 2, 3), 1, 1), `${Buffer.alloc(8, 1).readBigUint64LE()}`],
     await (await fs.openAsBlob("public/hello.txt")).text(),
   ];
+}
+
+export function consoles() {
+  let printed = "";
+  const write = (chunk: Buffer, _: string, done: () => void): void => {
+    printed += chunk;
+    done();
+  };
+  const own = new Console(new Writable({ write }));
+  own.group("outer");
+  own.log("a\nb");
+  own.groupEnd();
+  own.assert(false, "%d left", 1);
+  own.table([{ a: 1, b: "x" }, { a: [2] }, 3]);
+  return printed;
+}
+
+export async function lines() {
+  const input = Readable.from([Buffer.from("a\r"), Buffer.from("\nb\xc3", "latin1"), Buffer.from("\xa4\n\nc", "latin1")]);
+  const found: string[] = [];
+  for await (const line of createInterface({ input, crlfDelay: Infinity })) found.push(line);
+  return found;
+}
+
+export function commandLines() {
+  const options = { port: { type: "string", short: "p" }, quiet: { type: "boolean" } } as const;
+  const { values, positionals } = parseArgs({ args: ["-p", "80", "--quiet", "file"], options, allowPositionals: true });
+  return [{ ...values }, positionals];
+}
+
+export async function optionsOfEvents() {
+  const emitter = new EventEmitter({ captureRejections: true }).on("work", () => Promise.reject(new Error("rejected")));
+  const failed = once(emitter, "error");
+  emitter.emit("work");
+  const [{ message }] = await failed;
+  const values = on(emitter, "value", { close: ["end"] } as object);
+  for (const name of ["value", "end", "value"]) emitter.emit(name, 1);
+  const found: unknown[] = [];
+  for await (const value of values) found.push(value);
+  return [message, found, await readFile("public/hello.txt", { signal: AbortSignal.abort() }).catch(({ name }) => name)];
 }

@@ -163,12 +163,14 @@ export function turn(scope: Scope | undefined, work: () => void): void {
     drain();
   }
   loop.afterTurn?.();
-  if (loop.onceIdle && holdCount === 0 && !loop.isJob && isEmpty(host.now() + AFTER_REQUESTS_MS_MAX)) {
-    loop.onceIdle();
-    loop.onceIdle = undefined;
-  }
+  if (loop.onceIdle && holdCount === 0 && !loop.isJob && isEmpty(host.now() + AFTER_REQUESTS_MS_MAX)) reportIdle();
   host.swapScope(undefined);
   plan();
+}
+
+function reportIdle(): void {
+  loop.onceIdle?.();
+  loop.onceIdle = undefined;
 }
 
 /** Whether nothing would keep a process of Node.js alive, apart from timers after `limit`. */
@@ -256,6 +258,7 @@ function rest(): void {
   loop.isResting = true;
   loop.restedAt = host.now();
   for (const watcher of loop.watchers) watcher.rest();
+  reportIdle();
   if (hasWarnedOfTimer || !timers.some((timer) => timer.hasRef())) return;
   hasWarnedOfTimer = true;
   host.print(2, "warning: timers are suspended until the next request; to keep them running, set `reuse.keepRunning`\n");

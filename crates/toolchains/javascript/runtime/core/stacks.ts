@@ -59,16 +59,34 @@ function headline(error: Error): string {
   }
 }
 
-/** The innermost line of the program on the stack. If that line is in a package, also the line of the project that led to it. */
-export function callerLocation(): string | undefined {
+/** The first entry is this function. */
+function currentSites(count: number): CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   Reflect.set(Error, "prepareStackTrace", (_: Error, sites: CallSite[]) => sites);
-  Reflect.set(Error, "stackTraceLimit", CALLER_FRAMES_MAX);
+  Reflect.set(Error, "stackTraceLimit", count);
   const stack: unknown = new Error().stack;
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   // The program may have frozen `Error`.
-  const sites: CallSite[] = Array.isArray(stack) ? stack : [];
+  return Array.isArray(stack) ? stack : [];
+}
+
+/** `util.getCallSites` */
+export function getCallSites(count?: number | object): object[] {
+  const sites = currentSites(2 + (typeof count === "number" ? count : 10));
+  return sites.slice(2).map((site) => ({
+    functionName: site.getFunctionName() ?? "",
+    scriptId: "0",
+    scriptName: site.getFileName(),
+    lineNumber: site.getLineNumber(),
+    column: site.getColumnNumber(),
+    columnNumber: site.getColumnNumber(),
+  }));
+}
+
+/** The innermost line of the program on the stack. If that line is in a package, also the line of the project that led to it. */
+export function callerLocation(): string | undefined {
+  const sites = currentSites(CALLER_FRAMES_MAX);
   const lines = sites.map((site) => `${site.getFileName()}:${site.getLineNumber()}`).filter((line) => !/^(node|native):/.test(line));
   const own = lines.find((line) => !line.includes("node_modules/"));
   const innermost = lines.at(0)?.replace(/.*(?=node_modules\/)/, "");

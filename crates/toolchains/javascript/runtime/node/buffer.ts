@@ -54,6 +54,7 @@ Object.assign(Buffer, {
     const name = typeof value === "string" && compiled(encoding);
     return name ? host.byteLength(name === "utf8" ? value : host.encode(value, name)) : statics.byteLength(value, encoding);
   },
+  of: (...bytes: number[]) => asBuffer(Uint8Array.of(...bytes)),
   isEncoding: (name: unknown) => name === "base64url" || statics.isEncoding(name),
   // The package looks only for a property, which parsed JSON can have too.
   isBuffer: (value: unknown) => value instanceof Buffer,

@@ -165,7 +165,6 @@ Object.defineProperty(EventEmitter, "captureRejections", {
 });
 
 export const events = Object.assign(EventEmitter, {
-  captureRejectionSymbol: ON_REJECTION,
   errorMonitor: MONITOR,
   on,
   once,

@@ -23,6 +23,7 @@ import { http, https } from "./http/index.ts";
 import { Loader } from "./loader.ts";
 import { heapStatistics, perfHooks } from "./monitoring.ts";
 import { net } from "./net.ts";
+import { readline, readlinePromises } from "./readline.ts";
 import { sqlite } from "./sqlite/index.ts";
 import { consumers, stream } from "./stream.ts";
 import { timerPromises, timers } from "./timers.ts";
@@ -58,8 +59,6 @@ const ABSENT: Record<string, object> = {
     constants: http2Constants,
   },
   inspector: refusing("inspector", "Session open"),
-  readline: refusing("readline", "Interface createInterface"),
-  "readline/promises": refusing("readline", "Interface createInterface"),
   repl: refusing("repl", "start"),
   v8: { ...refusing("v8", "serialize deserialize getHeapSnapshot writeHeapSnapshot"), ...heapStatistics },
   vm: refusing("vm", "Script compileFunction createContext runInContext runInNewContext runInThisContext"),
@@ -87,6 +86,7 @@ const MODULES: Record<string, object> = {
   process,
   punycode,
   querystring,
+  readline,
   stream,
   tls,
   url,
@@ -130,6 +130,7 @@ const MODULES: Record<string, object> = {
   "path/posix": path,
   "path/win32": path.win32,
   perf_hooks: perfHooks,
+  "readline/promises": readlinePromises,
   "stream/consumers": consumers,
   "stream/promises": { finished, pipeline },
   "stream/web": { ...webStreams, ...transforms },

@@ -115,8 +115,9 @@ export const timerPromises = {
   setTimeout: (millis?: number, value?: unknown, options?: Options) => wait(delay(millis), value, options),
   setImmediate: (value?: unknown, options?: Options) => wait(0, value, options),
   async *setInterval(millis?: number, value?: unknown, options?: Options): AsyncGenerator<unknown> {
-    // The interval continues while the program handles a value.
-    for (let dueAt = host.now() + delay(millis); ; dueAt += delay(millis)) yield wait(Math.max(0, dueAt - host.now()), value, options);
+    // The interval continues while the program handles a value, but does not repeat the periods that the sandbox has missed.
+    const after = (earlier: number): number => Math.max(earlier + delay(millis), host.now());
+    for (let dueAt = after(host.now()); ; dueAt = after(dueAt)) yield wait(Math.max(0, dueAt - host.now()), value, options);
   },
   scheduler: { wait: (millis: number, options?: Options) => wait(delay(millis), undefined, options), yield: () => wait(0, undefined) },
 };

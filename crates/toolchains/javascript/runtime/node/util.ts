@@ -1,11 +1,13 @@
-/** `node:util` and `console`. */
+/** `node:util`, and the standard streams. */
 import assert from "node:assert";
 import { Readable, Writable } from "node:stream";
 import base from "node:util";
+import { parseArgs } from "@pkgjs/parseargs";
 import { format, formatWithOptions, inspect, stripVTControlCharacters } from "node-inspect-extracted";
-import { host } from "../core/host.ts";
 import { printBytes } from "../core/output.ts";
-import { type AnyFunction, refusing } from "../core/support.ts";
+import { getCallSites } from "../core/stacks.ts";
+import { type AnyFunction, refuseOptions, refusing } from "../core/support.ts";
+import { invalidValue, requireType } from "./arguments.ts";
 import { KeyObject } from "./crypto/keys.ts";
 import { CryptoKey } from "./crypto/web-keys.ts";
 import { parseEnv } from "./env-file.ts";
@@ -20,22 +22,39 @@ function isDeepStrictEqual(left: unknown, right: unknown): boolean {
   }
 }
 
+/** The standard streams are no terminals, so they get plain text. */
+function styleText(styles: string | string[], text: string, options?: { validateStream?: boolean; stream?: { isTTY?: boolean } }): string {
+  requireType("text", text, "string");
+  const hasColors = options?.validateStream === false || options?.stream?.isTTY || Number(process.env.FORCE_COLOR) > 0;
+  const styled = (inner: string, style: string): string => {
+    const codes: number[] | undefined = Object(inspect).colors[style];
+    if (!codes && style !== "none") throw invalidValue("format", style);
+    return codes && hasColors ? `\x1b[${codes[0]}m${inner}\x1b[${codes[1]}m` : inner;
+  };
+  return [styles].flat().reduceRight(styled, text);
+}
+
 export const util = {
   ...base,
-  ...refusing("util", "MIMEType diff getCallSites getSystemErrorMap getSystemErrorMessage getSystemErrorName parseArgs"),
+  ...refusing("util", "MIMEType diff getSystemErrorMap getSystemErrorMessage getSystemErrorName"),
   aborted: (signal: AbortSignal) =>
     new Promise<unknown>((resolve) => (signal.aborted ? resolve(undefined) : signal.addEventListener("abort", resolve, { once: true }))),
   debug: base.debuglog,
   format,
   formatWithOptions,
+  getCallSites,
   inspect,
   stripVTControlCharacters,
   isDeepStrictEqual,
+  parseArgs(settings?: object): object {
+    refuseOptions("util.parseArgs", settings, ["allowNegative"], "declare the option `no-NAME`");
+    return parseArgs(settings);
+  },
   parseEnv,
   TextDecoder,
   TextEncoder,
   toUSVString: (text: unknown) => `${text}`.toWellFormed(),
-  styleText: (_style: unknown, text: string) => text,
+  styleText,
   promisify: Object.assign((work: AnyFunction) => (work && Reflect.get(work, PROMISIFIED)) ?? base.promisify(work), {
     custom: PROMISIFIED,
   }),
@@ -70,32 +89,3 @@ export const standardStreams = {
   stdout: output(1),
   stderr: output(2),
 };
-
-type Sink = { write(text: string): unknown };
-
-export function Console(first: Sink | { stdout: Sink; stderr?: Sink }, second?: Sink): object {
-  const { stdout, stderr = stdout } = "write" in first ? { stdout: first, stderr: second } : first;
-  const [counts, starts] = [new Map<string, number>(), new Map<string, number>()];
-  const log = (...values: unknown[]): void => void stdout.write(`${format(...values)}\n`);
-  const error = (...values: unknown[]): void => void stderr.write(`${format(...values)}\n`);
-  const timeLog = (label = "default"): void => log(`${label}: ${(host.now() - Number(starts.get(label))).toFixed(3)}ms`);
-  return {
-    Console,
-    ...Object.fromEntries(["log", "info", "debug", "table", "group", "groupCollapsed"].map((name) => [name, log])),
-    error,
-    warn: error,
-    dir: (value: unknown, options?: object) => log(inspect(value, options)),
-    trace: (...values: unknown[]) => error(new Error(format(...values)).stack?.replace("Error", "Trace")),
-    assert: (holds: unknown, ...values: unknown[]) => void (holds || error("Assertion failed:", ...values)),
-    count: (label = "default") => log(`${label}: ${counts.set(label, (counts.get(label) ?? 0) + 1).get(label)}`),
-    countReset: (label = "default") => void counts.delete(label),
-    time: (label = "default") => void starts.set(label, host.now()),
-    timeLog,
-    timeEnd(label = "default") {
-      timeLog(label);
-      starts.delete(label);
-    },
-    groupEnd() {},
-    clear() {},
-  };
-}

@@ -274,7 +274,8 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn modules_are_chosen_as_in_node_js() {
-    let program = "import { variant } from 'dual'; import { driver, tool } from './other.cjs'; console.log(variant, driver, tool)";
+    let program = "import { variant } from 'dual'; import { driver, tool } from './other.cjs'; import whole from 'typed'; \
+                   console.log(variant, driver, tool, whole)";
     let other = "exports.driver = require('dual')() + require('./drivers/' + ['memory'][0]); exports.tool = require('runner')";
     let files = [
         ("package.json", r#"{"type": "module"}"#),
@@ -289,6 +290,9 @@ async fn modules_are_chosen_as_in_node_js() {
         ("node_modules/runner/package.json", r#"{"dependencies": {"tool": "1"}}"#),
         ("node_modules/runner/index.js", "module.exports = require.resolve('tool/package.json')"),
         ("node_modules/tool/package.json", r#"{"bin": "cli.js"}"#),
+        ("node_modules/typed/package.json", r#"{"type": "module"}"#),
+        ("node_modules/typed/index.js", "import all from './all.cjs'; export default all.name"),
+        ("node_modules/typed/all.cjs", "exports.__esModule = true; exports.name = 'whole'"),
     ];
     let Some(project) = project_with(&files) else { return };
     shoal(project.path(), "componentize app.js").expect(0);
@@ -296,7 +300,7 @@ async fn modules_are_chosen_as_in_node_js() {
     let spec = format!("{{source: {}, suspend: true, retries: 0}}", project.path().join("app.wasm").display());
     node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: modules}}, spec: {spec}}}")).expect(0);
     let ran = node.run("job run modules").expect(0);
-    assert!(ran.out.contains("sync sync+memory /app/node_modules/tool/package.json"), "{ran:?}");
+    assert!(ran.out.contains("sync sync+memory /app/node_modules/tool/package.json whole"), "{ran:?}");
 }
 
 #[test]

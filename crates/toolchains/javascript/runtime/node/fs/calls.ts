@@ -2,6 +2,8 @@
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { coded, define, type Failure } from "../../core/support.ts";
+import { encoded } from "../buffer.ts";
+import { abortError } from "../timers.ts";
 import { PACKED, READ_ONLY } from "./changes.ts";
 import { ERRORS, type Inode, S_IFDIR, S_IFREG } from "./inodes.ts";
 import { placeOf } from "./mounts.ts";
@@ -16,6 +18,7 @@ export type Options = {
   withFileTypes?: boolean;
   recursive?: boolean;
   throwIfNoEntry?: boolean;
+  signal?: AbortSignal;
 };
 
 export const constants = {
@@ -25,6 +28,17 @@ export const constants = {
 
 export function optionsOf<Kind extends Options>(given?: Kind | BufferEncoding | null): Kind {
   return (typeof given === "string" ? { encoding: given } : (given ?? {})) as Kind;
+}
+
+/** A name that a function returns, in the encoding that the program has asked for. */
+export function nameIn(given: Options | BufferEncoding | null | undefined, name: string): string | Buffer {
+  const { encoding } = optionsOf(given);
+  return encoding ? encoded(Buffer.from(name), encoding) : name;
+}
+
+/** Each call finishes at once, so only a signal that has already fired can abort it. */
+export function checkSignal({ signal }: Options): void {
+  if (signal?.aborted) throw abortError(signal);
 }
 
 export const modeOf = (mode: number | string): number => (typeof mode === "string" ? Number.parseInt(mode, 8) : mode) & 0o7777;
@@ -87,8 +101,30 @@ export class Stats {
   }
 }
 
+export class Dirent {
+  readonly name: string | Buffer;
+  readonly parentPath: string;
+  #isDirectory: boolean;
+
+  constructor(name: string | Buffer, isDirectory: boolean, parentPath: string) {
+    [this.name, this.parentPath, this.#isDirectory] = [name, parentPath, isDirectory];
+  }
+
+  /** The name of `parentPath` before Node.js 24. */
+  get path(): string {
+    return this.parentPath;
+  }
+
+  isDirectory(): boolean {
+    return this.#isDirectory;
+  }
+  isFile(): boolean {
+    return !this.#isDirectory;
+  }
+}
+
 for (const kind of ["SymbolicLink", "BlockDevice", "CharacterDevice", "FIFO", "Socket"])
-  define(Stats.prototype, { [`is${kind}`]: () => false });
+  for (const { prototype } of [Stats, Dirent]) define(prototype, { [`is${kind}`]: () => false });
 
 export function statsOf(inode: Inode, options?: Options): Stats {
   const stats = new Stats(inode);

@@ -133,6 +133,17 @@ export const BY_DESCRIPTOR = {
     part.set(bytes);
     return bytes.length;
   },
+  readv(descriptor: number, targets: Uint8Array[], position?: unknown): number {
+    const parts = targets.map(view);
+    const room = parts.reduce((sum, part) => sum + part.length, 0);
+    const bytes = readBytes(descriptor, room, positionOf(position));
+    let at = 0;
+    for (const part of parts) {
+      part.set(bytes.subarray(at, at + part.length));
+      at += part.length;
+    }
+    return bytes.length;
+  },
   write: (descriptor: number, data: unknown, ...rest: unknown[]): number =>
     typeof data === "string"
       ? writeBytes(descriptor, toBytes(data, rest[1] as string), positionOf(rest[0]))

@@ -3,7 +3,7 @@ import { host } from "../../core/host.ts";
 import { withCallback, within } from "../../core/loop.ts";
 import { type AnyFunction, define, refusing, takeCallback } from "../../core/support.ts";
 import { PROMISIFIED } from "../timers.ts";
-import { constants, locate, Stats } from "./calls.ts";
+import { constants, Dirent, locate, Stats } from "./calls.ts";
 import { BY_DESCRIPTOR } from "./descriptors.ts";
 import { BY_PATH } from "./paths.ts";
 import { Dir, fsPromises, opendir } from "./promises.ts";
@@ -36,6 +36,7 @@ export const fs: Record<string, unknown> = {
   constants,
   promises: fsPromises,
   Dir,
+  Dirent,
   Stats,
   existsSync,
   openAsBlob: async (name: unknown, options?: BlobPropertyBag) => new Blob([Object(fs).readFileSync(name)], options),
@@ -56,12 +57,12 @@ fs.close = (descriptor: number, done = (): void => {}) => close(descriptor, done
 for (const name of ["realpath", "realpathSync"]) define(fs[name] as AnyFunction, { native: fs[name] });
 
 // These give back the buffer as well.
-for (const [name, field] of Object.entries({ read: "bytesRead", write: "bytesWritten", writev: "bytesWritten" })) {
+for (const [name, field] of Object.entries({ read: "bytesRead", readv: "bytesRead", write: "bytesWritten", writev: "bytesWritten" })) {
   const [later, now] = [fs[name], fs[`${name}Sync`]] as AnyFunction[];
   const withBuffer = (...values: unknown[]): void => {
     const done = takeCallback<AnyFunction>(values);
     later(...values, (error: unknown, count = 0) => done?.(error, count, values[1]));
   };
-  const promisified = async (...values: unknown[]) => ({ [field]: now(...values), [name === "writev" ? "buffers" : "buffer"]: values[1] });
+  const promisified = async (...values: unknown[]) => ({ [field]: now(...values), [name.endsWith("v") ? "buffers" : "buffer"]: values[1] });
   fs[name] = define(withBuffer, { [PROMISIFIED]: promisified });
 }

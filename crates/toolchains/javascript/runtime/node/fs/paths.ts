@@ -3,7 +3,7 @@ import path from "node:path";
 import { host } from "../../core/host.ts";
 import { coded, refuseOptions, unsupported } from "../../core/support.ts";
 import { encoded, toBytes } from "../buffer.ts";
-import { attempt, constants, locate, modeOf, type Options, optionsOf, Stats, statsOf } from "./calls.ts";
+import { attempt, checkSignal, constants, Dirent, locate, modeOf, nameIn, type Options, optionsOf, type Stats, statsOf } from "./calls.ts";
 import { createDirectory, link, move, remove as removeTree, writable } from "./changes.ts";
 import { ATTRIBUTES, BY_DESCRIPTOR, readBytes, UMASK, withDescriptor, writeBytes } from "./descriptors.ts";
 import { failure } from "./inodes.ts";
@@ -28,9 +28,9 @@ function readdir(name: unknown, options?: Options): unknown[] {
   }
   const typed = (entry: string): object => {
     const parentPath = path.join(typeof name === "string" ? name : root, path.dirname(entry));
-    return Object.assign(new Stats(find(path.join(root, entry))), { name: path.basename(entry), parentPath, path: parentPath });
+    return new Dirent(nameIn(options, path.basename(entry)), find(path.join(root, entry)).isDirectory, parentPath);
   };
-  return options?.withFileTypes ? found.map(typed) : found;
+  return options?.withFileTypes ? found.map(typed) : found.map((entry) => nameIn(options, entry));
 }
 
 /** Returns the first directory that it creates. */
@@ -77,6 +77,7 @@ function copy(source: string, target: string, options: CopyOptions): void {
 const writing = (flag: string) => (name: unknown, data: unknown, given?: Options) => {
   const options = optionsOf(given);
   const bytes = toBytes(data, options.encoding);
+  checkSignal(options);
   withDescriptor(name, { ...options, flag: options.flag ?? flag }, (descriptor) => writeBytes(descriptor, bytes));
 };
 
@@ -99,12 +100,13 @@ export const BY_PATH = {
   appendFile: writing("a"),
   readFile(name: unknown, given?: Options): Buffer | string {
     const options = optionsOf(given);
+    checkSignal(options);
     return encoded(
       withDescriptor(name, options, (descriptor) => readBytes(descriptor, Infinity)),
       options.encoding,
     );
   },
-  realpath: (name: unknown) => stat(name) && locate(name),
+  realpath: (name: unknown, options?: Options) => stat(name) && nameIn(options, locate(name)),
   access: (name: unknown, mode = 0): void =>
     attempt("access", name, (file) => {
       const { isWritable, isDirectory } = find(file);
@@ -115,10 +117,10 @@ export const BY_PATH = {
     return attempt("mkdir", name, (file) => makeDirectory(file, modeOf(options?.mode ?? 0o777), options?.recursive));
   },
   /** The name needs no secure randomness, since no other process shares the directory. */
-  mkdtemp(prefix: unknown): string {
-    const name = `${prefix}${(host.random() + 1).toString(36).slice(2, 8)}`;
+  mkdtemp(prefix: unknown, options?: Options): string | Buffer {
+    const name = `${typeof prefix === "string" ? prefix : locate(prefix)}${(host.random() + 1).toString(36).slice(2, 8)}`;
     attempt("mkdtemp", name, (file) => makeDirectory(file, 0o700));
-    return name;
+    return nameIn(options, name);
   },
   unlink: (name: unknown): void =>
     attempt("unlink", name, (file) => {
@@ -148,6 +150,9 @@ export const BY_PATH = {
       link(file, locate(target));
       notify("rename", locate(target));
     }),
+  statfs(): never {
+    throw unsupported("fs.statfs", "the node reports the usage of Volumes and of memory in its metrics");
+  },
   symlink(): never {
     throw unsupported("fs.symlink", "copy the file, or use fs.link");
   },

@@ -1,6 +1,8 @@
 /** `node:fs/promises`. */
-import { type AnyFunction, define, type Failure } from "../../core/support.ts";
-import { constants, type Options, optionsOf } from "./calls.ts";
+import { Readable } from "node:stream";
+import { type AnyFunction, define, type Failure, refusing } from "../../core/support.ts";
+import { createInterface } from "../readline.ts";
+import { checkSignal, constants, type Options, optionsOf } from "./calls.ts";
 import { BY_DESCRIPTOR, writeBytes } from "./descriptors.ts";
 import { BY_PATH } from "./paths.ts";
 import { createReadStream, createWriteStream, type StreamOptions } from "./streams.ts";
@@ -26,6 +28,22 @@ class FileHandle {
 
   async writev(buffers: Uint8Array[], position?: number): Promise<object> {
     return { bytesWritten: BY_DESCRIPTOR.writev(this.fd, buffers, position), buffers };
+  }
+
+  async readv(buffers: Uint8Array[], position?: number): Promise<object> {
+    return { bytesRead: BY_DESCRIPTOR.readv(this.fd, buffers, position), buffers };
+  }
+
+  readLines(options?: StreamOptions): object {
+    return createInterface(this.createReadStream(options) as Readable);
+  }
+
+  readableWebStream(): object {
+    return Readable.toWeb(this.createReadStream({ autoClose: false }) as Readable);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   createReadStream(options?: StreamOptions): object {
@@ -54,7 +72,10 @@ const writing = (flag: string) => async (name: unknown, data: unknown, given?: O
   if (isWhole) return BY_PATH.writeFile(name, data, options);
   const descriptor = name instanceof FileHandle ? name.fd : BY_DESCRIPTOR.open(name, options.flag, options.mode);
   try {
-    for await (const part of data as AsyncIterable<string>) writeBytes(descriptor, Buffer.from(part, options.encoding));
+    for await (const part of data as AsyncIterable<string>) {
+      checkSignal(options);
+      writeBytes(descriptor, Buffer.from(part, options.encoding));
+    }
   } finally {
     if (!(name instanceof FileHandle)) BY_DESCRIPTOR.close(descriptor);
   }
@@ -95,6 +116,7 @@ const promised = Object.entries({ ...BY_PATH, opendir }).map(([name, work]) => [
 
 export const fsPromises: Record<string, unknown> = {
   ...Object.fromEntries(promised),
+  ...refusing("fs", "glob", "use the package tinyglobby"),
   constants,
   writeFile: writing("w"),
   appendFile: writing("a"),
