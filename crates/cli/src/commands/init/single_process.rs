@@ -45,6 +45,8 @@ const GO: &[Sign] = &[
     Sign { words: &["/memstore\""], unless: &[], finding: SESSIONS },
     Sign { words: &["scs.New("], unless: &[".Store ="], finding: SESSIONS },
     Sign { words: &["patrickmn/go-cache"], unless: &[], finding: DATA },
+    // In a program with a database, a mutex usually guards a cache.
+    Sign { words: &["sync.Mutex", "sync.RWMutex", "sync.Map"], unless: &["sql", "pgx", "gorm", "redis", "mongo"], finding: DATA },
     Sign {
         words: &[".Consume(", ".ConsumeWithContext(", "Subscribe(", "kafka.NewReader(", "asynq.NewServer(", "pq.NewListener("],
         unless: &[],
@@ -96,14 +98,16 @@ fn is_in_name(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// The global that `line` declares, if it is a collection, a counter or a flag. Other globals are usually clients and settings.
+/// The global that `line` declares, if it is a collection, a counter, a flag, or an object without arguments. Other globals are usually
+/// clients and settings.
 fn declared_state(line: &str) -> Option<&str> {
     let line = ["export ", "const ", "let ", "var "].iter().fold(line, |line, word| line.strip_prefix(word).unwrap_or(line));
     let (name, rest) = line.split_at(line.find(|letter| !is_in_name(letter)).filter(|length| *length > 0)?);
     // Go may give only a type.
     let value = rest.split_once('=').map_or(rest, |(_, value)| value).trim_start();
     let starts = ["[", "{", "new Map", "new Set", "map[", "make(map", "dict(", "set(", "defaultdict(", "0", "false", "False", "int"];
-    starts.iter().any(|start| value.starts_with(start)).then_some(name)
+    let is_object = value.trim_start_matches("new ").starts_with(char::is_uppercase) && value.trim_end_matches(';').ends_with("()");
+    (is_object || starts.iter().any(|start| value.starts_with(start))).then_some(name)
 }
 
 /// Whether `name` in `other` is the global that `declaration` in the file `path` declares.
@@ -136,7 +140,9 @@ fn is_changed(name: &str, declaration: &str, text: &str, language: Language) -> 
                 let is_assigned = if is_python { before.ends_with("global ") } else { assigns(after) || before.ends_with("++") };
                 let is_filled = [".push(", ".set(", ".add(", ".append("].iter().any(|call| after.starts_with(call))
                     || (after.starts_with('[') && after.split(']').skip(1).any(assigns));
-                !is_other && (is_assigned || is_filled)
+                let field = after.strip_prefix('.').map(|rest| rest.trim_start_matches(is_in_name));
+                let is_counted = field.is_some_and(|rest| rest.starts_with(" += ") || rest.starts_with("++"));
+                !is_other && (is_assigned || is_filled || is_counted)
             })
     })
 }
@@ -213,6 +219,10 @@ mod tests {
             (Python, "count = 0\ndef visit():\n    global count", Some(DATA)),
             (Python, "db = sqlite3.connect(':memory:')", Some(DATA)),
             (Python, "db = sqlite3.connect('words.db')", None),
+            (Python, "guard = Guard()\ndef fail():\n    guard.failures += 1", Some(DATA)),
+            (Python, "app = FastAPI()\ndef start():\n    app.state.db = connect()", None),
+            (Go, "\tattemptsMu sync.Mutex", Some(DATA)),
+            (Go, "\tmu sync.Mutex\n\tdb *sql.DB", None),
             (Python, "_cache = {}\ndef get(id):\n    _cache[id] = 1", None),
             (Python, "APPS = []\nif DEBUG:\n    APPS.append('toolbar')", None),
             (Python, "asyncio.create_task(f())\nwhile True:\n    await asyncio.sleep(1)", Some(SCHEDULER)),
