@@ -20,7 +20,7 @@ pub struct Starter {
 pub const FUNCTIONS: &str = r#"
 npm_version() { node -p "require('./node_modules/$1/package.json').version"; }
 python_version() { ../$NAME-venv/bin/python -c "import importlib.metadata as m; print(m.version('$1'))"; }
-python_install() { python3 -m venv $NAME-venv && $NAME-venv/bin/pip install --quiet --disable-pip-version-check "$@"; }
+python_install() { python3.14 -m venv $NAME-venv && $NAME-venv/bin/pip install --quiet --disable-pip-version-check "$@"; }
 python_source() { $NAME-venv/bin/pip download --quiet --no-deps --no-binary $1 --dest $NAME-source $1 && tar -xf $NAME-source/*.tar.gz -C $NAME-source; }
 debian_version() { dpkg-query --show --showformat '${source:Upstream-Version}' $1; }
 go_example() {
@@ -140,7 +140,7 @@ pub const STARTERS: &[Starter] = &[
         name: "fastapi",
         title: "FastAPI with SQLModel",
         generate: "python_install fastapi sqlmodel uvicorn && python_source fastapi && mkdir $NAME \
-                   && cp $NAME-source/*/docs_src/sql_databases/tutorial002_an_py310.py $NAME/main.py",
+                   && cp $NAME-source/*/docs_src/sql_databases/tutorial002.py $NAME/main.py",
         version: "python_version fastapi",
         native: "../$NAME-venv/bin/uvicorn main:app --port $PORT",
         requests: &[
@@ -165,7 +165,9 @@ pub const STARTERS: &[Starter] = &[
     Starter {
         name: "echo",
         title: "Echo",
-        generate: "go_example golang-github-labstack-echo-dev",
+        // Without modules, Go needs a directory for the major version.
+        generate: "go_example golang-github-labstack-echo-dev && mkdir -p gopath/src/github.com/labstack/echo \
+                   && cp -R /usr/share/gocode/src/github.com/labstack/echo gopath/src/github.com/labstack/echo/v4",
         version: "debian_version golang-github-labstack-echo-dev",
         native: "sed -i \"s/:1323/:$PORT/\" main.go && go build -o ../$NAME-native . && exec ../$NAME-native",
         requests: &[&["/"], &["/missing"], &["/", FORM, "a=1"]],

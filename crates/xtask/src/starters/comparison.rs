@@ -22,7 +22,7 @@ const CHROMIUM_FLAGS: [&str; 11] = [
     "--disable-component-update",
     "--disable-sync",
     "--no-proxy-server",
-    "--host-resolver-rules=MAP * ~NOTFOUND, MAP *.localhost 127.0.0.1",
+    "--host-resolver-rules=MAP *.localhost 127.0.0.1, MAP * ~NOTFOUND",
     "--enable-logging=stderr",
     "--dump-dom",
 ];

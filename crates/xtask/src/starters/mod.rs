@@ -27,7 +27,7 @@ use crate::{
 const HELP: &str = "usage: cargo xtask starters [NAME…] [--projects DIR] [--keep DIR] [--binary PROGRAM] [--write]
 
 Generates the default project of each framework, deploys it without an edit, and compares its responses and pages with a native run.
-It needs curl, Chromium, a current Node.js, Python, Go, and Debian's golang-github-gin-gonic-gin-dev and golang-github-labstack-echo-dev.
+It needs curl, Chromium, a current Node.js, python3.14, Go, and Debian's golang-github-gin-gonic-gin-dev and golang-github-labstack-echo-dev.
 
   --projects DIR    copy DIR/NAME instead of running its generator. Nuxt, Astro, React Router and Hono download their templates
                     from GitHub, and not from a registry
@@ -36,9 +36,6 @@ It needs curl, Chromium, a current Node.js, Python, Go, and Debian's golang-gith
   --write           put the table of all projects into docs/compatibility.md";
 
 const HEAD: &str = "| framework | version | equal responses | equal pages |";
-
-/// Go builds with Debian's packages, without modules.
-const GO_VARIABLES: [(&str, &str); 2] = [("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode")];
 
 /// A native server may first compile, or migrate its database.
 const NATIVE_START_MAX: Duration = Duration::from_secs(300);
@@ -142,7 +139,7 @@ impl Trial<'_> {
 
     /// Both outputs of the command.
     fn shoal(&self, words: &[&str], project: &Path) -> Result<String> {
-        let output = self.bench.command(self.server).args(words).envs(GO_VARIABLES).current_dir(project).output()?;
+        let output = self.bench.command(self.server).args(words).envs(self.go_variables()).current_dir(project).output()?;
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         ensure!(output.status.success(), "`shoal {}` failed:\n{said}", words.join(" "));
         Ok(said)
@@ -150,9 +147,14 @@ impl Trial<'_> {
 
     fn shell(&self, script: &str, directory: &Path) -> Command {
         let mut command = Command::new("sh");
-        command.arg("-c").arg(format!("{FUNCTIONS}{script}")).env("NAME", self.starter.name).envs(GO_VARIABLES);
+        command.arg("-c").arg(format!("{FUNCTIONS}{script}")).env("NAME", self.starter.name).envs(self.go_variables());
         command.current_dir(directory).stdin(Stdio::null());
         command
+    }
+
+    /// Go builds with Debian's packages, without modules.
+    fn go_variables(&self) -> [(&str, String); 2] {
+        [("GO111MODULE", "off".to_owned()), ("GOPATH", format!("{}/gopath:/usr/share/gocode", self.work.display()))]
     }
 
     fn side(&self, kind: &str, address: &str) -> Result<Side> {

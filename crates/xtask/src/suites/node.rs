@@ -23,6 +23,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("os", &["os"]),
     ("path", &["path"]),
     ("querystring", &["querystring"]),
+    ("readline", &["readline-async", "readline-input", "readline-line", "readline-reopen"]),
     ("stream", &["stream"]),
     ("string_decoder", &["string-decoder"]),
     ("timers", &["timers", "next-tick"]),
