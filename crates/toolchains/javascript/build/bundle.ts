@@ -13,6 +13,7 @@ import {
   type Plugin,
   transform,
 } from "esbuild";
+import { adapted } from "./adaptations.ts";
 import { Discovery } from "./discovery.ts";
 import { origins } from "./origins.ts";
 import { withCompiledHashing } from "./passwords.ts";
@@ -66,35 +67,17 @@ function withPlainRequire(_path: string, source: string): string {
   return source.replace(/^(const|let|var) require = (\w+\.)?createRequire\(import\.meta\.url\);?$/m, ";");
 }
 
-const OVERFLOW_CHECK = /"Maximum call stack size exceeded" ===\s+[\w$]+\.message/g;
-
-/**
- * React catches a full stack, and renders the rest in a new task. That loses elements, or never ends if the stack is full again while it
- * creates the task. The stack of a sandbox is full sooner than that of Node.js, so the render fails with the `RangeError` instead.
- */
-function withoutOverflowRecovery(path: string, source: string): string {
-  return /\/react-dom[^/]*\/cjs\//.test(path) ? source.replace(OVERFLOW_CHECK, (check) => `(false && ${check})`) : source;
-}
-
 /** As in Node.js, a stack names the installed file of a package: the sources in its map are rarely there. */
 function withoutSourceMap(path: string, source: string): string {
   return path.includes("/node_modules/") ? source.replace(/\n\/\/# sourceMappingURL=.*\s*$/, "\n") : source;
 }
 
-/** Early releases of UglifyJS 2 evaluate their sources with `node:vm`. Jade, the default of Express, loads such a release for a filter. */
-function withoutOldUglify(path: string, source: string): string {
-  const isOld = path.endsWith("/uglify-js/tools/node.js") && source.includes("vm.createContext(");
-  return isOld
-    ? `exports.minify = exports.parse = () => { throw __host.unsupported("this release of uglify-js", "use a newer release") };`
-    : source;
-}
-
 const CHANGES = [
   withPlainRequire,
-  withoutOldUglify,
+
   withCompiledHashing,
   withCompiledSqlite,
-  withoutOverflowRecovery,
+  adapted,
   withoutSourceMap,
   withoutUndiciParser,
 ];

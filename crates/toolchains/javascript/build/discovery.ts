@@ -13,6 +13,7 @@ export type Named = { specifier: string; directory: string; kind: LoadKind; isGu
 
 export const SCRIPT = /\.([cm]?[jt]s|[jt]sx)$/;
 const TYPESCRIPT = /\.([cm]?ts|tsx)$/;
+const READS_RESOLVED = /require\.resolve\(\w+\).{0,200}readFileSync/s;
 const LOCATION = /__dirname|__filename|import\.meta\.(url|dirname|filename)/;
 /** As in `require("pkginfo")(module)`, which searches for package.json above the file or above its parent module. */
 const PASSES_MODULE = /require\([^()]+\)\(module[,)]/;
@@ -173,7 +174,7 @@ export class Discovery {
   }
 
   #addData(root: string, members: [string, Facts][]): void {
-    const located = members.filter(([file]) => LOCATION.test(this.#source(file)));
+    const located = members.filter(([file]) => LOCATION.test(this.#source(file)) || READS_RESOLVED.test(this.#source(file)));
     const found = located.flatMap(([file, { strings }]) => [
       ...namedPaths(file, strings, root).flatMap((path) => filesIn(path)),
       ...(OWN_DIRECTORY.test(this.#source(file)) ? filesIn(dirname(file), false) : []),

@@ -14,6 +14,7 @@ import { CryptoKey } from "./node/crypto/web-keys.ts";
 import { loadEnvFile } from "./node/env-file.ts";
 import { listening, Server, serveNode } from "./node/http/server.ts";
 import { builtinModule, loader } from "./node/modules.ts";
+import { perfHooks } from "./node/monitoring.ts";
 import { addons } from "./node/passwords/index.ts";
 import { beginProcess, process } from "./node/process.ts";
 import { betterSqlite3 } from "./node/sqlite/better.ts";
@@ -44,7 +45,7 @@ let hasStarted = false;
 let entry: Record<string, unknown> | undefined;
 
 tag({ CryptoKey, KeyObject });
-define(globalThis, { crypto: webcrypto, CryptoKey });
+define(globalThis, { crypto: webcrypto, CryptoKey, PerformanceObserver: perfHooks.PerformanceObserver });
 Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
 Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported, webAssembly });

@@ -1,6 +1,9 @@
 //! The tests of Node.js, each in a sandbox of its own.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
 
@@ -61,7 +64,6 @@ pub fn run(node: &Node, runners: &Path, suite: &Path, wanted: &[&str]) -> Result
     let (project, staged) = (project.path(), project.path().join("suite"));
     job::copy(["run.ts", "common.ts"].map(|name| runners.join("node").join(name)), project)?;
     node.componentize(project, "run.ts")?;
-    stage_helpers(suite, &staged)?;
     let (all, mut outcomes) = (job::entries(&suite.join("parallel"))?, Vec::new());
     for (module, starts) in MODULES.iter().filter(|(module, _)| wanted.is_empty() || wanted.contains(module)) {
         let names = all.iter().filter_map(|path| path.file_name()?.to_str()).filter(|name| name.ends_with(".js"));
@@ -70,7 +72,7 @@ pub fn run(node: &Node, runners: &Path, suite: &Path, wanted: &[&str]) -> Result
         tests.retain(|name| fs::read_to_string(path_of(name)).is_ok_and(|text| !OUT_OF_SCOPE.iter().any(|word| text.contains(word))));
         eprintln!("suites: {} tests of {module}", tests.len());
         // A component has room for the tests of only one module.
-        job::copy(tests.iter().map(path_of), &staged.join("parallel"))?;
+        stage(suite, &tests.iter().map(path_of).collect::<Vec<_>>(), &staged)?;
         node.apply(project, TIMEOUT_SECONDS)?;
         let run_one = |lane, test: &&str| {
             if !job::run_natively(project, TIMEOUT_SECONDS, &["node", "--no-warnings", "run.ts", test])?.is_success {
@@ -80,16 +82,22 @@ pub fn run(node: &Node, runners: &Path, suite: &Path, wanted: &[&str]) -> Result
             Ok(Some(Outcome { module: (*module).to_owned(), test: (*test).to_owned(), failure: (!exit.is_success).then_some(exit.output) }))
         };
         outcomes.extend(job::in_lanes(&tests, run_one)?.into_iter().flatten());
-        fs::remove_dir_all(staged.join("parallel"))?;
+        fs::remove_dir_all(&staged)?;
     }
     Ok(outcomes)
 }
 
-/// The suite's helpers and its smaller fixtures. Two helpers are replaced by the helpers in `common.ts`.
-fn stage_helpers(suite: &Path, staged: &Path) -> Result<()> {
-    let files = |directory: &str| job::entries(&suite.join(directory)).map(|paths| paths.into_iter().filter(|path| path.is_file()));
+/// The tests, the suite's helpers, and the fixtures that the tests name. Two helpers are replaced by the helpers in `common.ts`.
+fn stage(suite: &Path, tests: &[PathBuf], staged: &Path) -> Result<()> {
+    job::copy(tests.to_vec(), &staged.join("parallel"))?;
+    let text = tests.iter().map(fs::read_to_string).collect::<Result<String, _>>()?;
+    let is_named = |path: &PathBuf| path.file_prefix().and_then(|name| name.to_str()).is_some_and(|name| text.contains(name));
     for directory in ["common", "fixtures", "fixtures/keys"] {
-        job::copy(files(directory)?, &staged.join(directory))?;
+        let mut files = job::entries(&suite.join(directory))?;
+        files.retain(|path| path.is_file() && (directory == "common" || is_named(path)));
+        if !files.is_empty() {
+            job::copy(files, &staged.join(directory))?;
+        }
     }
     fs::write(staged.join("common/index.js"), "module.exports = suiteHelpers.common;")?;
     fs::write(staged.join("common/tmpdir.js"), "module.exports = suiteHelpers.tmpdir;")?;

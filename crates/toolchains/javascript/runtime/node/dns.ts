@@ -42,6 +42,7 @@ const REST = {
   getServers: (): string[] => [],
   // A connection tries all addresses.
   setDefaultResultOrder() {},
+  getDefaultResultOrder: () => "verbatim",
 };
 
 /** A resolver has the functions of its module, and no settings. */

@@ -69,6 +69,8 @@ const tracing = Object.getPrototypeOf(channels.tracingChannel("shoal"));
 const untraced = (work: AnyFunction, _context: unknown, self: unknown, ...values: unknown[]): unknown => work.apply(self, values);
 define(tracing, { ...refusing("TracingChannel", "subscribe"), hasSubscribers: false, traceSync: untraced, tracePromise: untraced });
 
+Object.assign(assert, refusing("assert", "Assert CallTracker partialDeepStrictEqual", "use assert.deepStrictEqual"));
+Object.assign(path, refusing("path", "matchesGlob", "use the package picomatch"));
 Object.assign(path, { posix: path, win32: Object.assign(path.win32, { posix: path, win32: path.win32 }) });
 
 const MODULES: Record<string, object> = {
@@ -94,7 +96,7 @@ const MODULES: Record<string, object> = {
   zlib,
   "assert/strict": assert.strict,
   async_hooks: asyncHooks,
-  buffer: { ...buffer, Buffer, Blob, File },
+  buffer: { ...buffer, ...refusing("buffer", "resolveObjectURL transcode", "use TextDecoder or iconv-lite"), Buffer, Blob, File },
   get console() {
     return console;
   },
@@ -108,7 +110,11 @@ const MODULES: Record<string, object> = {
     enableCompileCache: () => ({ status: COMPILE_CACHE_DISABLED }),
     flushCompileCache(): void {},
     findSourceMap: (): undefined => undefined,
+    syncBuiltinESMExports(): void {},
     globalPaths: [],
+    get Module() {
+      return MODULES.module;
+    },
     // Undocumented, and used by `resolve-from`.
     _nodeModulePaths: (directory: string) => [path.resolve(directory, "node_modules")],
     _resolveFilename: (name: string, parent?: { filename?: string }) => loader.of(parent?.filename ?? `${PROJECT}/`).require.resolve(name),

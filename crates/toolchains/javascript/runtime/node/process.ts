@@ -5,6 +5,7 @@ import { nextTick } from "../core/loop.ts";
 import { PROJECT, refusing, unsupported, warnOnce } from "../core/support.ts";
 
 const VERSION = "24.16.0";
+const NOBODY = 65_534;
 const variables: Record<string, string> = {};
 let startedAt = 0;
 let isExiting = false;
@@ -51,6 +52,9 @@ export const process = Object.assign(new EventEmitter(), refusing("process", "ab
   cpuUsage,
   cwd: () => PROJECT,
   umask: () => 0o22,
+  ...Object.fromEntries(["getuid", "geteuid", "getgid", "getegid"].map((name) => [name, () => NOBODY])),
+  getgroups: () => [NOBODY],
+  hasUncaughtExceptionCaptureCallback: () => false,
   // The build has already mapped the lines of stacks to their sources.
   setSourceMapsEnabled(): void {},
   uptime: (): number => performance.now() / 1000,
