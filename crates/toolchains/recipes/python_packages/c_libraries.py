@@ -13,6 +13,7 @@ from ..workshop import Argument, Rust, Workshop, Zig, emptied
 
 SOURCES = Path(__file__).with_name("c")
 SYSTEM = (SOURCES / "system.c", Path(cpython.__file__).with_name("files.c"))
+SYSTEM_HEADER = Path(cpython.__file__).with_name("include") / "error_number.h"
 
 
 class Toolchain:
@@ -54,8 +55,8 @@ class Toolchain:
         """The arguments of the linker that give a shared library the files and sockets of the sandbox."""
 
         def fill(directory: Path) -> None:
-            self.archive(directory / "lib/libsystem.a", SYSTEM, ["-Os", f"-I{self.headers}"])
+            self.archive(directory / "lib/libsystem.a", SYSTEM, ["-Os", f"-I{self.headers}", f"-iquote{SYSTEM_HEADER.parent}"])
 
-        archive = self.library("python-system", [*SYSTEM, self.headers.name], fill) / "lib/libsystem.a"
+        archive = self.library("python-system", [*SYSTEM, SYSTEM_HEADER, self.headers.name], fill) / "lib/libsystem.a"
         names = {name for source in SYSTEM for name in re.findall(r"\b__wrap_(\w+)", source.read_text("utf-8")) if name.islower()}
         return [str(archive), *(f"--wrap={name}" for name in sorted(names))]

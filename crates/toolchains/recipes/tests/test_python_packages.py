@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import re
 import subprocess
 import sys
 import tarfile
@@ -10,13 +11,31 @@ import unittest
 import zipfile
 from pathlib import Path
 
-from recipes.python_packages import catalog, cffi_stand_in, compiler, cryptography, distributions, extensions, linker, pyo3, tarballs
+from recipes.python_packages import (
+    c_libraries,
+    catalog,
+    cffi_stand_in,
+    compiler,
+    cryptography,
+    distributions,
+    extensions,
+    linker,
+    pyo3,
+    tarballs,
+)
 from recipes.python_packages.__main__ import reporting_failure, suggesting_another_version
 from recipes.workshop import BuildError, digest, write_if_changed
 from recipes.workshop.files import files_in
 from recipes.workshop.report import GO_ONLINE
 
 SHARED_LIBRARY = b"\x00asm\x01\x00\x00\x00\x00\x12\x08dylink.0"
+
+
+class System(unittest.TestCase):
+    def test_the_sources_that_it_shares_with_the_engine_find_their_headers(self) -> None:
+        included = {name for source in c_libraries.SYSTEM for name in re.findall(r'#include "(.*)"', source.read_text("utf-8"))}
+        self.assertEqual(included, {c_libraries.SYSTEM_HEADER.name})
+        self.assertTrue(c_libraries.SYSTEM_HEADER.is_file())
 
 
 class Versions(unittest.TestCase):
