@@ -70,8 +70,11 @@ async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
     }
     assert!(run("cp LOCAL/data files:/data --replace").out.ends_with("to files:/data\n"));
     assert!(run("cp LOCAL/media/. files:/other").out.ends_with("to files:/other\n"));
-    let refused = node.run(&format!("volume cp {}/media/. files:/data --replace", local.display())).expect(9);
-    assert!(refused.err.contains("would be deleted, because the source does not have it"));
+    node.write("local/part/data/new", "");
+    for words in ["media/. files:/data", "media/./ files:/data", "part/data/. files:/"] {
+        let refused = node.run(&format!("volume cp {}/{words} --replace", local.display())).expect(9);
+        assert!(refused.err.contains("would be deleted, because the source does not have it"), "{words}");
+    }
     run("cp LOCAL/media/. files:/other --replace").expect(0);
     run("cp LOCAL/data/travel files:/data --replace");
     run("cp files:/data/travel LOCAL/down --replace");

@@ -63,7 +63,8 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     let is_file = !absolute.is_dir();
     // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
     let is_into = if location.path.contains('/') { is_directory(&location.path) } else { is_file || name != location.path };
-    let is_itself = !is_file && !location.path.is_empty() && source.as_os_str().as_encoded_bytes().ends_with(b"/.");
+    let means_entries = source.to_string_lossy().rsplit('/').find(|part| !part.is_empty()) == Some(".");
+    let is_itself = means_entries && !location.path.is_empty() && source.components().count() > usize::from(source.starts_with("."));
     let path =
         if (is_into || location.names_directory) && !is_itself { location::join(&location.path, name) } else { location.path.clone() };
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", &path));
@@ -81,7 +82,8 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     }
     let stale = suffixes.iter().filter(|suffix| !is_directory(&format!("{path}{suffix}"))).map(|suffix| format!("{name}{suffix}"));
     let replaced = top_names(&entries).into_iter().chain(stale).collect();
-    let upload = Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace, keeps_all_names: is_itself };
+    let upload =
+        Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace, keeps_all_names: means_entries };
     upload.run(&names, session).await?;
     Ok(Exit::Done)
 }
@@ -151,7 +153,7 @@ impl Upload<'_> {
         let volume = &self.location.volume.name;
         let shown = |path: &str| sanitize_line(&location::join(&self.directory, path));
         let replaced: Vec<_> = files.filter(|path| self.replaces(path)).collect();
-        let new: BTreeSet<_> = self.entries.iter().map(|entry| &entry.path).collect();
+        let new: BTreeSet<_> = self.entries.iter().filter(|entry| entry.contents.is_some()).map(|entry| &entry.path).collect();
         if let Some(path) = replaced.iter().find(|path| self.keeps_all_names && !new.contains(path)) {
             let message = format!("{volume}:/{} would be deleted, because the source does not have it", shown(path));
             return Err(Failure::new(Exit::Conflict, message, "add that file to the source, or copy the entries of the source one by one"));
