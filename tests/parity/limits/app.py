@@ -1,5 +1,6 @@
 """What would end a Python sandbox, or silently differ from a native run. Each path is the name of a function."""
 
+import ast
 import asyncio
 import copy
 import functools
@@ -12,7 +13,7 @@ import pickle
 import re
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 DEPTH = 100_000
@@ -49,6 +50,7 @@ RECURSIONS = [
     lambda: pickle.dumps(nested(lambda inner: (inner,))),
     lambda: copy.deepcopy(nested(lambda inner: [inner])),
     lambda: re.compile("(" * DEPTH + ")" * DEPTH),
+    lambda: ast.parse("1+" * DEPTH + "1"),
     lambda: cached(DEPTH),
     lambda: Forwarder().missing,
     lambda: repr(Forwarder()),
@@ -59,7 +61,7 @@ RECURSIONS = [
 def outcome(work: Any) -> str:
     try:
         work()
-    except (RecursionError, TimeoutError) as error:
+    except RecursionError as error:
         return type(error).__name__
     return "done"
 
@@ -70,12 +72,11 @@ async def recursion() -> Any:
 
 async def timeouts() -> Any:
     with ThreadPoolExecutor() as pool:
-        slow, quick = pool.submit(time.sleep, 2), outcome(lambda: pool.submit(abs, 1).result(timeout=60))
-        waits = [outcome(lambda: slow.result(timeout=0.01)), outcome(slow.result), quick]
-        assert list(pool.map(time.sleep, [0.01], timeout=60)) == [None]
-        assert [future.result(timeout=0.01) for future in as_completed([pool.submit(time.sleep, 0.1)])] == [None]
-    # Work that waits only for other work does not time out.
-    await asyncio.gather(asyncio.to_thread(time.sleep, 3), asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9))
+        waits = [pool.submit(abs, 1).result(timeout=60), pool.submit(time.sleep, 0.1).result(timeout=0.01)]
+    # Work that waits only for other work does not time out, whatever other timers the loop has.
+    slow = [asyncio.to_thread(time.sleep, 1.5) for _ in range(2)]
+    before, after = (asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9) for _ in range(2))
+    await asyncio.gather(asyncio.sleep(0.25), before, *slow, after)
     try:
         return waits, await asyncio.wait_for(asyncio.to_thread(time.sleep, 0.2), 0.1)
     except TimeoutError:

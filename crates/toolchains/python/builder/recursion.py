@@ -10,12 +10,14 @@ from component import CODE, CORE_MODULE, END, I32_CONST, name, number, read_numb
 from errors import BuildError
 
 RECURSIVE = (
-    # A call from C to Python.
-    "_PyEval_Vector",
+    # C calls a function or resumes a generator.
+    "_PyEval_EvalFrameDefault",
+    # The compiler.
+    *("astfold_expr", "ast2obj_expr", "validate_expr", "symtable_visit_expr", "codegen_visit_expr"),
     # Operations on nested data.
-    *("_Py_Dealloc", "PyObject_RichCompare", "PyObject_Repr", "PyObject_Str"),
-    # The modules json and pickle.
-    *("scan_once_unicode", "encoder_listencode_obj", "save"),
+    *("_Py_Dealloc", "PyObject_RichCompare", "PyObject_Repr", "PyObject_Str", "exceptiongroup_split_recursive"),
+    # The modules json, pickle and ElementTree.
+    *("scan_once_unicode", "encoder_listencode_obj", "save", "_elementtree_Element___deepcopy___impl"),
 )
 
 # More bytes would lower the depth of the data that programs can handle. Fewer bytes would let the native stack overflow.
@@ -59,7 +61,8 @@ def wrapped(library: bytes) -> bytes:
 
 
 def wrapper(function: int, parameters: int) -> bytes:
-    reserve, release = (GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True) + step + SET_POINTER for step in (I32_SUB, I32_ADD))
+    operands = GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True)
+    reserve, release = (operands + step + SET_POINTER for step in (I32_SUB, I32_ADD))
     arguments = b"".join(LOCAL_GET + number(index) for index in range(parameters))
     return vector([]) + reserve + arguments + CALL + number(function) + release + END
 

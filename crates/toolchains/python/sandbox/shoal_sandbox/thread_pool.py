@@ -1,6 +1,5 @@
 """`multiprocessing.pool.ThreadPool` on a `ThreadPoolExecutor`. The standard class needs threads to manage its queues."""
 
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Self
@@ -11,29 +10,36 @@ type Work = Callable[..., Any]
 class AsyncResult:
     def __init__(self, future: Future[Any], callback: Work | None, error_callback: Work | None) -> None:
         self.future = future
-        # The methods of the base class leave the timeouts of later waits alone.
-        self.failure = Future.exception(future)
+        self.failure = future.exception()
         if self.failure is None and callback:
-            callback(Future.result(future))
+            callback(future.result())
         elif self.failure is not None and error_callback:
             error_callback(self.failure)
 
     def ready(self) -> bool:
-        return self.future.done()
+        return True
 
     def successful(self) -> bool:
         return self.failure is None
 
     def wait(self, timeout: float | None = None) -> None:
         """The work has already run."""
-        self.future.done()
 
     def get(self, timeout: float | None = None) -> Any:
-        try:
-            self.future.exception(timeout)
-        except TimeoutError:
-            raise sys.modules["multiprocessing"].TimeoutError from None
-        return self.future.result()
+        return self.future.result(timeout)
+
+
+class Results:
+    def __init__(self, results: list[AsyncResult]) -> None:
+        self.results = iter(results)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def next(self, timeout: float | None = None) -> Any:
+        return next(self.results).get(timeout)
+
+    __next__ = next
 
 
 class ThreadPool:
@@ -55,7 +61,6 @@ class ThreadPool:
     def join(self) -> None:
         if self.is_running:
             raise ValueError("Pool is still running")
-        self.executor.shutdown()
 
     def apply(self, func: Work, args: Iterable[Any] = (), kwds: dict[str, Any] | None = None) -> Any:
         return self.apply_async(func, args, kwds).get()
@@ -99,6 +104,6 @@ class ThreadPool:
         return self.map_async(func, iterable).get()
 
     def imap(self, func: Work, iterable: Iterable[Any], chunksize: int = 1) -> Iterator[Any]:
-        return map(AsyncResult.get, [self.apply_async(func, (item,)) for item in iterable])
+        return Results([self.apply_async(func, (item,)) for item in iterable])
 
     imap_unordered = imap

@@ -6,6 +6,7 @@ import contextlib
 import contextvars
 import errno
 import functools
+import heapq
 import os
 import queue
 import subprocess
@@ -63,34 +64,27 @@ def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
 
 
 class FinishedFuture(Future[Any]):
-    """Its work has already run. A wait still times out if a thread would not have finished the work by then."""
+    """Its work has already run, so a wait cannot time out. Nothing tells whether a thread would have finished before the wait."""
 
-    # When a thread would finish, had it started when `submit` returned.
-    ends_at = 0.0
-
-    def __init__(self, pool: Any) -> None:
-        super().__init__()
-        self.pool = pool
-
-    def done(self) -> bool:
-        """After the program has learned that the work has finished, no wait times out."""
-        self.ends_at = 0.0
-        return super().done()
+    seconds = 0.0
 
     def result(self, timeout: float | None = None) -> Any:
-        self.wait_for_thread(timeout)
+        self.check(timeout)
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        self.wait_for_thread(timeout)
+        self.check(timeout)
         return super().exception(timeout)
 
-    def wait_for_thread(self, timeout: float | None) -> None:
-        """Takes no time, because the work has taken it."""
-        if timeout is not None and 0 < timeout < self.ends_at - time.monotonic() and not self.pool._shutdown:
-            self.ends_at -= timeout
-            raise TimeoutError
-        self.ends_at = 0.0
+    def check(self, timeout: float | None) -> None:
+        if timeout is not None and timeout < self.seconds:
+            warn_of_timeout()
+
+
+@functools.cache
+def warn_of_timeout() -> None:
+    cause = "work in a thread pool has exceeded its timeout, which cannot expire, because the work runs when it is submitted"
+    print(f"warning: {cause}; give the call itself a timeout, or use `asyncio.wait_for`", file=sys.stderr)
 
 
 def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
@@ -105,13 +99,13 @@ def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
 def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     if pool._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    future, begin = FinishedFuture(pool), time.monotonic()
+    future, begin = FinishedFuture(), time.monotonic()
     loop = asyncio._get_running_loop()
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
         perform(future, functools.partial(work, *arguments, **options))()
-    future.ends_at = 2 * time.monotonic() - begin
+    future.seconds = time.monotonic() - begin
     return future
 
 
@@ -131,17 +125,23 @@ def run_once(loop: Any) -> None:
     begin = loop.time()
     with another_thread(loop, may_go_on=True):
         deliver = perform(future, work)
-    # A thread would have started at once. Only a timeout that it would have exceeded comes before the outcome.
+    # A thread would have started at once. Only the timers that are due before its end come before the outcome.
     ends_at = queued_at + loop.time() - begin
-    if loop._scheduled and loop._scheduled[0].when() < ends_at and has_timer_between(loop, queued_at, ends_at):
-        loop.call_at(loop.time(), deliver)
-    else:
-        deliver()
-    return None
+    while loop._scheduled and loop._scheduled[0].when() < ends_at:
+        timer = heapq.heappop(loop._scheduled)
+        timer._scheduled = False
+        loop._timer_cancelled_count -= timer.cancelled()
+        loop._ready.append(timer)
+    run_ready(loop)
+    deliver()
+    # The waiting task cancels its timeout before other work can delay it.
+    return run_ready(loop)
 
 
-def has_timer_between(loop: Any, begin: float, end: float) -> bool:
-    return any(begin < timer.when() < end and not timer.cancelled() for timer in loop._scheduled)
+def run_ready(loop: Any) -> None:
+    for _ in range(len(loop._ready)):
+        if not (handle := loop._ready.popleft()).cancelled():
+            handle._run()
 
 
 class Lock:
@@ -255,28 +255,12 @@ def explain_greenlet(concurrency: Any) -> None:
 
 
 def install() -> None:
-    initialize, map_lazily = ThreadPoolExecutor.__init__, ThreadPoolExecutor.map
-    # `wait` and `as_completed` read the states of their futures in this context.
-    observing = vars(sys.modules["concurrent.futures._base"])["_AcquireFutures"]
-    observe = observing.__enter__
+    initialize = ThreadPoolExecutor.__init__
 
     def create(pool: Any, max_workers: Any = None, thread_name_prefix: str = "", initializer: Any = None, initargs: Any = ()) -> None:
         initialize(pool, max_workers, thread_name_prefix, initializer, initargs)
         pool._prepare = initializer and (lambda: initializer(*initargs))
 
-    def map_all(pool: Any, work: Any, *iterables: Any, timeout: float | None = None, **options: Any) -> Iterator[Any]:
-        """Threads would run the calls at once, so each call gets the whole timeout."""
-        if timeout is None or options.get("buffersize"):
-            return map_lazily(pool, work, *iterables, **options)
-        futures = [pool.submit(work, *arguments) for arguments in zip(*iterables, strict=False)]
-        return (future.result(timeout) for future in futures)
-
-    def observe_all(observed: Any) -> None:
-        for future in observed.futures:
-            future.done()
-        observe(observed)
-
-    replace(observing, __enter__=observe_all)
     replace(threading.Thread, start=refuse_thread)
     replace(_thread, start_new_thread=refuse_thread, start_new=refuse_thread)
     replace(subprocess.Popen, __init__=refuse_process)
@@ -284,7 +268,7 @@ def install() -> None:
     replace(asyncio.SelectorEventLoop, _make_subprocess_transport=refuse_process)
     replace(threading, Lock=Lock, _allocate_lock=Lock)
     replace(queue, SimpleQueue=vars(queue)["_PySimpleQueue"])
-    replace(ThreadPoolExecutor, __init__=create, submit=submit, map=map_all)
+    replace(ThreadPoolExecutor, __init__=create, submit=submit)
     # Servers such as uvicorn import it, also where they do not run.
     processes = sys.modules["_multiprocessing"] = types.ModuleType("_multiprocessing")
     replace(processes, SemLock=ProcessLock, sem_unlink=refuse_process, flags={})

@@ -21,7 +21,8 @@ pub async fn check_python(node: &Node) {
     let project = parity::directory_with(&files);
     shoal(project.path(), "componentize app.py").expect(0);
     deploy(node, project.path(), "reuse: {mode: serial, sandboxes: 1, maxRequests: 0, keepRunning: true}");
-    assert_eq!(get(node, "/timeouts").await, r#"[["TimeoutError", "done", "done"], "TimeoutError"]"#);
+    assert_eq!(get(node, "/timeouts").await, r#"[[1, null], "TimeoutError"]"#);
+    node.until_says("logs limits", "warning: work in a thread pool has exceeded its timeout").await;
     assert_eq!(get(node, "/system").await, r#"[[[1, 2], 8, 5], "nobody", ["tax"], "distutils"]"#);
     assert!(!node.run("why limits").expect(0).out.contains("E0317"), "no request has waited for a stream");
 

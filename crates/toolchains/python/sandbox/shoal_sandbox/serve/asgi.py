@@ -29,8 +29,8 @@ DISCONNECT_CHECK_SECONDS = 0.25
 VERSIONS = {"version": "3.0", "spec_version": "2.4"}
 
 # From version 2.4, frameworks wait for `send` to fail, and never notice that the client of a silent stream has left.
-# With version 2.3 they call `receive` during the response, which would consume the body of another method.
-VERSIONS_FOR_GET = VERSIONS | {"spec_version": "2.3"}
+# With version 2.3 they call `receive` during the response, which would consume a body. So a scope gets it when no body is left.
+LISTENING = {"spec_version": "2.3"}
 
 current: contextvars.ContextVar[Request] = contextvars.ContextVar("request")
 
@@ -48,6 +48,8 @@ class Request:
     def __init__(self, exchange: Exchange) -> None:
         self.exchange = exchange
         self.is_read = False
+        has_body = exchange.method != "GET" or any(name in ("content-length", "content-type") for name, _ in exchange.headers)
+        self.versions = VERSIONS | ({} if has_body else LISTENING)
         self.reading = asyncio.Lock()
         self.writing = asyncio.Lock()
         self.ended = asyncio.Event()
@@ -61,7 +63,7 @@ class Request:
             headers.append((b"cookie", b"; ".join(cookies)))
         return {
             "type": "http",
-            "asgi": dict(VERSIONS_FOR_GET if exchange.method == "GET" else VERSIONS),
+            "asgi": self.versions,
             "http_version": "1.1",
             "method": exchange.method,
             "scheme": exchange.scheme,
@@ -99,6 +101,7 @@ class Request:
                     self.ended.set()
                     break
                 self.is_read = piece is None
+                self.versions.update(LISTENING if self.is_read else {})
                 if piece != b"":
                     return {"type": "http.request", "body": piece or b"", "more_body": not self.is_read}
                 await self.wait(self.exchange.body(), for_writing=False)
@@ -112,7 +115,7 @@ class Request:
         try:
             await self.write(message)
         except OSError:
-            if self.exchange.method != "GET" or self.ended.is_set() or not self.exchange.has_client_left():
+            if self.versions == VERSIONS or self.ended.is_set() or not self.exchange.has_client_left():
                 raise
             # Version 2.3 reports this through `receive`. If the application ignores that, its next message fails.
             self.ended.set()

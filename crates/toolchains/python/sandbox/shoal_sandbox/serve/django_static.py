@@ -5,6 +5,8 @@ from importlib import import_module
 from typing import Any
 from urllib.parse import unquote
 
+from ..patching import replace
+
 
 def wrap(application: Any, is_asgi: bool) -> Any:
     """A path that no finder knows goes to `application`, which may serve the output of `collectstatic`."""
@@ -12,6 +14,7 @@ def wrap(application: Any, is_asgi: bool) -> Any:
         print("warning: DJANGO_SERVE_STATIC has no effect, because `django.contrib.staticfiles` is not installed", file=sys.stderr)
         return application
     handlers, finders = (import_module(f"django.contrib.staticfiles.{name}") for name in ("handlers", "finders"))
+    use_original_names()
     standard: Any = handlers.ASGIStaticFilesHandler if is_asgi else handlers.StaticFilesHandler
 
     def should_handle(handler: Any, path: str) -> bool:
@@ -22,3 +25,10 @@ def wrap(application: Any, is_asgi: bool) -> Any:
         return not name.startswith("/") and ".." not in name.split("/") and "\0" not in name and bool(finders.find(name))
 
     return type("StaticFiles", (standard,), {"_should_handle": should_handle})(application)
+
+
+def use_original_names() -> None:
+    """Without `collectstatic`, a storage with a manifest has no names with hashes, and would fail every page."""
+    storage = import_module("django.contrib.staticfiles.storage").ManifestFilesMixin
+    stored_name = storage.stored_name
+    replace(storage, stored_name=lambda self, name: stored_name(self, name) if self.hashed_files else name)
