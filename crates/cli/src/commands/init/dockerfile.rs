@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, fs, path::Path};
 
 /// A name with one of these parts holds a secret.
-const SECRET_PARTS: [&str; 9] = ["PASS", "PWD", "KEY", "KEYS", "APIKEY", "AUTH", "SALT", "DSN", "PIN"];
+const SECRET_PARTS: [&str; 8] = ["PASS", "PW", "PWD", "KEYS", "AUTH", "SALT", "DSN", "PIN"];
 
 /// So does a name that contains one of these words anywhere, as `PGPASSWORD` does.
-const SECRET_WORDS: [&str; 6] = ["SECRET", "PASSW", "PASSPHRASE", "TOKEN", "CREDENTIAL", "WEBHOOK"];
+const SECRET_WORDS: [&str; 7] = ["SECRET", "PASSW", "PASSPHRASE", "TOKEN", "CREDENTIAL", "WEBHOOK", "AUTHORIZATION"];
 
 /// The starts of names that configure the image, its tools or its addresses, and not the program.
 const OF_THE_IMAGE: [&str; 20] = [
@@ -61,8 +61,12 @@ fn parse(text: &str) -> Environment {
 }
 
 fn is_secret(name: &str, value: &str) -> bool {
-    let has_login = value.split_once(':').is_some_and(|(_, rest)| rest.contains('@')) || value.to_lowercase().contains("password=");
-    has_login || name.split('_').any(|part| SECRET_PARTS.contains(&part)) || SECRET_WORDS.iter().any(|word| name.contains(word))
+    let has_login = value.split_once(':').is_some_and(|(_, rest)| rest.contains('@'));
+    // A connection string or a query can hold a secret under any name.
+    has_login
+        || value.contains('=')
+        || name.split('_').any(|part| SECRET_PARTS.contains(&part) || part.ends_with("KEY"))
+        || SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
 /// The variables of the last stage, including the variables of the stage that it is based on.
@@ -72,7 +76,8 @@ fn last_stage(text: &str) -> BTreeMap<String, String> {
         lines.map(|line| line.strip_suffix('\\').map_or_else(|| format!("{line}\n"), |start| format!("{start} "))).collect();
     let (mut stages, mut name, mut variables) = (BTreeMap::new(), String::new(), BTreeMap::new());
     for (instruction, rest) in joined.lines().filter_map(|line| line.split_once(char::is_whitespace)) {
-        if instruction.eq_ignore_ascii_case("FROM") {
+        // A script in a here-document can have `from os import path`.
+        if instruction.eq_ignore_ascii_case("FROM") && !rest.contains(" import ") {
             let words: Vec<_> = rest.split_whitespace().filter(|word| !word.starts_with("--")).map(str::to_lowercase).collect();
             stages.insert(std::mem::replace(&mut name, words.get(2).cloned().unwrap_or_default()), variables);
             variables = words.first().and_then(|base| stages.get(base)).cloned().unwrap_or_default();
@@ -103,6 +108,8 @@ mod tests {
             ("FROM node\nENV TITLE My shop\nENV TITLE_KEYWORD=a PATH=/bin PYTHONUNBUFFERED=1", "TITLE=My shop TITLE_KEYWORD=a", ""),
             ("FROM node AS base\nENV A=1\nFROM base AS build\nENV B=2\nFROM --platform=x Base\nENV C=3", "A=1 C=3", ""),
             ("FROM node AS build\nENV B=2\nFROM node", "", ""),
+            ("FROM node\nENV A=1\nRUN <<E\nfrom os import path\nE", "A=1", ""),
+            ("FROM node\nENV SQL=a;Pwd=x URL=https://a/?t=x stripeKey=a DB_PW=a", "", "DB_PW SQL URL stripeKey"),
             ("FROM node\nENV SECRET_KEY=a db_password=b DB=postgres://a:b@c/d VERSION=$ARG", "", "DB SECRET_KEY VERSION db_password"),
             ("FROM go\nENV PGPASSWORD=a DB=u:p@tcp(db)/x FILE=/data/a.db FROM=a@b.example", "FROM=a@b.example", "DB FILE PGPASSWORD"),
         ] {

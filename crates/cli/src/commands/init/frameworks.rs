@@ -6,7 +6,7 @@ pub struct Framework {
     /// A project that depends on this package uses the framework.
     package: &'static str,
     /// If it is not empty, `npm start` must run this command, which `entry` implements. The further words are the arguments of `entry`.
-    command: &'static str,
+    pub command: &'static str,
     /// The file that Node.js would run.
     pub entry: &'static str,
     /// What the entry loads by a computed name.
@@ -29,6 +29,7 @@ const FRAMEWORKS: &[Framework] = &[
         ..PLAIN
     },
     Framework { package: "nuxt", entry: ".output/server/index.mjs", files: &[".output/public"], ..PLAIN },
+    Framework { package: "nitro", entry: ".output/server/index.mjs", files: &[".output/public"], ..PLAIN },
     Framework { package: "@astrojs/node", entry: "dist/server/entry.mjs", files: &["dist/client"], ..PLAIN },
     Framework {
         package: "@react-router/serve",
@@ -57,7 +58,9 @@ impl Framework {
     pub fn args(&self, package: &Value) -> Vec<String> {
         match start_script(package).split_once(self.command).filter(|_| !self.command.is_empty()) {
             // A pipe usually leads to a formatter for the log.
-            Some((_, rest)) => shlex::split(rest.split(['|', '&', '>']).next().unwrap_or_default()).unwrap_or_default(),
+            Some((_, rest)) => {
+                shlex::split(&rest.split(['|', '&', '>']).next().unwrap_or_default().replace("$PORT", "3000")).unwrap_or_default()
+            }
             None => self.args.iter().map(|word| (*word).to_owned()).collect(),
         }
     }

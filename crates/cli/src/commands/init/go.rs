@@ -29,6 +29,14 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         is_code && !name.starts_with('.') && !OUTPUTS.contains(&name.as_str())
     };
     let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
+    // A program that does not read it would listen on another port than the node expects.
+    let reads_port = super::project::sources(directory, Language::Go)
+        .iter()
+        .any(|source| ["Getenv", "LookupEnv"].iter().any(|call| source.text.contains(&format!("{call}(\"PORT\")"))));
+    let mut env = dockerfile::environment(directory).values;
+    if reads_port {
+        env.entry("PORT".to_owned()).or_insert_with(|| "8080".to_owned());
+    }
     Ok(format!(
         include_str!("../../../templates/go/existing.yaml"),
         name = name,
@@ -37,7 +45,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
         watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
-        env = json!(dockerfile::environment(directory).values),
+        env = json!(env),
     ))
 }
 

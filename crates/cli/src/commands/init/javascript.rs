@@ -29,11 +29,13 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
     let framework = frameworks::of(&package);
-    let entry = entry.or_else(|| Some(framework?.entry.to_owned())).or_else(|| find_entry(directory, &package));
+    let entry = entry.or_else(|| Some(framework_entry(framework?, directory, &package))).or_else(|| find_entry(directory, &package));
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
     // A server of the project's own can still serve the files of its framework.
     let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
-    let script = Framework::build_script(&package).filter(|_| framework.is_some() || is_built(&entry, &package));
+    let outputs = outputs_named_by(&fs::read_to_string(directory.join(&entry)).unwrap_or_default(), &package);
+    let needs_build = framework.is_some() || is_built(&entry, &package) || !outputs.is_empty();
+    let script = Framework::build_script(&package).filter(|_| needs_build);
     let build = script.map(|script| format!(" --run {}", shell_word(script))).unwrap_or_default();
     let args = starter.map(|starter| starter.args(&package)).unwrap_or_default();
     let named = args.iter().map(String::as_str).filter(|word| word.contains('.') && word.ends_with("js"));
@@ -41,9 +43,12 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         starter.filter(|starter| !starter.include.is_empty()).map_or_else(|| named.collect(), |starter| starter.include.to_vec());
     let include: String = included.iter().map(|path| format!(" --include {}", shell_word(path))).collect();
     let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), single_process::preload_flag(evidence));
-    let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).collect();
-    let files: Vec<&str> =
-        framework.filter(|framework| !framework.files.is_empty()).map_or_else(usual_files, |framework| framework.files.to_vec());
+    let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).chain(outputs.iter().copied()).collect();
+    // The build of a framework copies the other usual directories.
+    let with_migrations = |framework: &Framework| {
+        framework.files.iter().copied().chain(["migrations", "drizzle"].into_iter().filter(|name| directory.join(name).is_dir())).collect()
+    };
+    let files: Vec<&str> = framework.filter(|framework| !framework.files.is_empty()).map_or_else(usual_files, with_migrations);
     let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
@@ -59,6 +64,27 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
         env = json!(env),
         args = args.unwrap_or_default(),
     ))
+}
+
+/// The directories of the build for browsers that a server reads, as the servers of Vite's templates do.
+fn outputs_named_by(server: &str, package: &Value) -> Vec<&'static str> {
+    let is_named = |name: &&str| {
+        server.split(['"', '\'', '`']).any(|text| text.strip_prefix("./") == Some(name) || (text == *name && name.starts_with("dist")))
+    };
+    ["dist", "dist/client", "build", "build/client"]
+        .into_iter()
+        .filter(is_named)
+        .filter(|_| package["scripts"]["build"].is_string())
+        .take(1)
+        .collect()
+}
+
+/// A server that the project has written around its framework may add authentication, so it takes precedence.
+fn framework_entry(framework: &Framework, directory: &Path, package: &Value) -> String {
+    let started = START_SCRIPTS.iter().filter(|_| framework.command.is_empty()).flat_map(|script| started_by(script, directory, package));
+    let is_own = |file: &String| is_script(file) && !is_built(file, package) && directory.join(file).is_file();
+    let mut files = started.flat_map(|path| ["", ".js", "/index.js"].map(|end| format!("{}{end}", path.trim_start_matches("./"))));
+    files.find(is_own).unwrap_or_else(|| framework.entry.to_owned())
 }
 
 /// Prefers what a start script runs, then a file that listens: `main` often names a module that only exports the application.
@@ -139,7 +165,8 @@ fn sources(directory: &Path, files: &[&str]) -> std::io::Result<Vec<String>> {
     let mut names = vec!["package.json".to_owned()];
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_code = directory.join(&name).is_dir() || name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension));
+        let is_code = directory.join(&name).is_dir()
+            || name.rsplit_once('.').is_some_and(|(_, extension)| ["vue", "html"].contains(&extension) || EXTENSIONS.contains(&extension));
         if is_code && !name.starts_with('.') && !OUTPUTS.iter().chain(files).any(|other| *other == name) {
             names.push(name);
         }
@@ -161,6 +188,7 @@ mod tests {
                 "package.json" => package,
                 "ecosystem.config.js" => "module.exports = {apps: [{name: 'a', script: './lib/run.js'}]}",
                 "www" | "http.js" => "app.listen(3000)",
+                "ssr.js" => "app.use(sirv('./dist/client')).listen(3000)",
                 _ => "",
             };
             fs::write(path, text).unwrap();
@@ -196,6 +224,11 @@ mod tests {
                 Some("node_modules/fastify-cli/start.js --run tsc --include dist/app.js"),
             ),
             (r#"{"scripts": {"start": "node a.js"}, "devDependencies": {"fastify-cli": "8"}}"#, &["a.js"], Some("a.js")),
+            (
+                r#"{"scripts": {"start": "node server", "build": "vite build"}, "devDependencies": {"@sveltejs/adapter-node": "5"}}"#,
+                &["server.js"],
+                Some("server.js --run build"),
+            ),
             (r#"{"main": "a.js", "scripts": {"start": "node ."}}"#, &["a.js", "bin/www"], Some("a.js")),
             (r#"{"scripts": {"start": "pnpm exec tsx api.ts"}}"#, &["api.ts"], Some("api.ts")),
             (r#"{"main": "a.js", "scripts": {"start": "pm2 start all.json"}}"#, &["all.json", "a.js"], Some("a.js")),
@@ -205,6 +238,8 @@ mod tests {
             (r#"{"main": "app.js"}"#, &["app.js", "bin/www"], Some("bin/www")),
             ("{}", &["lib/http.js", "test/http.js"], Some("lib/http.js")),
             ("{}", &["lib/http.js", "app.js"], None),
+            (r#"{"scripts": {"build": "vite build"}}"#, &["ssr.js"], Some("ssr.js --run build")),
+            (r#"{"scripts": {"build": "vite build"}}"#, &["http.js"], Some("http.js")),
         ] {
             assert_eq!(command(package, files).as_deref(), expected, "{package}");
         }

@@ -9,7 +9,7 @@ use std::{
 use toolchains::Language;
 
 /// Directories with dependencies, build outputs, tests, tools and code for browsers.
-const SKIPPED: [&str; 18] = [
+const SKIPPED: [&str; 20] = [
     "node_modules",
     "vendor",
     "build",
@@ -20,6 +20,8 @@ const SKIPPED: [&str; 18] = [
     "tests",
     "__tests__",
     "testdata",
+    "e2e",
+    "cypress",
     "examples",
     "docs",
     "scripts",
@@ -74,7 +76,7 @@ pub fn files_with(project: &Path, extensions: &[&str]) -> Vec<Source> {
 
 /// The lines that are not comments, with their numbers.
 pub fn code_lines(text: &str) -> impl Iterator<Item = (&str, u32)> {
-    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
+    text.trim_start_matches('\u{feff}').lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
 }
 
 pub fn names_in(directory: &Path) -> Vec<String> {

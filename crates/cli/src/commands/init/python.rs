@@ -70,11 +70,12 @@ pub fn unlisted_packages(directory: &Path) -> String {
     FRAMEWORKS.into_iter().filter(is_imported).map(|name| format!(" --with {name}")).collect()
 }
 
-/// Only `runserver` serves the static files of Django, unless the project has WhiteNoise.
+/// Only `runserver` serves the static files of Django, unless WhiteNoise has the output of `collectstatic`.
 fn static_files(directory: &Path) -> Option<(String, String)> {
     let sources = project::sources(directory, Language::Python);
     let mentions = |word: &str| sources.iter().flat_map(|source| project::code_lines(&source.text)).any(|(line, _)| line.contains(word));
-    (mentions("django.contrib.staticfiles") && !mentions("whitenoise")).then(|| ("DJANGO_SERVE_STATIC".to_owned(), "true".to_owned()))
+    let is_collected = mentions("whitenoise") && directory.join("staticfiles/admin").is_dir();
+    (mentions("django.contrib.staticfiles") && !is_collected).then(|| ("DJANGO_SERVE_STATIC".to_owned(), "true".to_owned()))
 }
 
 /// Argon2 takes up to 100 MiB for each password, and all four sandboxes may check a password at once.

@@ -106,8 +106,16 @@ fn declared_state(line: &str) -> Option<&str> {
     // Go may give only a type.
     let value = rest.split_once('=').map_or(rest, |(_, value)| value).trim_start();
     let starts = ["[", "{", "new Map", "new Set", "map[", "make(map", "dict(", "set(", "defaultdict(", "0", "false", "False", "int"];
-    let is_object = value.trim_start_matches("new ").starts_with(char::is_uppercase) && value.trim_end_matches(';').ends_with("()");
-    (is_object || starts.iter().any(|start| value.starts_with(start))).then_some(name)
+    (is_object(line) || starts.iter().any(|start| value.starts_with(start))).then_some(name)
+}
+
+/// Whether `declaration` creates an object without arguments, other than a collection.
+fn is_object(declaration: &str) -> bool {
+    let class = declaration.split_once('=').map_or("", |(_, value)| value.trim_start().trim_start_matches("new "));
+    class.starts_with(char::is_uppercase)
+        && class.trim_end_matches(';').ends_with("()")
+        && !class.starts_with("Map")
+        && !class.starts_with("Set")
 }
 
 /// Whether `name` in `other` is the global that `declaration` in the file `path` declares.
@@ -142,7 +150,8 @@ fn is_changed(name: &str, declaration: &str, text: &str, language: Language) -> 
                     || (after.starts_with('[') && after.split(']').skip(1).any(assigns));
                 let field = after.strip_prefix('.').map(|rest| rest.trim_start_matches(is_in_name));
                 let is_counted = field.is_some_and(|rest| rest.starts_with(" += ") || rest.starts_with("++"));
-                !is_other && (is_assigned || is_filled || is_counted)
+                // An object with such methods is usually the client of a database.
+                !is_other && (is_counted || (!is_object(declaration) && (is_assigned || is_filled)))
             })
     })
 }
@@ -221,6 +230,7 @@ mod tests {
             (Python, "db = sqlite3.connect('words.db')", None),
             (Python, "guard = Guard()\ndef fail():\n    guard.failures += 1", Some(DATA)),
             (Python, "app = FastAPI()\ndef start():\n    app.state.db = connect()", None),
+            (Javascript, "const redis = new Redis();\nserve(() => redis.set(1, 2));", None),
             (Go, "\tattemptsMu sync.Mutex", Some(DATA)),
             (Go, "\tmu sync.Mutex\n\tdb *sql.DB", None),
             (Python, "_cache = {}\ndef get(id):\n    _cache[id] = 1", None),

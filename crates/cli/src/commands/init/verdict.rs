@@ -31,7 +31,8 @@ impl Verdict {
             sources.extend(project::files_with(directory, &PAGE_EXTENSIONS));
         }
         // Tools read these files, and the server does not.
-        sources.retain(|source| !source.path.contains(".config.") && !source.path.ends_with("conf.py"));
+        sources
+            .retain(|source| !source.path.contains(".config.") && !source.path.ends_with("conf.py") && !source.path.starts_with("tools/"));
         Self::of(&dependencies::of(directory, language), &sources, language)
     }
 
@@ -49,14 +50,14 @@ impl Verdict {
                 signs => signs.iter().any(|sign| line.contains(sign)),
             };
             // Lists of packages often have entries that the program never loads.
+            let has_alternative = row.alternatives.iter().any(|other| dependencies.contains_key(other));
             if row.signs.contains(&String::new()) {
-                verdict.blockers.insert(0, format!("{subject} {}", row.problem));
-                verdict.is_server_unsupported = true;
+                verdict.blockers.splice(..0, (!has_alternative).then(|| format!("{subject} {}", row.problem)));
+                verdict.is_server_unsupported |= !has_alternative;
                 continue;
             }
             // An indented import of Python runs only for one feature, or has a fallback.
             let is_lazy = |line: &str| language == Language::Python && row.signs.is_empty() && line.starts_with([' ', '\t']);
-            let has_alternative = row.alternatives.iter().any(|other| dependencies.contains_key(other));
             if let Some(place) = first_place(sources, |line| row.blocks && !has_alternative && is_sign(line) && !is_lazy(line)) {
                 verdict.blockers.push(format!("{place}{subject} {}", row.problem));
             } else if let Some(place) = first_place(sources, is_sign) {
