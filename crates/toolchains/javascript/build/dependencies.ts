@@ -25,6 +25,14 @@ function installer(directory: string): [lockFile: string, command: string] {
   return directory === dirname(directory) || existsSync(join(directory, ".git")) ? INSTALLERS[0] : installer(dirname(directory));
 }
 
+/** For a machine without that package manager: the release that the project names, or else the latest release. */
+function managerRelease(program: string): string {
+  const named = /"packageManager":\s*"(\w+)@([\d.]+)/.exec(readFileSync("package.json", "utf8"));
+  if (named?.[1] !== program) return program;
+  if (program === "yarn" && !named[2].startsWith("1.")) throw new Error(`this project needs Yarn ${named[2]}; run \`corepack enable\``);
+  return `${program}@${named[2]}`;
+}
+
 export function install(): void {
   const text = (path: string): string => (existsSync(path) ? readFileSync(path, "utf8") : "");
   const wanted = (): string =>
@@ -33,7 +41,8 @@ export function install(): void {
       .digest("hex");
   if (!/ependencies"/.test(text("package.json")) || text(STAMP) === wanted()) return;
   const [program, ...words] = installer(process.cwd())[1].split(" ");
-  run(program, ...words);
+  if (spawnSync(program, ["--version"]).error) run("npx", "--yes", managerRelease(program), ...words);
+  else run(program, ...words);
   mkdirSync(dirname(STAMP), { recursive: true });
   writeFileSync(STAMP, wanted());
 }

@@ -18,7 +18,7 @@ const PACKAGES: Record<string, string> = {
   util: "util/util.js",
 };
 
-/** A file, a text in it, and its replacement. Each gives the runtime access to something that the package keeps private. */
+/** A file, a text in it, and its replacement. Each fixes the package, or exposes something that it keeps private. */
 const PATCHES: [RegExp, string, string][] = [
   [
     /\/events\/events\.js$/,
@@ -26,6 +26,8 @@ const PATCHES: [RegExp, string, string][] = [
     // Streams read the symbol while they load.
     'EventEmitter.init.call(this, arguments[0]) } EventEmitter.captureRejectionSymbol = Symbol.for("nodejs.rejection");',
   ],
+  // Otherwise a write in that tick overtakes the writes that have waited for `_construct`.
+  [/\/streams\/destroy\.js$/, "process.nextTick(emitConstructNT, stream)", "emitConstructNT(stream)"],
   [/\/event-target-shim\/index\.mjs$/, "export default EventTarget;", "export default $$2;"],
 ];
 

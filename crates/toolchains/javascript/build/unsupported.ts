@@ -15,7 +15,7 @@ export function warnOfUnsupported(): void {
   const listed = Object(dependencies);
   if (needsNewerNode(`${engines?.node}`))
     console.error(`warning: package.json asks for Node.js ${engines.node}, but Shoal has the APIs of Node.js ${NODE_VERSION}`);
-  for (const { packages, problem } of KNOWN) {
+  for (const { packages, problem } of KNOWN.filter((row) => !("onlyInit" in row))) {
     for (const name of packages.filter((name) => name in listed)) console.error(`warning: ${name} ${problem}`);
   }
 }

@@ -46,7 +46,11 @@ let entry: Record<string, unknown> | undefined;
 
 tag({ CryptoKey, KeyObject });
 define(globalThis, { crypto: webcrypto, CryptoKey, PerformanceObserver: perfHooks.PerformanceObserver });
-Object.assign(console, Console({ write: (text) => printForRequest(1, text) }, { write: (text) => printForRequest(2, text) }));
+// A program may replace `process.stdout.write`, to capture or to redact its output.
+const [toStdout, toStderr] = [standardStreams.stdout, standardStreams.stderr].map((stream, index) => ({
+  write: (text: string) => (Object.hasOwn(stream, "write") ? stream.write(text) : printForRequest(index + 1, text)),
+}));
+Object.assign(console, Console(toStdout, toStderr));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
 Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported, webAssembly });
 Object.assign(host, { addModules: loader.add.bind(loader), loader: loader.of.bind(loader), newModule: loader.newModule.bind(loader) });

@@ -31,7 +31,7 @@ A test counts only if it passes natively, so `node` must be Node.js 24, and `pyt
   --write           put the table of all modules into docs/compatibility.md";
 
 /// An error with one of these texts names what is missing, or ends the program. Any other failure may be a silent wrong result.
-const LOUD: [&str; 13] = [
+const LOUD: [&str; 14] = [
     "is not available in Shoal",
     "ERR_NOT_SUPPORTED",
     "not a function",
@@ -45,11 +45,21 @@ const LOUD: [&str; 13] = [
     "has no attribute",
     "No module named",
     "E030",
+    "E0313",
 ];
 
 /// The test gives bad input, and gets another error or none.
-const OF_ERRORS: [&str; 7] =
-    ["Missing expected", "not raised", "not triggered", "ERR_INVALID_ARG", "ERR_OUT_OF_RANGE", "Comparison {", "did not match the regular"];
+const OF_ERRORS: [&str; 9] = [
+    "Missing expected",
+    "not raised",
+    "not triggered",
+    "ERR_INVALID_",
+    "ERR_OUT_OF_RANGE",
+    "ERR_UNKNOWN_ENCODING",
+    "cannot convert symbol",
+    "Comparison {",
+    "did not match the regular",
+];
 
 #[derive(Default)]
 struct Options {

@@ -148,7 +148,13 @@ export function consoles() {
     printed += chunk;
     done();
   };
-  const own = new Console(new Writable({ write }));
+  class Marked extends Console {
+    override info(...values: unknown[]): void {
+      super.info("marked", ...values);
+    }
+  }
+  const own = new Marked(new Writable({ write }));
+  own.info(1);
   own.group("outer");
   own.log("a\nb");
   own.groupEnd();
@@ -158,7 +164,7 @@ export function consoles() {
 }
 
 export async function lines() {
-  const input = Readable.from([Buffer.from("a\r"), Buffer.from("\nb\xc3", "latin1"), Buffer.from("\xa4\n\nc", "latin1")]);
+  const input = Readable.from([new TextEncoder().encode("a\r"), Buffer.from("\nb\xc3", "latin1"), Buffer.from("\xa4\n\nc", "latin1")]);
   const found: string[] = [];
   for await (const line of createInterface({ input, crlfDelay: Infinity })) found.push(line);
   return found;
@@ -180,4 +186,16 @@ export async function optionsOfEvents() {
   const found: unknown[] = [];
   for await (const value of values) found.push(value);
   return [message, found, await readFile("public/hello.txt", { signal: AbortSignal.abort() }).catch(({ name }) => name)];
+}
+
+export async function orderOfWrites() {
+  const file = `${fs.mkdtempSync("/tmp/order-")}/file`;
+  const writer = fs.createWriteStream(file).on("open", () => {
+    writer.write("first");
+    process.nextTick(() => writer.end("second"));
+  });
+  await once(writer, "close");
+  const written = fs.readFileSync(file, "utf8");
+  fs.rmSync(file.slice(0, -"/file".length), { recursive: true });
+  return [written, fs.constants.S_IRUSR | fs.constants.S_IWGRP, writer.on("a", once).listenerCount("a", on)];
 }

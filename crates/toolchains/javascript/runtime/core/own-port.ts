@@ -3,7 +3,8 @@
  * URLs that its users choose, so the manifest must allow such requests.
  */
 import { type Call, callHost, type Exchange, hasNoBody, type RequestHead, type Responded } from "./exchange.ts";
-import type { Input, Pairs } from "./host.ts";
+import { host, type Input, type Pairs } from "./host.ts";
+import { within } from "./loop.ts";
 import { Pipe } from "./pipes.ts";
 import { coded, type Failure, warnOnce } from "./support.ts";
 
@@ -74,6 +75,7 @@ export function call(method: string, url: string, headers: Pairs, whole: Input |
   const sent = lowercase.filter(([name]) => !name.startsWith("x-shoal-"));
   if (!sent.some(([name]) => name === "host")) sent.unshift(["host", authority]);
   const exchange = new LocalExchange({ method, isSecure: false, isLocal: true, authority, target, headers: sent }, whole, done);
-  setImmediate(() => exchange.isOpen && serve(exchange));
+  // As over a connection, the values of `AsyncLocalStorage` stay with the caller.
+  within({ cause: host.scope()?.cause }, () => setImmediate(() => exchange.isOpen && serve(exchange)));
   return { writer: whole === undefined ? exchange.request : undefined, cancel: () => exchange.abort() };
 }

@@ -45,6 +45,19 @@ export function refusing(module: string, names: string, remedy?: string): Record
   return Object.fromEntries(names.split(" ").map((name) => [name, stub(name)]));
 }
 
+/** For recent or optional members, which packages test for. Such a member is undefined, and reading it logs the remedy. */
+export function omit(target: object, module: string, names: string, remedy?: string): void {
+  for (const name of names.split(" ")) {
+    Object.defineProperty(target, name, {
+      configurable: true,
+      get: () => void unsupported(`${module}.${name}`, remedy),
+      set(value: unknown) {
+        Object.defineProperty(this, name, { value, writable: true, enumerable: true, configurable: true });
+      },
+    });
+  }
+}
+
 /** Throws if one of `names` is set, since ignoring it would give another result than Node.js. */
 export function refuseOptions(what: string, options: object | undefined, names: string[], remedy?: string): void {
   const set = options && names.find((name) => Reflect.get(options, name));

@@ -6,6 +6,8 @@ import { coded } from "../core/support.ts";
 type Sink = { write(text: string): unknown };
 type Options = { stdout: Sink; stderr?: Sink; colorMode?: boolean | "auto"; inspectOptions?: object; groupIndentation?: number };
 
+const implementations = new WeakMap<object, object>();
+
 const isObject = (value: unknown): value is object => Object(value) === value;
 
 function cellOf(value: unknown): string {
@@ -81,6 +83,13 @@ export function Console(this: unknown, first: Sink | Options, second?: Sink): ob
     ...Object.fromEntries(["clear", "profile", "profileEnd", "timeStamp"].map((name) => [name, (): void => {}])),
   };
   const made: object = this instanceof Console ? this : Object.create(Console.prototype);
-  // A subclass may override any method.
-  return Object.assign(made, { Console }, Object.fromEntries(Object.entries(methods).filter(([name]) => !(name in made))));
+  implementations.set(made, methods);
+  for (const [name, method] of Object.entries(methods)) {
+    // A subclass may override any method, and call it through `super`.
+    Console.prototype[name] ??= function (this: object, ...values: unknown[]): unknown {
+      return Object(implementations.get(this) ?? console)[name](...values);
+    };
+    if (Reflect.get(made, name) === Console.prototype[name]) Reflect.set(made, name, method);
+  }
+  return Object.assign(made, { Console });
 }

@@ -164,6 +164,11 @@ Object.defineProperty(EventEmitter, "captureRejections", {
   },
 });
 
+const { listenerCount } = prototype;
+prototype.listenerCount = function (this: EventEmitter, name: string, listener?: unknown): number {
+  return listener ? this.listeners(name).filter((other) => other === listener).length : listenerCount.call(this, name);
+};
+
 export const events = Object.assign(EventEmitter, {
   errorMonitor: MONITOR,
   on,

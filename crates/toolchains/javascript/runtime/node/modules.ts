@@ -11,10 +11,10 @@ import * as http2Constants from "unenv/node/internal/http2/constants";
 import os from "unenv/node/os";
 import punycode from "unenv/node/punycode";
 import * as webStreams from "web-streams-polyfill";
-import { type AnyFunction, define, PROJECT, refusing, UPSTREAM } from "../core/support.ts";
+import { type AnyFunction, define, omit, PROJECT, refusing, UPSTREAM, view } from "../core/support.ts";
 import * as transforms from "../web/transforms.ts";
 import { asyncHooks } from "./async-hooks.ts";
-import { buffer } from "./buffer.ts";
+import { asBuffer, buffer } from "./buffer.ts";
 import { crypto } from "./crypto/index.ts";
 import { dns, dnsPromises } from "./dns.ts";
 import { events } from "./events.ts";
@@ -69,8 +69,6 @@ const tracing = Object.getPrototypeOf(channels.tracingChannel("shoal"));
 const untraced = (work: AnyFunction, _context: unknown, self: unknown, ...values: unknown[]): unknown => work.apply(self, values);
 define(tracing, { ...refusing("TracingChannel", "subscribe"), hasSubscribers: false, traceSync: untraced, tracePromise: untraced });
 
-Object.assign(assert, refusing("assert", "Assert CallTracker partialDeepStrictEqual", "use assert.deepStrictEqual"));
-Object.assign(path, refusing("path", "matchesGlob", "use the package picomatch"));
 Object.assign(path, { posix: path, win32: Object.assign(path.win32, { posix: path, win32: path.win32 }) });
 
 const MODULES: Record<string, object> = {
@@ -96,7 +94,7 @@ const MODULES: Record<string, object> = {
   zlib,
   "assert/strict": assert.strict,
   async_hooks: asyncHooks,
-  buffer: { ...buffer, ...refusing("buffer", "resolveObjectURL transcode", "use TextDecoder or iconv-lite"), Buffer, Blob, File },
+  buffer: { ...buffer, Buffer, Blob, File },
   get console() {
     return console;
   },
@@ -105,7 +103,6 @@ const MODULES: Record<string, object> = {
   "fs/promises": fsPromises,
   module: {
     createRequire: (file: string | URL) => loader.of(`${file}`.startsWith("file:") ? url.fileURLToPath(file) : `${file}`).require,
-    ...refusing("module", "findPackageJSON register registerHooks stripTypeScriptTypes", "the build has already loaded all modules"),
     // The component holds compiled code, and stacks already name the sources.
     enableCompileCache: () => ({ status: COMPILE_CACHE_DISABLED }),
     flushCompileCache(): void {},
@@ -145,6 +142,27 @@ const MODULES: Record<string, object> = {
   "timers/promises": timerPromises,
   tty: { ...refusing("tty", "ReadStream WriteStream"), isatty: () => false },
   "util/types": util.types,
+};
+
+const OMITTED: [module: string, names: string, remedy: string][] = [
+  ["assert", "Assert CallTracker partialDeepStrictEqual", "use assert.deepStrictEqual"],
+  ["buffer", "resolveObjectURL transcode", "use TextDecoder or iconv-lite"],
+  ["events", "EventEmitterAsyncResource", "use AsyncResource"],
+  ["fs", "glob globSync", "use the package tinyglobby"],
+  ["fs", "statfs statfsSync", "the metrics of the node have the usage of Volumes"],
+  ["fs/promises", "glob", "use the package tinyglobby"],
+  ["module", "findPackageJSON register registerHooks stripTypeScriptTypes", "the build has already loaded all modules"],
+  ["path", "matchesGlob", "use the package picomatch"],
+  ["process", "availableMemory constrainedMemory resourceUsage", "use process.memoryUsage, or the metrics of the node"],
+  ["tls", "getCACertificates setDefaultCACertificates", "set NODE_EXTRA_CA_CERTS"],
+  ["util", "MIMEParams MIMEType diff getSystemErrorMap getSystemErrorMessage", "use a package of pure JavaScript"],
+];
+for (const [module, names, remedy] of OMITTED) omit(MODULES[module], module, names, remedy);
+
+// The package takes only a Buffer, and would turn another view into digits.
+const { write: decode } = StringDecoder.prototype;
+StringDecoder.prototype.write = function (chunk) {
+  return decode.call(this, ArrayBuffer.isView(chunk) && !(chunk instanceof Buffer) ? asBuffer(view(chunk)) : chunk);
 };
 
 export function builtinModule(given: string): object | undefined {

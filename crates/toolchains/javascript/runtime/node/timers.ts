@@ -1,6 +1,6 @@
 /** `node:timers` and `node:timers/promises`. */
 import { host, type Scope } from "../core/host.ts";
-import { addTimer, removeTimer, requireFunction, type Timer } from "../core/loop.ts";
+import { addTimer, isPending, removeTimer, requireFunction, type Timer } from "../core/loop.ts";
 import { preparation } from "../core/preload.ts";
 import { type AnyFunction, coded } from "../core/support.ts";
 
@@ -47,6 +47,11 @@ class Timeout implements Timer {
     return this;
   }
 
+  /** Undocumented, and read by libraries. */
+  get _destroyed(): boolean {
+    return !this.#work || !isPending(this);
+  }
+
   hasRef(): boolean {
     return this.#hasRef;
   }
@@ -69,7 +74,7 @@ class Timeout implements Timer {
   }
 }
 
-const delay = (millis: unknown): number => (Number(millis) >= 1 && Number(millis) < 2 ** 31 ? Number(millis) : 1);
+const delay = (millis: unknown): number => (Number(millis) >= 1 && Number(millis) < 2 ** 31 ? Math.trunc(Number(millis)) : 1);
 const clear = (timer: unknown): void => void (timer instanceof Timeout ? timer : numbered.get(Number(timer)))?.close();
 
 export const timers = {

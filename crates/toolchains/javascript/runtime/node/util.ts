@@ -36,7 +36,7 @@ function styleText(styles: string | string[], text: string, options?: { validate
 
 export const util = {
   ...base,
-  ...refusing("util", "MIMEType diff getSystemErrorMap getSystemErrorMessage getSystemErrorName"),
+  ...refusing("util", "getSystemErrorName"),
   aborted: (signal: AbortSignal) =>
     new Promise<unknown>((resolve) => (signal.aborted ? resolve(undefined) : signal.addEventListener("abort", resolve, { once: true }))),
   debug: base.debuglog,

@@ -116,7 +116,7 @@ for (const [name, format, packs] of KINDS) {
   };
   const verb = name[0].toLowerCase() + name.slice(1);
   Object.assign(zlib, {
-    [name]: Kind,
+    [name]: new Proxy(Kind, { apply: (_kind, _self, [options]) => new Kind(options ?? {}) }),
     [`create${name}`]: (options?: Options | null) => new Kind(options ?? {}),
     [verb]: withCallback(sync),
     [`${verb}Sync`]: sync,

@@ -22,8 +22,13 @@ export type Options = {
 };
 
 export const constants = {
-  ...{ F_OK: 0, X_OK: 1, W_OK: 2, R_OK: 4, COPYFILE_EXCL: 1, S_IFMT: 0o170000, S_IFREG, S_IFDIR },
+  ...{ F_OK: 0, X_OK: 1, W_OK: 2, R_OK: 4, COPYFILE_EXCL: 1, S_IFMT: 0o170000, S_IFREG, S_IFDIR, UV_DIRENT_FILE: 1, UV_DIRENT_DIR: 2 },
   ...{ O_RDONLY: 0, O_WRONLY: 1, O_RDWR: 2, O_CREAT: 0o100, O_EXCL: 0o200, O_TRUNC: 0o1000, O_APPEND: 0o2000 },
+  // Without links and devices, these flags change nothing.
+  ...{ O_NOCTTY: 0o400, O_NONBLOCK: 0o4000, O_DSYNC: 0o10000, O_NOFOLLOW: 0o400000, O_SYNC: 0o4010000, COPYFILE_FICLONE: 2 },
+  ...{ S_IFLNK: 0o120000, S_IFSOCK: 0o140000, S_IFBLK: 0o60000, S_IFCHR: 0o20000, S_IFIFO: 0o10000 },
+  ...{ S_IRWXU: 0o700, S_IRUSR: 0o400, S_IWUSR: 0o200, S_IXUSR: 0o100, S_IRWXG: 0o70, S_IRGRP: 0o40, S_IWGRP: 0o20, S_IXGRP: 0o10 },
+  ...{ S_IRWXO: 0o7, S_IROTH: 0o4, S_IWOTH: 0o2, S_IXOTH: 0o1 },
 };
 
 export function optionsOf<Kind extends Options>(given?: Kind | BufferEncoding | null): Kind {
@@ -104,22 +109,19 @@ export class Stats {
 export class Dirent {
   readonly name: string | Buffer;
   readonly parentPath: string;
-  #isDirectory: boolean;
-
-  constructor(name: string | Buffer, isDirectory: boolean, parentPath: string) {
-    [this.name, this.parentPath, this.#isDirectory] = [name, parentPath, isDirectory];
-  }
-
   /** The name of `parentPath` before Node.js 24. */
-  get path(): string {
-    return this.parentPath;
+  readonly path: string;
+  #type: number;
+
+  constructor(name: string | Buffer, type: number, parentPath: string) {
+    [this.name, this.parentPath, this.path, this.#type] = [name, parentPath, parentPath, type];
   }
 
   isDirectory(): boolean {
-    return this.#isDirectory;
+    return this.#type === constants.UV_DIRENT_DIR;
   }
   isFile(): boolean {
-    return !this.#isDirectory;
+    return this.#type === constants.UV_DIRENT_FILE;
   }
 }
 

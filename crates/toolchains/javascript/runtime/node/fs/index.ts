@@ -1,7 +1,7 @@
 /** `node:fs`. tree.ts describes which files exist. */
 import { host } from "../../core/host.ts";
 import { withCallback, within } from "../../core/loop.ts";
-import { type AnyFunction, define, refusing, takeCallback } from "../../core/support.ts";
+import { type AnyFunction, define, takeCallback } from "../../core/support.ts";
 import { PROMISIFIED } from "../timers.ts";
 import { constants, Dirent, locate, Stats } from "./calls.ts";
 import { BY_DESCRIPTOR } from "./descriptors.ts";
@@ -30,7 +30,6 @@ const { F_OK, R_OK, W_OK, X_OK } = constants;
 
 export const fs: Record<string, unknown> = {
   ...{ F_OK, R_OK, W_OK, X_OK },
-  ...refusing("fs", "glob globSync", "use the package tinyglobby"),
   ...streams,
   ...watching,
   constants,

@@ -28,7 +28,8 @@ function readdir(name: unknown, options?: Options): unknown[] {
   }
   const typed = (entry: string): object => {
     const parentPath = path.join(typeof name === "string" ? name : root, path.dirname(entry));
-    return new Dirent(nameIn(options, path.basename(entry)), find(path.join(root, entry)).isDirectory, parentPath);
+    const type = find(path.join(root, entry)).isDirectory ? constants.UV_DIRENT_DIR : constants.UV_DIRENT_FILE;
+    return new Dirent(nameIn(options, path.basename(entry)), type, parentPath);
   };
   return options?.withFileTypes ? found.map(typed) : found.map((entry) => nameIn(options, entry));
 }
@@ -150,9 +151,6 @@ export const BY_PATH = {
       link(file, locate(target));
       notify("rename", locate(target));
     }),
-  statfs(): never {
-    throw unsupported("fs.statfs", "the node reports the usage of Volumes and of memory in its metrics");
-  },
   symlink(): never {
     throw unsupported("fs.symlink", "copy the file, or use fs.link");
   },

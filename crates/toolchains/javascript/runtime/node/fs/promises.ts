@@ -1,6 +1,6 @@
 /** `node:fs/promises`. */
 import { Readable } from "node:stream";
-import { type AnyFunction, define, type Failure, refusing } from "../../core/support.ts";
+import { type AnyFunction, define, type Failure } from "../../core/support.ts";
 import { createInterface } from "../readline.ts";
 import { checkSignal, constants, type Options, optionsOf } from "./calls.ts";
 import { BY_DESCRIPTOR, writeBytes } from "./descriptors.ts";
@@ -116,7 +116,6 @@ const promised = Object.entries({ ...BY_PATH, opendir }).map(([name, work]) => [
 
 export const fsPromises: Record<string, unknown> = {
   ...Object.fromEntries(promised),
-  ...refusing("fs", "glob", "use the package tinyglobby"),
   constants,
   writeFile: writing("w"),
   appendFile: writing("a"),

@@ -1,6 +1,7 @@
 /** File streams. They are functions and not classes, because packages such as graceful-fs call them with `apply`. */
 import { Readable, Writable } from "node:stream";
 import { type AnyFunction, type Callback, define } from "../../core/support.ts";
+import { ignoreOptions } from "../arguments.ts";
 import { asBuffer } from "../buffer.ts";
 import { type Options, optionsOf } from "./calls.ts";
 import { BY_DESCRIPTOR, readBytes, writeBytes } from "./descriptors.ts";
@@ -15,6 +16,7 @@ const HIGH_WATER_BYTES = 64 << 10;
 
 function begin(stream: FileStream, base: unknown, name: unknown, options: StreamOptions & { flags: string }): void {
   const { fd = null, flags, mode, start, autoClose = true } = options;
+  ignoreOptions("a file stream", options, ["fs"], "it always uses node:fs");
   Object.assign(stream, { path: name, fd: Object(fd).fd ?? fd, flags, mode, start });
   (base as AnyFunction).call(stream, { ...options, autoDestroy: autoClose });
 }
@@ -52,13 +54,15 @@ const SHARED = {
   },
 };
 
-export function ReadStream(this: ReadStream, name: unknown, given?: StreamOptions): void {
+export function ReadStream(this: ReadStream, name: unknown, given?: StreamOptions): Readable | undefined {
+  if (!(this instanceof Readable)) return createReadStream(name, given);
   const options = optionsOf(given);
   Object.assign(this, { end: options.end ?? Infinity, bytesRead: 0 });
   begin(this, Readable, name, { highWaterMark: HIGH_WATER_BYTES, ...options, flags: options.flags ?? "r" } as never);
 }
 
-export function WriteStream(this: WriteStream, name: unknown, given?: StreamOptions): void {
+export function WriteStream(this: WriteStream, name: unknown, given?: StreamOptions): Writable | undefined {
+  if (!(this instanceof Writable)) return createWriteStream(name, given);
   const options = optionsOf(given);
   this.bytesWritten = 0;
   begin(this, Writable, name, { ...options, flags: options.flags ?? "w", defaultEncoding: options.encoding ?? "utf8" } as never);
@@ -87,6 +91,7 @@ define(define(Object.setPrototypeOf(WriteStream.prototype, Writable.prototype), 
     if (done) this.closed ? process.nextTick(done) : this.once("close", done);
     this.once("finish", () => this.destroy()).end();
   },
+  destroySoon: Writable.prototype.end,
 });
 
 export const createReadStream = (name: unknown, options?: StreamOptions): Readable => Reflect.construct(ReadStream, [name, options]);

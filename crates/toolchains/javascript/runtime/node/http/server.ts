@@ -16,6 +16,9 @@ import { OutgoingMessage, requireUnsent, type Sink, setAll, setUnique, TRANSMIT 
 /** The limit of the gateway. */
 export const HEADER_BYTES_MAX = 64 << 10;
 
+/** What a server gets if it asks for any free port. */
+const EPHEMERAL_PORT = 49_152;
+
 const OF_THE_GATEWAY = "the gateway holds the connections; set limits on the route and in `resources`";
 const CONNECTION_OPTIONS = ["connectionsCheckingInterval", "headersTimeout", "keepAliveInitialDelay", "keepAliveTimeout", "requestTimeout"];
 const LIMITS = ["maxConnections", "maxHeadersCount", "maxRequestsPerSocket"];
@@ -144,9 +147,10 @@ export class Server extends EventEmitter {
   listen(...values: unknown[]): this {
     const listener = takeCallback(values);
     const { port: given, signal } = addressOf<Address & { signal?: AbortSignal }>(values);
-    const [port, wanted] = [Number(given ?? 0), process.env.PORT];
+    const wanted = process.env.PORT;
+    const port = Number(given ?? 0) || Number(wanted) || EPHEMERAL_PORT;
     if (this.listening) throw coded("ERR_SERVER_ALREADY_LISTEN", "Listen method has been called more than once without closing.");
-    if (wanted && port && port !== Number(wanted)) {
+    if (wanted && port !== Number(wanted)) {
       process.emitWarning(`the server on port ${port} gets no requests, because PORT is ${wanted}`);
     } else if (listening.server?.listening && listening.server[PORT] !== port) {
       throw unsupported("a second server", "set PORT in `env` to the port of the one that gets the requests");

@@ -237,7 +237,6 @@ function connect(...values: unknown[]): TLSSocket {
 let roots: readonly string[] | undefined;
 
 export const tls = Object.assign(defaults, {
-  ...refusing("tls", "setDefaultCACertificates", "set NODE_EXTRA_CA_CERTS"),
   ...refusing("tls", "createServer Server createSecurePair", "the gateway does TLS for a route"),
   SecureContext,
   TLSSocket,
