@@ -54,7 +54,10 @@ def main():
     name, first = sys.argv[1], int(sys.argv[2])
     sys.path.insert(0, os.path.abspath("suite"))
     # Only `regrtest` denies tests the network and large files by default.
-    __import__("test.support").support.use_resources = []
+    support = __import__("test.support").support
+    support.use_resources = []
+    # The suite assumes that WASI has no sockets, and would skip asyncio and the HTTP clients.
+    support.has_socket_support = True
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         os.chdir(directory)
         tests = list(flattened(unittest.defaultTestLoader.loadTestsFromName(f"test.{name}")))

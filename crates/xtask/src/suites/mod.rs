@@ -31,7 +31,7 @@ A test counts only if it passes natively, so `node` must be Node.js 24, and `pyt
   --write           put the table of all modules into docs/compatibility.md";
 
 /// An error with one of these texts names what is missing, or ends the program. Any other failure may be a silent wrong result.
-const LOUD: [&str; 14] = [
+const LOUD: [&str; 16] = [
     "is not available in Shoal",
     "ERR_NOT_SUPPORTED",
     "not a function",
@@ -46,6 +46,8 @@ const LOUD: [&str; 14] = [
     "No module named",
     "E030",
     "E0313",
+    "Error: [Errno",
+    "MemoryError",
 ];
 
 /// The test gives bad input, and gets another error or none.

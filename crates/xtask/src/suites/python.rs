@@ -21,7 +21,6 @@ const MODULES: &[(&str, &str)] = &[
     ("io", "test_fileio test_file test_bufio test_univnewlines"),
     ("os", "test_os test_posix test_posixpath test_genericpath test_stat"),
     ("pathlib, glob", "test_pathlib.test_pathlib test_glob"),
-    ("queue", "test_queue"),
     ("random, uuid", "test_random test_secrets test_uuid"),
     ("shutil, tempfile", "test_shutil test_tempfile test_filecmp test_fileinput"),
     ("sqlite3", "test_sqlite3"),

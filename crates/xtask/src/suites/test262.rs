@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::{compatibility, engines, process};
 
-const SOURCES: [&str; 6] = ["run-test262.c", "quickjs.c", "quickjs-libc.c", "libregexp.c", "libunicode.c", "dtoa.c"];
+const SOURCES: [&str; 5] = ["run-test262.c", "quickjs-libc.c", "libregexp.c", "libunicode.c", "dtoa.c"];
 
 /// Shoal makes `stack` an ordinary property of each error, as V8 does. These tests are for a proposal that makes it an accessor.
 const DELIBERATE: [&str; 1] = ["built-ins/Error/prototype/stack/"];
@@ -36,11 +36,25 @@ pub fn run(root: &Path, suite: &Path, writes: bool) -> Result<()> {
     Ok(())
 }
 
+/// A sandbox has one runtime, so Shoal keeps the last match of a regular expression in a global. The runner has a runtime for each test.
+fn for_many_runtimes(engine: &str) -> String {
+    const LAST_MATCH: &str = "struct {\n    JSString *input;";
+    const FREE: &str = "void JS_FreeRuntime(JSRuntime *rt)\n{";
+    if !engine.contains(LAST_MATCH) {
+        return engine.to_owned();
+    }
+    let engine = engine.replace(LAST_MATCH, &format!("_Thread_local {LAST_MATCH}"));
+    let forget = "static void forget_match(void) { shoal_last_match.input = NULL; }";
+    format!("static void forget_match(void);\n{}\n{forget}\n", engine.replace(FREE, &format!("{FREE} forget_match();")))
+}
+
 fn run_engine(sources: &Path, suite: &Path) -> Result<Run> {
     eprintln!("suites: test262 on {}", sources.display());
     let work = tempfile::tempdir()?;
     let mut compiler = Command::new("clang");
     compiler.args(["-O1", "-w", "-D_GNU_SOURCE", "-funsigned-char", "-o", "runner"]).args(SOURCES.map(|name| sources.join(name)));
+    fs::write(work.path().join("engine.c"), for_many_runtimes(&fs::read_to_string(sources.join("quickjs.c"))?))?;
+    compiler.arg("engine.c").arg("-I").arg(sources);
     process::output(compiler.args(["-lm", "-lpthread", "-ldl"]).current_dir(work.path()))?;
     symlink(suite, work.path().join("test262"))?;
     // Without a list of expected errors, the runner prints every error.

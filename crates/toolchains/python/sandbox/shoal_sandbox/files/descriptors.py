@@ -356,6 +356,8 @@ def install() -> None:
     calls = {name: by_descriptor(name) for name in names}
     for module in (os, posix):
         replace(module, open=open_descriptor, close=close, fdatasync=calls["fsync"], **calls)
+        # No process could inherit a descriptor.
+        replace(module, get_inheritable=lambda _: False, set_inheritable=lambda *_: None)
     replace(builtins, open=open_file)
     # It is loaded before this module, and tracebacks read their lines through it.
     replace(tokenize, _builtin_open=open_file)
