@@ -44,8 +44,9 @@ fn for_many_runtimes(engine: &str) -> String {
         return engine.to_owned();
     }
     let engine = engine.replace(LAST_MATCH, &format!("_Thread_local {LAST_MATCH}"));
-    let forget = "static void forget_match(void) { shoal_last_match.input = NULL; }";
-    format!("static void forget_match(void);\n{}\n{forget}\n", engine.replace(FREE, &format!("{FREE} forget_match();")))
+    let engine = engine.replace(FREE, &format!("static void forget_match(JSRuntime *rt); {FREE} forget_match(rt);"));
+    let free = "if (shoal_last_match.input) JS_FreeValueRT(rt, JS_MKPTR(JS_TAG_STRING, shoal_last_match.input));";
+    format!("{engine}\nstatic void forget_match(JSRuntime *rt) {{ {free} shoal_last_match.input = NULL; }}\n")
 }
 
 fn run_engine(sources: &Path, suite: &Path) -> Result<Run> {
