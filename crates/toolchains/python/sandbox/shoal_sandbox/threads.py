@@ -132,6 +132,9 @@ def run_once(loop: Any) -> None:
         timer._scheduled = False
         loop._timer_cancelled_count -= timer.cancelled()
         loop._ready.append(timer)
+    # A task that always has more work must not keep the others from their sockets.
+    if loop._selector.get_map():
+        loop._process_events(loop._selector.select(0))
     run_ready(loop)
     deliver()
     # The waiting task cancels its timeout before other work can delay it.

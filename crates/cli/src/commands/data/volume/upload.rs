@@ -64,7 +64,7 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
     let is_into = if location.path.contains('/') { is_directory(&location.path) } else { is_file || name != location.path };
     let means_entries = source.to_string_lossy().rsplit('/').find(|part| !part.is_empty()) == Some(".");
-    let is_itself = means_entries && !location.path.is_empty() && source.components().count() > usize::from(source.starts_with("."));
+    let is_itself = means_entries && !location.path.is_empty() && source != Path::new(".");
     let path =
         if (is_into || location.names_directory) && !is_itself { location::join(&location.path, name) } else { location.path.clone() };
     let (directory, name) = path.rsplit_once('/').unwrap_or(("", &path));
