@@ -74,9 +74,8 @@ async def timeouts() -> Any:
     with ThreadPoolExecutor() as pool:
         waits = [pool.submit(abs, 1).result(timeout=60), pool.submit(time.sleep, 0.1).result(timeout=0.01)]
     # Work that waits only for other work does not time out, whatever other timers the loop has.
-    slow = [asyncio.to_thread(time.sleep, 1.5) for _ in range(2)]
     before, after = (asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9) for _ in range(2))
-    await asyncio.gather(asyncio.sleep(0.25), before, *slow, after)
+    await asyncio.gather(asyncio.sleep(0.25), before, asyncio.to_thread(time.sleep, 3), after)
     try:
         return waits, await asyncio.wait_for(asyncio.to_thread(time.sleep, 0.2), 0.1)
     except TimeoutError:

@@ -148,8 +148,10 @@ const OMITTED: [module: string, names: string, remedy: string][] = [
   ["assert", "Assert CallTracker partialDeepStrictEqual", "use assert.deepStrictEqual"],
   ["buffer", "resolveObjectURL transcode", "use TextDecoder or iconv-lite"],
   ["events", "EventEmitterAsyncResource", "use AsyncResource"],
-  ["fs", "glob globSync", "use the package tinyglobby"],
-  ["fs", "statfs statfsSync", "the metrics of the node have the usage of Volumes"],
+  // fs-extra reads `glob` and `statfs` while it loads, so only their other forms warn.
+  ["fs", "globSync", "use the package tinyglobby"],
+  ["fs", "statfsSync", "the metrics of the node have the usage of Volumes"],
+  ["fs/promises", "statfs", "the metrics of the node have the usage of Volumes"],
   ["fs/promises", "glob", "use the package tinyglobby"],
   ["module", "findPackageJSON register registerHooks stripTypeScriptTypes", "the build has already loaded all modules"],
   ["path", "matchesGlob", "use the package picomatch"],

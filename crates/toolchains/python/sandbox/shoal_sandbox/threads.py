@@ -127,6 +127,9 @@ def run_once(loop: Any) -> None:
         deliver = perform(future, work)
     # A thread would have started at once. Only the timers that are due before its end come before the outcome.
     ends_at = queued_at + loop.time() - begin
+    # No timeout may cancel work that has not had its turn.
+    if loop._work:
+        ends_at = min(ends_at, loop._work[0][2])
     while loop._scheduled and loop._scheduled[0].when() < ends_at:
         timer = heapq.heappop(loop._scheduled)
         timer._scheduled = False
@@ -215,9 +218,11 @@ def adapt_anyio(backend: Any) -> None:
             known.clear()
             known.update(earlier)
 
-    async def run_sync(work: Callable[..., Any], arguments: tuple[Any, ...], *_: object, **__: object) -> Any:
+    async def run_sync(work: Callable[..., Any], arguments: tuple[Any, ...], abandon_on_cancel: bool = False, **_: object) -> Any:
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(None, contextvars.copy_context().run, as_worker, loop, work, arguments)
+        await backend.AsyncIOBackend.checkpoint_if_cancelled()
+        with backend.CancelScope(shield=not abandon_on_cancel):
+            return await loop.run_in_executor(None, contextvars.copy_context().run, as_worker, loop, work, arguments)
 
     replace(backend.AsyncIOBackend, run_sync_in_worker_thread=staticmethod(run_sync))
 

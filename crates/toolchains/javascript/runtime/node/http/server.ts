@@ -147,10 +147,9 @@ export class Server extends EventEmitter {
   listen(...values: unknown[]): this {
     const listener = takeCallback(values);
     const { port: given, signal } = addressOf<Address & { signal?: AbortSignal }>(values);
-    const wanted = process.env.PORT;
-    const port = Number(given ?? 0) || Number(wanted) || EPHEMERAL_PORT;
+    const [port, wanted] = [Number(given ?? 0), process.env.PORT];
     if (this.listening) throw coded("ERR_SERVER_ALREADY_LISTEN", "Listen method has been called more than once without closing.");
-    if (wanted && port !== Number(wanted)) {
+    if (wanted && port && port !== Number(wanted)) {
       process.emitWarning(`the server on port ${port} gets no requests, because PORT is ${wanted}`);
     } else if (listening.server?.listening && listening.server[PORT] !== port) {
       throw unsupported("a second server", "set PORT in `env` to the port of the one that gets the requests");
@@ -187,7 +186,7 @@ export class Server extends EventEmitter {
   }
 
   address(): object | null {
-    return this.listening ? { address: "::", family: "IPv6", port: this[PORT] } : null;
+    return this.listening ? { address: "::", family: "IPv6", port: this[PORT] || EPHEMERAL_PORT } : null;
   }
   ref(): this {
     return this;
@@ -201,7 +200,7 @@ export class Server extends EventEmitter {
 
 ownServers.on = (port) => {
   const { server } = listening;
-  return server?.listening && server[PORT] === port ? (exchange) => serveNode(server, exchange) : undefined;
+  return server?.listening && (server[PORT] || EPHEMERAL_PORT) === port ? (exchange) => serveNode(server, exchange) : undefined;
 };
 
 function noteListener(this: Server, name: string): void {
