@@ -19,6 +19,7 @@ use model::{
     Code,
     data_parts::{DataKind, Part},
     id::{Digest, ObjectId},
+    problem::chain,
     store::BucketId,
 };
 use serde::Deserialize;
@@ -173,6 +174,15 @@ async fn usage(context: &ServerContext, state: &state::State, part: &Part) -> Re
     Ok(stores::usage(part, state, &summary))
 }
 
+/// Every server must derive the same session from a repeated request, also a server that has not yet applied the creation of the bucket.
+async fn bucket_number(context: &ServerContext, id: &BucketId) -> Result<Option<u64>, StoreError> {
+    let find = || context.state().bucket(id).map(|bucket| bucket.id);
+    if find().is_none() {
+        context.replica.consensus.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
+    }
+    Ok(find())
+}
+
 /// The HTTP form of a bucket.
 pub(crate) async fn keys(
     State(context): State<Arc<ServerContext>>,
@@ -192,7 +202,7 @@ pub(crate) async fn keys(
     let mut bucket = context.store_client.target(Target::Bucket(id.clone()));
     if let Some(key) = caller.idempotency_key.as_ref().filter(|_| !head.method.is_safe()) {
         // A bucket that was created again, or another condition, makes it another write.
-        let number = context.state().bucket(&id).map(|bucket| bucket.id);
+        let number = bucket_number(&context, &id).await?;
         let conditions = ["if-match", "if-none-match"].map(|name| head.headers.get(name));
         let request =
             format!("{:?} {key:?} {} {} {} {number:?} {conditions:?}", caller.principal.name, head.method, head.uri, Digest::of(&body));

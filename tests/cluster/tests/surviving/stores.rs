@@ -17,8 +17,10 @@ use cluster_tests::{
     on_both_backends,
     postgres::Backend,
     raw,
+    session::{Put, Session, WriteResult},
     store::{self, STORE},
 };
+use rustix::process::{Signal, kill_process};
 use tokio::task::JoinSet;
 
 on_both_backends!(every_write_is_applied_once_while_leaders_are_killed);
@@ -199,4 +201,30 @@ async fn a_snapshot_of_the_first_release_with_stores_is_restored() {
     assert!(node.shoal(&["queue", "peek", "orders/dead"]).expect(0).out.contains("status 400: cannot handle bad"));
     node.shoal(&["queue", "retry", "orders/dead"]).expect(0);
     assert_eq!(node.shoal(&["queue", "peek", "orders/placed", "-o", "name"]).expect(0).out.lines().count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_write_is_applied_once_by_a_server_that_has_missed_its_store() {
+    let cluster = Cluster::with_fast_elections(3).await;
+    let (leader, apis) = (cluster.leader().await, cluster.apis());
+    let behind = (leader + 1) % 3;
+    let write = async |server: usize| {
+        let attempt = || async {
+            let put = Put { name: "a", value: 1, bytes: 64, expect: None, key: "same" };
+            let result = Session::new(&apis[server]).put_key(put, std::time::Duration::from_secs(30)).await;
+            if let WriteResult::Committed(version) = result { Some(version) } else { None }
+        };
+        eventually("an acknowledged write", attempt).await
+    };
+    let stopped = cluster.nodes[behind].child("control-plane").expect("a server has a control plane");
+    kill_process(stopped, Signal::STOP).unwrap();
+    eventually("the Store", || async { (cluster.nodes[leader].apply(STORE).code == 0).then_some(()) }).await;
+    // The request waits in the socket of the stopped server, which reads it before it has caught up.
+    let resume = async {
+        let version = write(leader).await;
+        kill_process(stopped, Signal::CONT).unwrap();
+        version
+    };
+    let (repeated, first) = tokio::join!(write(behind), resume);
+    assert_eq!(repeated, first);
 }
