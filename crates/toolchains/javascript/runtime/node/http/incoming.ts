@@ -8,7 +8,7 @@ import type { Connection } from "./connection.ts";
 
 /** Of these only the first counts. */
 const SINGLE = new Set(
-  "age authorization content-length content-type etag expires from host if-modified-since if-unmodified-since last-modified location max-forwards referer retry-after server user-agent".split(
+  "age authorization content-length content-type etag expires from host if-modified-since if-unmodified-since last-modified location max-forwards proxy-authorization referer retry-after server user-agent".split(
     " ",
   ),
 );

@@ -160,6 +160,8 @@ export class Server extends EventEmitter {
         ignoreOptions("an HTTP server", this, LIMITS, OF_THE_GATEWAY);
         listening.onChange?.(this);
       });
+    } else {
+      warnOnce("a second server on the same port, or on port 0, gets no requests; a sandbox has only one server");
     }
     this[PORT] = port;
     this.listening = true;
