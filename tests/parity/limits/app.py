@@ -6,22 +6,25 @@ import copy
 import functools
 import getpass
 import importlib.metadata
+import itertools
 import json
 import multiprocessing.pool
 import pathlib
 import pickle
 import re
+import sqlite3
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from xml.dom import minidom
 
 DEPTH = 100_000
 left: list[str] = []
 
 
-def nested(wrap: Any) -> Any:
-    return functools.reduce(lambda inner, _: wrap(inner), range(DEPTH), None)
+def nested(wrap: Any, first: Any = None) -> Any:
+    return functools.reduce(lambda inner, _: wrap(inner), range(DEPTH), first)
 
 
 @functools.cache
@@ -55,6 +58,11 @@ RECURSIONS = [
     lambda: Forwarder().missing,
     lambda: repr(Forwarder()),
     lambda: sort_again(0),
+    lambda: minidom.parseString("<!DOCTYPE a [<!ELEMENT a " + "(" * DEPTH + "b" + ")" * DEPTH + ">]><a/>"),
+    lambda: hash(nested(lambda inner: (inner,))),
+    lambda: isinstance(1, nested(lambda inner: (inner,), str)),
+    lambda: list(nested(lambda inner: map(abs, inner), [1])),
+    lambda: list(nested(lambda inner: itertools.chain(inner, [1]), [1])),
 ]
 
 
@@ -68,6 +76,15 @@ def outcome(work: Any) -> str:
 
 async def recursion() -> Any:
     return sorted({outcome(work) for work in RECURSIONS}), cached(400), len(json.loads("[" * 900 + "]" * 900))
+
+
+async def patterns() -> Any:
+    like = functools.partial(sqlite3.connect(":memory:").execute, "select ? like ?")
+    matches = [like(("a" * 20_000, pattern)).fetchone()[0] for pattern in ("%a" * 4_000, "a" * 20_000)]
+    try:
+        return like(("a" * 20_000, "%a" * 20_000)).fetchone()
+    except sqlite3.OperationalError as error:
+        return matches, str(error)
 
 
 async def timeouts() -> Any:

@@ -1,7 +1,7 @@
 """Makes recursions in CPython's C code raise `RecursionError`, instead of a trap that ends the sandbox.
 
 CPython measures only the stack in linear memory. Some recursions hardly use that stack, and would fill the native stack first. So each
-of them passes through a function that reserves some bytes of the measured stack.
+of them passes through a function that reserves some bytes of the measured stack. Where CPython has no check, that function adds one.
 """
 
 import io
@@ -16,9 +16,20 @@ RECURSIVE = (
     *("astfold_expr", "ast2obj_expr", "validate_expr", "symtable_visit_expr", "codegen_visit_expr"),
     # Operations on nested data.
     *("_Py_Dealloc", "PyObject_RichCompare", "PyObject_Repr", "PyObject_Str", "exceptiongroup_split_recursive"),
+    *("object_recursive_isinstance", "object_issubclass", "abstract_issubclass"),
     # The modules json, pickle and ElementTree.
     *("scan_once_unicode", "encoder_listencode_obj", "save", "_elementtree_Element___deepcopy___impl"),
 )
+
+# CPython has no check in these recursions, and relies on a stack of 8 MiB. The value is the function's result after an exception.
+UNCHECKED = {
+    # The content models of a DTD, and nested tuples.
+    "conv_content_model": 0,
+    "tuple_hash": -1,
+    # Iterators that a program wraps around each other in a loop.
+    **dict.fromkeys(("map_next", "filter_next", "zip_next", "enum_next", "chain_next", "islice_next"), 0),
+}
+CHECK = "Py_EnterRecursiveCall"
 
 # More bytes would lower the depth of the data that programs can handle. Fewer bytes would let the native stack overflow.
 RESERVED_BYTES = 384
@@ -26,6 +37,7 @@ RESERVED_BYTES = 384
 CUSTOM, TYPE, IMPORT, FUNCTION = 0, 1, 2, 3
 FUNCTION_NAMES = 1
 CALL, LOCAL_GET, I32_ADD, I32_SUB = b"\x10", b"\x20", b"\x6a", b"\x6b"
+IF, RETURN, STORE_BYTE = b"\x04\x40", b"\x0f", b"\x3a\0\0"
 
 # The stack pointer is the first global.
 GET_POINTER, SET_POINTER = b"\x23\0", b"\x24\0"
@@ -50,21 +62,32 @@ def wrapped(library: bytes) -> bytes:
     indices, parameters = function_indices(names), parameter_counts(parts[TYPE])
     # Every function has a name, and the imported functions come first.
     imported = max(indices.values()) + 1 - len(bodies)
-    if FIRST_GLOBAL not in parts[IMPORT].partition(name("__memory_base"))[0] or not indices.keys() >= set(RECURSIVE):
+    if FIRST_GLOBAL not in parts[IMPORT].partition(name("__memory_base"))[0] or not indices.keys() >= {*RECURSIVE, *UNCHECKED, CHECK}:
         raise BuildError("the library of CPython has an unexpected form; this is a bug in Shoal")
-    for own in (indices[function] - imported for function in RECURSIVE):
+    for function in (*RECURSIVE, *UNCHECKED):
+        own = indices[function] - imported
         bodies.append(bodies[own])
         types.append(types[own])
-        bodies[own] = wrapper(imported + len(bodies) - 1, parameters[types[own]])
+        check = stack_check(indices[CHECK], UNCHECKED[function]) if function in UNCHECKED else b""
+        bodies[own] = wrapper(imported + len(bodies) - 1, parameters[types[own]], check)
     changed = {FUNCTION: vector([number(index) for index in types]), CODE: vector([number(len(body)) + body for body in bodies])}
     return write_sections(library, [(kind, changed.get(kind, body)) for kind, body in sections])
 
 
-def wrapper(function: int, parameters: int) -> bytes:
-    operands = GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True)
-    reserve, release = (operands + step + SET_POINTER for step in (I32_SUB, I32_ADD))
+def wrapper(function: int, parameters: int, check: bytes) -> bytes:
     arguments = b"".join(LOCAL_GET + number(index) for index in range(parameters))
-    return vector([]) + reserve + arguments + CALL + number(function) + release + END
+    return vector([]) + move_pointer(I32_SUB) + check + arguments + CALL + number(function) + move_pointer(I32_ADD) + END
+
+
+def stack_check(function: int, failure: int) -> bytes:
+    """The argument is the end of the error message: an empty string in the reserved bytes."""
+    empty_string = GET_POINTER + I32_CONST + number(0) + STORE_BYTE + GET_POINTER
+    fail = move_pointer(I32_ADD) + I32_CONST + number(failure, is_signed=True) + RETURN
+    return empty_string + CALL + number(function) + IF + fail + END
+
+
+def move_pointer(step: bytes) -> bytes:
+    return GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True) + step + SET_POINTER
 
 
 def read_bytes(stream: io.BytesIO) -> bytes:

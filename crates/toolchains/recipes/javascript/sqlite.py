@@ -2,13 +2,10 @@
 
 from pathlib import Path
 
-from recipes.workshop import Rust, Zig
+from recipes.workshop import Rust, Zig, sqlite_source
 from recipes.workshop import zig as compiler
 
-# This crate contains the unmodified amalgamation of SQLite 3.55.0.
-CRATE_VERSION = "0.41.0"
-CRATE_CHECKSUM = "7afda52a0fe64b054cb7027592478e1121f85e3a81cb767e9920eeb4578572aa"
-MEGABYTES = 6
+MEGABYTES = sqlite_source.MEGABYTES
 
 SOURCE = Path(__file__).with_name("sqlite.c")
 
@@ -43,8 +40,8 @@ def build(rust: Rust, zig: Zig) -> Path:
     """Returns the object file. Its path changes with its inputs, so cargo links again."""
 
     def fill(result: Path) -> None:
-        sources = rust.crate("libsqlite3-sys", CRATE_VERSION, CRATE_CHECKSUM) / "sqlite3"
+        sqlite_source.write(rust, result)
         (result / SOURCE.name).write_bytes(SOURCE.read_bytes())
-        rust.shop.run(zig.cc, *OPTIONS, f"-I{sources}", "-c", SOURCE.name, "-o", "sqlite.o", directory=result)
+        rust.shop.run(zig.cc, *OPTIONS, "-c", SOURCE.name, "-o", "sqlite.o", directory=result)
 
-    return rust.shop.directory("javascript-sqlite", [CRATE_CHECKSUM, *compiler.INPUTS, *OPTIONS, SOURCE], fill) / "sqlite.o"
+    return rust.shop.directory("javascript-sqlite", [*sqlite_source.INPUTS, *compiler.INPUTS, *OPTIONS, SOURCE], fill) / "sqlite.o"

@@ -1,16 +1,12 @@
 """SQLite with its Unix backend. The SQLite in componentize-py lacks WAL, FTS5 and local time, and cannot see the files of a sandbox."""
 
-import shutil
 from pathlib import Path
 
-from ..workshop import Rust, Workshop, Zig
+from ..workshop import Rust, Workshop, Zig, sqlite_source
 from ..workshop import zig as compiler
 from .libraries import C_FLAGS
 
-# This crate contains the unmodified amalgamation of SQLite 3.55.0.
-CRATE_VERSION = "0.41.0"
-CRATE_CHECKSUM = "7afda52a0fe64b054cb7027592478e1121f85e3a81cb767e9920eeb4578572aa"
-MEGABYTES = 6
+MEGABYTES = sqlite_source.MEGABYTES
 
 PLATFORM = Path(__file__).with_name("include") / "sqlite_platform.h"
 
@@ -42,9 +38,8 @@ def build(shop: Workshop) -> Path:
     """Returns a directory with `sqlite3.h` and `sqlite3.o`."""
 
     def fill(result: Path) -> None:
-        sources = Rust(shop).crate("libsqlite3-sys", CRATE_VERSION, CRATE_CHECKSUM) / "sqlite3"
-        shutil.copyfile(sources / "sqlite3.h", result / "sqlite3.h")
+        sqlite_source.write(Rust(shop), result)
         flags = [*C_FLAGS, *OPTIONS, "-Os", f"-include{PLATFORM}"]
-        shop.run(Zig(shop).cc, *flags, "-c", "sqlite3.c", "-o", result / "sqlite3.o", directory=sources)
+        shop.run(Zig(shop).cc, *flags, "-c", "sqlite3.c", "-o", "sqlite3.o", directory=result)
 
-    return shop.directory("sqlite", [CRATE_CHECKSUM, *compiler.INPUTS, *C_FLAGS, *OPTIONS, PLATFORM], fill)
+    return shop.directory("sqlite", [*sqlite_source.INPUTS, *compiler.INPUTS, *C_FLAGS, *OPTIONS, PLATFORM], fill)
