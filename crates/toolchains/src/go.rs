@@ -3,6 +3,7 @@
 mod adapter;
 mod component;
 mod installation;
+mod jumps;
 mod overlay;
 mod packages;
 
@@ -15,7 +16,7 @@ use std::{
 
 use anyhow::Context as _;
 
-pub use self::installation::ADVICE;
+pub use self::{installation::ADVICE, jumps::with_direct_jumps};
 use self::{
     installation::{Installation, TESTED_ADVICE},
     overlay::Overlay,
@@ -70,7 +71,7 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
         };
         return Err(Error::new(format!("Go cannot build {}", entry.display()), remedy));
     }
-    let component = component::encode(fs::read(&module).context("reading the output of Go")?)?;
+    let component = component::encode(with_direct_jumps(&fs::read(&module).context("reading the output of Go")?)?)?;
     replace(to, &component).with_context(|| format!("writing {}", to.display()))?;
     Ok(())
 }

@@ -30,7 +30,7 @@ const OWNERS: [(&str, &[&str]); 19] = [
     ("raft-log", &["consensus"]),
     ("codeq", &["consensus"]),
     ("bincode", &["consensus", "state", "storage", "volume"]),
-    ("wasmparser", &["inspect"]),
+    ("wasmparser", &["inspect", "toolchains"]),
     ("axum", &["server", "worker"]),
     ("rustls*", &["certificates", "transport", "gateway", "runtime", "outbound", "providers"]),
     ("object_store", &["cli"]),
