@@ -8,7 +8,7 @@ use icu_collator::{
     Collator, CollatorBorrowed,
     options::{AlternateHandling, CaseLevel, CollatorOptions, Strength},
 };
-use rquickjs::convert::List;
+use rquickjs::{TypedArray, convert::List};
 use url::{Url, form_urlencoded, quirks};
 
 use crate::binding::{Bytes, Fallible, Handle, Input, Object, Text, export};
@@ -24,6 +24,7 @@ thread_local! {
 
 pub fn install(host: &Object) {
     export!(host, encode(text: Text, encoding: String) { Bytes(encode(text.0, &encoding)?) });
+    export!(host, encodeInto(text: Text, target: TypedArray<'static, u8>) { List(encode_into(&text.0, &target)) });
     export!(host, decode(bytes: Input, encoding: String) { decode(&bytes, &encoding) });
     export!(host, byteLength(text: Input) { text.len() });
     export!(host, find(bytes: Input, part: Input) { memchr::memmem::find(&bytes, &part).map_or(-1, |at| at as i32) });
@@ -71,6 +72,16 @@ fn encode(text: String, encoding: &str) -> Fallible<Vec<u8>> {
         }
         _ => text.into_bytes(),
     })
+}
+
+/// Returns the UTF-16 code units that were read, and the bytes that were written.
+fn encode_into(text: &str, target: &TypedArray<'_, u8>) -> (usize, usize) {
+    let Some(mut room) = target.as_raw() else { return (0, 0) };
+    let fitting = &text[..text.floor_char_boundary(room.len())];
+    // SAFETY: only JavaScript uses or detaches the buffer, and none runs during the borrow. The text is a copy.
+    let room = unsafe { room.as_mut() };
+    room[..fitting.len()].copy_from_slice(fitting.as_bytes());
+    (if fitting.is_ascii() { fitting.len() } else { fitting.encode_utf16().count() }, fitting.len())
 }
 
 fn decode(bytes: &[u8], encoding: &str) -> String {

@@ -80,6 +80,23 @@ PLAIN_DATA = {
     ),
 }
 
+# The interpreter's share of a server-rendered page.
+INTERPRETER = {
+    # WebAssembly has no indirect jump, so computed `goto` only adds a second table.
+    "#define DIRECT_DISPATCH  1": "#define DIRECT_DISPATCH 0",
+    "static inline int string_get(": "__attribute__((always_inline)) {anchor}",
+    "static inline JSShapeProperty *find_own_property(": "__attribute__((always_inline)) {anchor}",
+    "static bool needs_backtrace(JSValue exc)": inserted("operands.c"),
+    **{f"CASE(OP_{name}):": "{anchor} shoal_narrow_operands(sp);" for name in ("and", "or", "xor")},
+    "get_field2_slow_path:": """{anchor};
+        JSValue *method = shoal_built_in_method(ctx, sp[-1], atom);
+        if (method) { *sp++ = js_dup(*method); BREAK; }""",
+    "CASE(OP_call_method):": """{anchor}
+        if (get_u16(pc) == 1 && (i = shoal_char_code(sp)) >= 0) {
+            JS_FreeValue(ctx, sp[-3]); JS_FreeValue(ctx, sp[-2]); sp -= 2; sp[-1] = js_int32(i); pc += 2; BREAK;
+        }""",
+}
+
 HEAP_SIZE = {
     "void JS_ComputeMemoryUsage(": "size_t shoal_heap_bytes(JSContext *ctx) { return ctx->rt->malloc_state.malloc_size; } {anchor}",
 }
@@ -92,11 +109,18 @@ UNICODE_SETS = {
 
 # Programs are tested on V8, and rely on these parts of its behavior that the standard does not define.
 LIKE_V8 = {
-    # `stack` is an ordinary property of each error. The slot only records that an error has had its stack.
+    # `stack` is an own property of each error. The slot only records that an error has had its stack.
     "p->u.object_data = stack;": (
         "p->u.object_data = JS_TRUE; JS_DefinePropertyValue(ctx, error_obj, JS_ATOM_stack, stack, JS_PROP_WRITABLE | JS_PROP_CONFIGURABLE);"
     ),
     'JS_CGETSET_DEF("stack", js_error_get_stack, js_error_set_stack ),': "",
+    # The text of a stack is written when it is first read. The runtime returns a function for that, which is the getter and the setter.
+    "if (JS_IsUndefined(ctx->error_back_trace))\n        ctx->error_back_trace = js_dup(stack);": """{anchor}
+        if (JS_IsFunction(ctx, stack) && (has_filter_func || can_store_error_stack(error_obj) || can_add_backtrace(error_obj))) {
+            if (!has_filter_func && can_store_error_stack(error_obj))
+                set_value(ctx, &JS_VALUE_GET_OBJ(error_obj)->u.object_data, JS_TRUE);
+            JS_DefinePropertyGetSet(ctx, error_obj, JS_ATOM_stack, stack, js_dup(stack), JS_PROP_CONFIGURABLE);
+        } else""",
     "static JSValue js_array_sort(JSContext *ctx, JSValueConst this_val,": inserted("sort.c"),
     "rqsort(array, pos, sizeof(*array), js_array_cmp_generic, &asc);": "shoal_sort(array, pos, &asc);",
     "static JSValue js_regexp_exec(JSContext *ctx, JSValueConst this_val,": inserted("last_match.c"),
@@ -107,8 +131,10 @@ LIKE_V8 = {
     'JS_CFUNC_DEF("escape", 1, js_regexp_escape ),': "{anchor} SHOAL_MATCH_PROPERTIES",
 }
 
+FOR_SPEED = SHAPE_CACHE | PLAIN_DATA | INTERPRETER
+
 EDITS = {
-    "quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | SHAPE_CACHE | PLAIN_DATA | HEAP_SIZE | LIKE_V8,
+    "quickjs/quickjs.c": ASYNC_CONTEXT | STACK_PADDING | SHORT_SOURCES | SECRET_HASH_KEYS | FOR_SPEED | HEAP_SIZE | LIKE_V8,
     "quickjs/libregexp.c": UNICODE_SETS,
 }
 

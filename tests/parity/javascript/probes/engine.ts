@@ -16,6 +16,36 @@ export function stacks() {
   return [typeof cleared.stack, rethrown(), own, "stack" in Error.prototype];
 }
 
+export function lazyStacks() {
+  const { prepareStackTrace } = Error;
+  let calls = 0;
+  Error.prepareStackTrace = (error) => `${++calls} ${error.message} ${new Error("inner").stack?.split("\n")[0]}`;
+  const [error, target] = [new Error("first"), { message: "plain", stack: "" }];
+  Error.captureStackTrace(target);
+  const before = calls;
+  error.message = "second";
+  const read = [error.stack, error.stack, target.stack];
+  Error.prepareStackTrace = prepareStackTrace;
+  return [before, read, Object.keys(error)];
+}
+
+export function operands() {
+  const numbers = [0, -0, 1.9, -1.9, 2 ** 31, -(2 ** 31) - 1, 2 ** 53 + 2, 2 ** 63, -(2 ** 63), 1e300, Number.NaN, Infinity];
+  const rope = `${"é".repeat(600)}${numbers.join("€")}`.repeat(2) + "x".repeat(9000);
+  const own = Object.assign([1], { push: (value: number) => `own ${value}` });
+  return [
+    numbers.flatMap((left) => numbers.map((right) => [left ^ right, left | right, left & right].join())),
+    [0, 599, 601, 1300, -1, rope.length - 1, rope.length, 0].map((at) => `${rope.charCodeAt(at)}`),
+    [own.push(2), own.includes(1)],
+  ];
+}
+
+export function partialText() {
+  const into = (room: number) => new TextEncoder().encodeInto("aé€😀\ud800z", new Uint8Array(room));
+  const written = (offset: number) => Buffer.alloc(8).write("aé€😀", offset);
+  return [Array.from({ length: 16 }, (_, room) => into(room)), [0, 2, 5, 8].map(written)];
+}
+
 export function lastMatch() {
   const parts = () => ["$1", "$2", "$3", "$&", "$+", "$`", "$'", "input"].map((name) => Reflect.get(RegExp, name));
   const after = (work: () => unknown) => [work(), parts()];

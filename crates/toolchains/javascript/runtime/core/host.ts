@@ -104,6 +104,8 @@ interface Mounts {
 
 interface Text {
   encode(text: string, encoding: string): Bytes;
+  /** Writes the whole characters that fit, as UTF-8. */
+  encodeInto(text: string, target: Uint8Array): [read: number, written: number];
   decode(bytes: Uint8Array, encoding: string): string;
   byteLength(text: Input): number;
   find(bytes: Uint8Array, part: Input): number;

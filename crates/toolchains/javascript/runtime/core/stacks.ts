@@ -6,6 +6,9 @@ const CALLER_FRAMES_MAX = 50;
 
 let origins: { files: string[]; lines: Uint32Array } | undefined;
 
+/** The program's `prepareStackTrace` is not called for the errors that it reads itself. */
+let isPreparing = false;
+
 class CallSite {
   #name: string | null;
   #file: string;
@@ -62,9 +65,12 @@ function headline(error: Error): string {
 /** The first entry is this function. */
 function currentSites(count: number): CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
+  const wasPreparing = isPreparing;
   Reflect.set(Error, "prepareStackTrace", (_: Error, sites: CallSite[]) => sites);
   Reflect.set(Error, "stackTraceLimit", count);
+  isPreparing = false;
   const stack: unknown = new Error().stack;
+  isPreparing = wasPreparing;
   Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   // The program may have frozen `Error`.
@@ -93,10 +99,31 @@ export function callerLocation(): string | undefined {
   return own && own !== innermost ? `${innermost}, from ${own}` : innermost;
 }
 
-Error.prepareStackTrace = (error, raw) => {
+function format(error: Error, raw: NodeJS.CallSite[]): unknown {
   const sites = raw.map((site) => new CallSite(site));
-  if (Error.prepareStackTrace) return Error.prepareStackTrace(error, sites as unknown as NodeJS.CallSite[]);
-  return [headline(error), ...sites.filter((site) => !site.isNative())].join("\n    at ");
+  if (typeof Error.prepareStackTrace !== "function" || isPreparing) {
+    return [headline(error), ...sites.filter((site) => !site.isNative())].join("\n    at ");
+  }
+  isPreparing = true;
+  try {
+    return Error.prepareStackTrace(error, sites as unknown as NodeJS.CallSite[]);
+  } finally {
+    isPreparing = false;
+  }
+}
+
+// The engine makes the result the getter and the setter of `stack`. Most stacks are never read, such as that of a file that is not found.
+// The function must not refer to its error, which only the cycle collector could then free.
+Error.prepareStackTrace = (_error, raw) => {
+  let unread: NodeJS.CallSite[] | undefined = raw;
+  let stack: unknown;
+  return function (this: Error, ...assigned: unknown[]): unknown {
+    const sites = unread;
+    unread = undefined;
+    if (assigned.length > 0) stack = assigned[0];
+    else if (sites) stack = format(this, sites);
+    return stack;
+  };
 };
 // The engine keeps the function above, and the property is the program's.
 Object.defineProperty(Error, "prepareStackTrace", { value: undefined, writable: true, configurable: true });

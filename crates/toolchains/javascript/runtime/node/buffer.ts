@@ -2,7 +2,6 @@
 import { Buffer } from "node:buffer";
 import { host } from "../core/host.ts";
 import { coded, view } from "../core/support.ts";
-import { wholeCharacters } from "../web/encoding.ts";
 
 type Method = (this: unknown, ...values: unknown[]) => unknown;
 
@@ -72,7 +71,8 @@ Object.assign(Buffer.prototype, {
     const offset = typeof rest[0] === "number" ? rest[0] : 0;
     if (offset < 0 || offset > this.length) throw coded("ERR_OUT_OF_RANGE", 'The value of "offset" is out of range', RangeError);
     const room = Math.min(this.length - offset, typeof rest[1] === "number" ? rest[1] : Infinity);
-    const bytes = name === "utf8" ? wholeCharacters(host.encode(text, name), room) : host.encode(text, name).subarray(0, room);
+    if (name === "utf8") return host.encodeInto(text, this.subarray(offset, offset + Math.max(room, 0)))[1];
+    const bytes = host.encode(text, name).subarray(0, room);
     this.set(bytes, offset);
     return bytes.length;
   },

@@ -2,14 +2,6 @@
 import { type Bytes, type Handle, host } from "../core/host.ts";
 import { coded, view } from "../core/support.ts";
 
-/** The start of `bytes` that fits into `room` without a part of a character. */
-export function wholeCharacters(bytes: Bytes, room: number): Bytes {
-  if (bytes.length <= room) return bytes;
-  let end = room;
-  while (end > 0 && (bytes[end] & 0xc0) === 0x80) end--;
-  return bytes.subarray(0, end);
-}
-
 export class TextEncoder {
   get encoding(): string {
     return "utf-8";
@@ -20,9 +12,8 @@ export class TextEncoder {
   }
 
   encodeInto(text: string, target: Uint8Array): { read: number; written: number } {
-    const bytes = wholeCharacters(this.encode(text.slice(0, target.length + 1)), target.length);
-    target.set(bytes);
-    return { read: host.decode(bytes, "utf8").length, written: bytes.length };
+    const counts = host.encodeInto(text.length > target.length ? text.slice(0, target.length + 1) : text, target);
+    return { read: counts[0], written: counts[1] };
   }
 }
 
