@@ -104,9 +104,10 @@ pub(crate) fn compatibility_key_of(engine: &Engine) -> String {
 /// Each pool can hold every slot, because one kind may use all of them. Slots are counted over both pools.
 fn pool_config(kind: EngineKind, settings: &Settings) -> PoolingAllocationConfig {
     let slots = settings.slots;
-    let stacks = match kind {
-        EngineKind::Wasi02 => slots,
-        EngineKind::Wasi03 => slots.saturating_mul(limits::STACKS_PER_CONCURRENT_SLOT),
+    let (stacks, keep_resident_bytes) = match kind {
+        EngineKind::Wasi02 => (slots, settings.keep_resident_bytes()),
+        // These sandboxes usually serve many requests, so their reset costs little.
+        EngineKind::Wasi03 => (slots.saturating_mul(limits::STACKS_PER_CONCURRENT_SLOT), limits::KEEP_RESIDENT_BYTES_MIN),
     };
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(slots)
@@ -126,7 +127,7 @@ fn pool_config(kind: EngineKind, settings: &Settings) -> PoolingAllocationConfig
         .max_core_instance_size(limits::INSTANCE_METADATA_BYTES_MAX)
         .max_component_instance_size(limits::INSTANCE_METADATA_BYTES_MAX)
         .max_unused_warm_slots(limits::WARM_SLOTS_MAX.saturating_mul(settings.size_factor).min(slots))
-        .linear_memory_keep_resident(limits::KEEP_RESIDENT_BYTES)
+        .linear_memory_keep_resident(keep_resident_bytes)
         .table_keep_resident(limits::TABLE_KEEP_RESIDENT_BYTES)
         .pagemap_scan(match settings.dirty_pages {
             DirtyPages::PagemapScan => Enabled::Auto,

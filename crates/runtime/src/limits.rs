@@ -36,12 +36,17 @@ pub(crate) const METADATA_BYTES_FREE: u64 = 1 << 20;
 /// Maximum host memory of one function, global, import or other item of a core instance.
 pub(crate) const RECORD_BYTES: u64 = 32;
 
-/// Warm slots per engine, times the size factor. Each keeps at most `KEEP_RESIDENT_BYTES`, so 100 cost at most 25 MiB.
+/// Warm slots per engine, times the size factor. Each keeps the pages that were cleared.
 pub(crate) const WARM_SLOTS_MAX: u32 = 100;
 
-/// Memory of a used slot that is cleared instead of unmapped. Sizes from 64 KiB to 1 MiB performed equally; this one
-/// holds the stack of a Rust guest.
-pub(crate) const KEEP_RESIDENT_BYTES: usize = 256 << 10;
+/// Memory of a used slot that is cleared instead of unmapped. It holds the stack of a Rust guest.
+pub(crate) const KEEP_RESIDENT_BYTES_MIN: usize = 256 << 10;
+
+/// The same on a machine with ample memory. It holds the heap of a typical request too.
+pub(crate) const KEEP_RESIDENT_BYTES_MAX: usize = 2 << 20;
+
+/// Unused slots keep their cleared pages after a burst. All slots together may keep this fraction (1/8) of the node's memory.
+pub(crate) const KEEP_RESIDENT_MEMORY_DIVISOR: u64 = 8;
 
 /// The same for tables: Rust guests need less than one page, interpreters less than four.
 pub(crate) const TABLE_KEEP_RESIDENT_BYTES: usize = 16 << 10;

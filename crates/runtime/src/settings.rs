@@ -30,6 +30,8 @@ pub struct Settings {
     pub allocator: Allocator,
     /// How used memory is reset.
     pub dirty_pages: DirtyPages,
+    /// The memory of the node in bytes; 0 if it is unknown.
+    pub memory_bytes: u64,
     /// Sockets of the gateway. Guests need an egress rule with the address. An unspecified address stands for all
     /// addresses of this machine.
     pub restricted_sockets: Vec<SocketAddr>,
@@ -78,6 +80,16 @@ impl Settings {
     /// The same with `size_factor` times the default limits.
     pub fn for_size(size_factor: u32) -> Self {
         Machine::probe().settings(size_factor)
+    }
+
+    /// The written memory of a sandbox that is cleared in place, without a system call that interrupts the other cores.
+    pub(crate) fn keep_resident_bytes(&self) -> usize {
+        // Without a list of the written pages, all of it would be cleared.
+        if self.dirty_pages == DirtyPages::ResetAll {
+            return limits::KEEP_RESIDENT_BYTES_MIN;
+        }
+        let per_slot = self.memory_bytes / limits::KEEP_RESIDENT_MEMORY_DIVISOR / u64::from(self.slots.max(1));
+        usize::try_from(per_slot).unwrap_or(usize::MAX).clamp(limits::KEEP_RESIDENT_BYTES_MIN, limits::KEEP_RESIDENT_BYTES_MAX)
     }
 
     /// The required system resources.
@@ -146,6 +158,7 @@ impl Machine {
             reuse_idle_timeout: limits::REUSE_IDLE_TIMEOUT,
             allocator: Allocator::Pool,
             dirty_pages: self.dirty_pages(),
+            memory_bytes: 0,
             restricted_sockets: Vec::new(),
             blocked_ports: Vec::new(),
         };
@@ -223,6 +236,16 @@ mod tests {
     }
 
     #[test]
+    fn unused_slots_keep_at_most_an_eighth_of_the_memory() {
+        let settings = Machine { maps_max: 65_530, files_max: 1 << 20, kernel: (6, 18), pagemap: true }.settings(1);
+        for (gibibytes, expected_kib) in [(0, 256), (1, 256), (4, 524), (8, 1_048), (64, 2_048)] {
+            let settings = Settings { memory_bytes: gibibytes << 30, ..settings.clone() };
+            assert_eq!(settings.keep_resident_bytes() >> 10, expected_kib, "{gibibytes} GiB");
+            assert_eq!(Settings { dirty_pages: DirtyPages::ResetAll, ..settings }.keep_resident_bytes() >> 10, 256);
+        }
+    }
+
+    #[test]
     fn displays_system_requirements() {
         let settings = Settings {
             slots: 10,
@@ -235,6 +258,7 @@ mod tests {
             reuse_idle_timeout: limits::REUSE_IDLE_TIMEOUT,
             allocator: Allocator::Pool,
             dirty_pages: DirtyPages::ResetAll,
+            memory_bytes: 0,
             restricted_sockets: Vec::new(),
             blocked_ports: Vec::new(),
         };

@@ -6,6 +6,7 @@
 //! | `GET /http/KEY`, `GET /keyvalue/KEY` | reads from the link `store` | the value |
 //! | `PUT /http/KEY`, `PUT /keyvalue/KEY` | writes the body to it | `done` |
 //! | `POST /publish/TOPIC` | publishes the body over the link `queue` | `done` |
+//! | `GET /allocate/` | none; it fills 400 KiB of new memory | `done` |
 //! | any other | none | that of `hello` |
 
 use wstd::http::{Body, Client, Error, Method, Request, Response};
@@ -30,9 +31,16 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
         (Method::GET, "keyvalue") => store::open("store")?.get(name)?.ok_or_else(|| Error::msg("no such key"))?.into(),
         (Method::PUT, "keyvalue") => store::open("store")?.set(name, body.contents().await?).map(|()| DONE)?.into(),
         (Method::POST, "publish") => send(Method::POST, format!("http://queue.internal/{name}"), body.contents().await?).await?,
+        (Method::GET, "allocate") => allocate().into(),
         _ => format!("Hello from Shoal! You asked for {path}\n").into(),
     };
     Ok(Response::new(answer))
+}
+
+/// In many pieces, as a request that parses and renders a document does.
+fn allocate() -> &'static str {
+    std::hint::black_box((0..100).map(|number| vec![number | 1_u8; 4 << 10]).collect::<Vec<_>>());
+    DONE
 }
 
 async fn get(url: String) -> Result<Body, Error> {

@@ -8,4 +8,5 @@ if ! command -v cargo > /dev/null; then
     exit 127
 fi
 
-exec cargo build --release --target wasm32-wasip2 --target-dir target
+# A request that fits into the initial heap needs no system call to grow its memory.
+exec cargo rustc --release --target wasm32-wasip2 --target-dir target -- -Clink-arg=--initial-heap=524288

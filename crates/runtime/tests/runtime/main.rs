@@ -4,6 +4,7 @@ mod after_response;
 mod budgets;
 mod bursts;
 mod code_files;
+mod dirty_memory;
 mod failures;
 mod host_access;
 mod instance_memory;
