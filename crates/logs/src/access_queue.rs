@@ -1,21 +1,34 @@
-//! The queue of access lines between requests and the writer thread, as one buffer of whole lines. Owns its size limit;
+//! The queue of access lines between requests and the writer thread, as buffers of whole lines. Owns their size limit;
 //! must never parse a line.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Instant,
+};
 
 use model::id::ComponentId;
 
 use crate::limits::ACCESS_BYTES_WAITING_MAX;
 
-/// The queue, filled by every request and emptied by the writer in one step.
+/// The queue, filled by every request and emptied by the writer in one step. Each thread has its own shard, so requests share no lock.
+#[derive(Debug)]
+pub(super) struct AccessQueue(Box<[Shard]>);
+
+/// Aligned so that two shards share no cache line.
 #[derive(Debug, Default)]
-pub(super) struct AccessQueue(Mutex<AccessLines>);
+#[repr(align(128))]
+struct Shard(Mutex<AccessLines>);
 
 /// Lines in order of arrival, each with its line end.
 #[derive(Debug, Default)]
 pub(super) struct AccessLines {
     bytes: Vec<u8>,
     runs: Vec<Run>,
+    /// The arrival and the length of each line.
+    arrivals: Vec<(Instant, usize)>,
 }
 
 /// Consecutive lines of one component.
@@ -26,23 +39,58 @@ struct Run {
     bytes: usize,
 }
 
+/// The buffers of the writer, which it exchanges for those of the queue.
+#[derive(Debug, Default)]
+pub(super) struct TakenLines {
+    shards: Vec<AccessLines>,
+    merged: AccessLines,
+}
+
+thread_local! {
+    static THREAD_NUMBER: usize = {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        THREADS.fetch_add(1, Ordering::Relaxed)
+    };
+}
+
+impl Default for AccessQueue {
+    fn default() -> Self {
+        Self::with_shards(std::thread::available_parallelism().map_or(1, usize::from))
+    }
+}
+
 impl AccessQueue {
-    /// Adds a line that includes its line end. Returns false when the queue is full.
+    fn with_shards(count: usize) -> Self {
+        Self((0..count).map(|_| Shard::default()).collect())
+    }
+
+    /// Adds a line that includes its line end. Returns false when the shard is full.
     pub(super) fn push(&self, component: Option<&ComponentId>, line: &[u8]) -> bool {
-        let mut lines = self.lines();
+        let mut lines = self.0[THREAD_NUMBER.with(|number| number % self.0.len())].lines();
         let fits = lines.bytes.len() + line.len() <= ACCESS_BYTES_WAITING_MAX;
         if fits {
             lines.push(component, line);
+            lines.arrivals.push((Instant::now(), line.len()));
         }
         fits
     }
 
-    /// Takes all lines; `empty` provides the buffer for the next ones.
-    pub(super) fn take(&self, empty: AccessLines) -> AccessLines {
-        debug_assert!(empty.is_empty(), "lines would be kept twice");
-        std::mem::replace(&mut *self.lines(), empty)
+    /// Takes all lines, in order of arrival. `taken` keeps its allocations for the next call.
+    pub(super) fn take<'a>(&self, taken: &'a mut TakenLines) -> &'a AccessLines {
+        let TakenLines { shards, merged } = taken;
+        shards.resize_with(self.0.len(), AccessLines::default);
+        shards.iter_mut().chain([&mut *merged]).for_each(AccessLines::clear);
+        // All are locked at once, so that no line overtakes an earlier line of another shard.
+        let locked: Vec<_> = self.0.iter().map(Shard::lines).collect();
+        locked.into_iter().zip(&mut *shards).for_each(|(mut queued, empty)| std::mem::swap(&mut *queued, empty));
+        let mut lines: Vec<_> = shards.iter().flat_map(AccessLines::lines).collect();
+        lines.sort_by_key(|(arrival, ..)| *arrival);
+        lines.into_iter().for_each(|(_, component, line)| merged.push(component, line));
+        merged
     }
+}
 
+impl Shard {
     fn lines(&self) -> MutexGuard<'_, AccessLines> {
         // Nothing panics while a line is half added.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -75,11 +123,19 @@ impl AccessLines {
         })
     }
 
-    /// Clears the lines and keeps the allocation.
-    pub(super) fn emptied(mut self) -> Self {
+    fn lines(&self) -> impl Iterator<Item = (Instant, Option<&ComponentId>, &[u8])> {
+        let components = self.runs.iter().flat_map(|run| (0..run.lines).map(|_| run.component.as_ref()));
+        let mut rest = self.bytes.as_slice();
+        self.arrivals
+            .iter()
+            .zip(components)
+            .map(move |((arrival, bytes), component)| (*arrival, component, rest.split_off(..*bytes).expect("each line has its length")))
+    }
+
+    fn clear(&mut self) {
         self.bytes.clear();
         self.runs.clear();
-        self
+        self.arrivals.clear();
     }
 }
 
@@ -88,21 +144,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_line_order_and_rejects_lines_beyond_the_limit() {
+    fn keeps_the_order_of_lines_from_different_threads() {
         let [one, two] = ["hello/web", "hello/api"].map(|text| text.parse::<ComponentId>().unwrap());
-        let waiting = AccessQueue::default();
+        let (waiting, mut taken) = (AccessQueue::with_shards(3), TakenLines::default());
         for (component, line) in [(Some(&one), "a\n"), (Some(&one), "bc\n"), (None, "d\n"), (Some(&two), "e\n"), (Some(&one), "f\n")] {
-            assert!(waiting.push(component, line.as_bytes()));
+            std::thread::scope(|threads| drop(threads.spawn(|| assert!(waiting.push(component, line.as_bytes())))));
         }
-        let lines = waiting.take(AccessLines::default());
-        let found: Vec<_> = lines.runs().map(|(component, count, bytes)| (component.clone(), count, bytes.to_vec())).collect();
+        let found: Vec<_> =
+            waiting.take(&mut taken).runs().map(|(component, count, bytes)| (component.clone(), count, bytes.to_vec())).collect();
         let expected = [(Some(&one), 2, "a\nbc\n"), (None, 1, "d\n"), (Some(&two), 1, "e\n"), (Some(&one), 1, "f\n")];
         assert_eq!(found, expected.map(|(component, count, text)| (component.cloned(), count, text.as_bytes().to_vec())));
-        assert!(waiting.take(lines.emptied()).is_empty());
+        assert!(waiting.take(&mut taken).is_empty());
+    }
 
-        let line = vec![b'x'; ACCESS_BYTES_WAITING_MAX / 4];
+    #[test]
+    fn rejects_lines_beyond_the_limit() {
+        let (waiting, line) = (AccessQueue::default(), vec![b'x'; ACCESS_BYTES_WAITING_MAX / 4]);
         let fit = std::iter::repeat_with(|| waiting.push(None, &line)).take(6).filter(|fits| *fits).count();
         assert_eq!(fit, 4);
-        assert_eq!(waiting.take(AccessLines::default()).runs().map(|(_, count, _)| count).sum::<u64>(), 4);
+        assert_eq!(waiting.take(&mut TakenLines::default()).runs().map(|(_, count, _)| count).sum::<u64>(), 4);
     }
 }

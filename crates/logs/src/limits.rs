@@ -52,7 +52,7 @@ pub const BURST_SECONDS: f64 = 4.0;
 /// Interval between reports of dropped lines.
 pub const REPORT_DROPPED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes of queued access lines: two polls of the writer at 100,000 requests per second and half a kilobyte per line.
+/// Bytes of queued access lines for each core: two polls of the writer at 100,000 requests per second and half a kilobyte per line.
 pub const ACCESS_BYTES_WAITING_MAX: usize = 2 << 20;
 
 /// Longest text of one guest line: fits a JSON object with a long stack trace. The runtime splits longer output into

@@ -16,7 +16,7 @@ use model::id::ComponentId;
 use tokio::sync::oneshot;
 
 use crate::{
-    access_queue::AccessLines,
+    access_queue::TakenLines,
     config::LogConfig,
     directories::{Directories, components, directory_of},
     file_key::{FileKey, LogKind},
@@ -51,7 +51,7 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     commands: Receiver<Command>,
     /// The buffer of the last access lines, reused for the next ones.
-    spare: AccessLines,
+    spare: TakenLines,
     open: HashMap<FileKey, OpenFile>,
     directories: Directories,
     followers: FollowBuffer,
@@ -74,7 +74,7 @@ impl Writer {
             config,
             shared,
             commands,
-            spare: AccessLines::default(),
+            spare: TakenLines::default(),
             open: HashMap::new(),
             followers: FollowBuffer::default(),
             buffer: Vec::new(),
@@ -127,7 +127,8 @@ impl Writer {
 
     /// Writes the queued access lines; returns whether there were any.
     fn write_access(&mut self) -> bool {
-        let lines = self.shared.access_queue.take(std::mem::take(&mut self.spare));
+        let mut taken = std::mem::take(&mut self.spare);
+        let lines = self.shared.access_queue.take(&mut taken);
         for (component, count, bytes) in lines.runs() {
             let key = (component.clone(), LogKind::Access);
             self.append(&key, count, |file| file.append_all(bytes));
@@ -138,8 +139,9 @@ impl Writer {
             }
         }
         let found = !lines.is_empty();
+        // An idle node keeps no buffers.
         if found {
-            self.spare = lines.emptied();
+            self.spare = taken;
         }
         found
     }

@@ -5,6 +5,7 @@ pub(crate) mod accept;
 pub(crate) mod chunk_scan;
 pub(crate) mod guarded_io;
 pub(crate) mod head_scan;
+mod rare_event;
 pub(crate) mod serve;
 pub(crate) mod server;
 pub(crate) mod slots;

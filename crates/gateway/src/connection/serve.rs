@@ -20,8 +20,10 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
+    sync::Notify,
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 use tower::{ServiceExt as _, util::Oneshot};
 
 use crate::{
@@ -31,6 +33,7 @@ use crate::{
         Connection,
         guarded_io::GuardedIo,
         head_scan::{HeadFacts, HeadFault},
+        rare_event::rare,
         slots::ConnectionSlots,
         tls::{TlsAcceptor, TlsConnection},
         write_timeout,
@@ -42,7 +45,6 @@ use crate::{
     refusal::BadRequest,
     request::ReceivedRequest,
     stack::stack,
-    state::GatewayState,
     telemetry::request_id::RequestId,
     websocket::session::{self, Stack},
 };
@@ -121,11 +123,12 @@ where
     let service = StackService { stack: stack(backend), connection: connection.clone(), newest: newest.clone() };
     let outcome = if is_h2 {
         let io = TokioIo::new(GuardedIo::h2(stream, connection.clone(), input));
-        let streams = StreamExecutor { connection: connection.clone(), newest: newest.clone() };
-        supervise(h2_builder(streams).serve_connection(io, service), &connection, &newest).await
+        let aborts = Arc::new(StreamAborts { all: connection.gateway.abort_all.child_token(), at_instance: Notify::new() });
+        let streams = StreamExecutor { connection: connection.clone(), newest: newest.clone(), aborts: aborts.clone() };
+        supervise(h2_builder(streams).serve_connection(io, service), &connection, aborts.relay(&connection)).await
     } else {
         let io = TokioIo::new(GuardedIo::h1(stream, connection.clone(), input));
-        supervise(h1_builder().serve_connection(io, service).with_upgrades(), &connection, &newest).await
+        supervise(h1_builder().serve_connection(io, service).with_upgrades(), &connection, h1_request_aborted(&connection, &newest)).await
     };
     if let Err(error) = outcome {
         tracing::debug!(client.addr = %connection.peer, error = &error as &dyn std::error::Error, "connection failed");
@@ -212,17 +215,23 @@ where
 }
 
 /// Runs a connection until it ends, and shuts it down when it is idle too long, evicted, or the gateway drains. Drops
-/// it when an aborted request does not end.
-async fn supervise(http: impl HttpConnection, connection: &Connection, newest: &NewestExchange) -> Result<(), hyper::Error> {
+/// it when `aborted` is ready.
+async fn supervise(http: impl HttpConnection, connection: &Connection, aborted: impl Future<Output = ()>) -> Result<(), hyper::Error> {
     let mut http = std::pin::pin!(http);
-    let mut aborted = std::pin::pin!(h1_request_aborted(connection, newest));
+    let mut aborted = std::pin::pin!(rare(aborted));
+    let closing = async {
+        tokio::select! {
+            biased;
+            () = drain_idle_expired(connection) => {}
+            () = keep_alive_expired(connection, connection.idle_max()) => {}
+            () = evicted(connection) => {}
+        }
+    };
     tokio::select! {
         biased;
         outcome = &mut http => return outcome,
         () = &mut aborted => return Ok(()),
-        () = drain_idle_expired(connection) => {}
-        () = keep_alive_expired(connection, connection.idle_max()) => {}
-        () = evicted(connection) => {}
+        () = rare(closing) => {}
     }
     http.as_mut().start_shutdown();
     tokio::select! {
@@ -267,12 +276,9 @@ async fn evicted(connection: &Connection) {
 
 /// Ready when the request of an HTTP/1 connection was aborted or abandoned and does not end. HTTP/2 streams end separately.
 async fn h1_request_aborted(connection: &Connection, newest: &NewestExchange) {
-    if !connection.is_h1() {
-        return std::future::pending().await;
-    }
     tokio::select! {
         biased;
-        () = stalled_after_abort(&connection.gateway, || weak_exchange(newest)) => {}
+        () = stalled_after_abort(&connection.gateway.aborts, || weak_exchange(newest)) => {}
         // hyper reports this disconnect only to the request body, and would keep a silent response open.
         () = connection.upload_abandoned.notified() => tokio::time::sleep(limits::ABORT_WAIT).await,
     }
@@ -280,11 +286,11 @@ async fn h1_request_aborted(connection: &Connection, newest: &NewestExchange) {
 
 /// Ready when the instance of `exchange` is stopped and the response does not end because its client reads nothing.
 /// Runs in the task of the response: the notification also wakes the response, and nearly all end by that.
-async fn stalled_after_abort(gateway: &GatewayState, exchange: impl Fn() -> Weak<Exchange>) {
+async fn stalled_after_abort(aborts: &Notify, exchange: impl Fn() -> Weak<Exchange>) {
     let is_aborted = || exchange().upgrade().is_some_and(|exchange| exchange.is_aborted());
     loop {
         // Created before the check, so that no abort is missed in between.
-        let next = gateway.aborts.notified();
+        let next = aborts.notified();
         if !is_aborted() {
             next.await;
             continue;
@@ -301,6 +307,26 @@ async fn stalled_after_abort(gateway: &GatewayState, exchange: impl Fn() -> Weak
 struct StreamExecutor {
     connection: Arc<Connection>,
     newest: Arc<NewestExchange>,
+    aborts: Arc<StreamAborts>,
+}
+
+/// The aborts of the gateway, repeated for the streams of one connection, so that a new stream takes no lock of the gateway.
+#[derive(Debug)]
+struct StreamAborts {
+    all: CancellationToken,
+    at_instance: Notify,
+}
+
+impl StreamAborts {
+    /// Never ends.
+    async fn relay(&self, connection: &Connection) {
+        loop {
+            // Created before the notification, so that no abort is missed in between.
+            let next = connection.gateway.aborts.notified();
+            self.at_instance.notify_waiters();
+            next.await;
+        }
+    }
 }
 
 impl<F> Executor<F> for StreamExecutor
@@ -308,15 +334,15 @@ where
     F: Future<Output: Send> + Send + 'static,
 {
     fn execute(&self, stream: F) {
-        let gateway = self.connection.gateway.clone();
+        let (write_timeout, aborts) = (self.connection.gateway.limits.write_timeout, self.aborts.clone());
         // hyper has just called the service for the response that this stream sends.
         let exchange = weak_exchange(&self.newest);
         self.connection.gateway.tasks.spawn(async move {
             tokio::select! {
                 biased;
-                () = write_timeout::enforce(stream, gateway.limits.write_timeout) => {}
-                () = gateway.abort_all.cancelled() => {}
-                () = stalled_after_abort(&gateway, || exchange.clone()) => {}
+                () = write_timeout::enforce(stream, write_timeout) => {}
+                () = aborts.all.cancelled() => {}
+                () = stalled_after_abort(&aborts.at_instance, || exchange.clone()) => {}
             }
         });
     }

@@ -10,6 +10,7 @@ use crate::{
     connection::{
         Connection,
         accept::Accept,
+        rare_event::rare,
         serve::{serve_plain, serve_tls},
         slots::ConnectionSlots,
         tls::TlsAcceptor,
@@ -116,7 +117,7 @@ async fn accept_all<S: BackendService, L: Accept>(
     tokio::select! {
         biased;
         () = end => {}
-        _ = accepts => {}
+        _ = accepts, if !listeners.is_empty() => {}
     }
 }
 
@@ -141,7 +142,11 @@ async fn accept<S: BackendService, L: Accept>(
                     Some(tls) => serve_tls(stream, &tls, Connection::new(gateway.clone(), peer), &slots, backend).await,
                 }
             };
-            let _ = gateway.abort_all.run_until_cancelled(served).await;
+            tokio::select! {
+                biased;
+                () = served => {}
+                () = rare(gateway.abort_all.cancelled()) => {}
+            }
             drop((slot, open));
         });
     }

@@ -37,6 +37,7 @@ struct ConnectionPool {
     dialer: Dialer,
     nodes: ArcSwap<HashMap<NodeId, Arc<Node>>>,
     windows: Arc<WindowBudget>,
+    cores: usize,
 }
 
 /// Another node.
@@ -51,7 +52,8 @@ struct Node {
 impl MeshClient {
     /// Connects with `dialer`. No node is known yet.
     pub fn new(dialer: Dialer) -> Self {
-        Self(Arc::new(ConnectionPool { dialer, nodes: ArcSwap::default(), windows: Arc::default() }))
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self(Arc::new(ConnectionPool { dialer, nodes: ArcSwap::default(), windows: Arc::default(), cores }))
     }
 
     /// Replaces the set of known nodes. Requests in flight finish; connections to a removed node close after their
@@ -63,7 +65,7 @@ impl MeshClient {
             (
                 node,
                 same.unwrap_or_else(|| {
-                    Arc::new(Node { address: address.to_owned(), pool: NodePool::default(), broadcasts: OnceLock::new() })
+                    Arc::new(Node { address: address.to_owned(), pool: NodePool::new(self.0.cores), broadcasts: OnceLock::new() })
                 }),
             )
         };

@@ -1,8 +1,11 @@
 //! The connections to one other node, and which of them carries a request. Owns the count of their streams, because
 //! hyper queues requests on a full connection without an error, and the memory that unread responses may take.
 //!
-//! HTTP/2 sets the stream window per connection. So the first connection has a large window, for a bounded number of
-//! responses; all others share connections with a small one.
+//! HTTP/2 sets the stream window per connection. So a bounded number of responses use connections with a large window, and all
+//! others share connections with a small one.
+//!
+//! One task, and therefore one core, encrypts all streams of a connection. A machine with many cores spreads its requests over several
+//! connections, called lanes, but only under load, because requests on one connection share their writes.
 
 use std::{
     collections::HashMap,
@@ -14,20 +17,21 @@ use http::{HeaderMap, header};
 use model::id::ComponentId;
 
 use crate::limits::{
-    HOP_CONNECTIONS_MAX, HOP_LARGE_WINDOW_BYTES, HOP_LARGE_WINDOWS_MAX, HOP_LARGE_WINDOWS_PER_COMPONENT_MAX, HOP_SMALL_WINDOW_BYTES,
-    HOP_STREAMS_MAX,
+    HOP_CONNECTIONS_MAX, HOP_CORES_PER_LANE, HOP_LANES_MAX, HOP_LARGE_WINDOW_BYTES, HOP_LARGE_WINDOWS_MAX,
+    HOP_LARGE_WINDOWS_PER_COMPONENT_MAX, HOP_SMALL_WINDOW_BYTES, HOP_STREAMS_MAX, HOP_STREAMS_PER_LANE,
 };
 
 /// The connections to one node, each opened by its first request.
 #[derive(Debug)]
 pub struct NodePool<C> {
     connections: Mutex<Connections<C>>,
+    lanes: usize,
 }
 
 /// Each [`Stream`] holds one reference to its connection, and the pool another.
 #[derive(Debug)]
 struct Connections<C> {
-    large: Option<Arc<C>>,
+    large: Vec<Arc<C>>,
     small: Vec<Arc<C>>,
     /// Only their tunnels keep these connections open.
     tunnels: Vec<Weak<C>>,
@@ -57,30 +61,27 @@ pub struct LargeWindow {
     target: Arc<Target>,
 }
 
-impl<C> Default for NodePool<C> {
-    fn default() -> Self {
-        Self { connections: Mutex::new(Connections { large: None, small: Vec::new(), tunnels: Vec::new() }) }
-    }
-}
-
 impl<C> NodePool<C> {
+    /// For a machine with this number of cores.
+    pub fn new(cores: usize) -> Self {
+        let connections = Mutex::new(Connections { large: Vec::new(), small: Vec::new(), tunnels: Vec::new() });
+        Self { connections, lanes: (cores / HOP_CORES_PER_LANE).clamp(1, HOP_LANES_MAX) }
+    }
+
     /// Room on the first connection that has some, so that later ones become idle and close. `open` makes a connection
     /// with a stream window of so many bytes. `None` when all connections are full.
     pub fn stream(&self, window: Option<LargeWindow>, open: impl FnOnce(u32) -> C) -> Option<Stream<C>> {
         let mut connections = lock(&self.connections);
-        let has_room = |connection: &&Arc<C>| Arc::strong_count(connection) <= HOP_STREAMS_MAX as usize;
-        let connection = if window.is_some() {
-            connections.large.get_or_insert_with(|| Arc::new(open(HOP_LARGE_WINDOW_BYTES))).clone()
-        } else if let Some(connection) = connections.small.iter().find(has_room) {
-            connection.clone()
-        } else if connections.small.len() < HOP_CONNECTIONS_MAX {
-            let connection = Arc::new(open(HOP_SMALL_WINDOW_BYTES));
-            connections.small.push(connection.clone());
-            connection
+        let (group, window_bytes) = if window.is_some() {
+            (&mut connections.large, HOP_LARGE_WINDOW_BYTES)
         } else {
-            return None;
+            (&mut connections.small, HOP_SMALL_WINDOW_BYTES)
         };
-        Some(Stream { connection, _window: window })
+        let place = choose(group.iter().map(|connection| Arc::strong_count(connection) - 1), self.lanes)?;
+        if place == group.len() {
+            group.push(Arc::new(open(window_bytes)));
+        }
+        Some(Stream { connection: group[place].clone(), _window: window })
     }
 
     /// Room for a tunnel, on a connection that carries no requests. The gateway limits the number of tunnels.
@@ -98,7 +99,14 @@ impl<C> NodePool<C> {
     }
 }
 
-// The connection with the large window is never full.
+/// The connection for a request, from the open streams of each. The place behind the last connection stands for a new one.
+fn choose(streams: impl Iterator<Item = usize> + Clone, lanes: usize) -> Option<usize> {
+    let all = streams.chain([0]).take(HOP_CONNECTIONS_MAX).enumerate().filter(|(_, streams)| *streams < HOP_STREAMS_MAX as usize);
+    let within_lanes = all.clone().take_while(|(place, _)| *place < lanes);
+    within_lanes.min_by_key(|(_, streams)| streams / HOP_STREAMS_PER_LANE).or_else(|| all.clone().next()).map(|(place, _)| place)
+}
+
+// A connection with the large window is never full.
 const _: () = assert!(HOP_LARGE_WINDOWS_MAX <= HOP_STREAMS_MAX);
 
 impl<C> Stream<C> {
@@ -159,7 +167,7 @@ mod tests {
 
     #[test]
     fn opens_another_connection_when_one_is_full_and_refuses_after_the_last() {
-        let pool = NodePool::default();
+        let pool = NodePool::new(2);
         let opened = Cell::new(0);
         let next = || pool.stream(None, |_| opened.replace(opened.get() + 1));
         let per_connection = HOP_STREAMS_MAX as usize;
@@ -174,9 +182,21 @@ mod tests {
     }
 
     #[test]
+    fn a_machine_with_many_cores_uses_more_connections_only_under_load() {
+        for (cores, requests, expected) in
+            [(2, 200, &[200][..]), (16, 16, &[16]), (16, 40, &[16, 16, 8]), (16, 128, &[32; 4]), (128, 256, &[32; HOP_LANES_MAX])]
+        {
+            let (pool, opened) = (NodePool::new(cores), Cell::new(0));
+            let streams: Vec<_> = (0..requests).filter_map(|_| pool.stream(None, |_| opened.replace(opened.get() + 1))).collect();
+            let on = |connection| streams.iter().filter(|stream| *stream.connection() == connection).count();
+            assert_eq!((0..opened.get()).map(on).collect::<Vec<_>>(), expected, "{cores} cores");
+        }
+    }
+
+    #[test]
     fn bounds_large_windows_per_component_and_in_all() {
         let budget = Arc::<WindowBudget>::default();
-        let pool = NodePool::default();
+        let pool = NodePool::new(2);
         let stream = |app, headers: &HeaderMap| pool.stream(budget.take(&target(app), headers), |window| window).unwrap();
         let large = |streams: &[Stream<u32>]| streams.iter().filter(|stream| *stream.connection() == HOP_LARGE_WINDOW_BYTES).count();
         let plain = HeaderMap::new();
