@@ -6,7 +6,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// `GET`, NDJSON of [`EndpointUpdate`]: the whole table first, then each change. The same lines go to every worker.
+/// `GET`, NDJSON of [`EndpointUpdate`]: the whole table first, then each change. Workers of one [`Scope`](crate::node::Scope) get the same nodes.
 pub const ENDPOINTS_PATH: &str = "/node/v1/endpoints";
 
 /// The path for a worker that has the table of `index`. The first line then is the whole table, or a change with a `checksum`.
@@ -52,6 +52,9 @@ pub struct EndpointUpdate {
     /// Replaces the complete table: entries that are not included are removed.
     #[serde(default)]
     pub whole: bool,
+    /// Replaces one half of the table. Only workers that have asked for their own apps get this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<TableHalf>,
     /// Of the table after this change, in the first line of a resumed stream. A worker that has another one asks for the whole table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<TableChecksum>,
@@ -67,6 +70,23 @@ pub struct EndpointUpdate {
     /// Components that no gateway needs any more.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_components: Vec<(ComponentId, RevisionNumber)>,
+}
+
+/// The nodes are the same for all workers, and the components are not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum TableHalf {
+    /// [`EndpointUpdate::nodes`].
+    Nodes,
+    /// [`EndpointUpdate::components`].
+    Components,
+}
+
+impl EndpointUpdate {
+    /// Whether the entries of `half` that it does not include are removed.
+    pub fn is_complete(&self, half: TableHalf) -> bool {
+        self.whole || self.replaces == Some(half)
+    }
 }
 
 /// A node as other nodes reach it.

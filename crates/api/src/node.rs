@@ -3,6 +3,7 @@
 mod older_nodes;
 mod query;
 mod report;
+mod scope;
 mod volume;
 
 use std::{collections::BTreeMap, fmt};
@@ -20,12 +21,14 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::{older_nodes::*, query::*, report::*, volume::*};
+pub use self::{older_nodes::*, query::*, report::*, scope::*, volume::*};
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
 /// `POST`, JSON of [`Report`]; answers [`ReportAnswer`].
 pub const REPORT_PATH: &str = "/node/v1/report";
+/// `POST`, JSON of [`UnchangedReport`]; answers [`ReportAnswer`], or 409 if the server needs the complete report.
+pub const UNCHANGED_PATH: &str = "/node/v1/unchanged";
 /// `GET`; answers [`RemoteWorkers`], or 503 while the server takes no workers from others.
 pub const WORKERS_PATH: &str = "/node/v1/workers";
 /// A batch of writes to Stores.
@@ -133,6 +136,9 @@ pub struct AssignedApp {
     /// The components that are upstreams, in the revisions that gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<(Name, RevisionNumber)>,
+    /// The targets behind its routes, for a worker that receives no routes. A drain continues the transfers to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<String>,
     /// Holds `routes` and `release` of an app with `auth` or an upstream; see [`AssignedApp::guard`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guarded: Option<GuardedRoutes>,
@@ -160,6 +166,7 @@ impl AssignedApp {
             serving: None,
             release: None,
             upstreams: Vec::new(),
+            targets: Vec::new(),
             guarded: None,
         }
     }

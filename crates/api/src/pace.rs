@@ -17,9 +17,9 @@ const FIXED_PAUSE_STREAMS_MAX: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Pace {
-    /// A new generation of the assignment is reported only if it concerns an app with programs on the node.
+    /// For a large cluster.
     Slow,
-    /// Every change is reported. Also that of a worker that names none.
+    /// For a small cluster, and for a worker that names no pace.
     #[default]
     #[serde(other)]
     Normal,

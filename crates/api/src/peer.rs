@@ -33,6 +33,9 @@ pub const CLUSTER_KEY_PATH: &str = "/peer/v1/cluster-key";
 pub const REPORT_PATH: &str = "/peer/v1/report";
 /// `POST`, JSON of a list of [`crate::node::Report`]; answers 204. For clusters at [`crate::pace::Pace::Slow`].
 pub const REPORTS_PATH: &str = "/peer/v1/reports";
+
+/// `POST`, JSON of a list of [`crate::node::UnchangedReport`]; answers the nodes whose complete report the server needs.
+pub const UNCHANGED_PATH: &str = "/peer/v1/unchanged";
 /// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to every other server, also when it is empty; answers
 /// 204 with [`QUIET_NODES_HEADER`].
 pub const LOADS_PATH: &str = "/peer/v1/loads";

@@ -43,8 +43,8 @@ use crate::{
 
 /// The parts of a gateway.
 pub struct Config<S> {
-    /// The plain listener: HTTP/1.1, and HTTP/2 with prior knowledge.
-    pub listener: TcpListener,
+    /// The plain listener: HTTP/1.1, and HTTP/2 with prior knowledge. Without it the gateway serves only links and other nodes.
+    pub listener: Option<TcpListener>,
     /// The TLS listener, if there is one.
     pub tls: Option<TlsConfig>,
     /// Sends requests to instances.
@@ -82,13 +82,13 @@ pub enum BindError {
 impl<S: BackendService> Config<S> {
     /// Takes over the sockets. Must be called inside a tokio runtime. Answers 404 until a table is published.
     pub fn bind(self) -> Result<(Gateway<S>, Handle), BindError> {
-        let address = self.listener.local_addr().map_err(BindError::Listener)?;
-        let mut listeners = vec![Listener { socket: into_tokio(self.listener)?, tls: None }];
+        let address = self.listener.as_ref().map(TcpListener::local_addr).transpose().map_err(BindError::Listener)?;
+        let mut listeners = Vec::from_iter(self.listener.map(into_tokio).transpose()?.map(|socket| Listener { socket, tls: None }));
         let mut ports = None;
         let mut certificates_in_use = None;
         if let Some(TlsConfig { listener, certificates, advertised_port }) = self.tls {
             let https = listener.local_addr().map_err(BindError::Listener)?.port();
-            ports = Some(Ports { http: address.port(), https, advertised: advertised_port });
+            ports = address.map(|address| Ports { http: address.port(), https, advertised: advertised_port });
             certificates_in_use = Some(certificates.clone());
             self.metrics.watch_certificates(certificates.clone());
             let socket = into_tokio(listener)?;
@@ -136,7 +136,7 @@ fn into_tokio(listener: TcpListener) -> Result<tokio::net::TcpListener, BindErro
 #[derive(Debug, Clone)]
 pub struct Handle {
     pub(crate) shared: Arc<GatewayState>,
-    address: SocketAddr,
+    address: Option<SocketAddr>,
 }
 
 impl Handle {
@@ -263,8 +263,8 @@ impl Handle {
         why::why(&self.shared.publisher.live(), tls, method, url)
     }
 
-    /// The address of the plain listener.
-    pub fn address(&self) -> SocketAddr {
+    /// The address of the plain listener, if there is one.
+    pub fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 

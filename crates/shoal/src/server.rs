@@ -14,6 +14,9 @@ use supervisor::{
     FormOptions, JoinOptions, LogFormat, LogOptions, NodeAttributes, NodeKind, PeerList, Profile, RetentionOptions, ServerOptions,
 };
 
+/// The default of `--http`.
+const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 8080);
+
 /// The default when there are certificates.
 const DEFAULT_HTTPS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 8443);
 
@@ -66,6 +69,9 @@ pub struct WorkerArgs {
     /// Take over the name and the role of this lost worker, with a new id.
     #[arg(long, env = "SHOAL_REPLACE", value_name = "NODE")]
     replace: Option<String>,
+    /// Accept no clients: the worker opens no gateway port, and receives only its own apps and the targets of their links.
+    #[arg(long, env = "SHOAL_NO_INGRESS", value_parser = clap::builder::BoolishValueParser::new())]
+    no_ingress: bool,
     #[command(flatten)]
     node: CommonNodeArgs,
 }
@@ -114,7 +120,7 @@ pub struct CommonNodeArgs {
     #[arg(long = "taint", env = "SHOAL_TAINTS", value_name = "KEY[=VALUE]", value_delimiter = ',', value_parser = parse_taint)]
     taints: Vec<(String, String)>,
     /// The address of the gateway; port 0 selects a free port.
-    #[arg(long, env = "SHOAL_HTTP", value_name = "ADDRESS", default_value = "0.0.0.0:8080", value_parser = parse_listen_address)]
+    #[arg(long, env = "SHOAL_HTTP", value_name = "ADDRESS", default_value_t = DEFAULT_HTTP, value_parser = parse_listen_address)]
     http: SocketAddr,
     /// The TLS address of the gateway; port 0 selects a free port [default: 0.0.0.0:8443 with --cert-dir, else none].
     #[arg(long, env = "SHOAL_HTTPS", value_name = "ADDRESS", value_parser = parse_listen_address)]
@@ -258,7 +264,27 @@ pub fn worker_options(args: WorkerArgs, globals: &Globals) -> Result<ServerOptio
     let token = read_join_token(args.node.token_file.as_deref(), &data)?;
     let mut options = args.node.options(NodeKind::Worker, Some(args.join), token, data);
     apply_replace(&mut options, args.replace, name)?;
+    if args.no_ingress {
+        remove_ingress(&mut options)?;
+    }
     Ok(options)
+}
+
+fn remove_ingress(options: &mut ServerOptions) -> Result<(), Failure> {
+    let for_clients = [
+        // The systemd unit of the package sets the variable on every node.
+        ("--http", options.http.take() != Some(DEFAULT_HTTP) && std::env::var_os("SHOAL_HTTP").is_none()),
+        ("--cert-dir", options.certificate_directory.is_some()),
+        ("--https", options.https.is_some()),
+        ("--advertise-https", options.advertise_https.is_some()),
+        ("--trusted-proxies", !options.trusted_proxies.is_empty()),
+    ];
+    if let Some((flag, _)) = for_clients.into_iter().find(|(_, is_set)| *is_set) {
+        let help = format!("remove --no-ingress, or remove {flag} and its environment variable");
+        return Err(Failure::usage(format!("{flag} configures the gateway for clients, and --no-ingress accepts no clients"), help));
+    }
+    options.attributes.labels.insert(api::node::INGRESS_LABEL.to_owned(), false.to_string());
+    Ok(())
 }
 
 /// Lets the node take over the name of `replaced`. `name` is the value of `--name`.
@@ -298,7 +324,7 @@ impl CommonNodeArgs {
             data_directory,
             name: self.name.unwrap_or_else(session::host_name),
             api: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
-            http: self.http,
+            http: Some(self.http),
             https: self.https.or(self.cert_dir.is_some().then_some(DEFAULT_HTTPS)),
             advertise_https: self.advertise_https,
             certificate_directory: self.cert_dir,

@@ -170,7 +170,7 @@ fn lend_sockets(node: &Node, role: ChildRole, lent: &mut PassedDescriptors) -> i
         }
         ChildRole::Worker => {
             let sockets = node.sockets.worker.as_ref().ok_or_else(missing)?;
-            lent.add("http", &sockets.http)?;
+            lend_optional("http", sockets.http.as_ref(), lent)?;
             lend_optional("https", sockets.https.as_ref(), lent)?;
             lent.add("mesh-socket", &sockets.mesh_socket)?;
             if let Some(secrets) = node.secrets.lend()? {

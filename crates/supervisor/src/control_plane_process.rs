@@ -29,7 +29,7 @@ impl ControlPlaneConfig {
             watches_machine: true,
             profile: node.options.profile,
             data: Node::child_data_directory().to_owned(),
-            gateway_port: node.sockets.gateway_port().unwrap_or(node.options.http.port()),
+            gateway_port: node.sockets.gateway_port().or(node.options.http.map(|http| http.port())).unwrap_or_default(),
             https_port: node.sockets.https_port().map(|port| node.options.advertise_https.unwrap_or(port)),
             allowed_hosts: Vec::new(),
             orders_certificates: node.options.orders_certificates,

@@ -156,7 +156,7 @@ impl Node {
         let metrics = url("http://", self.sockets.metrics.as_ref())?;
         Ok(ReadyInfo {
             api: url(scheme, control_plane.map(|sockets| &sockets.api))?,
-            http: url("http://", worker.map(|sockets| &sockets.http))?,
+            http: url("http://", worker.and_then(|sockets| sockets.http.as_ref()))?,
             https: url("https://", worker.and_then(|sockets| sockets.https.as_ref()))?,
             metrics: metrics.map(|url| format!("{url}/metrics")),
             peer: url("", control_plane.and_then(|sockets| sockets.peer.as_ref()))?,

@@ -104,8 +104,9 @@ pub struct ServerOptions {
     /// The address of the API [127.0.0.1:7070]; other than on loopback it needs TLS and tokens. Port 0 selects a free
     /// one.
     pub api: SocketAddr,
-    /// The address of the gateway [0.0.0.0:8080, `shoal dev` 127.0.0.1:8080]. Port 0 selects a free one.
-    pub http: SocketAddr,
+    /// The address of the gateway [0.0.0.0:8080, `shoal dev` 127.0.0.1:8080]. Port 0 selects a free one. `None` for a
+    /// worker without ingress.
+    pub http: Option<SocketAddr>,
     /// The address of the gateway for HTTPS, if any [with a certificate directory 0.0.0.0:8443, `shoal dev`
     /// 127.0.0.1:8443]. Port 0 selects a free one.
     pub https: Option<SocketAddr>,

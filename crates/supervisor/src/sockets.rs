@@ -43,8 +43,8 @@ pub struct ControlPlaneSockets {
 /// The sockets of a worker.
 #[derive(Debug)]
 pub struct WorkerSockets {
-    /// The gateway.
-    pub http: TcpListener,
+    /// The gateway; `None` without ingress.
+    pub http: Option<TcpListener>,
     /// The gateway over TLS.
     pub https: Option<TcpListener>,
     /// For this node's control plane.
@@ -67,7 +67,7 @@ impl Sockets {
         };
         let of_worker = || {
             Ok::<_, StartError>(WorkerSockets {
-                http: bind_tcp(options.http, "--http")?,
+                http: if_given(options.http, "--http")?,
                 https: if_given(options.https, "--https")?,
                 mesh_socket: bind_unix(directory, "worker/mesh.sock", None)?,
                 mesh: if_given(options.mesh, "--mesh")?,
@@ -82,7 +82,7 @@ impl Sockets {
 
     /// The sockets of the gateway, if there is one.
     pub fn gateway(&self) -> impl Iterator<Item = &TcpListener> {
-        self.worker.iter().flat_map(|sockets| std::iter::once(&sockets.http).chain(&sockets.https))
+        self.worker.iter().flat_map(|sockets| sockets.http.iter().chain(&sockets.https))
     }
 
     /// The addresses of the gateway, which guests reach only by an explicit egress rule.
@@ -104,7 +104,7 @@ impl Sockets {
     }
 
     pub fn gateway_port(&self) -> Option<u16> {
-        self.worker.as_ref().and_then(|sockets| sockets.http.local_addr().ok()).map(|address| address.port())
+        self.worker.as_ref()?.http.as_ref().and_then(|http| http.local_addr().ok()).map(|address| address.port())
     }
 
     pub fn https_port(&self) -> Option<u16> {

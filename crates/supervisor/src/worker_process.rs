@@ -60,7 +60,7 @@ pub fn run(config: WorkerConfig, mut inherited: InheritedDescriptors) -> anyhow:
     let heartbeats = inherited.unix_stream("pulse")?;
     let exit_notice = inherited.fd("ending")?;
     let config_of_worker = worker::Config {
-        http: inherited.tcp_listener("http")?,
+        http: inherited.tcp_listener_if_lent("http")?,
         https: inherited.tcp_listener_if_lent("https")?,
         mesh_socket: inherited.unix_listener("mesh-socket")?,
         mesh: inherited.tcp_listener_if_lent("mesh")?,

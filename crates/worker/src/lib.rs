@@ -34,7 +34,7 @@ mod worker_metrics;
 
 use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
-use api::{load::NodeHealth, store_client::StoreClient};
+use api::{load::NodeHealth, node::Scope, store_client::StoreClient};
 use control_plane::{ControlPlaneClient, address_record, connection::ControlPlaneTransport};
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
@@ -115,6 +115,7 @@ async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), Ru
     let settings = runtime::Settings {
         restricted_sockets: config.settings.cluster_sockets.clone(),
         blocked_ports: config.settings.closed_ports.clone(),
+        memory_bytes: config.memory.total_bytes(),
         ..runtime::Settings::for_size(procfs::size_factor())
     };
     let engine = SandboxEngine::start(&settings, &directories, logs.clone())?;
@@ -148,7 +149,8 @@ where
     let identity = WorkerIdentity::read(&directories).map_err(|message| RunError::Identity { message })?;
     let endpoints = watch::Sender::new(Endpoints::default());
     let transport = identity.control_plane_transport(&settings.servers, &directories);
-    let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), endpoints.subscribe());
+    let scope = if http.is_some() { Scope::Cluster } else { Scope::Own };
+    let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), scope, endpoints.subscribe());
     let mut tasks = JoinSet::new();
     let stores = start_store_client(&transport, &*engine);
     let (supervisor, link) =
@@ -157,7 +159,7 @@ where
     tasks.spawn(follow_egress_deny_list(settings.closed.clone(), control_plane.egress_deny_list(), engine.clone()));
     let mesh_socket = tokio::net::UnixListener::from_std(mesh_socket).map_err(io("listen for the control plane"))?;
 
-    let gate = ListenerGate::new(std::iter::once(&http).chain(&https)).map_err(io("share the gateway's sockets"))?;
+    let gate = ListenerGate::new(http.iter().chain(&https)).map_err(io("share the gateway's sockets"))?;
     let counts = register_metrics(&mut registry, &engine, &logs, &identity);
     let events = counts.events.clone();
     let jobs = Arc::new(Jobs::new(engine.clone(), control_plane.clone(), supervisor.clone(), directories.clone(), counts));
@@ -519,7 +521,7 @@ fn register_metrics<E: Engine>(
 }
 
 struct Listeners {
-    http: TcpListener,
+    http: Option<TcpListener>,
     tls: Option<gateway::TlsConfig>,
 }
 

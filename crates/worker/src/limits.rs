@@ -273,6 +273,15 @@ pub const HOP_STREAMS_MAX: u32 = gateway::mesh::STREAMS_MAX / 10 * 9;
 /// Connections with a small window to one node: 57,600 requests, about three times the client connections of a gateway.
 pub const HOP_CONNECTIONS_MAX: usize = 64;
 
+/// A connection takes about a quarter of the CPU time of its requests, so it can keep this many cores busy.
+pub const HOP_CORES_PER_LANE: usize = 4;
+
+/// Connections of each window size over which the requests to one node are spread.
+pub const HOP_LANES_MAX: usize = 8;
+
+/// Requests on a connection before the next lane is used. They are enough to share their writes.
+pub const HOP_STREAMS_PER_LANE: usize = 16;
+
 /// Bytes of one response of another node that may be unread. A body moves one window per round trip: 17 MB/s at 30 ms.
 pub const HOP_LARGE_WINDOW_BYTES: u32 = 512 << 10;
 
@@ -502,3 +511,6 @@ pub const DISK_READING_EVERY: Duration = Duration::from_secs(1);
 
 /// A worker that lives this long has ended a crash loop.
 pub const CRASH_LOOP_ENDS_AFTER: Duration = Duration::from_secs(300);
+
+/// How long an assignment waits for the endpoints of its link targets: twice the longest pause of a server between two broadcasts.
+pub const LINK_TARGETS_WAIT_MAX: Duration = Duration::from_secs(5);

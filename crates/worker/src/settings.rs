@@ -61,8 +61,8 @@ pub struct Settings {
 pub struct Config {
     /// Settings as JSON.
     pub settings: Settings,
-    /// The HTTP listener of the gateway.
-    pub http: TcpListener,
+    /// The HTTP listener of the gateway; `None` on a worker without ingress.
+    pub http: Option<TcpListener>,
     /// The HTTPS listener; the supervisor sends the certificates.
     pub https: Option<TcpListener>,
     /// Accepts this node's control plane.

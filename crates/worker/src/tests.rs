@@ -338,8 +338,17 @@ impl WorkerFixture {
         let logs = Arc::new(LogStore::start(LogConfig::new(directory.join("worker/logs"), "one".into(), LogRate::standard())).unwrap());
         let stop = CancellationToken::new();
         let memory = procfs::MemoryGauge::open().into();
-        let config =
-            Config { settings, memory, http, https: None, mesh_socket, mesh, metrics: None, supervisor: theirs, secret_handoff: None };
+        let config = Config {
+            settings,
+            memory,
+            http: Some(http),
+            https: None,
+            mesh_socket,
+            mesh,
+            metrics: None,
+            supervisor: theirs,
+            secret_handoff: None,
+        };
         let (listening, listens) = watch::channel(false);
         let supervisor = tokio::spawn(supervise(UnixStream::from_std(ours).unwrap(), engine.clone(), listening));
         let worker = tokio::spawn(serve(config, engine, logs, Registry::default(), stop.clone()));

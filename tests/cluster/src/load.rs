@@ -49,6 +49,15 @@ impl Load {
 
     /// The same with a pause after each response, for load that must not distort a measurement.
     pub fn paced(address: &str, host: &str, clients: usize, pause: Duration) -> Self {
+        Self::spawn(address, host, "/", clients, pause)
+    }
+
+    /// As [`Self::start`], with another path.
+    pub fn of_path(address: &str, host: &str, path: &'static str, clients: usize) -> Self {
+        Self::spawn(address, host, path, clients, Duration::ZERO)
+    }
+
+    fn spawn(address: &str, host: &str, path: &'static str, clients: usize, pause: Duration) -> Self {
         let counts = Arc::new(ResponseCounts::default());
         let stop = Arc::new(AtomicBool::new(false));
         let mut set = JoinSet::new();
@@ -59,7 +68,7 @@ impl Load {
             let stop = stop.clone();
             set.spawn(async move {
                 while !stop.load(Relaxed) {
-                    let count = match raw::get(&address, &host, "/").await {
+                    let count = match raw::get(&address, &host, path).await {
                         Ok(answer) if answer.status == 200 => &counts.good,
                         Ok(answer) => {
                             counts.first_bad.get_or_init(|| answer);

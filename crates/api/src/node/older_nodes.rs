@@ -91,7 +91,7 @@ impl<App> AssignmentPart<App> {
 impl EndpointUpdate {
     /// Raises all indexes to `floor`, for a [`StaleWorker`].
     pub fn raise_indexes(&mut self, floor: Index) {
-        let Self { index, whole: _, checksum: _, nodes: _, removed_nodes: _, components: _, removed_components: _ } = self;
+        let Self { index, whole: _, replaces: _, checksum: _, nodes: _, removed_nodes: _, components: _, removed_components: _ } = self;
         *index = floor.max(*index);
     }
 }

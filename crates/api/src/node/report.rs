@@ -8,7 +8,7 @@ use transport::{AuthorityDigest, AuthorityList};
 
 use crate::{pace::Pace, peer::Introduction, time::Time};
 
-/// A report of a worker: the complete status, sent on every change and every few seconds as a heartbeat.
+/// A report of a worker: the complete status, sent on every change. [`UnchangedReport`] repeats it every few seconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -50,6 +50,25 @@ pub struct Report {
     /// The pace that it keeps.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
+}
+
+/// Stands for an accepted [`Report`] that is still true.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnchangedReport {
+    /// The node that reports.
+    pub node: NodeId,
+    /// The worker's process id.
+    pub pid: u32,
+    /// The number of that report.
+    pub sequence: u64,
+}
+
+impl Report {
+    /// The short form of this report, if it says the same as `accepted`. A node that stops needs a complete answer.
+    pub fn unchanged_since(&self, accepted: &Self) -> Option<UnchangedReport> {
+        let Self { node, pid, sequence, .. } = *accepted;
+        (!self.leaving && *accepted == Self { sequence, ..self.clone() }).then_some(UnchangedReport { node, pid, sequence })
+    }
 }
 
 /// A target of an upstream that fails from one node.
@@ -180,6 +199,9 @@ pub struct ReportAnswer {
     /// The pace that the worker should keep.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
+    /// The server accepts an [`UnchangedReport`]. Servers of release 0.4 omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_unchanged: bool,
 }
 
 /// The workers of other nodes at one server.

@@ -8,7 +8,7 @@ use std::{
 
 use api::node::{
     API_KEY_PREFIX, AssignedApp, AssignedFile, AssignedPlacement, AssignedProgram, AssignedRelease, AssignedRoute, AssignedSecret,
-    AssignedVolume, ProvidedData, SecretText, SecretUse, SecretVersionUse, VolumeGrant, Wanted,
+    AssignedVolume, ProvidedData, Scope, SecretText, SecretUse, SecretVersionUse, VolumeGrant, Wanted,
 };
 use inspect::sites;
 use model::{
@@ -98,22 +98,29 @@ pub(super) fn assigned(
     record: &AppRecord,
     placements: &[&Placement],
     precompiled: &[Digest],
+    scope: Scope,
     sources: &impl AssignmentSources,
 ) -> Option<AssignedApp> {
     let programs = programs(state, placements, record, sources);
-    // Every gateway terminates TLS for every route, so all nodes need all certificates.
-    let routes = routes(state, placements, record, sources);
+    // Every gateway with ingress terminates TLS for every route, so it needs all certificates.
+    let mut routes = routes(state, placements, record, sources);
     let prepare: Vec<_> = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
     let serving = record.routed_revision();
     if programs.is_empty() && prepare.is_empty() && serving.is_none() {
         return None;
     }
-    let release = release(state, record, &routes, sources);
+    let mut release = release(state, record, &routes, sources);
+    let mut targets = Vec::new();
+    if scope == Scope::Own {
+        let dropped = routes.drain(..).chain(release.iter_mut().flat_map(|release| release.routes.drain(..)));
+        targets.extend(dropped.flat_map(|route| route.targets).collect::<BTreeSet<_>>());
+    }
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let in_use = serving.into_iter().chain(release.iter().flat_map(|release| [release.rule.old, release.rule.new]));
     let upstreams = upstreams(state, &record.id, &in_use.collect());
-    let mut app = AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, guarded: None };
+    let mut app =
+        AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, targets, guarded: None };
     app.guard();
     Some(app)
 }

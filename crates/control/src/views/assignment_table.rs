@@ -1,14 +1,15 @@
 //! What the assignments of all workers have in common, kept up to date once per server. An update costs as much as the change.
 //!
-//! Every worker needs the routes of every app, and most run nothing of it. That part is encoded here once. What a worker needs of an app
+//! Every worker with ingress needs the routes of every app, and most run nothing of it. That part is encoded here once. What a worker needs of an app
 //! that it runs or precompiles is left to its stream (see [`sent_assignment`](super::sent_assignment)).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
 };
 
-use api::node::{AssignedApp, AssignedCluster};
+use api::node::{AssignedApp, AssignedCluster, Scope};
 use model::id::{AppId, Digest, Index, Name, NodeId, PlacementId};
 use scheduler::{
     limits::PRECOMPILE_EVERYWHERE_MAX,
@@ -29,6 +30,7 @@ use crate::views::{
     assignment::{AssignmentSources, ReferencedVersions, assigned},
     change_order::{ChangeOrder, Position},
     limits::DELETED_APPS_KEPT,
+    scope::{Audience, Listeners, NodeLinks, Recipients},
 };
 
 /// Follows the state, and makes a [`Snapshot`] of it.
@@ -40,6 +42,7 @@ pub struct AssignmentTable {
     /// Oldest first.
     deleted: VecDeque<(Position, AppId)>,
     workers: Vec<NodeId>,
+    listeners: Listeners,
     /// The last [`AppEntry::number`].
     numbered: u64,
 }
@@ -49,6 +52,7 @@ pub struct AssignmentTable {
 pub struct Snapshot {
     pub(super) state: State,
     pub(super) cluster: Arc<AssignedCluster>,
+    pub(super) links: NodeLinks,
     entries: ChangeOrder<Listed>,
     /// Every app that has changed after this index has an entry with a higher one.
     complete_after: Index,
@@ -102,7 +106,7 @@ struct Placed {
     grant: Option<u64>,
 }
 
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 struct SpareNodes {
     /// Sorted.
     artifacts: Vec<(NodeId, Digest)>,
@@ -114,13 +118,6 @@ struct SpareNodes {
 pub struct EncodedApp(Arc<Json>);
 
 struct Json(Box<RawValue>);
-
-/// The workers that may have news after an update.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Audience {
-    All,
-    Nodes(BTreeSet<NodeId>),
-}
 
 /// What has changed since the last update.
 #[derive(Debug, Default)]
@@ -155,7 +152,7 @@ impl AssignmentTable {
     /// Updates the table to `state`, which must not be older than in the last call.
     pub fn update(&mut self, state: &State, sources: &impl AssignmentSources) -> Audience {
         if state.index() == self.snapshot.index() {
-            return Audience::Nodes(BTreeSet::new());
+            return Audience::default();
         }
         let mut changes = self.changes(state);
         if changes.all_nodes || !changes.nodes.is_empty() {
@@ -171,9 +168,10 @@ impl AssignmentTable {
             allows_journals: state.has_schema(JOURNAL_SCHEMA),
             timeline: state.position().timeline,
         });
-        let mut is_shared = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
+        let has_other_cluster = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
         let earlier = std::mem::replace(&mut self.snapshot.state, state.clone());
-        let mut nodes = changes.nodes;
+        let has_other_nodes = changes.all_nodes || !changes.nodes.is_empty();
+        let (mut nodes, mut shared) = (changes.nodes, Vec::new());
         for app in changes.apps {
             let is_revised =
                 changes.are_all_revised || changes.revised.contains(&app) || !is_same_record(earlier.app(&app), state.app(&app));
@@ -184,13 +182,21 @@ impl AssignmentTable {
             } else {
                 Extent::Status
             };
-            let [before, now] = self.update_app(state, app, extent, sources);
-            is_shared |= now.shared_changed == state.index();
+            if extent != Extent::Status {
+                self.listeners.update(state, &app, &|revision: &_| sources.app(revision));
+            }
+            let [before, now] = self.update_app(state, app.clone(), extent, has_other_nodes, sources);
+            shared.extend((now.shared_changed == state.index()).then_some(app));
             let left = before.own_changed.iter().filter(|(node, _)| now.own_changed(*node).is_none());
             nodes.extend(now.own_changed.iter().filter(|(_, at)| *at == state.index()).chain(left).map(|(node, _)| *node));
         }
         self.forget_deleted();
-        if is_shared { Audience::All } else { Audience::Nodes(nodes) }
+        self.snapshot.links = self.listeners.links.clone();
+        let with_callers = shared.iter().flat_map(|app| self.listeners.calling(app)).chain(nodes.iter().copied()).collect();
+        Audience {
+            cluster: Recipients::all_or(has_other_cluster || !shared.is_empty(), nodes),
+            own: Recipients::all_or(has_other_cluster, with_callers),
+        }
     }
 
     fn changes(&mut self, state: &State) -> Changes {
@@ -253,9 +259,22 @@ impl AssignmentTable {
     }
 
     /// Returns the old and the new entry.
-    fn update_app(&mut self, state: &State, app: AppId, extent: Extent, sources: &impl AssignmentSources) -> [Arc<AppEntry>; 2] {
+    fn update_app(
+        &mut self,
+        state: &State,
+        app: AppId,
+        extent: Extent,
+        has_other_nodes: bool,
+        sources: &impl AssignmentSources,
+    ) -> [Arc<AppEntry>; 2] {
         let (mut position, before) = self.apps.remove(&app).unwrap_or_default();
-        let mut entry = state.app(&app).map(|record| AppEntry::of(state, record, &self.workers, sources)).unwrap_or_default();
+        let mut entry = state.app(&app).map(|record| AppEntry::of(state, record, sources)).unwrap_or_default();
+        // Choosing spares reads all workers.
+        entry.spares = if extent == Extent::Status && !has_other_nodes && entry.placements == before.placements {
+            before.spares.clone()
+        } else {
+            state.app(&app).map(|record| SpareNodes::of(state, record, &self.workers)).unwrap_or_default()
+        };
         let is_shared = entry.shared != before.shared;
         let has_other_inputs = (&entry.references, &entry.proven) != (&before.references, &before.proven);
         let is_new_to_all = extent == Extent::Any || is_shared || has_other_inputs || entry.version.is_none();
@@ -332,7 +351,7 @@ impl Listed {
 }
 
 impl AppEntry {
-    fn of(state: &State, record: &AppRecord, workers: &[NodeId], sources: &impl AssignmentSources) -> Self {
+    fn of(state: &State, record: &AppRecord, sources: &impl AssignmentSources) -> Self {
         let placed =
             |one: &Placement| (one.node, Placed { id: one.id, stops: one.stop_cause(), booked_bytes: one.memory_bytes, grant: one.grant });
         let mut placements: Vec<_> = state.placements_of(&record.id).map(placed).collect();
@@ -341,9 +360,8 @@ impl AppEntry {
             version: Some(record.status_version),
             references: ReferencedVersions::of(state, &record.id, state.revisions(&record.id)),
             proven: proven_by_phase(state, record),
-            shared: assigned(state, record, &[], &[], sources).as_ref().map(EncodedApp::of),
+            shared: assigned(state, record, &[], &[], Scope::Cluster, sources).as_ref().map(EncodedApp::of),
             placements,
-            spares: SpareNodes::of(state, record, workers),
             ..Self::default()
         }
     }
@@ -367,11 +385,18 @@ impl AppEntry {
     }
 
     /// What `node` needs of the app, for which [`Self::own_changed`] has an index.
-    pub(super) fn own_part(&self, state: &State, app: &AppId, node: NodeId, sources: &impl AssignmentSources) -> Option<EncodedApp> {
+    pub(super) fn own_part(
+        &self,
+        state: &State,
+        app: &AppId,
+        node: NodeId,
+        scope: Scope,
+        sources: &impl AssignmentSources,
+    ) -> Option<EncodedApp> {
         let (placements, precompiled) = self.work_of(node);
         let placements: Vec<_> = placements.iter().filter_map(|(_, placed)| state.placement(placed.id)).collect();
         let precompiled: Vec<Digest> = precompiled.iter().map(|(_, digest)| *digest).collect();
-        assigned(state, state.app(app)?, &placements, &precompiled, sources).as_ref().map(EncodedApp::of)
+        assigned(state, state.app(app)?, &placements, &precompiled, scope, sources).as_ref().map(EncodedApp::of)
     }
 }
 
@@ -421,12 +446,18 @@ impl SpareNodes {
 }
 
 impl EncodedApp {
-    fn of(app: &AssignedApp) -> Self {
+    pub(super) fn of(app: &AssignedApp) -> Self {
         Self(Arc::new(Json(serde_json::value::to_raw_value(app).expect("an assignment has string keys only"))))
     }
 
     pub fn text(&self) -> &str {
         self.0.0.get()
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.text().hash(&mut hasher);
+        hasher.finish()
     }
 }
 

@@ -1,8 +1,11 @@
 //! The endpoint table: which nodes have ready instances of which component, and its changes.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
-use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum};
+use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum, TableHalf};
 use model::id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber};
 use scheduler::ObservedState;
 use state::{
@@ -11,17 +14,23 @@ use state::{
     watch_cache::ObjectKey,
 };
 
-use crate::views::{app_cache::AppCache, limits::ENDPOINT_CHANGES_KEPT};
+use crate::views::{
+    app_cache::AppCache,
+    limits::ENDPOINT_CHANGES_KEPT,
+    scope::{Audience, Listeners, Recipients},
+};
 
 /// Endpoints by component. Updates cost as much as the change, not as the table.
 #[derive(Debug, Default)]
 pub struct EndpointTable {
-    index: Index,
+    pub(super) state: State,
     nodes: BTreeMap<NodeId, MeshNode>,
-    /// In order of component and revision.
-    apps: BTreeMap<AppId, Vec<ComponentEndpoints>>,
+    /// In order of component and revision. An entry is replaced only when it changes.
+    pub(super) apps: BTreeMap<AppId, Arc<[ComponentEndpoints]>>,
+    pub(super) listeners: Listeners,
     observed: ObservedState,
     checksum: TableChecksum,
+    pub(super) nodes_checksum: TableChecksum,
     /// What has changed, and at which index; oldest first.
     changes: VecDeque<(Index, EntryKey)>,
     /// The changes up to this index are incomplete.
@@ -41,7 +50,7 @@ struct Dirty {
 
 impl EndpointTable {
     pub fn index(&self) -> Index {
-        self.index
+        self.state.index()
     }
 
     /// The number of nodes and apps.
@@ -56,24 +65,40 @@ impl EndpointTable {
     /// The first line of a stream.
     pub fn whole(&self) -> EndpointUpdate {
         EndpointUpdate {
-            index: self.index,
+            index: self.index(),
             whole: true,
             nodes: self.nodes.values().cloned().collect(),
-            components: self.apps.values().flatten().cloned().collect(),
+            components: self.apps.values().flat_map(|endpoints| endpoints.iter()).cloned().collect(),
             ..EndpointUpdate::default()
+        }
+    }
+
+    /// The first line for a worker without ingress: all nodes, or those that have changed `since` an index.
+    pub fn nodes_since(&self, since: Option<Index>) -> EndpointUpdate {
+        match since {
+            Some(index) => self.changed_since(index, |key| matches!(key, EntryKey::Node(_))),
+            None => {
+                let nodes = self.nodes.values().cloned().collect();
+                EndpointUpdate { index: self.index(), replaces: Some(TableHalf::Nodes), nodes, ..EndpointUpdate::default() }
+            }
         }
     }
 
     /// Whether [`Self::since`] knows all that has changed.
     pub fn has_changes_since(&self, index: Index) -> bool {
-        index > self.incomplete_to && index <= self.index
+        index > self.incomplete_to && index <= self.index()
     }
 
     /// The first line for a worker with the table of `index` from any server. Reports change a table within one index, so the changes at
     /// `index` are included.
     pub fn since(&self, index: Index) -> EndpointUpdate {
-        let changed: BTreeSet<&EntryKey> = self.changes.iter().rev().take_while(|(at, _)| *at >= index).map(|(_, key)| key).collect();
-        let mut update = EndpointUpdate { index: self.index, checksum: Some(self.checksum), ..EndpointUpdate::default() };
+        EndpointUpdate { checksum: Some(self.checksum), ..self.changed_since(index, |_| true) }
+    }
+
+    fn changed_since(&self, index: Index, is_wanted: impl Fn(&&EntryKey) -> bool) -> EndpointUpdate {
+        let changed: BTreeSet<&EntryKey> =
+            self.changes.iter().rev().take_while(|(at, _)| *at >= index).map(|(_, key)| key).filter(is_wanted).collect();
+        let mut update = EndpointUpdate { index: self.index(), ..EndpointUpdate::default() };
         for key in changed {
             match key {
                 EntryKey::Node(id) => match self.nodes.get(id) {
@@ -81,7 +106,13 @@ impl EndpointTable {
                     None => update.removed_nodes.push(*id),
                 },
                 EntryKey::Component(id, revision) => {
-                    match self.apps.get(&id.app).into_iter().flatten().find(|one| (&one.component, one.revision) == (id, *revision)) {
+                    match self
+                        .apps
+                        .get(&id.app)
+                        .into_iter()
+                        .flat_map(|all| all.iter())
+                        .find(|one| (&one.component, one.revision) == (id, *revision))
+                    {
                         Some(endpoints) => update.components.push(endpoints.clone()),
                         None => update.removed_components.push((id.clone(), *revision)),
                     }
@@ -91,30 +122,38 @@ impl EndpointTable {
         update
     }
 
-    /// Updates the table to `state` and `observed`, which must not be older than in the last call. Returns the changes.
-    pub fn update(&mut self, state: &State, observed: ObservedState, apps: &AppCache) -> Option<EndpointUpdate> {
+    /// Updates the table to `state` and `observed`, which must not be older than in the last call. Returns the changes, and
+    /// the streams that have news.
+    pub fn update(&mut self, state: &State, observed: ObservedState, apps: &AppCache) -> (Option<EndpointUpdate>, Audience) {
         let dirty = self.dirty(state, &observed);
         let mut update = EndpointUpdate { index: state.index(), ..EndpointUpdate::default() };
         if dirty.nodes || observed.silent != self.observed.silent || observed.faults != self.observed.faults {
             self.update_nodes(state, &observed, &mut update);
         }
+        let (mut concerned, mut changed) = (BTreeSet::new(), Vec::new());
         for app in dirty.apps {
             let now = state.app(&app).map(|record| endpoints(state, &observed, record, apps)).unwrap_or_default();
-            let before = if now.is_empty() { self.apps.remove(&app) } else { self.apps.insert(app, now.clone()) }.unwrap_or_default();
-            let is_gone =
-                |old: &&ComponentEndpoints| !now.iter().any(|new| (&new.component, new.revision) == (&old.component, old.revision));
-            update.removed_components.extend(before.iter().filter(is_gone).map(|old| (old.component.clone(), old.revision)));
-            before.iter().filter(|old| !now.contains(old)).for_each(|old| self.checksum.remove(old));
-            update.components.extend(now.into_iter().filter(|new| !before.contains(new)).inspect(|new| self.checksum.add(new)));
+            concerned.extend(self.listeners.update(state, &app, &|revision: &_| apps.get(revision)));
+            if self.apps.get(&app).map_or(&[][..], |before| before) != now {
+                self.replace_app(&app, now.into(), &mut update);
+                changed.push(app);
+            }
         }
+        concerned.extend(changed.iter().flat_map(|app| self.listeners.running(app).chain(self.listeners.calling(app))));
         self.remember(&update);
-        self.index = state.index();
-        self.observed = observed;
-        let is_empty = update.nodes.is_empty()
-            && update.removed_nodes.is_empty()
-            && update.components.is_empty()
-            && update.removed_components.is_empty();
-        (!is_empty).then_some(update)
+        (self.state, self.observed) = (state.clone(), observed);
+        let has_other_nodes = !update.nodes.is_empty() || !update.removed_nodes.is_empty();
+        let has_news = has_other_nodes || !changed.is_empty();
+        let audience =
+            Audience { cluster: Recipients::all_or(has_news, BTreeSet::new()), own: Recipients::all_or(has_other_nodes, concerned) };
+        (has_news.then_some(update), audience)
+    }
+
+    fn replace_app(&mut self, app: &AppId, now: Arc<[ComponentEndpoints]>, update: &mut EndpointUpdate) {
+        let before = if now.is_empty() { self.apps.remove(app) } else { self.apps.insert(app.clone(), now.clone()) }.unwrap_or_default();
+        before.iter().filter(|old| !now.contains(old)).for_each(|old| self.checksum.remove(old));
+        now.iter().filter(|new| !before.contains(new)).for_each(|new| self.checksum.add(new));
+        add_difference(&before, &now, update);
     }
 
     fn update_nodes(&mut self, state: &State, observed: &ObservedState, update: &mut EndpointUpdate) {
@@ -124,13 +163,15 @@ impl EndpointTable {
         update.nodes.extend(nodes.values().filter(|node| self.nodes.get(&node.node) != Some(node)).cloned());
         update.removed_nodes.extend(self.nodes.keys().filter(|node| !nodes.contains_key(node)));
         let replaced = update.nodes.iter().map(|node| &node.node).chain(&update.removed_nodes).filter_map(|node| self.nodes.get(node));
-        replaced.for_each(|old| self.checksum.remove(old));
-        update.nodes.iter().for_each(|new| self.checksum.add(new));
+        for checksum in [&mut self.checksum, &mut self.nodes_checksum] {
+            replaced.clone().for_each(|old| checksum.remove(old));
+            update.nodes.iter().for_each(|new| checksum.add(new));
+        }
         self.nodes = nodes;
     }
 
     fn remember(&mut self, update: &EndpointUpdate) {
-        if self.index == Index(0) {
+        if self.index() == Index(0) {
             self.incomplete_to = update.index;
             return;
         }
@@ -143,7 +184,7 @@ impl EndpointTable {
     }
 
     fn dirty(&self, state: &State, observed: &ObservedState) -> Dirty {
-        let Ok(changes) = state.changes_after(self.index) else {
+        let Ok(changes) = state.changes_after(self.index()) else {
             return Dirty { nodes: true, apps: state.apps().map(|app| app.id.clone()).chain(self.apps.keys().cloned()).collect() };
         };
         let mut dirty = Dirty { nodes: false, apps: BTreeSet::new() };
@@ -159,6 +200,13 @@ impl EndpointTable {
         dirty.apps.extend(reported.map(|placement| placement.instance.component.app.clone()));
         dirty
     }
+}
+
+/// Adds to `update` what turns the endpoints of an app from `before` into `now`.
+pub(super) fn add_difference(before: &[ComponentEndpoints], now: &[ComponentEndpoints], update: &mut EndpointUpdate) {
+    let is_gone = |old: &&ComponentEndpoints| !now.iter().any(|new| (&new.component, new.revision) == (&old.component, old.revision));
+    update.removed_components.extend(before.iter().filter(is_gone).map(|old| (old.component.clone(), old.revision)));
+    update.components.extend(now.iter().filter(|new| !before.contains(new)).cloned());
 }
 
 fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> MeshNode {
@@ -248,7 +296,7 @@ mod tests {
         /// Updates the table and compares it with a new one.
         fn follow(&mut self) -> String {
             let before = self.table.index();
-            let update = self.table.update(&self.state, self.observed.clone(), &self.apps);
+            let (update, _) = self.table.update(&self.state, self.observed.clone(), &self.apps);
             let mut fresh = EndpointTable::default();
             fresh.update(&self.state, self.observed.clone(), &self.apps);
             assert_eq!((self.table.whole(), self.table.checksum), (fresh.whole(), fresh.checksum));

@@ -8,7 +8,7 @@ use std::{
 
 use api::{
     load::{LoadReport, ProcessId},
-    node::{Report, ReportedEvent},
+    node::{Report, ReportedEvent, UnchangedReport},
     pace::Pace,
     v1::NodeState,
 };
@@ -197,6 +197,18 @@ impl LiveReports {
         if news || has_events {
             self.changes.send_modify(|version| *version += 1);
         }
+    }
+
+    /// Takes a report again. Returns false if it is not the last report of its node at this server.
+    pub fn repeat_report(&self, via: Via, UnchangedReport { node, pid, sequence }: UnchangedReport, now: Timestamp) -> bool {
+        let mut reports = self.last_reports();
+        if reports.last.get(&node).is_none_or(|known| (known.pid, known.sequence) != (pid, sequence)) {
+            return false;
+        }
+        Arc::make_mut(&mut reports.last).entry(node).and_modify(|known| known.at = now);
+        drop(reports);
+        self.liveness().record_report(via, node);
+        true
     }
 
     /// Takes the load reports of `nodes` as signs of life.

@@ -29,6 +29,8 @@ pub(crate) struct NodeFaults {
     /// What has run on a node whose worker kept dying: the first such node, and when that began.
     suspects: BTreeMap<Work, (NodeId, Timestamp)>,
     verdict: Verdict,
+    /// No node has a fault or a sign of one, so a check has nothing to read.
+    is_calm: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +65,7 @@ impl NodeFaults {
         if watched.processes.original().is_none_or(|original| Some(original) == health.process) {
             watched.health.clone_from(health);
         }
+        self.is_calm &= watched.is_calm();
     }
 
     /// The process that counts, while several report for `node`.
@@ -75,6 +78,7 @@ impl NodeFaults {
     }
 
     pub(crate) fn health_mut(&mut self, node: NodeId) -> &mut NodeHealth {
+        self.is_calm = false;
         &mut self.nodes.entry(node).or_default().health
     }
 
@@ -100,9 +104,15 @@ impl NodeFaults {
 
     /// Returns whether anything has changed. A node that `is_stopping` closes its port before its last report.
     pub(super) fn check(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) -> bool {
+        for node in live.quiet.iter().chain(&live.silent).chain(&live.unheard) {
+            self.nodes.entry(*node).or_default().absent_at = Some(now);
+        }
+        self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
+        if self.is_calm {
+            return false;
+        }
         self.note_unreached(state, live, &is_stopping, now);
         self.note_isolated(state, &is_stopping, now);
-        self.suspects.retain(|_, (_, at)| now.millis_since(*at) < SUSPICION_MILLIS);
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
         let is_running = |node: &NodeId, watched: &Watched| {
             !live.silent.contains(node) || older_workers::runs_while_silent(&watched.health, live.quiet.contains(node))
@@ -124,13 +134,11 @@ impl NodeFaults {
         }
         let bad = lately.iter().chain(live.quiet.difference(&live.silent)).collect::<BTreeSet<_>>().len();
         verdict.is_mass_loss = !lately.is_empty() && is_mass_silence(bad, state.worker_count().saturating_sub(live.silent.len()));
+        self.is_calm = self.nodes.values().all(Watched::is_calm);
         std::mem::replace(&mut self.verdict, verdict) != self.verdict
     }
 
     fn note_unreached(&mut self, state: &State, live: &NodeStates, is_stopping: impl Fn(&NodeId) -> bool, now: Timestamp) {
-        for node in live.quiet.iter().chain(&live.silent).chain(&live.unheard) {
-            self.nodes.entry(*node).or_default().absent_at = Some(now);
-        }
         let witnesses = || self.nodes.iter().filter(|(_, watched)| watched.is_present(now));
         let mut complaints: BTreeMap<NodeId, Vec<(NodeId, String)>> = BTreeMap::new();
         for (by, witness) in witnesses() {
@@ -175,6 +183,10 @@ impl NodeFaults {
 }
 
 impl Watched {
+    fn is_calm(&self) -> bool {
+        self.faulty.is_none() && self.health.unreached.is_empty() && self.fault(Timestamp(0)).is_none()
+    }
+
     fn is_present(&self, now: Timestamp) -> bool {
         self.absent_at.is_none_or(|at| now.millis_since(at) >= PROBE_GRACE_MILLIS)
     }

@@ -38,7 +38,7 @@ async fn hello(_: LocalRequest) -> Result<Response<Full<Bytes>>, CallError> {
 
 fn start() -> Handle {
     let config = Config {
-        listener: std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"),
+        listener: Some(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port")),
         tls: None,
         backend: tower::service_fn(hello),
         trusted_proxies: Vec::new(),
@@ -98,7 +98,7 @@ fn unlisted(revision: u64) -> Vec<RemoteEndpoints> {
 
 /// Sends a request; the task returns the whole response.
 fn send_request(handle: &Handle) -> JoinHandle<String> {
-    let address = handle.address();
+    let address = handle.address().unwrap();
     tokio::spawn(async move {
         let mut stream = TcpStream::connect(address).await.expect("the gateway listens");
         stream.write_all(b"GET / HTTP/1.1\r\nHost: hello.localhost\r\nConnection: close\r\n\r\n").await.expect("it reads");

@@ -403,7 +403,7 @@ impl Bench {
         let stub = Arc::new(options.stub);
         let log = Arc::new(RecordedLog::default());
         let config = Config {
-            listener,
+            listener: Some(listener),
             tls,
             backend: StubService(stub.clone()),
             trusted_proxies: options.trusted,
@@ -425,7 +425,7 @@ impl Bench {
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.handle.address()
+        self.handle.address().expect("it has a listener")
     }
 
     pub fn calls(&self) -> usize {

@@ -9,10 +9,13 @@ use std::{
 use api::{
     endpoints::EndpointsQuery,
     load::{ComponentLoad, LoadReport},
-    node::{AssignmentPosition, DUPLICATE_WORKER, KnownServer, RemoteWorkers, Report, ReportAnswer, WorkerQuery},
-    peer::{Certified, NodeRole, RenewRequest},
+    node::{
+        AssignmentPosition, DUPLICATE_WORKER, KnownServer, RemoteWorkers, Report, ReportAnswer, ScopeQuery, UnchangedReport, WorkerQuery,
+    },
+    peer::{Certified, Introduction, NodeRole, RenewRequest},
 };
 use axum::{Extension, body::Body, extract::State, http::StatusCode, response::Response};
+use bootstrap::founding::node_facts;
 use control::views::{
     history::Resumption,
     liveness::{Role, Via, pace_of},
@@ -49,6 +52,7 @@ pub(crate) async fn assignments(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
     Query(position): Query<AssignmentPosition>,
+    Query(ScopeQuery { scope }): Query<ScopeQuery>,
     Query(worker): Query<WorkerQuery>,
 ) -> Result<Response, ApiError> {
     // This comes first, because the node itself may have joined in a lost history.
@@ -59,7 +63,7 @@ pub(crate) async fn assignments(
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
     let position = AssignmentPosition { since: position.since.filter(|_| resumption == Resumption::Resume), ..position };
-    let response = context.assignments.stream(node, position, floor, counted);
+    let response = context.assignments.stream(node, position, scope, floor, counted);
     Ok(while_in_contact(context, node, response))
 }
 
@@ -67,6 +71,7 @@ pub(crate) async fn endpoints(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
     Query(EndpointsQuery { since }): Query<EndpointsQuery>,
+    Query(ScopeQuery { scope }): Query<ScopeQuery>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
     let mut floor = None;
@@ -76,7 +81,7 @@ pub(crate) async fn endpoints(
         // The table can be ahead of the assignment. It needs no timeline, because a checksum covers resumed changes.
         history::admit(node, history::decide(&context, node, Some(LogPosition { timeline: None, index })).await)?;
     }
-    let response = context.endpoints.stream(node, since, floor);
+    let response = context.endpoints.stream(node, since, scope, floor);
     Ok(while_in_contact(context, node, response))
 }
 
@@ -182,8 +187,7 @@ pub(crate) async fn report(
     // In another history the same ids stand for other placements.
     let held = worker.position().unwrap_or(LogPosition { timeline: None, index: Index(report.generation.0) });
     let leaves = report.leaving;
-    let own = context.identity.current();
-    let news = report.authorities.as_ref().is_some_and(|held| held.version < own.authorities().version());
+    let authorities = report.authorities.as_ref().map(|held| held.version);
     let contact = quorum_contact::require_contact(&context);
     let has_contact = contact.is_ok();
     match contact {
@@ -205,29 +209,54 @@ pub(crate) async fn report(
         peer::introduce_worker(&context.replica, &report);
         context.live.report(Via::Direct, report, clock::now());
     }
+    // Without contact no replacement can be placed.
     let state = context.state();
+    let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state), node);
+    Ok(JsonResponse(ReportAnswer { may_leave, ..answer(&context, node, authorities) }))
+}
+
+/// Every unusual case asks for the complete report, which has the right error for it.
+pub(crate) async fn unchanged(
+    State(context): State<Arc<ServerContext>>,
+    Extension(Worker(node)): Extension<Worker>,
+    Query(worker): Query<WorkerQuery>,
+    Json(report): Json<UnchangedReport>,
+) -> Result<JsonResponse<ReportAnswer>, ApiError> {
+    let (state, now) = (context.state(), clock::now());
+    let is_usual = report.node == node
+        && !context.live.is_duplicate(node, worker.process)
+        && quorum_contact::require_contact(&context).is_ok()
+        && worker.position().is_some_and(|held| state.contains(held));
+    // The leader reads the attributes of a node from complete reports.
+    let is_recorded = |introduction: &Introduction| node_facts::update_from_worker(&state, now, node, introduction).is_none();
+    match context.report_fanout.accepted(report).filter(|accepted| is_usual && accepted.introduction.iter().all(is_recorded)) {
+        Some(accepted) if context.live.repeat_report(Via::Direct, report, now) => {
+            context.report_fanout.repeat(report);
+            Ok(JsonResponse(answer(&context, node, accepted.authorities)))
+        }
+        _ => Err(ApiError::new(Code::E0408, "the server needs the complete report", "").status(StatusCode::CONFLICT)),
+    }
+}
+
+/// For the worker of `node`, which trusts this version of the `authorities`.
+fn answer(context: &ServerContext, node: NodeId, authorities: Option<u64>) -> ReportAnswer {
+    let (state, own) = (context.state(), context.identity.current());
     let server = |node: &NodeRecord| {
         let key = Digest(node.keys.server?);
         Some(KnownServer { node: node.id, peer: node.addresses.peer.clone(), key, region: node.locality.region.clone() })
     };
-    let closed = warnings::server_sockets(&state);
-    let authorities = news.then(|| own.authorities().to_list());
-    let servers = state.servers().filter_map(server).collect();
-    let complete_to = NodeId(state.index().0);
-    let wished = state.desired_per_worker();
-    // Without contact no replacement can be placed.
-    let may_leave = !leaves || !has_contact || !has_instances_to_replace(&state, &context.live.observed(&state), node);
-    Ok(JsonResponse(ReportAnswer {
-        servers,
-        complete_to,
-        closed,
-        authorities,
-        wished,
-        may_leave,
-        move_below: ask_to_move(&context, node),
+    ReportAnswer {
+        servers: state.servers().filter_map(server).collect(),
+        complete_to: NodeId(state.index().0),
+        closed: warnings::server_sockets(&state),
+        authorities: authorities.filter(|held| *held < own.authorities().version()).map(|_| own.authorities().to_list()),
+        wished: state.desired_per_worker(),
+        may_leave: true,
+        move_below: ask_to_move(context, node),
         region: state.node(node).map(|node| node.locality.region.clone()).unwrap_or_default(),
         pace: pace_of(&state),
-    }))
+        accepts_unchanged: true,
+    }
 }
 
 /// Whether `node`, which is about to stop, runs instances that need a replacement first.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::{
     load::LoadReport,
-    node::Report,
+    node::{Report, UnchangedReport},
     peer::{
         AttestRequest, Certified, FORM_PATH, JOIN_PATH, MEMBER_PATH, MemberRequest, RENEW_PATH, RenewRequest, STANDING_PATH,
         StandingAnswer, StandingRequest, StorageStanding,
@@ -160,6 +160,16 @@ pub(crate) async fn reports(
         context.live.report(via, report, clock::now());
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+pub(crate) async fn unchanged(
+    State(context): State<Arc<ServerContext>>,
+    Extension(from): Extension<PeerCaller>,
+    Json(reports): Json<Vec<UnchangedReport>>,
+) -> Result<JsonResponse<Vec<NodeId>>, ApiError> {
+    let (via, now) = (Via::Server(from.server()?.node), clock::now());
+    let unknown = reports.into_iter().filter(|report| !context.live.repeat_report(via, *report, now));
+    Ok(JsonResponse(unknown.map(|report| report.node).collect()))
 }
 
 /// Forwarded load reports. The response names the quiet nodes, for a sender of an older version, which shows them.

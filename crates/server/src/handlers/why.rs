@@ -173,10 +173,10 @@ async fn read_log(context: &ServerContext, worker: &WorkerNode, query: &str, pat
     timeout(patience, context.worker_client.read(worker, LOGS_PATH, query)).await.ok()?.ok()
 }
 
-/// The worker whose gateway is asked about a URL, preferably the local one. All gateways have the same routes.
+/// The worker whose gateway is asked about a URL, preferably the local one. All gateways with ingress have the same routes.
 fn gateway_worker(context: &ServerContext) -> Result<WorkerNode, ApiError> {
     let nearest = context.worker_client.nearest(&context.state());
-    nearest.ok_or_else(|| ApiError::new(Code::E0402, "no node of the cluster has a gateway", "join a worker"))
+    nearest.ok_or_else(|| ApiError::new(Code::E0402, "no node of the cluster has a gateway", "join a worker, without --no-ingress"))
 }
 
 #[cfg(test)]

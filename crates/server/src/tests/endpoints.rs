@@ -1,12 +1,20 @@
-//! The endpoint stream and load reports.
+//! The endpoint stream, and the reports of workers.
 
 use api::{
     client::JsonLines,
     endpoints::EndpointUpdate,
     load::{ComponentLoad, LoadReport},
+    node::{REPORT_PATH, UNCHANGED_PATH},
 };
+use axum::http::Method;
+use serde_json::json;
+use transport::Role;
 
-use super::fixture::{ControlPlane, FakeWorker, component, document, refusal, within};
+use super::{
+    fixture::{ControlPlane, FakeWorker, component, document, refusal, within},
+    listeners::{dial, status_and_code},
+};
+use crate::FOUNDER;
 
 async fn next(lines: &mut JsonLines<EndpointUpdate>) -> EndpointUpdate {
     within(lines.next()).await.expect("a stream").expect("it goes on")
@@ -77,5 +85,27 @@ async fn rejects_load_report_of_another_node() {
     check(LoadReport { components: vec![load(-1.0)], ..good }, "E0405").await;
     let page = plane.raw(plane.metrics, b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await;
     assert!(page.contains("shoal_load_reports_total 1"), "{page}");
+    plane.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_number_of_the_last_report_can_be_repeated() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let plane = ControlPlane::start(directory.path()).await;
+    let worker = dial(plane.peer, directory.path(), Role::Worker);
+    for (case, path, index, pid, sequence, expected) in [
+        ("before any report", UNCHANGED_PATH, 1, 7, 1, 409),
+        ("complete", REPORT_PATH, 1, 7, 1, 200),
+        ("repeated", UNCHANGED_PATH, 1, 7, 1, 200),
+        ("of another process", UNCHANGED_PATH, 1, 8, 1, 409),
+        ("from a lost history", UNCHANGED_PATH, 9_000, 7, 1, 409),
+        ("changed", REPORT_PATH, 1, 7, 2, 200),
+        ("outdated", UNCHANGED_PATH, 1, 7, 1, 409),
+        ("repeated again", UNCHANGED_PATH, 1, 7, 2, 200),
+    ] {
+        let report = json!({"node": FOUNDER, "pid": pid, "sequence": sequence, "generation": 1, "placements": []});
+        let path = format!("{path}?process=1&index={index}");
+        assert_eq!(status_and_code(&worker, Method::POST, &path, report.to_string().into_bytes()).await.0, expected, "{case}");
+    }
     plane.stop().await;
 }

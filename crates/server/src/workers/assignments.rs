@@ -3,11 +3,11 @@
 
 use std::{sync::Arc, time::Instant};
 
-use api::node::{AssignmentPart, AssignmentPosition};
+use api::node::{AssignmentPart, AssignmentPosition, Scope};
 use axum::{body::Bytes, response::Response};
 use control::views::{
     assignment::AssignmentSources,
-    assignment_table::{AssignmentTable, Audience, EncodedApp, Snapshot},
+    assignment_table::{AssignmentTable, EncodedApp, Snapshot},
     sent_assignment::SentAssignment,
 };
 use futures_util::{StreamExt, stream};
@@ -65,8 +65,7 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
             is_expensive = took > RECOMPUTE_CHEAP;
             self.table.send_replace(table.snapshot().clone());
             // Waking all for the change of one would cost a third as much as writing to them.
-            let nodes = if let Audience::Nodes(nodes) = &audience { Some(nodes) } else { None };
-            let pause = self.broadcast.wake(nodes).await.max(pause_after(took));
+            let pause = self.broadcast.wake(&audience).await.max(pause_after(took));
             if pause > RECOMPUTE_CHEAP {
                 sleep(pause).await;
             }
@@ -78,10 +77,11 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
         self: &Arc<Self>,
         node: NodeId,
         position: AssignmentPosition,
+        scope: Scope,
         floor: Option<Index>,
         counted: Option<CountedStream>,
     ) -> Response {
-        let (sent, mut news) = (SentAssignment::new(node, position), self.broadcast.subscribe(node));
+        let (sent, mut news) = (SentAssignment::new(node, position, scope), self.broadcast.subscribe(node, scope));
         news.mark_changed();
         let reader = StreamReader { streams: self.clone(), node, news, sent, floor, _counted: counted };
         let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.broadcast.nodes()));

@@ -1,14 +1,18 @@
 //! Wakes the streams of workers. Writing to thousands of them takes a while, and heartbeats must not wait for that.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     future::poll_fn,
     sync::{Mutex, MutexGuard, PoisonError},
     task::Poll,
     time::Duration,
 };
 
-use api::pace::{broadcast_pause_max, broadcast_window};
+use api::{
+    node::Scope,
+    pace::{broadcast_pause_max, broadcast_window},
+};
+use control::views::scope::{Audience, Recipients};
 use model::id::NodeId;
 use tokio::{sync::watch, task::yield_now, time::Instant};
 
@@ -16,30 +20,28 @@ use crate::limits::{BROADCAST_PAUSE_FACTOR, WOKEN_AT_ONCE_MAX};
 
 /// The streams of one kind, by node.
 #[derive(Debug, Default)]
-pub(crate) struct Broadcast(Mutex<BTreeMap<NodeId, watch::Sender<()>>>);
+pub(crate) struct Broadcast {
+    cluster: Streams,
+    own: Streams,
+}
+
+#[derive(Debug, Default)]
+struct Streams(Mutex<BTreeMap<NodeId, watch::Sender<()>>>);
 
 impl Broadcast {
-    pub(crate) fn subscribe(&self, node: NodeId) -> watch::Receiver<()> {
-        self.streams().entry(node).or_default().subscribe()
+    pub(crate) fn subscribe(&self, node: NodeId, scope: Scope) -> watch::Receiver<()> {
+        let streams = if scope == Scope::Own { &self.own } else { &self.cluster };
+        streams.lock().entry(node).or_default().subscribe()
     }
 
     /// Also those that have left since the last broadcast to all.
     pub(crate) fn nodes(&self) -> usize {
-        self.streams().len()
+        self.cluster.lock().len() + self.own.lock().len()
     }
 
-    /// Wakes the streams of `nodes`, or all. Returns the pause until the next change may follow.
-    pub(crate) async fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) -> Duration {
-        let streams: Vec<_> = {
-            let mut streams = self.streams();
-            match nodes {
-                Some(nodes) => nodes.iter().filter_map(|node| streams.get(node)).cloned().collect(),
-                None => {
-                    streams.retain(|_, stream| !stream.is_closed());
-                    streams.values().cloned().collect()
-                }
-            }
-        };
+    /// Wakes the streams of `audience`. Returns the pause until the next change may follow.
+    pub(crate) async fn wake(&self, audience: &Audience) -> Duration {
+        let streams = [self.cluster.of(&audience.cluster), self.own.of(&audience.own)].concat();
         let begin = Instant::now();
         for (number, stream) in streams.iter().enumerate() {
             if number > 0 && number % WOKEN_AT_ONCE_MAX == 0 {
@@ -51,8 +53,21 @@ impl Broadcast {
         }
         pause(streams.len(), begin.elapsed())
     }
+}
 
-    fn streams(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
+impl Streams {
+    fn of(&self, recipients: &Recipients) -> Vec<watch::Sender<()>> {
+        let mut streams = self.lock();
+        match recipients {
+            Recipients::Nodes(nodes) => nodes.iter().filter_map(|node| streams.get(node)).cloned().collect(),
+            Recipients::All => {
+                streams.retain(|_, stream| !stream.is_closed());
+                streams.values().cloned().collect()
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -91,12 +106,14 @@ mod tests {
     #[tokio::test]
     async fn wakes_the_named_streams_or_all_and_forgets_closed_ones() {
         let broadcast = Broadcast::default();
-        let mut streams: Vec<_> = (0..100).map(|node| broadcast.subscribe(NodeId(node))).collect();
+        let mut streams: Vec<_> =
+            (0..100).map(|node| broadcast.subscribe(NodeId(node), if node < 10 { Scope::Own } else { Scope::Cluster })).collect();
         let woken = |streams: &[watch::Receiver<()>]| streams.iter().filter(|stream| stream.has_changed().expect("it is open")).count();
-        broadcast.wake(Some(&[NodeId(7), NodeId(700)].into())).await;
+        let own = || Recipients::Nodes([NodeId(7), NodeId(70), NodeId(700)].into());
+        broadcast.wake(&Audience { own: own(), ..Audience::default() }).await;
         assert_eq!(woken(&streams), 1);
         streams.truncate(90);
-        broadcast.wake(None).await;
-        assert_eq!((woken(&streams), broadcast.nodes()), (90, 90));
+        broadcast.wake(&Audience { cluster: Recipients::All, own: own() }).await;
+        assert_eq!((woken(&streams), broadcast.nodes()), (81, 90));
     }
 }

@@ -1,14 +1,19 @@
-//! The endpoint stream for workers. One task derives the table and serializes each change once; all streams share the bytes.
+//! The endpoint stream for workers. One task derives the table and serializes each change once; all streams of workers with ingress share the bytes.
+//!
 //! `control::views::endpoints` decides what the table contains.
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
 
+use api::{endpoints::EndpointUpdate, node::Scope};
 use axum::{body::Bytes, response::Response};
-use control::views::{app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports, liveness::pace_of};
+use control::views::{
+    app_cache::AppCache, endpoints::EndpointTable, live_reports::LiveReports, liveness::pace_of, scope::Audience,
+    sent_endpoints::SentEndpoints,
+};
 use futures_util::stream;
 use model::id::{Index, NodeId};
 use tokio::{
@@ -33,6 +38,8 @@ pub(crate) struct EndpointStreams {
     /// Locked during an update and at the start of a stream.
     table: tokio::sync::Mutex<EndpointTable>,
     lines: Mutex<ChangeBuffer>,
+    /// The changes of nodes alone, for workers without ingress.
+    node_lines: Mutex<ChangeBuffer>,
     broadcast: Broadcast,
     /// Of the table.
     index: watch::Sender<Index>,
@@ -66,6 +73,11 @@ impl ChangeBuffer {
         cached.get_or_insert_with(|| (key, serialize())).1.clone()
     }
 
+    /// The change with this number; `None` if it does not exist yet.
+    fn change(&self, number: u64) -> Result<Option<Bytes>, ChangeDropped> {
+        Ok(self.changes.get(number.checked_sub(self.first).ok_or(ChangeDropped)? as usize).cloned())
+    }
+
     fn push(&mut self, line: Bytes, bytes_max: usize) {
         self.bytes += line.len();
         self.changes.push_back(line);
@@ -87,6 +99,8 @@ struct StreamReader {
     updates: watch::Receiver<()>,
     /// The number of the next change; `None` if the full table comes first.
     next: Option<u64>,
+    /// For a worker without ingress. `next` then counts the changes of nodes.
+    components: Option<SentEndpoints>,
 }
 
 impl EndpointStreams {
@@ -98,6 +112,7 @@ impl EndpointStreams {
             metrics,
             table: tokio::sync::Mutex::default(),
             lines: Mutex::default(),
+            node_lines: Mutex::default(),
             broadcast: Broadcast::default(),
             index: watch::Sender::default(),
         }
@@ -119,57 +134,63 @@ impl EndpointStreams {
                 return;
             }
             let begin = Instant::now();
-            let has_news = self.refresh().await;
+            let audience = self.refresh().await;
             // Groups the changes of the pause into one line.
             let pause = pause_after(begin.elapsed()).max(ENDPOINTS_EVERY).max(reading_nodes_pause(&self.replica.state()));
-            sleep(if has_news { self.broadcast.wake(None).await.max(pause) } else { pause }).await;
+            sleep(self.broadcast.wake(&audience).await.max(pause)).await;
         }
     }
 
     /// The stream for the worker of `node`, which has the table of the index `since`.
-    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Response {
+    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>, scope: Scope, floor: Option<Index>) -> Response {
         let reader = StreamReader {
             streams: self.clone(),
             node,
             since: since.filter(|_| floor.is_none()),
             floor,
-            updates: self.broadcast.subscribe(node),
+            updates: self.broadcast.subscribe(node, scope),
             next: None,
+            components: (scope == Scope::Own).then(SentEndpoints::default),
         };
         streams::with_keep_alives(stream::unfold(reader, |mut reader| async move { Some((reader.next_line().await?, reader)) }))
     }
 
-    /// Returns whether the table has changed.
-    async fn refresh(&self) -> bool {
+    async fn refresh(&self) -> Audience {
         let mut table = self.table.lock().await;
         let state = self.replica.state();
         self.apps.set_pace(pace_of(&state));
         let observed = self.live.observed(&state);
-        let update = computing(&state, || table.update(&state, observed, &self.apps));
-        if let Some(update) = &update {
+        let (update, audience) = computing(&state, || table.update(&state, observed, &self.apps));
+        if let Some(update) = update {
             self.metrics.endpoint_changes.inc();
             let bytes_max = ENDPOINT_BYTES_KEPT_MIN.max(table.entries() * ENDPOINT_BYTES_KEPT_PER_ENTRY);
-            self.lines().push(json_line(update).into(), bytes_max);
+            self.lines().push(json_line(&update).into(), bytes_max);
+            if !update.nodes.is_empty() || !update.removed_nodes.is_empty() {
+                let of_nodes = EndpointUpdate { components: Vec::new(), removed_components: Vec::new(), ..update };
+                locked(&self.node_lines).push(json_line(&of_nodes).into(), bytes_max);
+            }
         }
         self.index.send_replace(table.index());
-        update.is_some()
+        audience
     }
 
-    fn lines(&self) -> std::sync::MutexGuard<'_, ChangeBuffer> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lines(&self) -> MutexGuard<'_, ChangeBuffer> {
+        locked(&self.lines)
     }
 
-    /// The full table, or what has changed `since`, and the number of the next change. `None` while the table does not list `node`: this
-    /// server lags or the node was removed, and an empty table would stop its traffic.
-    async fn first_line(&self, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Option<(Bytes, u64)> {
+    /// The table, once it has reached `since`. `None` while it does not list `node`: this server lags or the node was removed, and an
+    /// empty table would stop its traffic.
+    async fn table_for(&self, node: NodeId, since: Option<Index>) -> Option<tokio::sync::MutexGuard<'_, EndpointTable>> {
         if let Some(since) = since {
             // After this the worker gets an older table than its own, and tries another server.
             let _ = timeout(catch_up_max(self.broadcast.nodes()), self.index.subscribe().wait_for(|index| *index >= since)).await;
         }
-        let table = self.table.lock().await;
-        if !table.lists(node) {
-            return None;
-        }
+        Some(self.table.lock().await).filter(|table| table.lists(node))
+    }
+
+    /// The full table, or what has changed `since`, and the number of the next change.
+    async fn first_line(&self, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Option<(Bytes, u64)> {
+        let table = self.table_for(node, since).await?;
         let mut lines = self.lines();
         if let Some(floor) = floor {
             let mut whole = table.whole();
@@ -182,13 +203,10 @@ impl EndpointStreams {
         };
         Some((line, lines.end()))
     }
+}
 
-    /// The change with this number; `None` if it does not exist yet.
-    fn change(&self, number: u64) -> Result<Option<Bytes>, ChangeDropped> {
-        let lines = self.lines();
-        let position = number.checked_sub(lines.first).ok_or(ChangeDropped)?;
-        Ok(lines.changes.get(position as usize).cloned())
-    }
+fn locked(lines: &Mutex<ChangeBuffer>) -> MutexGuard<'_, ChangeBuffer> {
+    lines.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The change is not buffered any more; a slow stream starts over with the full table.
@@ -199,7 +217,7 @@ impl StreamReader {
     async fn next_line(&mut self) -> Option<Bytes> {
         loop {
             self.updates.borrow_and_update();
-            if let Some(line) = self.ready_line().await {
+            if let Some(line) = if self.components.is_some() { self.own_line().await } else { self.shared_line().await } {
                 return Some(line);
             }
             tokio::select! {
@@ -210,9 +228,28 @@ impl StreamReader {
         }
     }
 
-    async fn ready_line(&mut self) -> Option<Bytes> {
+    /// The changes of nodes come first, because the index of a line never decreases.
+    async fn own_line(&mut self) -> Option<Bytes> {
+        let table = self.streams.table_for(self.node, self.since).await?;
+        let mut lines = locked(&self.streams.node_lines);
+        match self.next.map(|number| (number, lines.change(number))) {
+            Some((number, Ok(Some(change)))) => {
+                self.next = Some(number + 1);
+                Some(change)
+            }
+            Some((_, Ok(None))) => Some(json_line(&self.components.as_mut()?.next_update(&table, self.node)?).into()),
+            Some((_, Err(ChangeDropped))) | None => {
+                let since = self.since.take().filter(|since| table.has_changes_since(*since));
+                self.next = Some(lines.end());
+                Some(lines.first_line(table.index(), since, || json_line(&table.nodes_since(since)).into()))
+            }
+        }
+    }
+
+    async fn shared_line(&mut self) -> Option<Bytes> {
         if let Some(number) = self.next {
-            match self.streams.change(number) {
+            let change = self.streams.lines().change(number);
+            match change {
                 Ok(Some(_)) if self.floor.is_some() => self.next = None,
                 Ok(change) => {
                     self.next = Some(number + u64::from(change.is_some()));

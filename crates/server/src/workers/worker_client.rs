@@ -12,6 +12,7 @@ use std::{
 use api::{
     client::{ClientError, Server, full},
     mesh::{CronCall, CronProgress, RECALL_PATH, STATUS_PATH, WorkerStatus},
+    node::INGRESS_LABEL,
     peer::ServerAddress,
     tasks::{OUTPUT_PATH, OutputOrder, TASKS_PATH, TaskOrder, TaskReport},
     v1::{ErrorBody, NodeState, RunOutput},
@@ -74,12 +75,14 @@ impl WorkerClient {
         self.reachable(state).collect()
     }
 
-    /// The first of [`Self::workers`] that is not silent. If all are, the first: its error says more than a guess.
+    /// The first of [`Self::workers`] that has ingress and is not silent. If all are silent, the first: its error says more than a guess.
     pub(crate) fn nearest(&self, state: &State) -> Option<WorkerNode> {
         let (reports, now) = (self.live.reports(), clock::now());
-        self.reachable(state)
-            .find(|worker| reports.node_state(worker.id, now) != NodeState::Silent)
-            .or_else(|| self.reachable(state).next())
+        let has_ingress = |worker: &WorkerNode| {
+            state.node(worker.id).is_some_and(|node| node.labels.get(INGRESS_LABEL).is_none_or(|value| value != "false"))
+        };
+        let gateways = || self.reachable(state).filter(has_ingress);
+        gateways().find(|worker| reports.node_state(worker.id, now) != NodeState::Silent).or_else(|| gateways().next())
     }
 
     fn reachable(&self, state: &State) -> impl Iterator<Item = WorkerNode> {

@@ -274,7 +274,7 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
         data_directory,
         name: session::host_name(),
         api: free("--api", args.api, ports::API),
-        http: free("--http", args.http, ports::HTTP),
+        http: Some(free("--http", args.http, ports::HTTP)),
         https: (args.https.is_some() || args.cert_dir.is_some()).then(|| free("--https", args.https, ports::HTTPS)),
         advertise_https: None,
         certificate_directory: args.cert_dir.clone(),

@@ -160,7 +160,8 @@ impl Worker {
 
     /// The assignments are small enough for one part.
     fn follow(&mut self, server: &Server) {
-        let part = SentAssignment::new(FOUNDER, self.stream).next_part(server.table.snapshot(), &Sources(&server.apps));
+        let part =
+            SentAssignment::new(FOUNDER, self.stream, api::node::Scope::Cluster).next_part(server.table.snapshot(), &Sources(&server.apps));
         let part = decoded(&part.expect("a stream has a first part"));
         self.stream.advance(&part);
         self.timeline = part.cluster.and_then(|cluster| cluster.timeline);

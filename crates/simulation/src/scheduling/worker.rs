@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use api::{
     load::NodeHealth,
-    node::{AssignedApp, AssignmentPosition, Phase, Report, ReportedPlacement, SecretText, Wanted},
+    node::{AssignedApp, AssignmentPosition, Phase, Report, ReportedPlacement, Scope, SecretText, Wanted},
 };
 use control::views::{
     app_cache::AppCache,
@@ -100,7 +100,7 @@ impl Worker {
             instances,
             gateway: Gateway::default(),
             code,
-            sent: SentAssignment::new(node, AssignmentPosition::default()),
+            sent: SentAssignment::new(node, AssignmentPosition::default(), Scope::Cluster),
             followed,
             pid: 1,
             sequence: 0,
@@ -115,7 +115,7 @@ impl Worker {
     /// A new process on the same disk.
     pub(super) fn restart(&mut self) {
         (self.instances, self.gateway, self.followed, self.reported) = Default::default();
-        self.sent = SentAssignment::new(self.node, AssignmentPosition::default());
+        self.sent = SentAssignment::new(self.node, AssignmentPosition::default(), Scope::Cluster);
         self.pid += 1;
     }
 

@@ -136,6 +136,7 @@ fn has_target(app: &AppAssignment, target: &UpstreamTarget) -> bool {
     let url = target.to_string();
     let running = app.programs.iter().filter(|program| program.placements.iter().any(|placement| placement.wanted == Wanted::Run));
     app.all_routes().any(|route| route.targets.contains(&url))
+        || app.targets.contains(&url)
         || running.filter_map(|program| program.upstream.as_ref()).any(|upstream| upstream.targets.contains(target))
 }
 

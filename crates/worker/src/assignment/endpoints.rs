@@ -8,7 +8,7 @@ use std::{
 };
 
 use api::{
-    endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum},
+    endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum, TableHalf},
     pace::{broadcast_pause_max, broadcast_window},
 };
 use gateway::{RemoteEndpoints, RemoteNode};
@@ -87,10 +87,14 @@ impl EndpointTable {
         }
         let before = self.clone();
         self.index = update.index;
-        if update.whole {
-            (self.nodes, self.components) = Default::default();
-        }
         let mut named_nodes: BTreeSet<NodeId> = update.removed_nodes.iter().copied().collect();
+        let mut named = BTreeSet::new();
+        if update.is_complete(TableHalf::Nodes) {
+            named_nodes.extend(std::mem::take(&mut self.nodes).keys());
+        }
+        if update.is_complete(TableHalf::Components) {
+            named.extend(std::mem::take(&mut self.components).keys().cloned());
+        }
         for node in &update.removed_nodes {
             self.nodes.remove_mut(node);
         }
@@ -98,7 +102,6 @@ impl EndpointTable {
             named_nodes.insert(node.node);
             self.nodes.insert_mut(node.node, node);
         }
-        let mut named = BTreeSet::new();
         for (component, revision) in update.removed_components {
             let key = ProgramKey { component, revision };
             self.components.remove_mut(&key);
@@ -108,10 +111,6 @@ impl EndpointTable {
             let key = ProgramKey { component: endpoints.component.clone(), revision: endpoints.revision };
             named.insert(key.clone());
             self.components.insert_mut(key, Arc::new(endpoints));
-        }
-        if update.whole {
-            named_nodes.extend(before.nodes.keys());
-            named.extend(before.components.keys().cloned());
         }
         named_nodes.retain(|node| before.nodes.get(node) != self.nodes.get(node));
         named.retain(|key| before.components.get(key) != self.components.get(key));
@@ -138,6 +137,11 @@ impl EndpointTable {
     /// How long a change may wait for the other nodes: a server collects changes, and then writes them to one node after the other.
     pub fn propagation_delay(&self) -> Duration {
         broadcast_pause_max(self.nodes.size()) + broadcast_window(self.nodes.size())
+    }
+
+    /// Whether the table has a component of `app`.
+    pub fn has_app(&self, app: &AppId) -> bool {
+        self.components.range(ProgramKey::first_of(app)..).next().is_some_and(|(key, _)| key.component.app == *app)
     }
 
     /// The ready instances of each component of `app`, without those on silent nodes.

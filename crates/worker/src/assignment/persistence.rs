@@ -142,7 +142,7 @@ impl Journaled for AssignmentState {
 }
 
 fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
-    let AppAssignment { programs, routes, prepare, serving, release, upstreams } = part.clone();
+    let AppAssignment { programs, routes, prepare, serving, release, upstreams, targets: _ } = part.clone();
     let programs = programs.iter().map(|program| AssignedProgram::clone(program)).collect();
     let mut assigned = AssignedApp { programs, routes, prepare, serving, release, upstreams, ..AssignedApp::empty(app.clone()) };
     assigned.guard();

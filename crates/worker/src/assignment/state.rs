@@ -72,6 +72,8 @@ pub struct AppAssignment {
     pub release: Option<AssignedRelease>,
     /// The components that are upstreams, by revision.
     pub upstreams: Vec<(model::id::Name, RevisionNumber)>,
+    /// See [`AssignedApp::targets`]. Only drains read them, so they are not saved.
+    pub targets: Vec<String>,
 }
 
 impl AppAssignment {
@@ -201,10 +203,18 @@ impl AssignmentState {
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
         for mut assigned in offered.apps {
             assigned.unguard();
-            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, secrets: _, guarded: _ } = assigned;
+            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, targets, secrets: _, guarded: _ } = assigned;
             self.replace_app(
                 &app,
-                AppAssignment { programs: programs.into_iter().map(Arc::new).collect(), routes, prepare, serving, release, upstreams },
+                AppAssignment {
+                    programs: programs.into_iter().map(Arc::new).collect(),
+                    routes,
+                    prepare,
+                    serving,
+                    release,
+                    upstreams,
+                    targets,
+                },
             );
         }
         self.forget_stopped();

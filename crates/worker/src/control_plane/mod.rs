@@ -7,6 +7,7 @@ pub(crate) mod connection;
 pub(crate) mod fallback;
 pub(crate) mod heartbeat;
 pub(crate) mod json_lines;
+mod link_targets;
 mod reports;
 pub(crate) mod server_move;
 pub(crate) mod servers;
@@ -25,7 +26,7 @@ use std::{
 use api::{
     limits::{ARTIFACT_BYTES_MAX, JSON_BYTES_MAX},
     load::{NodeHealth, ProcessId},
-    node::{AssignmentPart, AssignmentParts, AssignmentPosition, HISTORY_LOST, RENEW_PATH, WorkerQuery},
+    node::{AssignmentPart, AssignmentParts, AssignmentPosition, HISTORY_LOST, RENEW_PATH, Scope, WorkerQuery},
     pace::Pace,
     peer::{Certified, Introduction, RenewRequest},
     rate::{RATE_PATH, RateLevels, RateReport},
@@ -118,6 +119,7 @@ enum StreamEnd {
 pub struct ControlPlaneClient {
     transport: ControlPlaneTransport,
     identity: WorkerIdentity,
+    scope: Scope,
     /// Numbers the files that are being downloaded.
     fetches: Arc<AtomicU64>,
     egress_deny_list: watch::Sender<Vec<String>>,
@@ -158,11 +160,12 @@ pub struct AssignmentOffer {
 impl ControlPlaneClient {
     /// Uses the control plane behind `transport`, and updates the trusted authorities in `identity`. `endpoints` shows
     /// whether it has an endpoint table.
-    pub fn new(transport: ControlPlaneTransport, identity: WorkerIdentity, endpoints: watch::Receiver<Endpoints>) -> Self {
+    pub fn new(transport: ControlPlaneTransport, identity: WorkerIdentity, scope: Scope, endpoints: watch::Receiver<Endpoints>) -> Self {
         let peers = Peers::read(identity.directories.identity().join(PEERS_FILE), identity.identity());
         Self {
             transport,
             identity,
+            scope,
             fetches: Arc::default(),
             egress_deny_list: watch::Sender::default(),
             component_count: watch::Sender::default(),
@@ -324,7 +327,7 @@ impl ControlPlaneClient {
         connected.send_replace(true);
         self.refusal.send_replace(None);
         let mut progress = StreamProgress::Nothing;
-        let Some(ended) = server.while_followed(forward_parts(lines, offers, &mut progress, position, backoff)).await else {
+        let Some(ended) = server.while_followed(forward_parts(self, lines, offers, &mut progress, position, backoff)).await else {
             return Ok(StreamEnd::Moved);
         };
         if progress != StreamProgress::Applied || ended.is_err() {
@@ -335,7 +338,7 @@ impl ControlPlaneClient {
 
     /// Opens a stream of JSON lines, named `what` in errors; also returns the server that sends it.
     pub async fn open_stream(&self, what: &str, path: &str) -> Result<(JsonLines<Incoming>, ServerHandle), ControlPlaneError> {
-        let answer = self.request(Method::GET, path, Bytes::new()).await?;
+        let answer = self.request(Method::GET, &self.scope.append_to(path), Bytes::new()).await?;
         if answer.response.status() == HISTORY_LOST && !self.history_lost.is_cancelled() {
             tracing::warn!("the cluster has returned to an older state; the worker restarts with a new assignment");
             self.history_lost.cancel();
@@ -420,6 +423,7 @@ impl ControlPlaneClient {
 
 /// Forwards the parts of a stream until it ends or one is rejected.
 async fn forward_parts(
+    control: &ControlPlaneClient,
     mut lines: JsonLines<Incoming>,
     offers: &mpsc::Sender<AssignmentOffer>,
     progress: &mut StreamProgress,
@@ -434,6 +438,9 @@ async fn forward_parts(
         if part.checked.is_some() {
             *position = next;
             continue;
+        }
+        if control.scope == Scope::Own {
+            link_targets::wait_for_endpoints(&part, control.endpoints.clone()).await;
         }
         let is_change = part.since.is_some();
         // The stream may end before it is known whether the agent has taken the part.

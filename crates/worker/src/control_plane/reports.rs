@@ -1,7 +1,7 @@
 //! Sends the reports of the worker, and takes what their answers say about the cluster.
 
 use api::{
-    node::{DUPLICATE_WORKER, REPORT_PATH, Report, ReportAnswer, WorkerQuery},
+    node::{DUPLICATE_WORKER, REPORT_PATH, Report, ReportAnswer, UNCHANGED_PATH, WorkerQuery},
     pace::Pace,
     peer::Introduction,
 };
@@ -17,11 +17,18 @@ use crate::{
     limits::REPORT_PAUSE_PER_PLACEMENT, older_nodes::endpoints::update_server_keys,
 };
 
-/// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and thousands of them must
-/// not report that at once. `own` is the last generation that concerned a program of this node.
+/// The last report that a server has accepted.
+struct Accepted {
+    report: Report,
+    /// That server accepts its number in place of it.
+    can_repeat: bool,
+}
+
+/// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and the servers need
+/// that only from nodes with its instances. `own` is the last generation that concerned a program of this node.
 fn can_wait(report: &Report, own: Generation, last: &Report) -> bool {
     let is_same = || *last == Report { generation: last.generation, sequence: last.sequence, ..report.clone() };
-    report.pace == Pace::Slow && own <= last.generation && is_same()
+    own <= last.generation && is_same()
 }
 
 impl ControlPlaneClient {
@@ -39,7 +46,7 @@ impl ControlPlaneClient {
             (event_buffer.subscribe(), self.identity.subscribe(), self.drain_state.subscribe());
         // Above the numbers of earlier workers: in a container the next one has the same process id.
         let mut sequence = now().0;
-        let (mut last, mut due) = (None, Instant::now());
+        let (mut last, mut due) = (None::<Accepted>, Instant::now());
         loop {
             events.mark_unchanged();
             authorities.mark_unchanged();
@@ -59,26 +66,25 @@ impl ControlPlaneClient {
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
-                Some(report) if Instant::now() < due && last.as_ref().is_some_and(|last| can_wait(&report, own, last)) => {}
+                Some(report) if Instant::now() < due && last.as_ref().is_some_and(|last| can_wait(&report, own, &last.report)) => {}
                 Some(report) => {
                     if kept.wait_for(|kept| *kept >= report.generation).await.is_err() {
                         return;
                     }
-                    if let Err(error) = self.report(&report, query).await {
+                    // A report that fails may have arrived, so the last one is forgotten.
+                    let sent = self.report(report, last.take(), query).await;
+                    let Ok(accepted) = sent.inspect_err(|error| tracing::debug!(error = %error, "cannot send a report")) else {
                         if leaves {
                             self.drain_state.send_replace(DrainState::Drained);
                         }
-                        tracing::debug!(error = %error, "cannot send a report");
-                        // It may have arrived.
-                        last = None;
                         sleep(backoff.next_delay()).await;
                         continue;
-                    }
-                    event_buffer.acknowledge(&report.events);
+                    };
+                    event_buffer.acknowledge(&accepted.report.events);
                     backoff = Backoff::default();
                     // The servers expect the next report by the pace of this one. A node that leaves waits for an answer.
                     due = Instant::now() + if leaves { Pace::Normal } else { pace }.report_every();
-                    last = Some(report);
+                    last = Some(accepted);
                 }
             }
             tokio::select! {
@@ -98,15 +104,27 @@ impl ControlPlaneClient {
         }
     }
 
-    async fn report(&self, report: &Report, query: WorkerQuery) -> Result<(), ControlPlaneError> {
-        let answer = self.exchange("a report", &query.append_to(REPORT_PATH), report).await;
+    /// Sends only the number of the `last` report if `report` says the same.
+    async fn report(&self, report: Report, last: Option<Accepted>, query: WorkerQuery) -> Result<Accepted, ControlPlaneError> {
+        if let Some(last) = last.filter(|last| last.can_repeat)
+            && let Some(unchanged) = report.unchanged_since(&last.report)
+        {
+            match self.exchange("a report", &query.append_to(UNCHANGED_PATH), &unchanged).await {
+                Err(ControlPlaneError::Refused { .. }) => {}
+                answer => return Ok(self.take_answer(last.report, &answer?)),
+            }
+        }
+        let answer = self.exchange("a report", &query.append_to(REPORT_PATH), &report).await;
         if matches!(&answer, Err(ControlPlaneError::Refused { status, .. }) if *status == DUPLICATE_WORKER)
             && !self.is_duplicate.send_replace(true)
         {
             let help = FaultKind::Duplicated.remedy();
             tracing::warn!(help, "another machine runs with the identity of this node; the servers refuse this worker's reports");
         }
-        let answer: ReportAnswer = answer?;
+        Ok(self.take_answer(report, &answer?))
+    }
+
+    fn take_answer(&self, report: Report, answer: &ReportAnswer) -> Accepted {
         self.is_duplicate.send_replace(false);
         answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
         self.egress_deny_list.send_if_modified(|closed| {
@@ -124,8 +142,8 @@ impl ControlPlaneClient {
                 }
             });
         }
-        self.update_servers(&answer);
-        Ok(())
+        self.update_servers(answer);
+        Accepted { report, can_repeat: answer.accepts_unchanged }
     }
 
     fn update_servers(&self, answer: &ReportAnswer) {
@@ -147,14 +165,13 @@ mod tests {
     use crate::{assignment::state::AssignmentState, fixtures::assignment};
 
     #[test]
-    fn slow_worker_reports_only_what_concerns_it() {
+    fn a_worker_reports_only_what_concerns_it() {
         let mut state = AssignmentState::default();
         state.accept(assignment(5, Vec::new()).into()).unwrap();
-        let last = Report { pace: Pace::Slow, ..state.report(1).unwrap() };
+        let last = state.report(1).unwrap();
         let next = Report { generation: Generation(9), sequence: 2, ..last.clone() };
         assert!(can_wait(&next, Generation(5), &last), "another app has a new route");
         assert!(!can_wait(&next, Generation(9), &last), "`apply` waits until the nodes of its app have switched");
-        assert!(!can_wait(&Report { leaving: true, ..next.clone() }, Generation(5), &last));
-        assert!(!can_wait(&Report { pace: Pace::Normal, ..next }, Generation(5), &Report { pace: Pace::Normal, ..last }));
+        assert!(!can_wait(&Report { leaving: true, ..next }, Generation(5), &last));
     }
 }

@@ -33,6 +33,7 @@ impl Node {
                 Default::default(),
             ),
             identity,
+            Default::default(),
             watch::channel(Endpoints::default()).1,
         );
         let jobs = Arc::new(Jobs::new(engine.clone(), control_of_worker, lifeline, directories, counts));

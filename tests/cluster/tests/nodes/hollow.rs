@@ -52,7 +52,7 @@ impl Fixture {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_lost_instances_are_placed_again() {
     let cluster = Cluster::start_with(3, &["--no-worker"]).await;
-    let mut hollow = HollowNodes::new(&cluster, 6);
+    let mut hollow = HollowNodes::new(&cluster, 6).with_ingress(12);
     tokio::time::timeout(DEADLINE, hollow.join(30)).await.expect("all nodes join");
     eventually("nodes that follow a server", || async { (hollow.following(None) == 30).then_some(()) }).await;
     let mut fixture = Fixture { hollow, cluster, wanted: Wanted::default() };

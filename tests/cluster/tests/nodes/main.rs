@@ -21,6 +21,7 @@ mod machine_changes;
 mod members;
 mod missed_rollout;
 mod new_tokens;
+mod no_ingress;
 mod quiet;
 mod rebalancing;
 mod regions;

@@ -1,5 +1,7 @@
 //! Assignments of one worker, as the state changes.
 
+mod own_scope;
+
 use api::node::{AssignmentPart, AssignmentParts, AssignmentPosition};
 use model::{
     frozen::ScaleV1,
@@ -14,8 +16,9 @@ use state::command::{
 
 use super::*;
 use crate::views::{
-    assignment_table::{AssignmentTable, Audience},
+    assignment_table::AssignmentTable,
     fixture,
+    scope::{Audience, Recipients},
     sent_assignment::{SentAssignment, decoded},
 };
 
@@ -91,7 +94,7 @@ impl Fixture {
 }
 
 fn new_stream(node: NodeId) -> SentAssignment {
-    SentAssignment::new(node, AssignmentPosition::default())
+    SentAssignment::new(node, AssignmentPosition::default(), Scope::Cluster)
 }
 
 fn names(part: &AssignmentPart) -> BTreeSet<&str> {
@@ -397,10 +400,10 @@ fn a_phase_concerns_no_worker_and_a_placement_only_its_own() {
     };
     let ready = |phase| CommandV1::UpdateStatus(UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(1), phase)] });
     audience(None, &mut world.state);
-    assert_eq!(audience(Some(ready(PlacementPhase::Draining)), &mut world.state), Audience::Nodes([].into()));
+    assert_eq!(audience(Some(ready(PlacementPhase::Draining)), &mut world.state), Audience::default());
     let steps = vec![PlanStep::Stop { placement: PlacementId(1), why: "it is surplus".into() }];
     let stop = CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: world.state.index(), steps });
-    let Audience::Nodes(nodes) = audience(Some(stop), &mut world.state) else { panic!("no route has changed") };
+    let Recipients::Nodes(nodes) = audience(Some(stop), &mut world.state).cluster else { panic!("no route has changed") };
     // The founder may take the place of a spare.
     assert!(nodes.contains(&NodeId(1)) && nodes.len() <= 2, "{nodes:?}");
 }
@@ -463,7 +466,11 @@ impl Fixture {
         let (app, node) = (name.parse().expect("an id"), self.state.nodes().nth(usize::from(number) % self.state.worker_count()));
         let node = node.expect("a worker").id;
         let command = match kind {
-            0 | 1 => fixture::deploy(&name, &format!("env: {{A: \"{number}\"}}, routes: [{{host: {name}.test, tls: {{secret: web}}}}]")),
+            0 | 1 => {
+                let links =
+                    if kind == 0 { String::new() } else { format!(", links: {{http: {{api: {{to: app{}/web}}}}}}", number / 4 % 4) };
+                fixture::deploy(&name, &format!("env: {{A: \"{number}\"}}, routes: [{{host: {name}.test, tls: {{secret: web}}}}]{links}"))
+            }
             2 => fixture::user_command(Change::DeleteApp(DeleteApp { app })),
             3 => {
                 let scale = [("web".parse().expect("a name"), ScaleV1::Fixed { instances: u32::from(number % 5) })].into();
@@ -515,9 +522,9 @@ proptest::proptest! {
             let audience = tables[server].update(&world.state, &Plain);
             for (node, sent, worker) in &mut workers {
                 if then == 1 {
-                    *sent = SentAssignment::new(*node, worker.position);
+                    *sent = SentAssignment::new(*node, worker.position, Scope::Cluster);
                 }
-                if sent.has_more_parts() || !matches!(&audience, Audience::Nodes(nodes) if !nodes.contains(node)) {
+                if sent.has_more_parts() || audience.cluster.includes(*node) {
                     worker.follow(sent, &tables[server]);
                 }
                 let mut expected = Follower::default();
@@ -536,8 +543,11 @@ fn resumes_only_from_what_the_server_has_seen() {
     world.deploy("other", "1");
     let now = Index(world.send().expect("an assignment").generation.0);
     let mut resumes = |index: Index| {
-        world.sent =
-            SentAssignment::new(NodeId(1), AssignmentPosition { since: Some(model::id::Generation(index.0)), checked: Some(index) });
+        world.sent = SentAssignment::new(
+            NodeId(1),
+            AssignmentPosition { since: Some(model::id::Generation(index.0)), checked: Some(index) },
+            Scope::Cluster,
+        );
         world.send().expect("a first line").since.is_some()
     };
     assert!(resumes(now));
@@ -553,11 +563,13 @@ fn an_upstream_has_no_artifact_and_older_gateways_get_none_of_its_routes() {
         let app = crate::admission::links::tests::app("shop", &web);
         world.change(Change::Deploy(state::command::Deploy::of(&app).expect("it needs no digest")));
         let record = AppRecord { serving: Some(RevisionNumber(1)), ..world.state.app(&app.id()).expect("it exists").clone() };
-        let sent = assigned(&world.state, &record, &world.state.placements().collect::<Vec<_>>(), &[], &Plain).expect("it is placed");
+        let sent = assigned(&world.state, &record, &world.state.placements().collect::<Vec<_>>(), &[], Scope::Cluster, &Plain)
+            .expect("it is placed");
         assert!(world.state.artifacts().is_empty());
         assert!(!sent.programs[0].has_known_targets, "a first revision waits for a target");
         let done = AppRecord { rollout: Rollout::Done, ..record };
-        let later = assigned(&world.state, &done, &world.state.placements().collect::<Vec<_>>(), &[], &Plain).expect("it is placed");
+        let later = assigned(&world.state, &done, &world.state.placements().collect::<Vec<_>>(), &[], Scope::Cluster, &Plain)
+            .expect("it is placed");
         assert!(later.programs[0].has_known_targets);
         let json = serde_json::json!(sent);
         assert_eq!(json["programs"][0]["egress"]["allow"][0], "http://old.example:80");

@@ -30,7 +30,7 @@ fn connection() -> Arc<Connection> {
 fn connection_with(limits: Limits) -> Arc<Connection> {
     let backend = tower::service_fn(|_: LocalRequest| ready(Ok::<_, CallError>(Response::new(Full::new(Bytes::new())))));
     let config = Config {
-        listener: std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"),
+        listener: Some(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port")),
         tls: None,
         backend,
         trusted_proxies: Vec::new(),
