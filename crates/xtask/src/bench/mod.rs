@@ -7,6 +7,7 @@ pub mod calls;
 mod change;
 mod chart;
 mod cluster;
+mod cores;
 pub mod drones;
 mod edge;
 mod frameworks;
@@ -48,7 +49,8 @@ Cost (most need wrk):
   headline    the default: the main figures at the top of docs/benchmarks.md, and their chart (needs nginx and openssl)
   calls       CPU time per request on three nodes, with a hop, a link, a Store or a Queue (some rows need npm, wasmtime or nginx)
               --only: hello, hop, link-local, link-remote, read, read-keyvalue, write, write-keyvalue, message, each also with -js;
-              hello-reused, read-spread, idle, hop-nginx, hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime,
+              hello-reused, allocate, read-spread, read-equal,
+              idle, hop-nginx, hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime,
               link-remote-wasmtime, link-remote-js-wasmtime; hello-proxied, hello-reused-proxied (nginx in front of wasmtime)
   change      CPU time of one more `apply` on a worker and on the leader, with 100 and 2,000 apps and --workers (30)
   rollout     time from `shoal apply` of compiled code to its first response
@@ -63,12 +65,13 @@ Load:
   edge        files, rate limits, --sockets (10000) WebSockets and upstreams (needs wrk and nginx)
               --only: files, limit, idle, chat, broadcast, upstream, failover, tunnels
   balance     the share of requests that three nodes forward, under equal load and with one entry node (needs wrk)
+  cores       requests per second on 1, 2, 4 and more cores, on one node and across a hop (needs wrk and taskset)
   step        a sudden load of 3,000 requests per second on an autoscaled component (needs wrk)
   neighbors   how guests that use much CPU time and memory affect `hello`, and how `resources.cpu` divides a node (needs wrk)
   density     busy apps with default settings on nodes with 1 and 4 GiB (needs root)
   overload    guests that request three times their node's memory, next to a guest with reserved memory (needs root)
   hostile     resources that a worker leaks in --rounds rounds of hostile guests; a full run has 10000
-  hollow      --nodes (5000) simulated workers with --apps (10000) and --instances (150000)
+  hollow      --nodes (5000) simulated workers, --ingress (50) of them with ingress, with --apps (10000) and --instances (150000)
               --only: idle, apply, rollout, commands, node, quarter, leader; SHOAL_SCENARIO_SECONDS (600) limits each
 
 Faults:
@@ -137,6 +140,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
     ("logs", Single(|bench, options| log_export::measure(bench, options.rounds, options.seconds))),
     ("balance", Single(|bench, options| balance::measure(bench, options.rounds, options.seconds))),
+    ("cores", Single(|bench, options| cores::measure(bench, options.rounds, options.seconds))),
     ("step", Single(|bench, options| step::measure(bench, options.rounds, options.seconds))),
     ("lost", Single(|bench, options| lost::measure(bench, options.rounds * 2))),
     ("nodes", Single(|bench, options| nodes::measure(bench, options.workers.unwrap_or(WORKERS), options.apps))),
@@ -231,6 +235,7 @@ fn parse(arguments: &[String]) -> Result<Options> {
                 options.apps = options.hollow.apps.clamp(1, 9_000);
             }
             "--nodes" => options.hollow.nodes = value()?.parse().context(USAGE)?,
+            "--ingress" => options.hollow.with_ingress = value()?.parse().context(USAGE)?,
             "--instances" => options.hollow.instances = value()?.parse().context(USAGE)?,
             "--only" => options.only.push(value()?.clone()),
             "--sockets" => options.sockets = value()?.parse::<usize>().context(USAGE)?.clamp(10, 25_000),

@@ -93,6 +93,15 @@ pub fn load(address: &str, host: &str, connections: u32, seconds: u64) -> Result
     Run::start(address, host, "/", connections, seconds)?.finish()
 }
 
+/// Runs [`load_checked`] against all `addresses` at once. Returns the number of answers.
+pub fn load_each(addresses: &[&str], exchange: &Exchange<'_>, connections: u32, seconds: u64) -> Result<f64> {
+    std::thread::scope(|threads| {
+        let runs: Vec<_> =
+            addresses.iter().map(|address| threads.spawn(|| load_checked(address, exchange, connections, seconds))).collect();
+        runs.into_iter().map(|run| Ok(run.join().expect("a run of wrk does not panic")?.requests)).sum()
+    })
+}
+
 /// One complete run that compares every response with that of `exchange`; a difference is an error.
 pub fn load_checked(address: &str, exchange: &Exchange<'_>, connections: u32, seconds: u64) -> Result<Report> {
     let Exchange { host, method, path, paths, body, answer } = *exchange;

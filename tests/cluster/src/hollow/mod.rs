@@ -10,6 +10,7 @@ mod lines;
 mod mesh;
 mod node;
 mod state;
+mod tables;
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +18,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use api::peer::Introduction;
+use api::{node::Scope, peer::Introduction};
 use model::id::NodeId;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
@@ -41,6 +42,7 @@ pub struct HollowNodes {
     living: Vec<(Arc<HollowNode>, AbortHandle)>,
     killed: BTreeSet<NodeId>,
     witnesses: usize,
+    with_ingress: usize,
     counters: Arc<Counters>,
     identities: mesh::Identities,
     tasks: JoinSet<()>,
@@ -78,7 +80,23 @@ impl HollowNodes {
         tasks.spawn(mesh::serve(listener, identities.clone()));
         let token = std::fs::read_to_string(cluster.token("worker")).expect("the cluster has a token for workers");
         let (peer, counters) = (cluster.peer.clone(), Arc::default());
-        Self { living: Vec::new(), killed: BTreeSet::new(), witnesses, counters, identities, tasks, peer, token, introduction }
+        Self {
+            living: Vec::new(),
+            killed: BTreeSet::new(),
+            witnesses,
+            with_ingress: usize::MAX,
+            counters,
+            identities,
+            tasks,
+            peer,
+            token,
+            introduction,
+        }
+    }
+
+    /// Only the first `count` nodes that join have ingress, and at least the witnesses. Some of the others keep their tables too.
+    pub fn with_ingress(self, count: usize) -> Self {
+        Self { with_ingress: count.max(self.witnesses), ..self }
     }
 
     /// Joins `count` nodes; call it once. Those that have joined stay when the future is dropped.
@@ -93,7 +111,9 @@ impl HollowNodes {
             let Some(member) = joins.join_next().await else { return };
             let member = member.expect("a join never panics");
             let credentials = member.credentials.clone();
-            let node = Arc::new(HollowNode::new(member, self.living.len() < self.witnesses, self.counters.clone()));
+            let number = self.living.len();
+            let (scope, place) = number.checked_sub(self.with_ingress).map_or((Scope::Cluster, number), |place| (Scope::Own, place));
+            let node = Arc::new(HollowNode::new(member, scope, place < self.witnesses, self.counters.clone()));
             lock(&self.identities).insert(node.id, credentials);
             self.living.push((node.clone(), self.tasks.spawn(node.run())));
         }
@@ -153,9 +173,9 @@ impl HollowNodes {
     /// Compares the tables of each witness with those of new streams.
     ///
     /// # Errors
-    /// The first difference, which may be a change that is under way, or a stream that failed.
+    /// The first difference, or a stream that failed.
     pub async fn compare_tables(&self) -> anyhow::Result<()> {
-        for node in self.witnesses() {
+        for node in self.nodes().filter(|node| node.is_witness) {
             node.compare_tables().await?;
         }
         Ok(())

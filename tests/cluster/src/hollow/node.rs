@@ -10,10 +10,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use api::{
-    endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path},
+    endpoints::{ENDPOINTS_PATH, EndpointUpdate, TableHalf, resume_path},
     load::{LOAD_PATH, LoadReport, ProcessId},
     node::{
-        ARTIFACTS_PATH, ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, HeldAuthorities, REPORT_PATH, Report, ReportAnswer, WorkerQuery,
+        ARTIFACTS_PATH, ASSIGNMENTS_PATH, AssignmentPart, AssignmentParts, HeldAuthorities, REPORT_PATH, Report, ReportAnswer, Scope,
+        UNCHANGED_PATH, WorkerQuery,
     },
     pace::{Pace, SERVER_PING_AFTER},
 };
@@ -21,7 +22,10 @@ use bytes::Bytes;
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use model::id::{Digest, NodeId};
+use model::{
+    history::LogPosition,
+    id::{Digest, NodeId},
+};
 use tokio::{
     sync::Notify,
     time::{sleep, sleep_until, timeout},
@@ -33,7 +37,8 @@ use super::{
     join::Member,
     lines::{Keep, Lines},
     lock, now_ms,
-    state::{Connection, Counters, NodeState, Tables},
+    state::{Connection, Counters, NodeState},
+    tables::Tables,
 };
 
 /// The wait for a connection, and for the head of a response. A worker waits 5 s, but has a machine of its own.
@@ -41,6 +46,9 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The time that an instance takes to start or to stop.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
+
+/// How long the streams of a witness may be behind new streams of the same server.
+const STREAM_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// Small windows bound the memory of thousands of nodes that read more slowly than the servers write.
 const FLOW_CONTROL: FlowControl = FlowControl { stream_window: 128 << 10, connection_window: 512 << 10, frame_max: 16 << 10 };
@@ -50,7 +58,8 @@ const FLOW_CONTROL: FlowControl = FlowControl { stream_window: 128 << 10, connec
 pub struct HollowNode {
     pub id: NodeId,
     member: Member,
-    is_witness: bool,
+    pub scope: Scope,
+    pub is_witness: bool,
     state: Mutex<NodeState>,
     counters: Arc<Counters>,
     report_is_due: Notify,
@@ -65,11 +74,20 @@ struct Heartbeats {
 }
 
 impl HollowNode {
-    pub fn new(member: Member, is_witness: bool, counters: Arc<Counters>) -> Self {
+    pub fn new(member: Member, scope: Scope, is_witness: bool, counters: Arc<Counters>) -> Self {
         let mut state = NodeState::default();
         state.tables = is_witness.then(Tables::default);
         let id = member.credentials.current().identity().node;
-        Self { id, member, is_witness, state: Mutex::new(state), counters, report_is_due: Notify::new(), has_unsettled: Notify::new() }
+        Self {
+            id,
+            member,
+            scope,
+            is_witness,
+            state: Mutex::new(state),
+            counters,
+            report_is_due: Notify::new(),
+            has_unsettled: Notify::new(),
+        }
     }
 
     pub fn state(&self) -> MutexGuard<'_, NodeState> {
@@ -111,14 +129,27 @@ impl HollowNode {
         let channel = self.channel(&server);
         let mut fresh = Tables::default();
         let mut parts = AssignmentParts::default();
-        let body = request(&channel, ASSIGNMENTS_PATH, None).await?;
+        let body = request(&channel, &self.scope.append_to(ASSIGNMENTS_PATH), None).await?;
         fresh.assign(self.read(body, Keep::Everything, |line| Ok(parts.add(serde_json::from_slice(line)?))).await?);
-        let body = request(&channel, ENDPOINTS_PATH, None).await?;
-        fresh.update(self.read(body, Keep::Everything, |line| Ok(Some(serde_json::from_slice(line)?))).await?);
-        match self.state().tables.as_ref().and_then(|kept| kept.difference(&fresh)) {
-            Some(difference) => bail!("{}: {difference}", self.member.introduction.name),
-            None => Ok(()),
-        }
+        let body = request(&channel, &self.scope.append_to(ENDPOINTS_PATH), None).await?;
+        let take = |line: &[u8]| {
+            let update: EndpointUpdate = serde_json::from_slice(line)?;
+            let is_last = update.is_complete(TableHalf::Components);
+            fresh.update(update);
+            Ok(is_last.then_some(()))
+        };
+        self.read(body, Keep::Everything, take).await?;
+        let begin = Instant::now();
+        let changed = loop {
+            let compared = self.state().tables.as_ref().context("a witness has tables")?.compare(&fresh);
+            match compared {
+                Ok(changed) => break changed,
+                Err(difference) if begin.elapsed() > STREAM_LAG_MAX => bail!("{}: {difference}", self.member.introduction.name),
+                Err(_) => sleep(STREAM_LAG_MAX / 20).await,
+            }
+        };
+        self.counters.changed_during_comparison.fetch_add(changed, Relaxed);
+        Ok(())
     }
 
     fn channel(&self, server: &str) -> Channel {
@@ -150,12 +181,8 @@ impl HollowNode {
     }
 
     async fn follow_assignments(&self, channel: &Channel) -> Result<Infallible> {
-        let path = {
-            let state = self.state();
-            let held = state.position.checked.map(|index| model::history::LogPosition { timeline: state.timeline, index });
-            WorkerQuery::new(ProcessId(self.id.0), held).append_to(&state.position.path())
-        };
-        let body = request(channel, &path, None).await?;
+        let path = self.query().append_to(&self.state().position.path());
+        let body = request(channel, &self.scope.append_to(&path), None).await?;
         let mut parts = AssignmentParts::default();
         let take = |line: &[u8]| {
             if let Some(part) = parts.add(serde_json::from_slice(line)?) {
@@ -175,7 +202,7 @@ impl HollowNode {
         let is_first = !std::mem::replace(&mut state.connection.has_assignments, true);
         let is_change = part.checked.is_none();
         let is_own = is_change && state.assign(part);
-        if is_own || (is_change && state.pace == Pace::Normal) || (is_first && !state.connection.has_reported) {
+        if is_own || (is_first && !state.connection.has_reported) {
             self.report_is_due.notify_one();
         }
         if !is_own {
@@ -189,7 +216,7 @@ impl HollowNode {
     async fn follow_endpoints(&self, channel: &Channel) -> Result<Infallible> {
         loop {
             let path = self.state().endpoint_index.map_or_else(|| ENDPOINTS_PATH.to_owned(), resume_path);
-            self.read_endpoints(request(channel, &path, None).await?).await?;
+            self.read_endpoints(request(channel, &self.scope.append_to(&path), None).await?).await?;
             self.counters.checksum_mismatches.fetch_add(1, Relaxed);
         }
     }
@@ -241,11 +268,12 @@ impl HollowNode {
     }
 
     async fn send_reports(&self, channel: &Channel, sequence: &mut u64) -> Result<Infallible> {
+        let mut repeatable = None;
         loop {
             *sequence += 1;
             let mut wait = Pace::Normal.report_every();
             if let Some(report) = self.report(*sequence) {
-                let answer: ReportAnswer = serde_json::from_slice(&post(channel, REPORT_PATH, serde_json::to_vec(&report)?).await?)?;
+                let answer = self.send_report(channel, &report, &mut repeatable).await?;
                 let mut state = self.state();
                 state.pace = answer.pace;
                 // The server judges by the pace that the report named. Nodes that connect together must not stay in step.
@@ -262,6 +290,23 @@ impl HollowNode {
                 std::pin::pin!(self.report_is_due.notified()).enable();
             }
         }
+    }
+
+    /// Sends only the number of the `repeatable` report if `report` says the same.
+    async fn send_report(&self, channel: &Channel, report: &Report, repeatable: &mut Option<Report>) -> Result<ReportAnswer> {
+        if let Some(unchanged) = repeatable.as_ref().and_then(|accepted| report.unchanged_since(accepted))
+            && let Ok(answer) = post(channel, &self.query().append_to(UNCHANGED_PATH), serde_json::to_vec(&unchanged)?).await
+        {
+            return Ok(serde_json::from_slice(&answer)?);
+        }
+        let answer: ReportAnswer = serde_json::from_slice(&post(channel, REPORT_PATH, serde_json::to_vec(report)?).await?)?;
+        *repeatable = answer.accepts_unchanged.then(|| report.clone());
+        Ok(answer)
+    }
+
+    fn query(&self) -> WorkerQuery {
+        let state = self.state();
+        WorkerQuery::new(ProcessId(self.id.0), state.position.checked.map(|index| LogPosition { timeline: state.timeline, index }))
     }
 
     /// None before the first assignment.
@@ -294,7 +339,7 @@ impl HollowNode {
             let pace = self.state().pace;
             let every = pace.heartbeat_every();
             heartbeats.sequence += 1;
-            let components = self.state().load();
+            let components = self.state().load(|| random_part(Duration::from_secs(1)).as_secs_f64());
             let report = LoadReport {
                 kept: Vec::new(),
                 entered: Vec::new(),

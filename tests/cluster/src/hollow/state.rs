@@ -1,7 +1,7 @@
 //! What a hollow node knows: its placements, and on a witness the whole tables. Must never do I/O.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Mutex,
         atomic::{AtomicBool, AtomicU64},
@@ -10,17 +10,20 @@ use std::{
 };
 
 use api::{
-    endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum},
+    endpoints::EndpointUpdate,
     load::ComponentLoad,
     node::{AssignedApp, AssignmentPart, AssignmentPosition, Phase, ReportedPlacement, Wanted},
     pace::Pace,
 };
-use model::id::{AppId, ComponentId, Digest, Index, NodeId, PlacementId, RevisionNumber};
+use model::id::{ComponentId, Digest, Index, NodeId, PlacementId, RevisionNumber};
 
-use super::apps;
+use super::tables::Tables;
 
 /// One instance in so many has requests.
 const BUSY_EVERY: u64 = 10;
+
+/// Each figure of the load differs from its mean by up to this fraction, as a count of 50 random arrivals usually does.
+const LOAD_VARIATION: f64 = 0.15;
 
 /// The instances of one revision of a component on one node.
 pub type Endpoint = (ComponentId, RevisionNumber, NodeId);
@@ -38,6 +41,8 @@ pub struct Counters {
     pub late_heartbeats: AtomicU64,
     /// Resumed endpoint streams that did not fit the table of a witness. Other nodes cannot tell, and go on.
     pub checksum_mismatches: AtomicU64,
+    /// Entries of a witness that differed from a new stream only because they changed during the comparison.
+    pub changed_during_comparison: AtomicU64,
     pub(super) is_timing: AtomicBool,
     pub(super) ready_at: Mutex<BTreeMap<Endpoint, Instant>>,
 }
@@ -78,14 +83,6 @@ pub struct Placement {
     pub digest: Digest,
     wanted: Wanted,
     phase: Phase,
-}
-
-/// Everything that both streams say.
-#[derive(Debug, Default)]
-pub struct Tables {
-    apps: BTreeMap<AppId, AssignedApp>,
-    nodes: BTreeMap<NodeId, MeshNode>,
-    components: BTreeMap<(ComponentId, RevisionNumber), ComponentEndpoints>,
 }
 
 impl NodeState {
@@ -160,18 +157,19 @@ impl NodeState {
         self.placements().map(|placement| ReportedPlacement { placement: placement.id, phase: placement.phase.clone() }).collect()
     }
 
-    /// A light, steady load on some instances.
-    pub fn load(&self) -> Vec<ComponentLoad> {
+    /// A light load on some instances. `noise` returns a number from 0 to 1.
+    pub fn load(&self, noise: impl Fn() -> f64) -> Vec<ComponentLoad> {
         let busy = self.placements().filter(|placement| placement.id.0 % BUSY_EVERY == 0 && placement.phase == Phase::Ready);
+        let varied = |mean: f64| mean * (1.0 + LOAD_VARIATION * (2.0 * noise() - 1.0));
         let load = |placement: &Placement| ComponentLoad {
             component: placement.component.clone(),
             memory: None,
-            in_flight_1s: 0.5,
-            in_flight_10s: 0.5,
+            in_flight_1s: varied(0.5),
+            in_flight_10s: varied(0.5),
             waiting: 0,
-            finished: 50.0,
+            finished: varied(50.0),
             pressure: 0.0,
-            cpu: 0.01,
+            cpu: varied(0.01),
             capacity: None,
             instance_cores: None,
             instances: Vec::new(),
@@ -207,64 +205,4 @@ fn placements_of(app: &AssignedApp, phases: &BTreeMap<PlacementId, &Phase>) -> V
         },
     });
     placements.collect()
-}
-
-impl Tables {
-    pub fn assign(&mut self, part: AssignmentPart) {
-        if part.since.is_none() {
-            self.apps.clear();
-        }
-        for app in &part.gone {
-            self.apps.remove(app);
-        }
-        self.apps.extend(part.apps.into_iter().map(|app| (app.app.clone(), app)));
-    }
-
-    pub fn update(&mut self, update: EndpointUpdate) {
-        if update.whole {
-            self.nodes.clear();
-            self.components.clear();
-        }
-        for node in &update.removed_nodes {
-            self.nodes.remove(node);
-        }
-        for component in &update.removed_components {
-            self.components.remove(component);
-        }
-        self.nodes.extend(update.nodes.into_iter().map(|node| (node.node, node)));
-        self.components.extend(update.components.into_iter().map(|one| ((one.component.clone(), one.revision), one)));
-    }
-
-    pub fn checksum(&self) -> TableChecksum {
-        let mut checksum = TableChecksum::default();
-        self.nodes.values().for_each(|node| checksum.add(node));
-        self.components.values().for_each(|component| checksum.add(component));
-        checksum
-    }
-
-    /// The instances of `wanted` that are not ready, or only on `killed` nodes.
-    pub fn missing(&self, wanted: &apps::Wanted, killed: &BTreeSet<NodeId>) -> u64 {
-        let missing = wanted.0.iter().map(|(component, (revision, replicas))| {
-            let ready = self.components.get(&(component.clone(), *revision)).into_iter().flat_map(|endpoints| &endpoints.ready);
-            replicas.saturating_sub(ready.filter(|(node, _)| !killed.contains(node)).map(|(_, count)| count).sum())
-        });
-        missing.map(u64::from).sum()
-    }
-
-    /// The first entry that is not as in `fresh`.
-    pub fn difference(&self, fresh: &Self) -> Option<String> {
-        difference("assignment", &self.apps, &fresh.apps)
-            .or_else(|| difference("mesh node", &self.nodes, &fresh.nodes))
-            .or_else(|| difference("endpoints", &self.components, &fresh.components))
-    }
-}
-
-fn difference<K: Ord + std::fmt::Debug, V: PartialEq>(what: &str, kept: &BTreeMap<K, V>, fresh: &BTreeMap<K, V>) -> Option<String> {
-    let key = kept.keys().chain(fresh.keys()).find(|key| kept.get(key) != fresh.get(key))?;
-    let how = match (kept.contains_key(key), fresh.contains_key(key)) {
-        (true, true) => "differs",
-        (true, false) => "is left over",
-        (false, _) => "is missing",
-    };
-    Some(format!("the entry {key:?} ({what}) {how}"))
 }

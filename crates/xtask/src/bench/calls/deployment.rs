@@ -22,7 +22,7 @@ use super::{
 };
 use crate::bench::{
     server::Bench,
-    wrk::{CONNECTIONS, Exchange},
+    wrk::{self, CONNECTIONS, Exchange},
 };
 
 const STORE: &str = "calls";
@@ -73,7 +73,7 @@ impl Deployment {
                 deployment.apply(&deployment.manifest(guests, language, &works))?;
             }
         }
-        if rows.iter().any(|row| matches!(row.work, Work::Read(_) | Work::SpreadRead)) {
+        if rows.iter().any(|row| matches!(row.work, Work::Read(_) | Work::SpreadRead | Work::EqualRead)) {
             deployment.fill_store()?;
         }
         for (node, role) in deployment.cluster.nodes.iter().zip(["runs the guests", "is the other node", "leads the Store"]) {
@@ -102,6 +102,8 @@ impl Deployment {
                 let founder = self.cluster.nodes.iter().position(|node| node.name == self.founder).context("the founder is gone")?;
                 self.get(founder, &format!("notes.{web}"), "/read-%d", &load::value(), seconds)
             }
+            Work::EqualRead => self.get_everywhere(&format!("notes.{web}"), "/read-%d", &load::value(), seconds),
+            Work::Allocation => self.get(0, &web, "/allocate/", DONE, seconds),
             Work::Hop => self.get(1, &hello, "/", HELLO, seconds),
             Work::LocalLink => self.get(0, &web, "/call/near.internal", HELLO, seconds),
             Work::RemoteLink => self.get(0, &web, "/call/far.internal", HELLO, seconds),
@@ -146,7 +148,7 @@ impl Deployment {
         if works.contains(&Work::ReusedHello) {
             components += &component("reused", hello, 0, &format!("reuse: {{mode: serial}}, routes: [{{host: reused.{app}.localhost}}]"));
         }
-        if works.contains(&Work::SpreadRead) {
+        if works.contains(&Work::SpreadRead) || works.contains(&Work::EqualRead) {
             components += &format!(
                 "    notes: {{source: \"{}\", scale: {{perNode: true}}, routes: [{{host: notes.{app}.localhost}}], \
                  links: {{store: {{notes: {{to: {STORE}, bucket: values}}}}}}}}\n",
@@ -185,6 +187,15 @@ impl Deployment {
         // Other nodes learn of an instance a moment after `apply` has ended.
         wait_for(host, || http::status(address, host).ok().filter(|status| *status == 200))?;
         load::get(&roots, address, host, path, answer, seconds)
+    }
+
+    fn get_everywhere(&self, host: &str, path: &str, answer: &str, seconds: u64) -> Result<Sample> {
+        let (gateways, exchange) = (self.gateways(), Exchange { host, method: "GET", path, paths: KEYS, body: "", answer });
+        for address in &gateways {
+            wait_for(host, || http::status(address, host).ok().filter(|status| *status == 200))?;
+        }
+        let send = |seconds| wrk::load_each(&gateways, &exchange, CONNECTIONS / gateways.len() as u32, seconds);
+        load::after_warm_up(seconds, |seconds| load::charge(&self.target(0).1, || send(seconds)))
     }
 
     /// Writes keys that no other load has, and reads them back through the API.
@@ -253,7 +264,7 @@ impl Deployment {
 pub fn request(work: Work) -> Option<Request> {
     let app = app(Language::Rust);
     let (method, path, body) = match work {
-        Work::Hello | Work::ReusedHello | Work::Hop | Work::SpreadRead | Work::Idle => return None,
+        Work::Hello | Work::ReusedHello | Work::Allocation | Work::Hop | Work::SpreadRead | Work::EqualRead | Work::Idle => return None,
         Work::LocalLink => ("GET", "/call/near.internal".to_owned(), String::new()),
         Work::RemoteLink => ("GET", "/call/far.internal".to_owned(), String::new()),
         Work::Read(interface) => ("GET", format!("/{}/read-0", segment(interface)), String::new()),

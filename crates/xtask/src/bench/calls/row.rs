@@ -14,12 +14,16 @@ pub struct Row {
 pub enum Work {
     Hello,
     ReusedHello,
+    /// Fills 400 KiB of a fresh sandbox.
+    Allocation,
     Hop,
     LocalLink,
     RemoteLink,
     Read(Interface),
     /// By an app that runs on every node, so that requests and reads take several ways.
     SpreadRead,
+    /// The same with a third of the clients at each node, as behind a load balancer.
+    EqualRead,
     Write(Interface),
     Message,
     Idle,
@@ -61,9 +65,25 @@ pub fn all() -> Vec<Row> {
     use {Interface::*, Work::*};
     let mut rows = Vec::new();
     for language in [Language::Rust, Language::JavaScript] {
-        let works =
-            [Hello, ReusedHello, Hop, LocalLink, RemoteLink, Read(Http), Read(KeyValue), SpreadRead, Write(Http), Write(KeyValue), Message];
-        for work in works.into_iter().filter(|work| language == Language::Rust || !matches!(work, ReusedHello | SpreadRead)) {
+        let works = [
+            Hello,
+            ReusedHello,
+            Allocation,
+            Hop,
+            LocalLink,
+            RemoteLink,
+            Read(Http),
+            Read(KeyValue),
+            SpreadRead,
+            EqualRead,
+            Write(Http),
+            Write(KeyValue),
+            Message,
+        ];
+        for work in works
+            .into_iter()
+            .filter(|work| language == Language::Rust || !matches!(work, ReusedHello | Allocation | SpreadRead | EqualRead))
+        {
             let row = Row { work, language, program: Program::Shoal };
             rows.push(row);
             rows.extend(row.baseline().filter(|baseline| !rows.contains(baseline)));
@@ -82,7 +102,9 @@ impl Row {
         let work = match self.work {
             Work::Hello => "hello",
             Work::ReusedHello => "hello-reused",
+            Work::Allocation => "allocate",
             Work::SpreadRead => "read-spread",
+            Work::EqualRead => "read-equal",
             Work::Hop => "hop",
             Work::LocalLink => "link-local",
             Work::RemoteLink => "link-remote",
@@ -113,7 +135,9 @@ impl Row {
             (_, Program::Wasmtime) => "a call from one `wasmtime serve` to `hello` on another",
             (Work::Hello, _) => "`hello`",
             (Work::ReusedHello, _) => "`hello` in reused sandboxes",
+            (Work::Allocation, _) => "a request that allocates 400 KiB",
             (Work::SpreadRead, _) => "a read by `notes` on every node, asked at the founder",
+            (Work::EqualRead, _) => "a read by `notes` on every node, with equal load on all nodes",
             (Work::Hop, _) => "`hello` through another node",
             (Work::LocalLink, _) => "a call over a link to `hello` on the same node",
             (Work::RemoteLink, _) => "a call over a link to `hello` on another node",
@@ -132,7 +156,14 @@ impl Row {
             _ if self.program != Program::Shoal => None,
             Work::Hello | Work::ReusedHello | Work::RemoteLink => Some(Self { program: Program::Wasmtime, ..*self }),
             Work::Hop => Some(Self { work: Work::Hop, language: Language::Rust, program: Program::Nginx }),
-            Work::LocalLink | Work::Read(_) | Work::Write(_) | Work::SpreadRead | Work::Message | Work::Idle => None,
+            Work::Allocation
+            | Work::LocalLink
+            | Work::Read(_)
+            | Work::Write(_)
+            | Work::SpreadRead
+            | Work::EqualRead
+            | Work::Message
+            | Work::Idle => None,
         }
     }
 

@@ -32,7 +32,7 @@ const USAGE: &str = "usage: cluster-figures WHAT COUNT
                       from the loss of the machine that holds a Volume to the next acknowledged write
   volume-release ROUNDS
                       the gap in responses during a release of Django with a Volume
-  hollow NODES APPS INSTANCES [SCENARIO]...
+  hollow NODES NODES_WITH_INGRESS APPS INSTANCES [SCENARIO]...
                       a large cluster of nodes that run no guests. They join and deploy; the other scenarios are idle, apply, rollout,
                       commands, node, quarter and leader. SHOAL_SCENARIO_SECONDS (180) limits each";
 

@@ -45,12 +45,13 @@ const LOAD_PAUSE: Duration = Duration::from_millis(180);
 /// The default limit of a scenario.
 const SCENARIO_SECONDS: u64 = 600;
 
-/// How long tables may differ from new streams, because changes are under way.
-const COMPARE_MAX: Duration = Duration::from_secs(30);
+/// The time for the comparison of all witnesses. It reads all tables once for each, while the servers may still be busy.
+const COMPARE_MAX: Duration = Duration::from_secs(120);
 
 /// What to measure.
 pub struct Options {
     nodes: usize,
+    with_ingress: usize,
     /// With those of the real workers and of single applies, since the cluster's limit counts them too.
     apps: usize,
     /// Of the mass deploy.
@@ -83,13 +84,14 @@ struct Start {
 }
 
 impl Options {
-    /// From `NODES APPS INSTANCES [SCENARIO]...`.
+    /// From `NODES NODES_WITH_INGRESS APPS INSTANCES [SCENARIO]...`.
     pub fn parse(arguments: &[String]) -> Option<Self> {
-        let [nodes, apps, instances, only @ ..] = arguments else { return None };
+        let [nodes, with_ingress, apps, instances, only @ ..] = arguments else { return None };
         let seconds = std::env::var("SHOAL_SCENARIO_SECONDS").map_or(Some(SCENARIO_SECONDS), |text| text.parse().ok())?;
         let (nodes, apps, instances) = (nodes.parse().ok()?, apps.parse().ok()?, instances.parse().ok()?);
+        let with_ingress = with_ingress.parse::<usize>().ok()?.min(nodes);
         let is_valid = nodes >= 8 && apps >= 10 && instances >= apps && only.iter().all(|name| SCENARIOS.contains(&name.as_str()));
-        is_valid.then(|| Self { nodes, apps, instances, only: only.to_vec(), limit: Duration::from_secs(seconds) })
+        is_valid.then(|| Self { nodes, with_ingress, apps, instances, only: only.to_vec(), limit: Duration::from_secs(seconds) })
     }
 
     fn selects(&self, scenario: &str) -> bool {
@@ -103,10 +105,11 @@ impl Options {
 
 pub async fn measure(options: Options) -> Table {
     let how = format!(
-        "three servers without workers (`--profile wan`), three workers that get 50 GETs a second, and {} hollow nodes with {} apps and {} \
+        "three servers without workers (`--profile wan`), three workers that get 50 GETs a second, and {} hollow nodes ({} with ingress) with {} apps and {} \
          instances; {} of them keep whole tables, which are compared with new streams after each scenario. Server figures are those of the \
          busiest control plane; own CPU is that of the hollow nodes and the clients",
         options.nodes,
+        options.with_ingress,
         options.apps,
         options.instances,
         options.witnesses()
@@ -133,6 +136,8 @@ pub async fn measure(options: Options) -> Table {
     let result =
         if checks.is_empty() { format!("0 of {requests} GETs failed; tables equal") } else { format!("MISSED: {}", checks.join("; ")) };
     run.note("all scenarios", result, "no GET fails; tables equal");
+    let changed = run.hollow.counters().changed_during_comparison.load(Relaxed);
+    run.note("entries that changed while they were compared", changed.to_string(), "");
     run.note("benchmark's memory", format!("{:.0} MiB at most", processes::own_peak_mib()), "");
     Table { title: "A large cluster of hollow nodes", how, head: HEAD, rows: run.rows }
 }
@@ -157,7 +162,7 @@ impl Run {
             eventually("an answer of every gateway", || async { answers().await.then_some(()) }).await;
         }
         processes::take_precedence();
-        let hollow = HollowNodes::new(&cluster, options.witnesses());
+        let hollow = HollowNodes::new(&cluster, options.witnesses()).with_ingress(options.with_ingress);
         Self { options, hollow, cluster, workers, wanted: Wanted::default(), idle_shares: None, rows: Vec::new() }
     }
 
@@ -166,14 +171,8 @@ impl Run {
     }
 
     async fn compare_tables(&self) -> Result<(), String> {
-        let mut fault = "no new stream in time".to_owned();
-        let compare = async {
-            while let Err(error) = self.hollow.compare_tables().await {
-                fault = format!("{error:#}");
-                sleep(Duration::from_secs(1)).await;
-            }
-        };
-        timeout(COMPARE_MAX, compare).await.map_err(|_| fault)
+        let compared = timeout(COMPARE_MAX, self.hollow.compare_tables()).await.map_err(|_| "no new stream in time")?;
+        compared.map_err(|error| format!("{error:#}"))
     }
 
     fn begin(&self) -> Start {
