@@ -149,8 +149,7 @@ where
     let identity = WorkerIdentity::read(&directories).map_err(|message| RunError::Identity { message })?;
     let endpoints = watch::Sender::new(Endpoints::default());
     let transport = identity.control_plane_transport(&settings.servers, &directories);
-    let scope = if http.is_some() { Scope::Cluster } else { Scope::Own };
-    let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), scope, endpoints.subscribe());
+    let control_plane = ControlPlaneClient::new(transport.clone(), identity.clone(), scope(http.as_ref()), endpoints.subscribe());
     let mut tasks = JoinSet::new();
     let stores = start_store_client(&transport, &*engine);
     let (supervisor, link) =
@@ -202,6 +201,11 @@ where
     tasks.shutdown().await;
     exporters.finish().await;
     worker.finish(result)
+}
+
+/// Without a listener for clients, a worker needs no routes.
+fn scope(http: Option<&TcpListener>) -> Scope {
+    if http.is_some() { Scope::Cluster } else { Scope::Own }
 }
 
 fn register_programs<E: Engine<Program: RequestHandler>>(registry: &mut Registry, programs: Programs<E>) -> Arc<Programs<E>> {

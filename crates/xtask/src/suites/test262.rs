@@ -8,7 +8,7 @@ use crate::{compatibility, engines, process};
 
 const SOURCES: [&str; 5] = ["run-test262.c", "quickjs-libc.c", "libregexp.c", "libunicode.c", "dtoa.c"];
 
-/// Shoal makes `stack` an ordinary property of each error, as V8 does. These tests are for a proposal that makes it an accessor.
+/// Shoal makes `stack` an own property of each error, as V8 does. These tests are for a proposal that moves it to the prototype.
 const DELIBERATE: [&str; 1] = ["built-ins/Error/prototype/stack/"];
 
 struct Run {
