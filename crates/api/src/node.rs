@@ -109,6 +109,9 @@ pub struct AssignedCluster {
     /// The timeline that the generation of the assignment belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeline: Option<TimelineId>,
+    /// The assignment has only the apps of [`Scope::Own`], and no routes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 /// The part of an app that one worker needs.

@@ -34,7 +34,11 @@ mod worker_metrics;
 
 use std::{io, net::TcpListener, sync::Arc, time::Instant};
 
-use api::{load::NodeHealth, node::Scope, store_client::StoreClient};
+use api::{
+    load::NodeHealth,
+    node::{AssignmentPart, Scope},
+    store_client::StoreClient,
+};
 use control_plane::{ControlPlaneClient, address_record, connection::ControlPlaneTransport};
 use futures_util::future::LocalBoxFuture;
 use model::id::Generation;
@@ -409,7 +413,11 @@ impl<E: Engine> Worker<E> {
             stall,
         ));
         let previous_secrets = start_secret_handoff(handoff, saved_secrets.subscribe(), tasks);
-        let saved = assignment::persistence::load_or_log(&self.directories.assignment());
+        // After a restart with ingress, an assignment without routes must not open the gateway.
+        let is_usable = |saved: &AssignmentPart| {
+            self.control_plane.scope() == Scope::Own || !saved.cluster.as_ref().is_some_and(|cluster| cluster.is_partial)
+        };
+        let saved = assignment::persistence::load_or_log(&self.directories.assignment()).filter(is_usable);
         let is_resuming = saved.is_some();
         let held = assignment::history::HeldPosition::new(saved.as_ref(), saved_assignment.subscribe());
 

@@ -167,6 +167,7 @@ impl AssignmentTable {
             acme_thumbprint: state.acme_account().map(|account| account.thumbprint.clone()),
             allows_journals: state.has_schema(JOURNAL_SCHEMA),
             timeline: state.position().timeline,
+            is_partial: false,
         });
         let has_other_cluster = std::mem::replace(&mut self.snapshot.cluster, cluster.clone()) != cluster;
         let earlier = std::mem::replace(&mut self.snapshot.state, state.clone());

@@ -74,7 +74,8 @@ impl SentAssignment {
         let Pass { table, base, rest } = self.in_progress.take().unwrap_or_else(|| self.begin(table));
         let (since, changed_after) = base.position();
         let has_cluster = self.cluster.replace(table.cluster.clone()).is_some_and(|known| known == table.cluster);
-        let cluster = (!has_cluster).then(|| AssignedCluster::clone(&table.cluster));
+        let cluster =
+            (!has_cluster).then(|| AssignedCluster { is_partial: self.scope.is_some(), ..AssignedCluster::clone(&table.cluster) });
         let mut part = AssignmentPart { since, cluster, ..self.empty_part(Generation(table.index().0)) };
         let is_news = !matches!(base, Base::Sent(..)) || rest.is_some();
         let rest = match (rest, &mut self.scope) {
@@ -140,7 +141,7 @@ impl SentAssignment {
             }
             _ => {
                 // A complete assignment without the Cluster has the default.
-                (self.own, self.cluster) = (BTreeMap::new(), Some(Arc::default()));
+                (self.own, self.cluster) = (BTreeMap::new(), self.scope.is_none().then(Arc::default));
                 self.scope = self.scope.as_ref().map(|_| SentScope::default());
                 Base::Nothing
             }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use api::node::Wanted;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use model::{
-    id::PlacementId,
+    id::{AppId, PlacementId},
     upstream::{Upstream, UpstreamTarget},
 };
 use tokio::{
@@ -45,7 +45,7 @@ struct Terms {
 }
 
 /// The requests that end with the instance.
-#[derive(Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 enum Cut {
     #[default]
     All,
@@ -120,9 +120,18 @@ impl Drains {
 impl Drain {
     fn update(&self, placement: PlacementId, state: &AssignmentState, from_now: Instant) {
         let is_moved = state.placements().get(&placement).is_some_and(|local| local.is_moved);
-        let app = state.apps().get(&self.target.component.app);
-        let cut = app.zip(self.upstream.as_ref()).map_or(Cut::All, |(app, upstream)| cut_of(app, upstream));
-        self.terms.send_modify(|terms| *terms = Terms { cut_at: cut_time(terms.cut_at, is_moved, from_now), cut });
+        let cut = self.upstream.as_ref().map_or(Some(Cut::All), |upstream| known_cut(state, &self.target.component.app, upstream));
+        self.terms.send_modify(|terms| {
+            *terms = Terms { cut_at: cut_time(terms.cut_at, is_moved, from_now), cut: cut.unwrap_or_else(|| terms.cut.clone()) };
+        });
+    }
+}
+
+/// `None` if a worker without ingress hears no more of `app`. That only means that the app has left this node.
+fn known_cut(state: &AssignmentState, app: &AppId, upstream: &Upstream) -> Option<Cut> {
+    match state.apps().get(app) {
+        Some(app) => Some(cut_of(app, upstream)),
+        None => (!state.cluster().is_partial).then_some(Cut::All),
     }
 }
 
@@ -195,6 +204,25 @@ mod tests {
     fn the_drain_timeout_runs_only_without_the_mark() {
         for (before, is_moved, expected) in [(None, true, None), (None, false, Some(9)), (Some(5), false, Some(5)), (Some(5), true, None)] {
             assert_eq!(cut_time(before, is_moved, 9), expected, "{before:?} {is_moved}");
+        }
+    }
+
+    #[test]
+    fn a_worker_without_ingress_cuts_transfers_only_to_targets_that_it_knows_to_be_removed() {
+        let upstream: Upstream = serde_json::from_str(r#"{"targets": ["http://a.example", "http://b.example"]}"#).unwrap();
+        let (app, [a, b]): (AppId, _) = ("shop".parse().unwrap(), [0, 1].map(|at| upstream.targets[at].to_string()));
+        for (is_partial, targets, expected) in [
+            (true, Some(vec![a.clone(), b.clone()]), Some(Cut::Targets(Vec::new()))),
+            (true, Some(vec![a]), Some(Cut::Targets(vec![b]))),
+            (true, None, None),
+            (false, None, Some(Cut::All)),
+        ] {
+            let mut part = api::node::AssignmentPart::from(crate::fixtures::assignment(1, Vec::new()));
+            part.cluster = Some(api::node::AssignedCluster { is_partial, ..Default::default() });
+            part.apps.extend(targets.map(|targets| api::node::AssignedApp { targets, ..api::node::AssignedApp::empty(app.clone()) }));
+            let mut state = AssignmentState::default();
+            state.accept(part).unwrap();
+            assert_eq!(known_cut(&state, &app, &upstream), expected);
         }
     }
 }

@@ -182,6 +182,10 @@ impl ControlPlaneClient {
         }
     }
 
+    pub fn scope(&self) -> Scope {
+        self.scope
+    }
+
     pub fn transport(&self) -> &ControlPlaneTransport {
         &self.transport
     }
@@ -322,7 +326,9 @@ impl ControlPlaneClient {
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&position.path());
+        // A server of release 0.4 would resume as if this worker had all apps.
+        let asked = AssignmentPosition { checked: position.checked.filter(|_| self.scope == Scope::Cluster), ..*position };
+        let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&asked.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;
         connected.send_replace(true);
         self.refusal.send_replace(None);
