@@ -44,6 +44,15 @@ def sort_again(_: Any) -> Any:
     return sorted([1, 2], key=sort_again)
 
 
+ITERATORS = [
+    *(functools.partial(kind, bool) for kind in (map, filter, itertools.starmap, itertools.filterfalse)),
+    *(functools.partial(kind, bool) for kind in (itertools.takewhile, itertools.dropwhile)),
+    *(zip, enumerate, itertools.chain, itertools.accumulate, itertools.zip_longest, itertools.pairwise, itertools.cycle, itertools.groupby),
+    lambda inner: itertools.islice(inner, 1),
+    lambda inner: itertools.compress(inner, [1]),
+    lambda inner: itertools.batched(inner, 1),
+]
+
 RECURSIONS = [
     lambda: json.loads("[" * DEPTH + "]" * DEPTH),
     lambda: json.loads('{"a":' * DEPTH + "1" + "}" * DEPTH),
@@ -61,8 +70,7 @@ RECURSIONS = [
     lambda: minidom.parseString("<!DOCTYPE a [<!ELEMENT a " + "(" * DEPTH + "b" + ")" * DEPTH + ">]><a/>"),
     lambda: hash(nested(lambda inner: (inner,))),
     lambda: isinstance(1, nested(lambda inner: (inner,), str)),
-    lambda: list(nested(lambda inner: map(abs, inner), [1])),
-    lambda: list(nested(lambda inner: itertools.chain(inner, [1]), [1])),
+    *(lambda wrap=wrap: next(nested(wrap, iter([1]))) for wrap in ITERATORS),
 ]
 
 
@@ -75,7 +83,8 @@ def outcome(work: Any) -> str:
 
 
 async def recursion() -> Any:
-    return sorted({outcome(work) for work in RECURSIONS}), cached(400), len(json.loads("[" * 900 + "]" * 900))
+    chained = sum(functools.reduce(itertools.chain, [[1]] * 5_000))
+    return sorted({outcome(work) for work in RECURSIONS}), cached(400), len(json.loads("[" * 900 + "]" * 900)), chained
 
 
 async def patterns() -> Any:

@@ -31,7 +31,8 @@ def read_number(stream: io.BytesIO) -> int:
 
 
 def number(value: int, is_signed: bool = False) -> bytes:
-    return bytes([value]) if value < (64 if is_signed else 128) else bytes([value & 127 | 128]) + number(value >> 7, is_signed)
+    is_last = -64 <= value < 64 if is_signed else value < 128
+    return bytes([value & 127]) if is_last else bytes([value & 127 | 128]) + number(value >> 7, is_signed)
 
 
 def name(text: str) -> bytes:

@@ -21,18 +21,26 @@ RECURSIVE = (
     *("scan_once_unicode", "encoder_listencode_obj", "save", "_elementtree_Element___deepcopy___impl"),
 )
 
+ITERATORS = (
+    *("map", "filter", "zip", "enum", "chain", "islice", "starmap", "filterfalse", "takewhile", "dropwhile"),
+    *("compress", "accumulate", "zip_longest", "pairwise", "cycle", "batched", "groupby"),
+)
+
 # CPython has no check in these recursions, and relies on a stack of 8 MiB. The value is the function's result after an exception.
 UNCHECKED = {
     # The content models of a DTD, and nested tuples.
     "conv_content_model": 0,
     "tuple_hash": -1,
     # Iterators that a program wraps around each other in a loop.
-    **dict.fromkeys(("map_next", "filter_next", "zip_next", "enum_next", "chain_next", "islice_next"), 0),
+    **{f"{iterator}_next": 0 for iterator in ITERATORS},
 }
 CHECK = "Py_EnterRecursiveCall"
 
 # More bytes would lower the depth of the data that programs can handle. Fewer bytes would let the native stack overflow.
 RESERVED_BYTES = 384
+
+# The unchecked functions have small frames.
+UNCHECKED_BYTES = 96
 
 CUSTOM, TYPE, IMPORT, FUNCTION = 0, 1, 2, 3
 FUNCTION_NAMES = 1
@@ -69,25 +77,26 @@ def wrapped(library: bytes) -> bytes:
         bodies.append(bodies[own])
         types.append(types[own])
         check = stack_check(indices[CHECK], UNCHECKED[function]) if function in UNCHECKED else b""
-        bodies[own] = wrapper(imported + len(bodies) - 1, parameters[types[own]], check)
+        bodies[own] = wrapper(imported + len(bodies) - 1, parameters[types[own]], UNCHECKED_BYTES if check else RESERVED_BYTES, check)
     changed = {FUNCTION: vector([number(index) for index in types]), CODE: vector([number(len(body)) + body for body in bodies])}
     return write_sections(library, [(kind, changed.get(kind, body)) for kind, body in sections])
 
 
-def wrapper(function: int, parameters: int, check: bytes) -> bytes:
+def wrapper(function: int, parameters: int, reserved: int, check: bytes) -> bytes:
     arguments = b"".join(LOCAL_GET + number(index) for index in range(parameters))
-    return vector([]) + move_pointer(I32_SUB) + check + arguments + CALL + number(function) + move_pointer(I32_ADD) + END
+    call = arguments + CALL + number(function)
+    return vector([]) + move_pointer(I32_SUB, reserved) + check + call + move_pointer(I32_ADD, reserved) + END
 
 
 def stack_check(function: int, failure: int) -> bytes:
     """The argument is the end of the error message: an empty string in the reserved bytes."""
     empty_string = GET_POINTER + I32_CONST + number(0) + STORE_BYTE + GET_POINTER
-    fail = move_pointer(I32_ADD) + I32_CONST + number(failure, is_signed=True) + RETURN
+    fail = move_pointer(I32_ADD, UNCHECKED_BYTES) + I32_CONST + number(failure, is_signed=True) + RETURN
     return empty_string + CALL + number(function) + IF + fail + END
 
 
-def move_pointer(step: bytes) -> bytes:
-    return GET_POINTER + I32_CONST + number(RESERVED_BYTES, is_signed=True) + step + SET_POINTER
+def move_pointer(step: bytes, count: int) -> bytes:
+    return GET_POINTER + I32_CONST + number(count, is_signed=True) + step + SET_POINTER
 
 
 def read_bytes(stream: io.BytesIO) -> bytes:

@@ -36,7 +36,7 @@ pub async fn check_python(node: &Node) {
     let (clients, ()) = tokio::join!(get(node, "/clients"), leave);
     assert_eq!(clients, r#"["http.request", "http.disconnect"]"#);
 
-    assert_eq!(get(node, "/recursion").await, r#"[["RecursionError"], 400, 1]"#);
+    assert_eq!(get(node, "/recursion").await, r#"[["RecursionError"], 400, 1, 5000]"#);
     assert_eq!(get(node, "/patterns").await, r#"[[1, 1], "LIKE or GLOB pattern too complex"]"#);
     assert_eq!(get(node, "/clients").await, clients, "the sandbox has kept its state");
     check_kept_files(node).await;
