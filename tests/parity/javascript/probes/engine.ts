@@ -29,6 +29,17 @@ export function lazyStacks() {
   return [before, read, Object.keys(error)];
 }
 
+export function inheritedStacks() {
+  const base = new Error("base");
+  const derived = (message: string): Error => Object.assign(Object.create(base), { message });
+  const { prepareStackTrace } = Error;
+  const lines = [derived("alice"), derived("bob")].map((error) => error.stack?.split("\n")[0]);
+  Error.prepareStackTrace = (error) => `${error.stack?.split("\n")[0]}!`;
+  lines.push(new Error("nested").stack);
+  Error.prepareStackTrace = prepareStackTrace;
+  return lines;
+}
+
 export function operands() {
   const numbers = [0, -0, 1.9, -1.9, 2 ** 31, -(2 ** 31) - 1, 2 ** 53 + 2, 2 ** 63, -(2 ** 63), 1e300, Number.NaN, Infinity];
   const rope = `${"é".repeat(600)}${numbers.join("€")}`.repeat(2) + "x".repeat(9000);

@@ -57,7 +57,7 @@ function headline(error: Error): string {
   try {
     return Error.prototype.toString.call(error);
   } catch {
-    // A getter of a subclass whose constructor has not finished.
+    // A getter of a subclass whose constructor has not finished, or a getter that reads this stack.
     return "Error";
   }
 }
@@ -112,16 +112,24 @@ function format(error: Error, raw: NodeJS.CallSite[]): unknown {
   }
 }
 
+/** An old way to subclass makes one error the prototype of all others. Their stack must not show the message of the first reader. */
+function holderOfStack(receiver: Error): Error {
+  let holder = receiver;
+  while (holder && !Object.hasOwn(holder, "stack")) holder = Object.getPrototypeOf(holder);
+  return holder ?? receiver;
+}
+
 // The engine makes the result the getter and the setter of `stack`. Most stacks are never read, such as that of a file that is not found.
 // The function must not refer to its error, which only the cycle collector could then free.
 Error.prepareStackTrace = (_error, raw) => {
   let unread: NodeJS.CallSite[] | undefined = raw;
   let stack: unknown;
   return function (this: Error, ...assigned: unknown[]): unknown {
-    const sites = unread;
-    unread = undefined;
+    // An object that inherits the stack gets its own.
+    if (assigned.length > 0 && holderOfStack(this) !== this) return define(this, { stack: assigned[0] });
     if (assigned.length > 0) stack = assigned[0];
-    else if (sites) stack = format(this, sites);
+    else if (unread) stack = format(holderOfStack(this), unread);
+    unread = undefined;
     return stack;
   };
 };
