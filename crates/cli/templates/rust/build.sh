@@ -9,4 +9,5 @@ if ! command -v cargo > /dev/null; then
 fi
 
 # A request that fits into the initial heap needs no system call to grow its memory.
-exec cargo rustc --release --target wasm32-wasip2 --target-dir target -- -Clink-arg=--initial-heap=524288
+export CARGO_TARGET_WASM32_WASIP2_RUSTFLAGS=-Clink-arg=--initial-heap=524288
+exec cargo build --release --target wasm32-wasip2 --target-dir target
