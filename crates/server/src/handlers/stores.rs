@@ -175,12 +175,12 @@ async fn usage(context: &ServerContext, state: &state::State, part: &Part) -> Re
 }
 
 /// Every server must derive the same session from a repeated request, also a server that has not yet applied the creation of the bucket.
+/// It may still know an earlier bucket of that name. Stores work without a leader of the control plane, so a known bucket is then enough.
 async fn bucket_number(context: &ServerContext, id: &BucketId) -> Result<Option<u64>, StoreError> {
-    let find = || context.state().bucket(id).map(|bucket| bucket.id);
-    if find().is_none() {
-        context.replica.consensus.read_barrier(STORAGE_BARRIER_MAX).await.map_err(|error| StoreError::Unavailable(chain(&error)))?;
+    match (context.replica.consensus.read_barrier(STORAGE_BARRIER_MAX).await, context.state().bucket(id)) {
+        (Err(error), None) => Err(StoreError::Unavailable(chain(&error))),
+        (_, bucket) => Ok(bucket.map(|bucket| bucket.id)),
     }
-    Ok(find())
 }
 
 /// The HTTP form of a bucket.
