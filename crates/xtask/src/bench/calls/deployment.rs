@@ -190,7 +190,8 @@ impl Deployment {
     }
 
     fn get_everywhere(&self, host: &str, path: &str, answer: &str, seconds: u64) -> Result<Sample> {
-        let (gateways, exchange) = (self.gateways(), Exchange { host, method: "GET", path, paths: KEYS, body: "", answer });
+        let gateways: Vec<_> = self.cluster.nodes.iter().map(|node| node.address("http")).collect();
+        let exchange = Exchange { host, method: "GET", path, paths: KEYS, body: "", answer };
         for address in &gateways {
             wait_for(host, || http::status(address, host).ok().filter(|status| *status == 200))?;
         }
