@@ -31,7 +31,7 @@ const USAGE: &str = "usage: cargo xtask release [--skip-advisories] [--no-profil
   --no-profile        pack the release build in place of the profile-guided one
   --binary            pack this program, which must be built from the same sources
 single steps:
-  release audit         fail for an advisory, a forbidden license, or a newer patch of wasmtime or OpenSSL
+  release audit         fail for an advisory, a forbidden license, or a newer patch of wasmtime or of the C code in the engines
   release record FILE   record the formats with this program
   release check TAG     check the tag, the changelog, the recorded formats and the dependencies
   release collect       check that target/package has the files of all platforms, and add get-shoal.sh and SHA256SUMS
