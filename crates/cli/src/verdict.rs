@@ -356,7 +356,7 @@ mod tests {
             json!({"components": [samples::component("web", 2, 1)], "instances": [samples::instance("hello/web.1", 2, "ready"), instance]})
         };
         check(
-            unknown("its node is silent; it may well still serve"),
+            unknown("its node is silent, but it may still serve requests"),
             expect![[r#"
             0 hello r2 is done: 1 instance ready in 1.2s; one does not report and gets the revision when it reconnects
         "#]],
@@ -367,13 +367,13 @@ mod tests {
             on its way: web has 1 of 2 instances ready; hello/web.2 on one: its node has not reported to this server yet
         "#]],
         );
-        let mut silent = unknown("its node is silent; it may well still serve");
+        let mut silent = unknown("its node is silent, but it may still serve requests");
         silent["components"] = json!([samples::component("web", 1, 0)]);
         silent["instances"].as_array_mut().expect("two").remove(0);
         check(
             silent,
             expect![[r#"
-            on its way: web has 0 of 1 instances ready; hello/web.2 on one: its node is silent; it may well still serve
+            on its way: web has 0 of 1 instances ready; hello/web.2 on one: its node is silent, but it may still serve requests
         "#]],
         );
         check(

@@ -300,7 +300,7 @@ fn describe_release(live: &LiveTable, rule: &ReleaseRule, serving: &Backend) -> 
         _ if rule.falls_back && counter.is_some_and(|counter| counter.is_tripped()) => {
             format!("{new} fails too often here, so {old} gets the requests")
         }
-        Split::Trial => format!("{new} is tried on single requests"),
+        Split::Trial => format!("{new} is being tested on single requests"),
         Split::Weight(weight) => format!("{new} gets {weight}% of the requests"),
         Split::Watch => format!("{new} is watched, with {old} as the standby"),
     }

@@ -264,7 +264,7 @@ impl<'a> ReleasePlanner<'a> {
         let (stage, preview, message) = match steps.get(next) {
             _ if next == previews && stage != Some(&Stage::Trial) && is_tried => {
                 let until = self.awaited_host().map(|host| format!(" until {host} has its certificate")).unwrap_or_default();
-                (Stage::Trial, String::new(), format!("{wanted} is tried on single requests{until}"))
+                (Stage::Trial, String::new(), format!("{wanted} is being tested on single requests{until}"))
             }
             Some(step) => {
                 let until = step.hold.map_or_else(|| "until it is promoted".to_owned(), |hold| format!("for {hold}"));

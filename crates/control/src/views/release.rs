@@ -85,8 +85,8 @@ fn sentence(app: &AppRecord, release: &Release, at: (ReleaseStage, Option<&Step>
     };
     let what = match at {
         (_, Some(step)) => format!("gets {}% of the requests {}", step.weight, lasts(step.hold)),
-        (ReleaseStage::Trial, _) if release.is_paused => format!("is tried on single requests {}", lasts(None)),
-        (ReleaseStage::Trial, _) => "is tried on single requests".to_owned(),
+        (ReleaseStage::Trial, _) if release.is_paused => format!("is being tested on single requests {}", lasts(None)),
+        (ReleaseStage::Trial, _) => "is being tested on single requests".to_owned(),
         (ReleaseStage::Watch, _) => format!("is watched {}, with {previous} as the standby", lasts(Some(spec.watch))),
         (ReleaseStage::Stable, _) if release.has_failed_gate => "is no longer watched".to_owned(),
         (ReleaseStage::Stable, _) => "is stable".to_owned(),

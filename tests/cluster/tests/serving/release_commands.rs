@@ -58,7 +58,8 @@ async fn broken_release_ends_with_3_and_its_log_and_no_gate_lets_it_through() {
     let node = node_with_shop().await;
     let load = Load::paced(&node.http, HOST, 2, Duration::from_millis(5));
     load.answered(200).await;
-    let hints = ["shop r2 is tried on single requests", "shop r2: web failed GET /", "asked to crash", "next: shoal logs shop --request "];
+    let hints =
+        ["shop r2 is being tested on single requests", "shop r2: web failed GET /", "asked to crash", "next: shoal logs shop --request "];
     let applied = check(node.apply(&shop("crash", "blue", "")), 3, "shop r2 was rolled back: web failed ", &hints);
     assert!(applied.out.ends_with("; r1 serves\n") && !applied.err.contains("no line of that request"), "{applied:#?}");
     assert_eq!(load.finish().await.failed(), 0);
