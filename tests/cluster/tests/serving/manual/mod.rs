@@ -44,7 +44,7 @@ const ONE_NODE: [&str; 18] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 18] = [
+const OTHER_PAGES: [(&str, &str); 19] = [
     ("docs/benchmarks.md", "a quiet machine"),
     ("docs/compatibility.md", "the programs of others"),
     ("docs/languages/engines.md", "the archive of a release"),
@@ -54,6 +54,7 @@ const OTHER_PAGES: [(&str, &str); 18] = [
     ("docs/operate/backup-s3.md", "a bucket"),
     ("docs/operate/egress.md", "an authority of the reader"),
     ("docs/operate/install.md", "three machines"),
+    ("docs/operate/large-clusters.md", "several machines"),
     ("docs/operate/login.md", "an identity provider"),
     ("docs/operate/machines.md", "a provider of machines"),
     ("docs/operate/postgresql.md", "a database"),
