@@ -95,13 +95,21 @@ impl Input {
     }
 }
 
+/// QuickJS leaves an exception pending when it is asked for the bytes of a detached array. It would replace the next error of the host.
+pub fn unless_detached<T>(context: &Ctx<'_>, bytes: Option<T>) -> Option<T> {
+    if bytes.is_none() {
+        context.catch();
+    }
+    bytes
+}
+
 impl Deref for Input {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
         match self {
             // SAFETY: only JavaScript changes or detaches the buffer, and none runs during the borrow.
-            Self::Array(array) => unsafe { array.as_bytes() }.unwrap_or_default(),
+            Self::Array(array) => unless_detached(array.ctx(), unsafe { array.as_bytes() }).unwrap_or_default(),
             Self::Text(text) => text.0.as_bytes(),
         }
     }

@@ -11,7 +11,7 @@ use icu_collator::{
 use rquickjs::{TypedArray, convert::List};
 use url::{Url, form_urlencoded, quirks};
 
-use crate::binding::{Bytes, Fallible, Handle, Input, Object, Text, export};
+use crate::binding::{Bytes, Fallible, Handle, Input, Object, Text, export, unless_detached};
 
 thread_local! {
     static LENIENT_BASE64: data_encoding::Encoding = {
@@ -76,7 +76,7 @@ fn encode(text: String, encoding: &str) -> Fallible<Vec<u8>> {
 
 /// Returns the UTF-16 code units that were read, and the bytes that were written.
 fn encode_into(text: &str, target: &TypedArray<'_, u8>) -> (usize, usize) {
-    let Some(mut room) = target.as_raw() else { return (0, 0) };
+    let Some(mut room) = unless_detached(target.ctx(), target.as_raw()) else { return (0, 0) };
     let fitting = &text[..text.floor_char_boundary(room.len())];
     // SAFETY: only JavaScript uses or detaches the buffer, and none runs during the borrow. The text is a copy.
     let room = unsafe { room.as_mut() };

@@ -1,4 +1,5 @@
 // What programs expect of V8 beyond the standard.
+import fs from "node:fs";
 import path from "node:path";
 
 export function stacks() {
@@ -55,6 +56,17 @@ export function partialText() {
   const into = (room: number) => new TextEncoder().encodeInto("aé€😀\ud800z", new Uint8Array(room));
   const written = (offset: number) => Buffer.alloc(8).write("aé€😀", offset);
   return [Array.from({ length: 16 }, (_, room) => into(room)), [0, 2, 5, 8].map(written)];
+}
+
+export function errorAfterDetachedArray() {
+  const bytes = new Uint8Array(4);
+  structuredClone(bytes, { transfer: [bytes.buffer] });
+  const encoded = new TextEncoder().encodeInto("a", bytes);
+  try {
+    return fs.readFileSync("/tmp/no-such-directory/file");
+  } catch (error) {
+    return [encoded, (error as { code?: string }).code];
+  }
 }
 
 export function lastMatch() {

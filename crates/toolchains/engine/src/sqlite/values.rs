@@ -48,13 +48,21 @@ pub fn integer(value: i64, wants_bigint: bool) -> Result<Value<'static>> {
 pub unsafe fn to_javascript(value: *mut ffi::Value, wants_bigint: bool) -> Result<Value<'static>> {
     // SAFETY: the caller's promise. The bytes are copied before SQLite runs again.
     unsafe {
-        let bytes =
-            |start: *const u8| if start.is_null() { &[] } else { slice::from_raw_parts(start, ffi::sqlite3_value_bytes(value) as usize) };
+        let bytes = |start: *const u8| {
+            // SQLite is out of memory. An empty value in place of the real value could be written back.
+            if start.is_null() {
+                std::process::abort();
+            }
+            slice::from_raw_parts(start, ffi::sqlite3_value_bytes(value) as usize)
+        };
         match ffi::sqlite3_value_type(value) {
             ffi::INTEGER => integer(ffi::sqlite3_value_int64(value), wants_bigint),
             ffi::FLOAT => Ok(Value::new_float(context(), ffi::sqlite3_value_double(value))),
             ffi::TEXT => (&*String::from_utf8_lossy(bytes(ffi::sqlite3_value_text(value)))).into_js(&context()),
-            ffi::BLOB => TypedArray::<u8>::new_copy(context(), bytes(ffi::sqlite3_value_blob(value))).map(TypedArray::into_value),
+            ffi::BLOB => {
+                let blob = if ffi::sqlite3_value_bytes(value) == 0 { &[] } else { bytes(ffi::sqlite3_value_blob(value)) };
+                TypedArray::<u8>::new_copy(context(), blob).map(TypedArray::into_value)
+            }
             _ => Ok(Value::new_null(context())),
         }
     }
