@@ -9,7 +9,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-/// Size from which a buffer is large. Rounding up to whole pages of 4 KiB then wastes at most 3 %.
+/// Size from which a buffer is large. Rounding up to whole pages of 4 KiB then wastes at most 3 %. Pages of 64 KiB waste up to half.
 const LARGE_BYTES_MIN: usize = 128 << 10;
 
 /// Size and alignment of the header that precedes each large buffer and holds its [`Origin`].

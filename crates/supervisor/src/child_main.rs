@@ -22,7 +22,6 @@ where
     F: Future<Output = Result<(), E>>,
     E: Into<anyhow::Error>,
 {
-    heap::prepare();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name(threads).build()?;
     let worked = runtime.block_on(async {
         let stop = CancellationToken::new();

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    addresses, allocator, capabilities, child_main, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits,
+    addresses, allocator, capabilities, child_main, heap, node::Node, options::LogOptions, sockets::InheritedDescriptors, system_limits,
 };
 
 /// The configuration of a control plane process.
@@ -56,6 +56,7 @@ pub fn run(config: ControlPlaneConfig, mut inherited: InheritedDescriptors) -> a
         settings: config.settings,
     };
     drop(inherited);
+    heap::prepare();
     child_main::kill_when_orphaned(&config_of_server.supervisor_link)?;
     allocator::map_large_buffers();
     child_main::run("control-plane", heartbeats, |stop| server::run(config_of_server, stop))?;

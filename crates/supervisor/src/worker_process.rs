@@ -6,7 +6,7 @@ use api::peer::Introduction;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    addresses, capabilities, child_main, exit_watch,
+    addresses, capabilities, child_main, exit_watch, heap,
     node::Node,
     options::LogOptions,
     sandbox_process::{self, Hardening, UserId},
@@ -87,6 +87,7 @@ pub fn run(config: WorkerConfig, mut inherited: InheritedDescriptors) -> anyhow:
             "the sandbox of the worker is weaker than it should be"
         ),
     }
+    heap::prepare();
     // After the calls that need a single-threaded process.
     exit_watch::close_on_exit(exit_notice)?;
     child_main::kill_when_orphaned(&config_of_worker.supervisor)?;
