@@ -28,8 +28,8 @@ impl Waiter {
     /// Blocks SIGINT, SIGTERM and SIGCHLD in this thread. Call it before another thread exists, and after the last child was started, which would
     /// inherit the mask.
     pub fn block() -> Self {
-        let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-        // SAFETY: sigemptyset initializes the set that the calls after it read; all pointers live through the calls.
+        let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+        // SAFETY: the set is zeroed, because sigemptyset writes only a part of it; all pointers live through the calls.
         let set = unsafe {
             libc::sigemptyset(set.as_mut_ptr());
             for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGCHLD] {
