@@ -216,7 +216,7 @@ impl Runtime {
         let engine = &self.linked(kind)?.engine;
         // SAFETY: the compiler wrote this file: this process has verified its checksum, and only the supervisor
         // can write its directory, which never changes a file with its final name. wasmtime rejects code of other versions or
-        // settings.
+        // settings. The compiler has the supervisor's user id, so only Landlock keeps it out of that directory.
         let component =
             unsafe { or_copied(Component::deserialize_file(engine, path), path, |bytes| Component::deserialize(engine, bytes))? };
         let unreadable = |source| OpenError::Read { path: path.to_owned(), source };
