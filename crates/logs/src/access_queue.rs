@@ -39,7 +39,7 @@ struct Run {
     bytes: usize,
 }
 
-/// The buffers of the writer, which it exchanges for those of the queue.
+/// The buffers of the writer, which it exchanges for the buffers of the queue.
 #[derive(Debug, Default)]
 pub(super) struct TakenLines {
     shards: Vec<AccessLines>,

@@ -1,4 +1,4 @@
-//! The components in the endpoint stream of a worker without ingress. Its nodes are those of all workers.
+//! The components in the endpoint stream of a worker without ingress. Every worker receives the same nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -26,7 +26,7 @@ impl Worker {
         self.components.extend(update.components.into_iter().map(|one| ((one.component.clone(), one.revision), one)));
     }
 
-    /// Compares both tables with those of a worker with ingress.
+    /// Compares both tables with the tables of a worker with ingress.
     fn check(&self, assignments: &AssignmentTable, endpoints: &EndpointTable) {
         let mut full = Follower::default();
         full.follow(&mut new_stream(self.node), assignments);
