@@ -1,21 +1,22 @@
-//! The tables that commands of xtask write into docs/compatibility.md.
+//! The tables of results for others' programs, which commands of xtask write into the manual.
 
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
 
-const PAGE: &str = "docs/compatibility.md";
+pub const STARTERS_PAGE: &str = "docs/compatibility.md";
+pub const SUITES_PAGE: &str = "docs/reference/tested-programs.md";
 
 /// Prints the table. If it `writes`, the table also replaces the table of the page that has the same `head`.
-pub fn report(root: &Path, head: &str, rows: &[String], writes: bool) -> Result<()> {
+pub fn report(root: &Path, page: &str, head: &str, rows: &[String], writes: bool) -> Result<()> {
     let table = format!("{head}\n|{}\n{}", "---|".repeat(head.matches('|').count() - 1), rows.join("\n"));
     println!("{table}");
     if !writes {
         return Ok(());
     }
-    let page = fs::read_to_string(root.join(PAGE)).with_context(|| format!("reading {PAGE}"))?;
-    let page = with_table(&page, head, &table).with_context(|| format!("{PAGE} has no table that starts with `{head}`"))?;
-    fs::write(root.join(PAGE), page).with_context(|| format!("writing {PAGE}"))
+    let text = fs::read_to_string(root.join(page)).with_context(|| format!("reading {page}"))?;
+    let text = with_table(&text, head, &table).with_context(|| format!("{page} has no table that starts with `{head}`"))?;
+    fs::write(root.join(page), text).with_context(|| format!("writing {page}"))
 }
 
 fn with_table(page: &str, head: &str, table: &str) -> Option<String> {

@@ -1,5 +1,5 @@
 //! `cargo xtask conformance DIR`: deploys unmodified components of other projects on a real node and runs their authors' checks. Owns running them
-//! and reporting; `programs.rs` has the checks. Must never build a component: docs/compatibility.md describes that.
+//! and reporting; `programs.rs` has the checks. Must never build a component: docs/reference/tested-programs.md describes that.
 
 mod programs;
 
@@ -30,7 +30,7 @@ const UNREACHABLE: [&str; 3] = ["203.0.113.12:80", "some.invalid.dnsname:3000", 
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let [directory] = arguments else {
         anyhow::bail!(
-            "usage: cargo xtask conformance DIR\n  DIR holds components of others; see docs/compatibility.md\n  SHOAL_BINARY names a binary to use instead of building one"
+            "usage: cargo xtask conformance DIR\n  DIR holds components of others; see docs/reference/tested-programs.md\n  SHOAL_BINARY names a binary to use instead of building one"
         )
     };
     let shoal = match std::env::var_os("SHOAL_BINARY") {

@@ -71,7 +71,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         rows.push(format!("| {} | {cells} |", starter.title));
         failed.extend((!is_equal).then_some(starter.name));
     }
-    compatibility::report(root, HEAD, &rows, options.writes)?;
+    compatibility::report(root, compatibility::STARTERS_PAGE, HEAD, &rows, options.writes)?;
     ensure!(failed.is_empty(), "these projects fail or differ: {}", failed.join(", "));
     Ok(())
 }

@@ -28,7 +28,7 @@ A test counts only if it passes natively, so `node` must be Node.js 24, and `pyt
 
   --binary PROGRAM  use this program instead of the debug build
   --failures FILE   list each failure with its kind and its first error [target/suite-failures.txt]
-  --write           put the table of all modules into docs/compatibility.md";
+  --write           put the table of all modules into docs/reference/tested-programs.md";
 
 /// An error with one of these texts names what is missing, or ends the program. Any other failure may be a silent wrong result.
 const LOUD: [&str; 16] = [
@@ -102,7 +102,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     };
     fs::write(&path, outcomes.iter().filter_map(line).collect::<String>()).with_context(|| format!("writing {}", path.display()))?;
     eprintln!("suites: {} lists the failures", path.display());
-    compatibility::report(root, &format!("| {title} | tests | passed | loud | other error | silent |"), &rows(&outcomes), options.writes)
+    compatibility::report(root, compatibility::SUITES_PAGE, &format!("| {title} | tests | passed | loud | other error | silent |"), &rows(&outcomes), options.writes)
 }
 
 fn parse(arguments: &[String]) -> Result<Options> {

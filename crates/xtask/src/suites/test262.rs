@@ -27,7 +27,7 @@ pub fn run(root: &Path, suite: &Path, writes: bool) -> Result<()> {
         let (failed, all) = run.summary.split(' ').nth(1).and_then(|counts| counts.split_once('/')).unwrap_or_default();
         format!("| {name} | {all} | {failed} |")
     });
-    compatibility::report(root, "| QuickJS | runs of test262 | failed |", &rows, writes)?;
+    compatibility::report(root, compatibility::SUITES_PAGE, "| QuickJS | runs of test262 | failed |", &rows, writes)?;
     let test_of = |line: &str| line.split(':').next().unwrap_or_default().to_owned();
     let known: BTreeSet<_> = before.failures.iter().map(|line| test_of(line)).collect();
     let is_regression = |line: &&String| !known.contains(&test_of(line)) && !DELIBERATE.iter().any(|part| line.contains(part));

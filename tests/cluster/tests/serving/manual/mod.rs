@@ -22,16 +22,21 @@ const FIRST_STEPS: [&str; 3] = ["README.md", "docs/quickstart.md", "docs/compone
 const EXISTING_SERVICES: &str = "docs/operate/existing-services.md";
 
 /// In this order on one node with `objects.yaml`. The drill comes last, because it starts another gateway.
-const ONE_NODE: [&str; 18] = [
+const ONE_NODE: [&str; 23] = [
     "docs/operate/access.md",
     "docs/operate/cluster.md",
     "docs/operate/cron.md",
     "docs/operate/dashboard.md",
     "docs/operate/forming.md",
+    "docs/operate/gateway.md",
     "docs/operate/jobs.md",
+    "docs/operate/machine-changes.md",
     "docs/operate/observability.md",
+    "docs/operate/permissions.md",
     "docs/operate/policies.md",
     "docs/operate/queues.md",
+    "docs/operate/resources.md",
+    "docs/operate/security.md",
     "docs/operate/stores.md",
     "docs/operate/troubleshooting.md",
     "docs/operate/values.md",
@@ -44,12 +49,12 @@ const ONE_NODE: [&str; 18] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 19] = [
+const OTHER_PAGES: [(&str, &str); 20] = [
     ("docs/benchmarks.md", "a quiet machine"),
-    ("docs/compatibility.md", "the programs of others"),
     ("docs/languages/engines.md", "the archive of a release"),
     ("docs/languages/go.md", "a project of the reader"),
     ("docs/languages/javascript.md", "a project of the reader"),
+    ("docs/languages/python-packages.md", "a project of the reader"),
     ("docs/languages/python.md", "a project of the reader"),
     ("docs/operate/backup-s3.md", "a bucket"),
     ("docs/operate/egress.md", "an authority of the reader"),
@@ -64,6 +69,7 @@ const OTHER_PAGES: [(&str, &str); 19] = [
     ("docs/operate/spin.md", "a Spin app"),
     ("docs/operate/tls.md", "a public name, or mkcert"),
     ("docs/operate/volumes.md", "a project of the reader, with its database"),
+    ("docs/reference/tested-programs.md", "the programs of others"),
 ];
 
 /// A line with one of these needs other machines, root, a person, or another program. It is left out.
