@@ -124,6 +124,12 @@ impl Inode {
     }
 }
 
+/// What a file of `size` bytes counts against `maxBytes`. A directory has the size 0.
+pub fn cost_of_file(path: &str, size: u64) -> u64 {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    INODE_COST_BYTES + name.len() as u64 + blocks_of(size) * BLOCK_COST_BYTES
+}
+
 /// The blocks that hold `size` bytes.
 pub(crate) fn blocks_of(size: u64) -> u64 {
     size.div_ceil(BLOCK_BYTES)

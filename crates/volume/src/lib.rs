@@ -23,7 +23,7 @@ pub use crate::{
     attach::Grant,
     error::{FileError, Loss},
     files::{OpenOptions, Position},
-    format::STAGING,
+    format::{STAGING, cost_of_file},
     gate::{Output, Passage, Ticket},
     handle::Handle,
     limits::{INODES_MAX, Limits},

@@ -1,6 +1,6 @@
 //! `shoal volume`: files go in and out while an app uses the Volume.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command};
 
 use cluster_tests::{
     node::Node,
@@ -61,6 +61,13 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     assert!(fs::read_to_string(local.join("all/data/db")).unwrap() == large);
     assert_eq!(fs::read_dir(local.join("all")).unwrap().count(), 1);
     check_that_only_named_files_are_replaced(&node, &local).await;
+
+    // Its bytes fit into the default of 64Mi, but its blocks do not.
+    fs::File::create(local.join("huge")).unwrap().set_len(60 << 20).unwrap();
+    let transfers = || node.run("audit").expect(0).out.matches("volume/").count();
+    let before = transfers();
+    assert!(run("cp LOCAL/huge files:/data").expect(1).err.contains("E0432"));
+    assert!(before > 1 && transfers() == before, "the app was stopped for an upload that cannot fit");
 }
 
 async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
@@ -76,9 +83,14 @@ async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
         assert!(refused.err.contains("would be deleted, because the source does not have it"), "{words}");
     }
     run("cp LOCAL/media/. files:/other --replace").expect(0);
-    run("cp LOCAL/data/travel files:/data --replace");
-    run("cp files:/data/travel LOCAL/down --replace");
-    assert!(local.join("down/travel-journal").exists());
+    for contents in ["not a database", ""] {
+        node.write("local/data/travel", contents);
+        fs::set_permissions(node.write("local/down/travel", "private"), fs::Permissions::from_mode(0o600)).unwrap();
+        assert!(run("cp LOCAL/data/travel files:/data --replace").out.starts_with("copied 1 file"));
+        run("cp files:/data/travel LOCAL/down --replace");
+        assert!(local.join("down/travel-journal").exists());
+        assert_eq!(local.join("down/travel").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 
     assert!(Command::new("tar").args(["cf", "media.tar", "media"]).current_dir(local).status().unwrap().success());
     assert!(run("import files LOCAL/media.tar --replace").err.contains("kept files:/data"));

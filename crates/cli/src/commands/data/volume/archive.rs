@@ -2,8 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufReader, Read, Seek as _, Write},
-    os::unix::fs::FileExt as _,
+    io::{self, BufRead, BufReader, Read, Seek as _, Write},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
@@ -16,6 +15,10 @@ use super::{STAGING, location};
 use crate::output::sanitize::sanitize_line;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// The first bytes of the archives that are not supported.
+const OTHER_FORMATS: [(&[u8], &str); 4] =
+    [(b"PK\x03\x04", "ZIP"), (b"\xfd7zXZ\0", "xz"), (b"\x28\xb5\x2f\xfd", "Zstandard"), (b"BZh91AY&SY", "bzip2")];
 
 /// A file or a directory to upload.
 pub(super) struct Entry {
@@ -63,14 +66,26 @@ impl Archive {
             false if path == Path::new("-") => Some(spool(io::stdin().lock())?),
             false => Some(spool(File::open(path)?)?),
         };
-        let mut magic = [0; 2];
-        let raw = File::open(unpacked.as_ref().map_or(path, |file| file.path()))?;
-        if raw.read_exact_at(&mut magic, 0).is_ok() && magic == GZIP_MAGIC {
-            unpacked = Some(spool(flate2::read::MultiGzDecoder::new(raw))?);
+        let mut raw = BufReader::new(File::open(unpacked.as_ref().map_or(path, |file| file.path()))?);
+        let start = raw.fill_buf()?;
+        if let Some((_, format)) = OTHER_FORMATS.iter().find(|(magic, _)| start.starts_with(magic)) {
+            bail!("its format is {format}; create a tar archive, which may be compressed with gzip");
+        }
+        if start.starts_with(&GZIP_MAGIC) {
+            unpacked = Some(decompress(raw)?);
         }
         let entries = entries_of(unpacked.as_ref().map_or(path, |file| file.path()))?;
         Ok(Self { entries, _unpacked: unpacked })
     }
+}
+
+/// Reads all members of a gzip file. bsdtar pads the last member with zeros when it writes to a pipe.
+fn decompress(mut input: impl BufRead) -> io::Result<tempfile::NamedTempFile> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    while input.fill_buf()?.first().is_some_and(|byte| *byte != 0) {
+        io::copy(&mut flate2::bufread::GzDecoder::new(&mut input), &mut file)?;
+    }
+    Ok(file)
 }
 
 fn spool(mut input: impl Read) -> io::Result<tempfile::NamedTempFile> {
@@ -184,6 +199,22 @@ mod tests {
         ] {
             assert!(read(&tar_of(&[(name, kind)])).unwrap_err().contains(expected), "{name}");
         }
+    }
+
+    #[test]
+    fn reads_every_gzip_member_and_names_other_formats() {
+        let compress = |bytes: &[u8]| {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            encoder.write_all(bytes).unwrap();
+            encoder.finish().unwrap()
+        };
+        let plain = tar_of(&[("data/a", EntryType::Regular), ("data/b", EntryType::Regular)]);
+        let (first, second) = (compress(&plain[..1_024]), compress(&plain[1_024..]));
+        for padding in [0, 10_240] {
+            assert_eq!(read(&[&first[..], &second, &vec![0; padding]].concat()).unwrap(), ["data/a", "data/b"]);
+        }
+        assert_eq!(read(&[&first[..], &[0; 8], &second].concat()).unwrap_err(), "it is not a complete tar archive");
+        assert!(read(b"PK\x03\x04data").unwrap_err().starts_with("its format is ZIP"));
     }
 
     #[test]

@@ -83,6 +83,11 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
             below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
             copied.extend(below.into_iter().chain([(String::new(), file)]));
         }
+        // A private file stays private when it is replaced.
+        if let Some(replaced) = destination.metadata().ok().filter(|replaced| replaced.is_dir() == top.is_directory) {
+            let mut staged = suffixes.iter().map(|suffix| with_suffix(&new, suffix)).filter(|path| path.exists());
+            staged.try_for_each(|path| fs::set_permissions(path, replaced.permissions()))?;
+        }
         for (from, to) in replace.then_some((&destination, &old)).into_iter().chain([(&new, &destination)]) {
             let moves = suffixes.iter().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
             moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| rename_new(&from, &to))?;

@@ -155,11 +155,11 @@ pub async fn run(args: VolumeArgs, session: &Session) -> Outcome {
     }
 }
 
-/// The suffixes of the files that travel together with `file`. A database can be empty while its journal is not.
+/// The suffixes of the files that travel together with `file`. SQLite ignores the journal and the WAL of an empty file.
 fn suffixes_of(file: impl Read) -> io::Result<&'static [&'static str]> {
     let mut start = Vec::new();
     file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut start)?;
-    Ok(if start.is_empty() || start == SQLITE_MAGIC { &SQLITE_SUFFIXES } else { &[""] })
+    Ok(if start == SQLITE_MAGIC { &SQLITE_SUFFIXES } else { &[""] })
 }
 
 async fn list_files(location: &Location, output: &ListOutputArgs, session: &Session) -> Outcome {

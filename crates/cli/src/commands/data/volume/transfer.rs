@@ -10,6 +10,7 @@ use api::{
     node::VolumeGrant,
     v1::{ReturnVolumeRequest, TransferView},
 };
+use http::StatusCode;
 use model::id::Index;
 use tokio::time::sleep;
 use volume::{Contents, Snapshot, SnapshotError};
@@ -122,13 +123,13 @@ async fn wait_for_grant(location: &Location, mut view: TransferView, session: &S
     }
 }
 
-/// Ends only if the transfer has ended. Other errors are harmless, because a later owner fences this transfer.
+/// Ends only if the transfer has ended, or the user has lost access. Other errors are harmless, because a later owner fences this transfer.
 async fn keep_renewing(location: &Location, transfer: Index, lease: Duration, session: &Session) -> Failure {
     loop {
         sleep(lease / 4).await;
         let Ok(client) = session.client().await else { continue };
-        if let Err(error @ ClientError::Refused { .. }) = client.renew_volume(&location.id(), transfer).await
-            && error.code() == model::Code::E0444.as_str()
+        if let Err(error @ ClientError::Refused { status, .. }) = client.renew_volume(&location.id(), transfer).await
+            && (error.code() == model::Code::E0444.as_str() || matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
         {
             return error.into();
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs::File, os::unix::fs::FileExt as _, path::Pat
 
 use anyhow::Context as _;
 use model::data_parts::counted;
-use volume::{Contents, FileError, Grant, Handle, INODES_MAX, Limits, OpenOptions, Position, Volume};
+use volume::{Contents, FileError, Grant, Handle, INODES_MAX, Limits, OpenOptions, Position, Volume, cost_of_file};
 
 use super::{
     STAGING,
@@ -97,15 +97,17 @@ impl Upload<'_> {
     async fn run(&self, names: &volume::Snapshot, session: &Session) -> Result<(), Failure> {
         let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
         self.check_replaceable(existing.iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path.clone()))?;
-        let before = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
-        let before = before.iter().filter(|(path, _)| path.split('/').next() != Some(STAGING)).count();
-        let after = before - existing.iter().filter(|(path, _)| self.replaces(path)).count() + self.entries.len();
+        let mut before = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
+        before.retain(|(path, _)| path.split('/').next() != Some(STAGING));
+        let after = before.len() - existing.iter().filter(|(path, _)| self.replaces(path)).count() + self.entries.len();
         if after > INODES_MAX {
             let message = format!("{} would have {after} files and directories, and a Volume has at most {INODES_MAX}", self.location);
             return Err(Failure::new(Exit::Error, message, "keep many files in S3"));
         }
         let sizes = || self.entries.iter().filter_map(|entry| Some(entry.contents.as_ref()?.bytes));
-        if sizes().sum::<u64>() > self.location.volume.max_bytes.0 {
+        let old_costs = before.iter().map(|(path, file)| cost_of_file(path, file.size));
+        let new_costs = self.entries.iter().map(|entry| cost_of_file(&entry.path, entry.contents.as_ref().map_or(0, |file| file.bytes)));
+        if old_costs.chain(new_costs).sum::<u64>() > self.location.volume.max_bytes.0 {
             return Err(self.location.failure(&FileError::NoSpace));
         }
         transfer::with_loan(self.location, session, async |loan| self.run_with_loan(loan, sizes().sum(), session).await).await?;
