@@ -110,10 +110,13 @@ pub fn resolve(
         ) => (node, component, *revision),
         _ => return Err(StoreError::Denied("a worker reaches data only over the links of its components".to_owned())),
     };
-    let mut placements = state.placements_of(&component.app);
     // A consumer settles its last messages after the next revision has taken over.
     let is_own = |placed| placed == revision || matches!(target, Target::Trigger { .. });
-    if !placements.any(|placement| placement.node == node && is_own(placement.revision) && placement.instance.component == *component) {
+    let placements = || {
+        let all = state.placements_of(&component.app);
+        all.filter(|placement| placement.node == node && is_own(placement.revision) && placement.instance.component == *component)
+    };
+    if placements().next().is_none() {
         return Err(StoreError::Denied(format!("{revision} of component `{component}` is no longer placed on this node")));
     }
     let app = state.revision(&component.app, revision).and_then(parsed);
@@ -132,6 +135,9 @@ pub fn resolve(
         Target::Volume { .. } => {
             let unmounted = || StoreError::Denied(format!("component `{component}` mounts no Volume"));
             let mount = spec.and_then(|spec| spec.volume.as_ref()).ok_or_else(unmounted)?;
+            if placements().all(|placement| placement.grant.is_none()) {
+                return Err(StoreError::Denied(format!("component `{component}` has not been granted its Volume on this node")));
+            }
             volume_settings(state, &ObjectId { namespace: namespace.clone(), name: mount.to.clone() }).map(Resource::Bucket)
         }
         Target::QueueLink { name, topic, .. } => {
@@ -199,7 +205,7 @@ mod tests {
     use model::id::{ComponentId, Index, InstanceId, Name, RevisionNumber, Timestamp};
     use state::{
         FOUNDER,
-        command::{BucketLimits, Change, Command, CommandV1, Deploy, Plan, PlanStep, PutStore, SCHEMA},
+        command::{BucketLimits, Change, Command, CommandV1, Deploy, Plan, PlanStep, PutStore, PutVolume, SCHEMA, VolumeStep},
     };
 
     use super::*;
@@ -231,5 +237,29 @@ mod tests {
         assert_eq!(code(StoreCaller::Worker(NodeId(9)), &link("users"), Access::Read), Some(model::Code::E0421));
         assert_eq!(code(worker, &Target::Bucket(bucket.clone()), Access::Read), Some(model::Code::E0421));
         assert_eq!(code(StoreCaller::Api, &Target::Bucket(bucket), Access::Write), None);
+    }
+
+    #[test]
+    fn a_worker_reaches_a_volume_only_with_a_grant() {
+        let id = ObjectId { namespace: Name::default_namespace(), name: "files".parse().unwrap() };
+        let volume = PutVolume { id: id.clone(), metadata: Default::default(), max_bytes: 1 << 20, provider: None, expected_version: None };
+        let shop = app("shop", "web: {source: \"SOURCE\", volume: {to: files, paths: {data: /data}}}");
+        let component: ComponentId = "shop/web".parse().unwrap();
+        let revision = RevisionNumber(1);
+        let plan = |step| Command::V1(CommandV1::ApplyPlan(Plan { at: Timestamp(5), based_on: Index(4), steps: vec![step] }));
+        let place = PlanStep::Place { instance: InstanceId { component: component.clone(), ordinal: 1 }, revision, node: FOUNDER };
+        let mut state = cluster(SCHEMA);
+        state.apply(Index(3), &Command::user(Timestamp(3), "ann", Change::PutVolume(volume))).unwrap();
+        state.apply(Index(4), &Command::user(Timestamp(4), "ann", Change::Deploy(Deploy::of(&shop).unwrap()))).unwrap();
+        state.apply(Index(5), &plan(place)).unwrap();
+
+        let parsed = |revision: &state::Revision| serde_json::from_str(&revision.frozen.canonical).ok().map(Arc::new);
+        let target = Target::Volume { component, revision };
+        let code =
+            |state: &State| resolve(state, &parsed, StoreCaller::Worker(FOUNDER), &target, Access::Read).err().map(|error| error.code());
+        assert_eq!(code(&state), Some(model::Code::E0421));
+        let placement = state.placements().next().unwrap().id;
+        state.apply(Index(6), &plan(PlanStep::Volume { volume: id, step: VolumeStep::Grant { placement, after: 0 } })).unwrap();
+        assert_eq!(code(&state), None);
     }
 }
