@@ -345,6 +345,7 @@ struct ReplayState {
     bytes: usize,
     is_replayable: bool,
     is_broken: bool,
+    has_ended: bool,
     /// The number of the newest attempt. A connection may still hold an older one, which must not read further.
     attempt: usize,
 }
@@ -372,6 +373,7 @@ impl ReplayBody {
             bytes: 0,
             is_replayable: true,
             is_broken: false,
+            has_ended: false,
             attempt: 0,
         })))
     }
@@ -401,6 +403,13 @@ impl ReplayBody {
     /// Whether a further attempt would have the whole body.
     pub(crate) fn is_replayable(&self) -> bool {
         self.lock().is_replayable
+    }
+
+    /// Whether the body has ended without data. The body of a guest's request is a stream even if the guest writes nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        let state = self.lock();
+        let has_data = |frame: &BufferedFrame| matches!(frame, BufferedFrame::Data(data) if !data.is_empty());
+        (state.has_ended || state.body.is_end_stream()) && state.is_replayable && !state.frames.iter().any(has_data)
     }
 
     /// Whether the client aborted the body or exceeded the limits of the route.
@@ -437,7 +446,10 @@ impl ReplayAttempt {
                 state.is_broken = true;
                 Some(Err(error))
             }
-            None => None,
+            None => {
+                state.has_ended = true;
+                None
+            }
         })
     }
 

@@ -194,6 +194,15 @@ async fn retries_idempotent_requests_twice() {
 }
 
 #[tokio::test]
+async fn a_stream_that_ends_without_data_is_no_body() {
+    for (chunks, expected) in [("", "200"), ("4\r\ndata\r\n", "502 E0515")] {
+        let bench = bench(FakeNode::BreaksOff, FakeNode::Echo);
+        let request = "PUT /x HTTP/1.1\r\nHost: hello.localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
+        assert_eq!(bench.ask(&format!("{request}{chunks}0\r\n\r\n")).await.status_and_code(), expected);
+    }
+}
+
+#[tokio::test]
 async fn ejects_an_unreachable_node_without_failed_requests() {
     let bench = bench(FakeNode::Unreachable, FakeNode::Echo);
     // Without a preference, so that each node is first half of the time.
