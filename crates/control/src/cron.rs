@@ -163,6 +163,9 @@ fn attempt(state: &State, id: &TimerId, timer: &Timer, unfit: &BTreeSet<NodeId>,
     if due > now {
         return Some(Next::At(due));
     }
+    if is_volume_borrowed(state, id) {
+        return None;
+    }
     let placed = state.placements_of(&id.component.app).filter(|one| one.instance.component == id.component && one.stopping.is_none());
     let hosts: BTreeSet<NodeId> = placed.map(|placement| placement.node).collect();
     let rank = |node: &state::NodeRecord| (unfit.contains(&node.id), !hosts.contains(&node.id), node.availability == Availability::Drained);
@@ -171,6 +174,16 @@ fn attempt(state: &State, id: &TimerId, timer: &Timer, unfit: &BTreeSet<NodeId>,
     let nodes: Vec<NodeId> = workers().filter(|node| rank(node) == best).map(|node| node.id).collect();
     let node = nodes[((run.id.0 + u64::from(run.attempt)) % nodes.len() as u64) as usize];
     Some(Next::Step(TimerStep::Begin { run: run.id, attempt: run.attempt + 1, node }))
+}
+
+/// Whether a transfer or a Job has stopped the component of the timer. An attempt would then fail without reaching it.
+fn is_volume_borrowed(state: &State, id: &TimerId) -> bool {
+    let app = &id.component.app;
+    let revision = state.app(app).and_then(AppRecord::routed_revision).and_then(|number| state.revision(app, number));
+    let volume = revision.and_then(|revision| state.volume_in(&app.namespace, revision.frozen.volume(&id.component.component)?));
+    volume.is_some_and(|volume| {
+        volume.transfer.is_some() || state.volume_holder(volume).is_some_and(|holder| holder.instance.component.app != *app)
+    })
 }
 
 /// For a timer whose trigger is gone. A call that is under way may finish.

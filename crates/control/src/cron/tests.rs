@@ -4,7 +4,7 @@ use expect_test::expect;
 use proptest::prelude::*;
 use state::{
     Applied, Command,
-    command::{Change, CommandV1, DeleteApp, PlanStep, Recover, SCHEMA},
+    command::{Change, CommandV1, DeleteApp, PlanStep, PutVolume, Recover, SCHEMA, TransferAction},
 };
 
 use super::*;
@@ -35,7 +35,11 @@ impl World {
     }
 
     fn serve(&mut self, cron: &str) {
-        apply(&mut self.state, deploy("shop", &format!("triggers: {{cron: {cron}}}")));
+        self.serve_with(cron, "");
+    }
+
+    fn serve_with(&mut self, cron: &str, fields: &str) {
+        apply(&mut self.state, deploy("shop", &format!("triggers: {{cron: {cron}}}, {fields}")));
         let app = timer().component.app;
         let steps = vec![PlanStep::Serve { revision: self.state.app(&app).expect("deployed").wanted, app }];
         let plan = state::command::Plan { at: Timestamp(0), based_on: self.state.index(), steps };
@@ -101,6 +105,24 @@ fn fires_retries_and_skips_while_a_run_is_open() {
         at 180 s: next Some(240)
     "#]]
     .assert_eq(&world.log);
+}
+
+#[test]
+fn a_run_uses_no_attempt_while_the_volume_is_borrowed() {
+    let mut world = World { state: founded_with(SCHEMA), planner: Planner::default(), log: String::new() };
+    let id: model::id::ObjectId = "files".parse().expect("a Volume");
+    let volume = PutVolume { id: id.clone(), metadata: Default::default(), max_bytes: 1 << 20, provider: None, expected_version: None };
+    apply(&mut world.state, user_command(Change::PutVolume(volume)));
+    world.serve_with("{schedule: '* * * * *'}", "volume: {to: files, paths: {data: /data}}");
+    world.run(0);
+    apply(&mut world.state, user_command(Change::TransferVolume(id.clone(), TransferAction::Borrow)));
+    let transfer = world.state.index();
+    let attempt = |world: &World| world.state.timer(&timer()).and_then(Timer::open_run).expect("an open run").attempt;
+    world.run(MINUTE);
+    assert_eq!(attempt(&world), 0);
+    apply(&mut world.state, user_command(Change::TransferVolume(id, TransferAction::Return { transfer, is_initialized: false })));
+    world.run(MINUTE + 1);
+    assert_eq!(attempt(&world), 1);
 }
 
 #[test]
