@@ -188,7 +188,7 @@ impl fmt::Display for Exclusion {
             Self::AntiAffinity(other) => write!(out, "`placement.antiAffinity` keeps it apart from {other}"),
             Self::Fault(node, kind) => write!(out, "{node} is {}", kind.word()),
             Self::Suspect => write!(out, "it may be what crashes workers, and stays on the nodes that it has"),
-            Self::OlderRelease => write!(out, "it needs a node with shoal 0.4 or later"),
+            Self::OlderRelease => write!(out, "it needs a node with a newer release of shoal"),
             Self::OnePerNode => write!(out, "`placement.antiAffinity` allows one of its instances per node"),
         }
     }

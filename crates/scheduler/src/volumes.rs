@@ -17,7 +17,7 @@ use crate::{
     limits::VOLUME_STOP_MILLIS_MAX,
     observed_state::{ObservedState, is_failed},
     pending::{VolumeWait, VolumeWaitCause},
-    rollout::volumes::{Claim, claim, due_job, stays},
+    rollout::volumes::{Claim, claim, displaced_by, due_job, stays},
 };
 
 /// Appends the steps for all Volumes to those for the apps.
@@ -125,13 +125,14 @@ impl<'a> VolumePlanner<'a> {
             return Some((StopCause::Replaced, "its node does not report, and other instances replaced it".to_owned()));
         }
         let held = claim(self.state, self.observed, holder);
+        let may_borrow = held < Claim::Run && displaced_by(self.state, holder).is_none();
         let why = match successor {
-            Successor::Transfer(transfer) if held != Claim::Run => format!("the Volume `{name}` is lent to {} for a transfer", transfer.by),
+            Successor::Transfer(transfer) if may_borrow => format!("the Volume `{name}` is lent to {} for a transfer", transfer.by),
             Successor::Transfer(_) => return None,
-            Successor::Placement(placement, Claim::Run) if held < Claim::Run => {
+            Successor::Placement(placement, Claim::Run) if may_borrow => {
                 format!("the Job `{}` borrows the Volume `{name}`", placement.instance.component.app.name)
             }
-            Successor::Placement(placement, claim) if held < claim => {
+            Successor::Placement(placement, claim) if held < claim && claim < Claim::Run => {
                 format!("the Volume `{name}` goes to {} of {}", placement.instance, placement.revision)
             }
             Successor::Placement(placement, claim) if held == claim && self.replaces(placement, holder) => {

@@ -48,6 +48,15 @@ pub(crate) fn claim(state: &State, observed: &ObservedState, placement: &Placeme
     }
 }
 
+/// The serving revision that is stopped because `holder`, of the wanted revision, has its Volume. Neither a run nor a transfer interrupts
+/// such a handover, because each new grant would restart its time limit.
+pub(crate) fn displaced_by<'a>(state: &'a State, holder: &Placement) -> Option<&'a Revision> {
+    let app = state.app(&holder.instance.component.app).filter(|app| app.is_switching() && !state.is_job(app))?;
+    let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
+    let volume = state.volume_of(holder).filter(|_| holder.grant.is_some() && holder.revision == app.wanted && !is_paused)?;
+    state.revision(&app.id, app.serving?).filter(|serving| serving.frozen.volumes().values().any(|name| *name == volume.id.name))
+}
+
 fn awaits_grant(observed: &ObservedState, placement: &Placement) -> bool {
     *observed.phase(placement) == PlacementPhase::AwaitingGrant
 }
@@ -98,8 +107,8 @@ fn is_prepared(state: &State, observed: &ObservedState, app: &AppRecord) -> bool
         for placement in state.placements_of(&app.id).filter(|placement| placement.should_run() && placement.revision == app.wanted) {
             let needs_only_grants = match observed.phase(placement) {
                 PlacementPhase::AwaitingGrant => true,
-                // The handover of another Volume has begun, and must not be reversed.
-                PlacementPhase::Preparing => placement.grant.is_some(),
+                // The handover of another Volume has begun and must not be reversed, or a health check may need the Volume's component.
+                PlacementPhase::Preparing => placement.grant.is_some() || observed.waiting_for_links.contains(&placement.id),
                 _ => false,
             };
             if needs_only_grants {
@@ -115,14 +124,10 @@ impl AppPlanner<'_> {
     /// The serving revision is stopped while the wanted one holds its Volume, so that state must not last.
     pub(super) fn stalled_handover(&self) -> Option<(String, String)> {
         let app = self.app;
-        let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
-        let serving = app.serving.filter(|_| app.is_switching() && !is_paused).and_then(|number| self.state.revision(&app.id, number))?;
         // The number of a grant is its time.
-        let is_overdue = |placement: &&&Placement| {
-            placement.revision == app.wanted && placement.grant.is_some_and(|at| self.now.0.saturating_sub(at) >= VOLUME_SWITCH_MILLIS_MAX)
-        };
-        let mut held = self.running.values().filter(is_overdue).filter_map(|placement| self.state.volume_of(placement));
-        let volume = held.find(|volume| serving.frozen.volumes().values().any(|name| *name == volume.id.name))?;
+        let is_overdue = |holder: &&&Placement| holder.grant.is_some_and(|at| self.now.0.saturating_sub(at) >= VOLUME_SWITCH_MILLIS_MAX);
+        let mut overdue = self.running.values().filter(is_overdue);
+        let (volume, serving) = overdue.find_map(|holder| self.state.volume_of(holder).zip(displaced_by(self.state, holder)))?;
         let message = format!(
             "{} has held the Volume `{}` for {} s, and is still not ready; the Volume returns to {}",
             app.wanted,
