@@ -281,7 +281,7 @@ pub struct Assignment {
 
 /// One component at one revision, with its placements on this node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", remote = "Self")]
 pub struct AssignedProgram {
     /// The component.
     pub component: ComponentId,

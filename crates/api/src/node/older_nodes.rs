@@ -1,9 +1,9 @@
 //! The forms of the node protocol that exist only for workers of older releases. See docs/design/mixed-versions.md.
 
 use model::id::Index;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{AssignedApp, AssignedRelease, AssignedRoute, AssignmentPart};
+use super::{AssignedApp, AssignedProgram, AssignedRelease, AssignedRoute, AssignmentPart, Wanted};
 use crate::endpoints::EndpointUpdate;
 
 /// Routes under a key that only programs with `auth` read.
@@ -41,6 +41,28 @@ impl From<GuardedForm> for GuardedRoutes {
             Some(inner) => (*inner).into(),
             None => Self { routes: form.routes, release: form.release },
         }
+    }
+}
+
+/// Release 0.4 ignores `volume`, and would run the program without its files. The placements that should run are therefore inside that
+/// field. Such a worker still sees the other placements, and reports them as stopped.
+impl Serialize for AssignedProgram {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Some(mut volume) = self.volume.clone() else { return Self::serialize(self, serializer) };
+        let placements;
+        (volume.placements, placements) = self.placements.iter().cloned().partition(|placement| placement.wanted == Wanted::Run);
+        Self::serialize(&Self { volume: Some(volume), placements, ..self.clone() }, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for AssignedProgram {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut program = Self::deserialize(deserializer)?;
+        if let Some(volume) = &mut program.volume {
+            program.placements.append(&mut volume.placements);
+            program.placements.sort_by_key(|placement| placement.placement);
+        }
+        Ok(program)
     }
 }
 

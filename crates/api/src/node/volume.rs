@@ -15,6 +15,9 @@ pub struct AssignedVolume {
     pub paths: BTreeMap<Name, String>,
     /// Whether the data is in a database.
     pub is_provided: bool,
+    /// Empty except in JSON, where it has the placements of the program that should run. See `older_nodes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placements: Vec<super::AssignedPlacement>,
 }
 
 /// The permission to attach a Volume. The holder of a higher number fences all others.

@@ -290,7 +290,7 @@ fn grant(state: &State, placement: &Placement) -> Option<VolumeGrant> {
 fn assigned_volume(state: &State, namespace: &Name, spec: &Component) -> Option<AssignedVolume> {
     let mount = spec.volume.as_ref()?;
     let is_provided = state.volume_in(namespace, &mount.to).is_some_and(|volume| volume.provider.is_some());
-    Some(AssignedVolume { name: mount.to.clone(), paths: mount.paths.clone(), is_provided })
+    Some(AssignedVolume { name: mount.to.clone(), paths: mount.paths.clone(), is_provided, placements: Vec::new() })
 }
 
 /// A service with a Volume has one sandbox, because guests cannot lock files against each other.
