@@ -128,6 +128,11 @@ impl Check {
             let message = format!("component `{name}` has a `volume`, so it cannot have more than one {noun}");
             self.add(Problem::new(Code::E0112, message).help(help), component_path(name, field));
         }
+        if component.placement.regions == Some(Regions::Load) && component.placement.rebalance != Some(true) {
+            let message = format!("component `{name}` has a `volume`, so it does not move to the region of its load");
+            let help = "remove `regions`, or add   rebalance: true   to allow moves, each of which pauses the component";
+            self.add(Problem::new(Code::E0112, message).help(help), component_path(name, "placement.regions"));
+        }
     }
 
     /// Refuses the settings that need two revisions at once.

@@ -46,6 +46,7 @@ fn settings_that_need_two_instances_are_refused() {
         ("scale: {max: 2}", "E0112 scale.max"),
         ("scale: {perNode: true}", "E0112 scale.perNode"),
         ("placement: {regions: all}", "E0112 placement.regions"),
+        ("placement: {regions: load}", "E0112 placement.regions"),
         ("reuse: {mode: serial, sandboxes: 2}", "E0112 reuse.sandboxes"),
         ("files: [{from: ./a, to: /app/data/a}]", "E0112 files[0].to"),
         ("files: [{from: ./a, to: /app/database}, {from: ./b, to: /app}]", ""),
