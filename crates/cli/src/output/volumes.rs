@@ -15,17 +15,17 @@ use super::{
 pub fn volumes(volumes: &[VolumeView], shape: TableShape) -> Table {
     let mut table = shape.table(&["name", "status", "size", "holder", "age"], &["leader", "voters"]);
     for volume in volumes {
-        let usual = [
-            volume.name.to_string(),
-            status(volume.storage.as_ref(), volume.provider.as_ref()),
-            usage(volume),
-            holder(volume),
-            age(volume.created_at.0, shape.now),
-        ];
+        let usual = [volume.name.to_string(), volume_status(volume), usage(volume), holder(volume), age(volume.created_at.0, shape.now)];
         let id = AppId { namespace: volume.namespace.clone(), name: volume.name.clone() };
         shape.row(&mut table, Some(&id), usual, servers(volume.storage.as_ref()));
     }
     table
+}
+
+/// Even a Volume without files has bytes once it is initialized.
+fn volume_status(volume: &VolumeView) -> String {
+    let status = status(volume.storage.as_ref(), volume.provider.as_ref());
+    if status == "ready" && volume.initialized && volume.bytes == Some(0) { "missing".to_owned() } else { status }
 }
 
 /// Like `3Ki of 64Mi`.

@@ -103,11 +103,12 @@ fn size(state_view: &StateView, app: &AppId, component: &ComponentStatus) -> Opt
         let text = format!("{id} is idle: without requests it reserves no memory, and still answers the next request{last}");
         return Some(step("scale", WhyState::Passes, text));
     }
-    scale_step_for(&id, scale, component.wanted, &last)
+    let has_volume = state_view.state.revisions(app).next_back().is_some_and(|newest| newest.frozen.volume(&component.name).is_some());
+    scale_step_for(&id, scale, component.wanted, has_volume, &last)
 }
 
-/// The step for `wanted` instances under `scale`. `last` describes the last resize.
-fn scale_step_for(id: &ComponentId, scale: &ScaleV1, wanted: u32, last: &str) -> Option<WhyStep> {
+/// The step for `wanted` instances under `scale`. A Volume rules out a higher maximum. `last` describes the last resize.
+fn scale_step_for(id: &ComponentId, scale: &ScaleV1, wanted: u32, has_volume: bool, last: &str) -> Option<WhyStep> {
     let instances = if wanted == 1 { "instance" } else { "instances" };
     Some(match scale {
         ScaleV1::PerNode => return None,
@@ -117,7 +118,7 @@ fn scale_step_for(id: &ComponentId, scale: &ScaleV1, wanted: u32, last: &str) ->
         }
         ScaleV1::Fixed { .. } => step("scale", WhyState::Passes, format!("{id} has {wanted} {instances}, a fixed number")),
         // At the maximum, more load adds no instances, and requests wait.
-        ScaleV1::Auto { min, max, .. } if min < max && wanted >= *max => {
+        ScaleV1::Auto { min, max, .. } if min < max && wanted >= *max && !has_volume => {
             let text = format!("{id} has {wanted} {instances}, the maximum that its scale allows{last}");
             let help = format!("when requests wait, raise `scale.max` of component `{}`", id.component);
             WhyStep { help: Some(help), ..step("scale", WhyState::Warns, text) }
@@ -404,7 +405,7 @@ mod tests {
         let id: ComponentId = "hello/web".parse().expect("an id");
         let described = |min: u32, max: u32, wanted: u32| {
             let scale = ScaleV1::Auto { min, max, slots: 70, down_millis: 1, idle_millis: 1 };
-            scale_step_for(&id, &scale, wanted, "; 140 requests at once").map(|step| (step.state, step.text))
+            scale_step_for(&id, &scale, wanted, false, "; 140 requests at once").map(|step| (step.state, step.text))
         };
         let most = "hello/web has 6 instances, the maximum that its scale allows; 140 requests at once".to_owned();
         assert_eq!(described(1, 6, 6), Some((WhyState::Warns, most)));
@@ -506,7 +507,7 @@ mod tests {
         check(&unscaled, &asked("hello/web", None), "it runs: r1 serves");
 
         let id = "team/hello/web".parse().expect("an id");
-        let step = scale_step_for(&id, &ScaleV1::Fixed { instances: 0 }, 0, "").expect("it has a scale");
+        let step = scale_step_for(&id, &ScaleV1::Fixed { instances: 0 }, 0, false, "").expect("it has a scale");
         assert_eq!(step.help.as_deref(), Some("`shoal scale hello/web=1 -n team` starts it"));
     }
 

@@ -14,6 +14,9 @@ const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get 
 const IN_USE_HELP: &str =
     "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions";
 
+const NAMESPACE_HELP: &str =
+    "delete the objects of the namespace and revoke its tokens first; a Store, a Queue or a Volume is deleted only with --with-data";
+
 const JOIN_HELP: &str = "`shoal join-token create server` or `shoal join-token create worker` on a server creates a new token";
 
 const TRANSFER_HELP: &str = "wait until that transfer ends; an interrupted transfer expires after 30 s";
@@ -121,6 +124,7 @@ impl Refused {
             }
             Self::UnknownObject { .. } => LISTS.to_owned(),
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),
+            Self::InUse { object, .. } if object.starts_with("Namespace") => NAMESPACE_HELP.to_owned(),
             Self::InUse { .. } => IN_USE_HELP.to_owned(),
             Self::VolumeAttached { holder, .. } => holder.as_ref().map_or_else(|| TRANSFER_HELP.to_owned(), stop_help),
             Self::VolumeBorrowed { .. } => TRANSFER_HELP.to_owned(),

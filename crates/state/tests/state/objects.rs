@@ -330,7 +330,7 @@ fn refuses_to_delete_a_namespace_with_objects() {
     expect![[r#"
         E0417 Namespace `team` is still in use: Config `team/settings` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
+        help: delete the objects of the namespace and revoke its tokens first; a Store, a Queue or a Volume is deleted only with --with-data
     "#]]
     .assert_eq(&text(&cluster.request(delete()).expect_err("the namespace contains a Config")));
     cluster.request(Change::DeleteConfig(DeleteObject { id: object("team/settings"), expected_version: None })).expect("deletes");

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use api::v1::{DataOwner, Outcome, ProviderView, StoredData, StoredKind, ValueAnswer};
 use model::{
     Code,
+    data_parts::VOLUME_SUFFIX,
     id::{Name, ObjectId},
     kinds::Kind,
     problem::Problem,
@@ -80,13 +81,24 @@ impl Provided {
     }
 
     fn namesake_warning(&self, data: &StoredData) -> Option<Problem> {
-        let (object, _) = data.name.as_ref()?.rsplit_once('/')?;
-        if object != self.id.to_string() || (data.kind == StoredKind::Bucket) != (self.kind == Kind::Store) {
+        let name = data.name.as_ref()?;
+        let kind = match data.kind {
+            StoredKind::Bucket if name.ends_with(VOLUME_SUFFIX) => Kind::Volume,
+            StoredKind::Bucket => Kind::Store,
+            _ => Kind::Queue,
+        };
+        if name.rsplit_once('/')?.0 != self.id.to_string() || kind != self.kind {
             return None;
         }
         let help = match (data.kind, data.owner, &data.cluster) {
             (StoredKind::Backlog | StoredKind::Retention, ..) => {
                 format!("declare it again, or delete it:   shoal store discard {}", data.id)
+            }
+            // An instance creates its directories at once, so the new Volume does not count as empty.
+            (_, owner, cluster) if kind == Kind::Volume => {
+                let from = cluster.as_ref().filter(|_| owner == DataOwner::Other).map(|cluster| format!(" --from {cluster}"));
+                let command = format!("shoal store adopt {}{} --replace", data.id, from.unwrap_or_default());
+                format!("the Volume starts empty; to use these files instead, scale its component to 0 and run:   {command}")
             }
             (_, DataOwner::Other, Some(cluster)) => {
                 format!("it belongs to another cluster; if this cluster replaces it:   shoal store adopt --from {cluster}")

@@ -92,6 +92,7 @@ impl Explained<'_> {
         let with_instances = self.traffic.iter().filter(|one| one.instances > 0).count();
         let (cause, help) = match () {
             () if nodes.is_empty() => ("its nodes are cordoned, or `nodeSelector` or a taint rules them out".to_owned(), None),
+            () if self.workload.revision.frozen.volume(name).is_some() => ("its Volume allows only one instance".to_owned(), None),
             () if with_instances >= most as usize => (
                 format!("`scale.{field}` of {most} is less than its regions need"),
                 Some(format!("raise `scale.{field}` of component `{name}`")),

@@ -81,13 +81,26 @@ async fn new_code_starts_only_after_its_migration_has_succeeded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_health_check_may_call_the_component_with_the_volume() {
+    let node = Node::start().await;
+    node.apply(&volume("")).expect(0);
+    let checks = "links: {http: {files: {to: web}}}, health: {http: {path: '/?url=http://files.internal/'}}";
+    let caller = format!("components: {{front: {{source: {}, {checks}}}, ", guest("caller").display());
+    for turn in ["one", "two"] {
+        node.apply(&app(&format!("env: {{TURN: {turn}}}")).replace("components: {", &caller)).expect(0);
+    }
+    assert_eq!(node.json("get app files -o json")["status"]["serving"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_adopts_the_files_only_while_no_instance_holds_its_volume() {
     let Some(postgres) = Postgres::start().await else { return };
     let manifest = format!("{}---\n{}", volume(&postgres.provider()), app(PATIENT));
     let backend = Backend(Some(postgres));
     let (former, new) = (backend.node().await, backend.node().await);
     former.apply(&manifest).expect(0);
-    new.apply(&manifest).expect(0);
+    let warning = new.apply(&manifest).expect(0).err;
+    assert!(warning.contains("E0433") && warning.contains("the Volume starts empty"), "{warning}");
     let unknown = new.json("store unknown -o json")["items"][0].clone();
     let adopt = format!("store adopt {} --from {} --replace --yes", unknown["id"].as_str().unwrap(), unknown["cluster"].as_str().unwrap());
     assert!(new.run(&adopt).err.contains("E0417"));
