@@ -11,6 +11,7 @@ from pathlib import Path
 # The start of a request without its query, the file of its body, and the file of its answer.
 CALLS = [
     ("POST /node/v1/report", "reports", "report-answers"),
+    ("POST /node/v1/unchanged", "unchanged-reports", "report-answers"),
     ("GET /node/v1/assignments", None, "assignments"),
     ("GET /node/v1/endpoints", None, "endpoints"),
     ("POST /node/v1/load", "load-reports", None),
@@ -30,9 +31,14 @@ CALLS = [
     ("POST /v1/.*/runs", "run-requests", "runs"),
     ("POST /v1/.*/cancel", "cancel-requests", "runs"),
     ("POST /v1/.*/messages", "publish-requests", "publish-answers"),
+    ("POST /v1/.*/volumes/.*/borrow", None, "transfers"),
+    ("POST /v1/.*/volumes/.*/renew", "renew-volume-requests", "transfers"),
+    ("POST /v1/.*/volumes/.*/return", "return-volume-requests", None),
+    ("GET /v1/.*/volumes/.*/data", None, "volume-read-answers.hex"),
+    ("PUT /v1/.*/volumes/.*/data", "volume-writes.hex", "volume-write-answers.hex"),
     ("PATCH /v1/.*/secrets/.*", "secret-patches", None),
 ]
-VIEWS = "apps jobs instances revisions nodes events version stores queues keys messages triggers configs secrets"
+VIEWS = "apps jobs instances revisions nodes events version stores queues volumes keys messages triggers configs secrets"
 CALLS += [(f"GET /v1/(.*/)?{name}", None, name) for name in f"{VIEWS} cluster capacity top traffic why logs".split()]
 
 # Fields whose value is a variant, and so part of the shape of a message.

@@ -26,7 +26,7 @@ ready: dict[str, Any] = {}
 def main() -> None:
     shutil.copytree(Path(__file__).parent, OUT)
     os.chdir(OUT)
-    for guest in ["settings", "orders", "task", "notes"]:
+    for guest in ["settings", "orders", "task", "notes", "files"]:
         shutil.copy(GUESTS / f"{guest}.wasm", ".")
     os.mkdir("trace")
     with database():
@@ -57,7 +57,8 @@ def before_the_snapshots() -> None:
     shoal("secret set db username", "shoal")
     shoal("secret set db password", "secret")
     url = f"postgres://127.0.0.1:{os.environ['PGPORT']}/postgres?sslmode=disable"
-    for name, provider in zip(NAMES, ["", f'provider: {{url: "{url}", secret: db}}']):
+    providers = ["", f'provider: {{url: "{url}", secret: db}}']
+    for name, provider in zip(NAMES, providers):
         apply("data.yaml", name=name, provider=provider)
         apply("consumer.yaml", name=name)
         shoal(f"store set {name}/notes größe early")
@@ -67,12 +68,24 @@ def before_the_snapshots() -> None:
         shoal(f"queue publish {name}/orders", "bad 0 400")
         stop_consumer(name)
         shoal(f"queue publish {name}/orders early")
+    for name, provider in zip(NAMES, providers):
+        apply("volume.yaml", name=name, provider=provider)
+        apply("files.yaml", name=name)
+        change_file(name, "PUT", "/nested/blocks", "0123456789" * 1000)
+        change_file(name, "PUT", "/log", "early")
+        change_file(name, "PUT", "/replaced", "early" * 1000)
+        change_file(name, "PUT", "/removed", "early")
     apply("cluster.yaml")
     apply("options.yaml")
     apply("services.yaml")
     shoal("job run report", code=8)
     apply("settings.yaml", edition="first")
     shoal("trigger settings")
+
+
+def change_file(name: str, method: str, path: str, body: str | None = None) -> None:
+    until(lambda: request("http", "GET", "/", f"files-{name}") == 200)
+    assert request("http", method, path, f"files-{name}", body) == 200, path
 
 
 def stop_consumer(name: str) -> None:
@@ -94,12 +107,18 @@ def after_the_snapshots() -> None:
         shoal(f"store rm {name}/notes removed")
         shoal(f"store set {name}/scratch expiring soon --ttl 1m")
         shoal(f"queue publish {name}/orders late --key once --content-type text/x-order")
+        change_file(name, "POST", "/log", " late")
+        change_file(name, "PUT", "/replaced", "late")
+        change_file(name, "DELETE", "/removed")
+        Path("größe").write_text("uploaded")
+        shoal(f"volume cp größe files-{name}:/data")
+        change_file(name, "PUT", "/empty", "")
     for host in ["site", "settings", "partners"]:
         request("http", "GET", "/", host)
 
 
 def read_views() -> None:
-    lists = "apps jobs instances nodes events?app=settings stores queues configs secrets cluster version capacity traffic"
+    lists = "apps jobs instances nodes events?app=settings stores queues volumes configs secrets cluster version capacity traffic"
     for path in lists.split():
         request("api", "GET", f"/v1/{path}")
     for path in ["apps/settings/revisions", "stores/embedded/buckets/notes/keys?values=true", "queues/embedded/topics/dead/messages"]:
@@ -201,12 +220,13 @@ def run(*command: str | Path, code: int = 0, text: str | None = None, user: str 
     return done.stdout
 
 
-def request(port: str, method: str, path: str, host: str | None = None, body: str | None = None) -> None:
+def request(port: str, method: str, path: str, host: str | None = None, body: str | None = None) -> int:
     with contextlib.closing(http.client.HTTPConnection(ready[port].removeprefix("http://"), timeout=60)) as connection:
         connection.request(method, path, body, {"host": f"{host}.localhost"} if host else {})
         response = connection.getresponse()
         answer = response.read()
         assert host or response.status < 300, (path, answer)
+        return response.status
 
 
 def children(process: int) -> list[int]:

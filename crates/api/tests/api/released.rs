@@ -6,7 +6,7 @@ use api::{
     endpoints::EndpointUpdate,
     load::LoadReport,
     mesh::{CronProgress, WorkerFigures},
-    node::{AssignmentPart, Report, ReportAnswer},
+    node::{AssignedPlacement, AssignedProgram, AssignmentPart, Report, ReportAnswer, UnchangedReport, Wanted},
     tasks::{TaskOrder, TaskReport},
     v1::{
         self, AppView, ApplyAnswer, ApplyRequest, EventView, InstanceView, List, NodeView, PlanAnswer, PlanRequest, RevisionView,
@@ -15,7 +15,7 @@ use api::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use storage::wire;
+use storage::{StoreError, wire};
 
 /// Reads each released message with the current types and serializes it again. All its fields must be unchanged. New
 /// fields are allowed, because readers ignore unknown ones.
@@ -75,6 +75,7 @@ fn difference(old: &Value, new: &Value) -> Option<String> {
 #[test]
 fn reads_released_node_messages() {
     check::<Report>("reports.ndjson");
+    check::<UnchangedReport>("unchanged-reports.ndjson");
     check::<ReportAnswer>("report-answers.ndjson");
     check::<AssignmentPart>("assignments.ndjson");
     check::<EndpointUpdate>("endpoints.ndjson");
@@ -139,6 +140,32 @@ fn reads_released_messages_of_stores_and_queues() {
     check_bytes::<wire::PullAnswer>("pull-answers.hex");
     check_bytes::<Vec<wire::Watched>>("watches.hex");
     check_bytes::<wire::WatchAnswer>("watch-answers.hex");
+}
+
+#[test]
+fn reads_released_messages_of_volumes() {
+    check::<List<v1::VolumeView>>("volumes.ndjson");
+    check::<v1::TransferView>("transfers.ndjson");
+    check::<v1::ReturnVolumeRequest>("return-volume-requests.ndjson");
+    check_bytes::<Result<storage::Page, StoreError>>("volume-read-answers.hex");
+    check_bytes::<Vec<storage::command::Write>>("volume-writes.hex");
+    check_bytes::<Result<Vec<storage::command::Written>, StoreError>>("volume-write-answers.hex");
+}
+
+#[test]
+fn a_worker_without_volumes_is_not_told_to_run_a_program_with_a_volume() {
+    let sample = samples("assignments.ndjson").into_iter().map(|(_, line)| serde_json::from_str::<AssignmentPart>(&line).unwrap());
+    let mut program = sample.flat_map(|part| part.apps).flat_map(|app| app.programs).find(|one| one.volume.is_none()).unwrap();
+    let placement = |id, wanted| AssignedPlacement { placement: model::id::PlacementId(id), wanted, ..program.placements[0].clone() };
+    program.placements = vec![placement(1, Wanted::Run), placement(2, Wanted::Stop)];
+    let visible = |program: &AssignedProgram| {
+        let json = serde_json::to_value(program).unwrap();
+        assert_eq!(serde_json::from_value::<AssignedProgram>(json.clone()).unwrap(), *program);
+        json["placements"].as_array().unwrap().iter().map(|one| one["placement"].as_u64().unwrap()).collect::<Vec<_>>()
+    };
+    assert_eq!(visible(&program), [1, 2]);
+    program.volume = serde_json::from_str(r#"{"name": "files", "paths": {}, "isProvided": false}"#).unwrap();
+    assert_eq!(visible(&program), [2]);
 }
 
 #[test]

@@ -163,7 +163,12 @@ fn every_command_does_what_release_0_3_did() {
 
 #[test]
 fn every_command_does_what_release_0_4_did() {
-    assert_eq!(check(include_str!("past/schema-17.hex")).missing(), UNRELEASED);
+    check(include_str!("past/schema-17.hex"));
+}
+
+#[test]
+fn every_command_does_what_release_0_5_did() {
+    assert_eq!(check(include_str!("past/schema-18.hex")).missing(), UNRELEASED);
 }
 
 fn check(log: &'static str) -> Coverage {

@@ -12,7 +12,7 @@ use harness::postgres;
 
 use crate::{guests, process};
 
-const GUESTS: [&str; 4] = ["settings", "orders", "task", "notes"];
+const GUESTS: [&str; 5] = ["settings", "orders", "task", "notes", "files"];
 const STORED: [&str; 3] = ["data.tar.gz", "all.backup.gz", "postgres.sql"];
 const LOG_DIRECTORIES: [&str; 2] = ["crates/state/tests/state/past", "crates/storage/tests/storage/past"];
 

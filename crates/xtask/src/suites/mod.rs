@@ -102,7 +102,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     };
     fs::write(&path, outcomes.iter().filter_map(line).collect::<String>()).with_context(|| format!("writing {}", path.display()))?;
     eprintln!("suites: {} lists the failures", path.display());
-    compatibility::report(root, compatibility::SUITES_PAGE, &format!("| {title} | tests | passed | loud | other error | silent |"), &rows(&outcomes), options.writes)
+    compatibility::report(
+        root,
+        compatibility::SUITES_PAGE,
+        &format!("| {title} | tests | passed | loud | other error | silent |"),
+        &rows(&outcomes),
+        options.writes,
+    )
 }
 
 fn parse(arguments: &[String]) -> Result<Options> {

@@ -46,6 +46,7 @@ releases! {
     release_0_2: "cac12f50",
     release_0_3: "0.3.0",
     release_0_4: "0.4.0",
+    release_0_5: "0.5.0",
 }
 
 async fn check_data_directory(release: &str) {
@@ -65,17 +66,22 @@ async fn check_backup(release: &str) {
 
 async fn check_database(release: &str) {
     let Some(postgres) = Postgres::start().await else { return };
-    postgres.sql(&fs::read_to_string(fixture(&format!("{release}/postgres.sql"))).expect("a dump"));
-    let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
-    let manifest = fs::read_to_string(fixture("recording/data.yaml")).expect("a manifest");
-    let moved = manifest.replace("$name", "external").replace("$provider", &postgres.provider());
-    node.write("moved.yaml", &format!("{SECRET}---\n{moved}"));
-    shoal(&node, "apply -f moved.yaml --yes").await;
-
+    let node = start_with_database(release, &postgres, "data.yaml").await;
     check_store(&node, "external").await;
     check_queue(&node, "external").await;
     let cleared = "SELECT count(*) FROM shoal.entries WHERE key = 'cleared'";
     eventually("the rows of an emptied bucket to be removed", || async { (postgres.sql(cleared) == "0").then_some(()) }).await;
+}
+
+/// Loads the dump into `postgres`, and points the objects of the recorded `manifest` to it.
+async fn start_with_database(release: &str, postgres: &Postgres, manifest: &str) -> Node {
+    postgres.sql(&fs::read_to_string(fixture(&format!("{release}/postgres.sql"))).expect("a dump"));
+    let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
+    let manifest = fs::read_to_string(fixture(&format!("recording/{manifest}"))).expect("a manifest");
+    let moved = manifest.replace("$name", "external").replace("$provider", &postgres.provider());
+    node.write("moved.yaml", &format!("{SECRET}---\n{moved}"));
+    shoal(&node, "apply -f moved.yaml --yes").await;
+    node
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,6 +105,22 @@ async fn a_backup_of_0_4_has_its_logins_its_upstream_and_the_added_file_of_a_sit
     assert_eq!(json!([upstream["targets"], upstream["protocol"]]), json!([["https://127.0.0.1:25999"], "http2"]));
     let read = || async { raw::get(&node.http, "pages.localhost", "/added.css").await.ok().filter(|answer| answer.status == 200) };
     assert_eq!(eventually("the added file", read).await.body, "h1 { color: teal }\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_5_has_the_files_of_its_volume() {
+    check_volume(&Node::start_in(restore("0.5.0/all.backup.gz"), &[]).await, "files-embedded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_0_5_has_the_files_of_its_volume() {
+    check_volume(&Node::start_in(unpack("0.5.0/data.tar.gz", "data"), &["--name", "node-a"]).await, "files-embedded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_of_0_5_has_the_files_of_its_volume() {
+    let Some(postgres) = Postgres::start().await else { return };
+    check_volume(&start_with_database("0.5.0", &postgres, "volume.yaml").await, "files-external").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,6 +195,31 @@ async fn check_queue(node: &Node, name: &str) {
     assert_eq!(keys(node, &format!("{name}/done")).await, json!(["early", "handled", "late"]));
     assert_eq!(shoal(node, &format!("store get {name}/done handled")).await, "1", "a handled message does not come again");
     assert_eq!(column(&messages("dead").await, "body"), json!(["bad 0 400"]));
+}
+
+/// The Volume, its app and the app's host have the same name.
+async fn check_volume(node: &Node, name: &str) {
+    let host = format!("{name}.localhost");
+    let read = async |path: &str| {
+        eventually(path, || async { raw::get(&node.http, &host, path).await.ok().filter(|answer| answer.status == 200) }).await.body
+    };
+    let mut names: Vec<String> = read("/").await.lines().map(str::to_owned).collect();
+    names.sort();
+    assert_eq!(names, ["empty", "größe", "log", "nested", "replaced"]);
+    for (path, contents) in [("/empty", ""), ("/log", "early late"), ("/replaced", "late"), ("/nested/blocks", &"0123456789".repeat(1000))]
+    {
+        assert_eq!(read(path).await, contents, "{path}");
+    }
+
+    let write = || async {
+        let request = Request::put("/nested/new").header("host", &host).body("today".into()).expect("a request");
+        raw::send(&node.http, request).await.ok().filter(|answer| answer.status == 200)
+    };
+    eventually("a write to the Volume", write).await;
+    shoal(node, &format!("volume cp {name}:/data copy")).await;
+    for (path, contents) in [("größe", "uploaded"), ("nested/new", "today")] {
+        assert_eq!(fs::read_to_string(node.data().with_file_name("copy").join(path)).expect("a copied file"), contents);
+    }
 }
 
 async fn check_release(node: &Node) {
