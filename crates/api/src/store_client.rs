@@ -325,7 +325,10 @@ async fn read_lane(transport: &dyn StoreTransport, queue: &CallQueue<Read, ReadR
     while let Some(Collected { requests, mut answers, deadline }) = queue.collect().await {
         let mut batch = ReadBatch { requests };
         while !answers.is_empty() {
-            match retry(deadline, Duration::ZERO, || send_reads(transport, &batch, reads)).await {
+            // A page with values has up to a mebibyte.
+            let has_page = batch.requests.iter().any(|(_, read)| matches!(read, Read::List { query, .. } if query.with_values));
+            let transit = if has_page { STORE_TRANSIT_PER_MIB } else { Duration::ZERO };
+            match retry(deadline + transit, transit, || send_reads(transport, &batch, reads)).await {
                 Ok((results, _)) if (1..=answers.len()).contains(&results.len()) => {
                     batch.requests.drain(..results.len());
                     answers.drain(..results.len()).zip(results).for_each(|(answer, result)| drop(answer.send(result)));

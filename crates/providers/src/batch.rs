@@ -180,6 +180,12 @@ impl Locked {
         for (part, reading) in parts.iter().zip(readings) {
             let row = heads.iter().find(|row| number(row, "part") == part.id).expect("each part has a row");
             let (head, is_own) = (database.head(row)?, database.owns(row));
+            if head.revision < head.watermark {
+                tracing::warn!(
+                    part = part.name,
+                    "the database has lost acknowledged writes, as after a restore or a failover to a lagging standby"
+                );
+            }
             locked.rows.extend(is_own.then_some((part.id, head.row)));
             locked.foreign.extend((!is_own).then(|| (part.id, part.foreign(row))));
             match reading {

@@ -143,7 +143,10 @@ impl Call<'_> {
     pub(crate) async fn begin(&mut self, statements: Vec<Statement>) -> Result<Results, StoreError> {
         self.is_reusable = false;
         let left_ms = self.deadline.saturating_duration_since(Instant::now()).as_millis() + 1_000;
-        let limits = sql("SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', '5s', true)");
+        // With `synchronous_commit = off`, a crash of the database would lose acknowledged writes.
+        let limits =
+            sql("SELECT set_config('statement_timeout', $1, true), set_config('idle_in_transaction_session_timeout', '5s', true), \
+             CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END");
         let head = [
             script(concat!("BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '5s'; ", only_indexes!())),
             limits.with(left_ms.to_string()),

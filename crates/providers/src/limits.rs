@@ -8,7 +8,7 @@ pub(crate) const IDLE_MAX: Duration = Duration::from_secs(10);
 /// One call, with its wait for a connection: below the 2 s after which a worker repeats its batch.
 pub(crate) const CALL_MAX: Duration = Duration::from_millis(1_500);
 
-/// Further time for each mebibyte of a write, as a worker grants it.
+/// Further time for each mebibyte of a write or of a page, as a worker grants it.
 pub(crate) const TRANSIT_PER_MIB: Duration = Duration::from_secs(3);
 
 /// One step of the upkeep. A new consumer gets a row for each message of its topic.

@@ -14,7 +14,7 @@ use tokio_postgres::Row;
 
 use crate::{
     database::Database,
-    limits::{CALL_MAX, WATCH_POLL_EVERY},
+    limits::{CALL_MAX, TRANSIT_PER_MIB, WATCH_POLL_EVERY},
     part::{Part, of_parts, space},
     statement::{Statement, key, look_up, number, optional_number, signed},
 };
@@ -109,7 +109,8 @@ impl Database {
 
     async fn page(&self, part: &Part, query: &ListQuery) -> Result<Page, StoreError> {
         let most = query.limit.map_or(PAGE_ITEMS_MAX, |limit| (limit as usize).clamp(1, PAGE_ITEMS_MAX));
-        let mut call = self.call(CALL_MAX).await?;
+        // A page with values has up to a mebibyte.
+        let mut call = self.call(CALL_MAX + if query.with_values { TRANSIT_PER_MIB } else { Duration::ZERO }).await?;
         let (head, mut results) = loop {
             let mut results = call.read(page_statements(part, query, most)).await?;
             match self.own_head(part, &results.rows())? {

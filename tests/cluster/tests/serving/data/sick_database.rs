@@ -55,6 +55,20 @@ async fn a_missing_standby_is_named_and_loses_no_message_and_no_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_acknowledged_write_survives_a_crash_of_a_database_with_asynchronous_commits() {
+    let Some(mut postgres) = Postgres::start().await else { return };
+    let node = Node::start().await;
+    node.apply(&[SECRET, &store_in("data", &postgres.provider())].join("---\n")).expect(0);
+    until_set(&node, "first").await;
+    postgres.set("wal_writer_delay = '10s'");
+    postgres.set("synchronous_commit = off");
+    until_set(&node, "second").await;
+    postgres.crash();
+    postgres.run().await;
+    assert_eq!(postgres.sql("SELECT convert_from(value, 'UTF8') FROM shoal.entries"), "second");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn calls_share_the_connections_that_a_limit_allows() {
     let Some(postgres) = Postgres::start().await else { return };
     postgres.sql("ALTER USER shoal CONNECTION LIMIT 2");
