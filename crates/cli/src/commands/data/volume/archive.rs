@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tar::{EntryType, Header};
 use volume::{Metadata, Snapshot};
 
-use super::{STAGING, location};
+use super::{STAGING, location, suffixes_of, with_suffix};
 use crate::output::sanitize::sanitize_line;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -137,8 +137,19 @@ fn entries_of(file: &Path) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
+/// Like [`add_local`], with the journal and the WAL of a database. They are beside the target of a link, so `local` must be canonical.
+/// Returns the suffixes of the files that belong to `local`, whether or not they exist.
+pub(super) fn add_with_companions(local: &Path, path: &str, entries: &mut Vec<Entry>) -> Result<&'static [&'static str]> {
+    let unreadable = || format!("cannot read {}", local.display());
+    let suffixes = if local.is_file() { File::open(local).and_then(suffixes_of).with_context(unreadable)? } else { &[""] };
+    for suffix in suffixes.iter().filter(|suffix| suffix.is_empty() || with_suffix(local, suffix).is_file()) {
+        add_local(&with_suffix(local, suffix), format!("{path}{suffix}"), entries)?;
+    }
+    Ok(suffixes)
+}
+
 /// Adds the local file or directory `local` as `path`, with everything below it.
-pub(super) fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()> {
+fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()> {
     let read = || format!("cannot read {}", local.display());
     let metadata = fs::metadata(local).with_context(read)?;
     ensure!(metadata.is_file() || metadata.is_dir(), "{} is neither a file nor a directory", local.display());
@@ -152,7 +163,12 @@ pub(super) fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) ->
         ensure!(!(child.is_symlink() && child.is_dir()), "{} is a link to a directory, and a Volume has no links", child.display());
         let name =
             child.file_name().and_then(|name| name.to_str()).with_context(|| format!("the name of {} is not UTF-8", child.display()))?;
-        add_local(&child, location::join(&path, name), entries)?;
+        let path = location::join(&path, name);
+        if child.is_symlink() && child.is_file() {
+            add_with_companions(&child.canonicalize().with_context(read)?, &path, entries)?;
+        } else {
+            add_local(&child, path, entries)?;
+        }
     }
     Ok(())
 }
@@ -215,6 +231,19 @@ mod tests {
         }
         assert_eq!(read(&[&first[..], &[0; 8], &second].concat()).unwrap_err(), "it is not a complete tar archive");
         assert!(read(b"PK\x03\x04data").unwrap_err().starts_with("its format is ZIP"));
+    }
+
+    #[test]
+    fn a_linked_database_brings_its_wal() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        fs::write(at("real"), super::super::SQLITE_MAGIC).unwrap();
+        fs::write(at("real-wal"), "committed").unwrap();
+        fs::create_dir(at("data")).unwrap();
+        std::os::unix::fs::symlink("../real", at("data/db")).unwrap();
+        let mut entries = Vec::new();
+        add_local(&at("data"), "data".to_owned(), &mut entries).unwrap();
+        assert_eq!(entries.iter().map(|entry| &entry.path).collect::<Vec<_>>(), ["data", "data/db", "data/db-wal"]);
     }
 
     #[test]

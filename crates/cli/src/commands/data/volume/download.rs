@@ -4,7 +4,7 @@ use std::{
     fs::{self, File},
     io::{self, BufWriter, IsTerminal as _, Write},
     os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use flate2::{Compression, write::GzEncoder};
@@ -15,7 +15,7 @@ use rustix::{
 };
 use volume::{Contents, Metadata, Snapshot};
 
-use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, suffixes_of, transfer};
+use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, suffixes_of, transfer, with_suffix};
 use crate::{
     failure::{Exit, Failure, Outcome, io_error_text},
     session::Session,
@@ -136,12 +136,6 @@ fn write_entry(snapshot: &Snapshot, file: Metadata, path: &Path) -> io::Result<(
 fn staging_beside(path: &Path) -> Result<tempfile::TempDir, Failure> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     tempfile::Builder::new().prefix(".shoal-").tempdir_in(parent).map_err(|error| cannot_write(path, &error))
-}
-
-pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut text = path.as_os_str().to_owned();
-    text.push(suffix);
-    text.into()
 }
 
 fn summary(entries: &[(String, Metadata)]) -> String {

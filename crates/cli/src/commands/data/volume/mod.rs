@@ -8,7 +8,7 @@ mod upload;
 
 use std::{
     io::{self, Read},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use api::time::Time;
@@ -160,6 +160,12 @@ fn suffixes_of(file: impl Read) -> io::Result<&'static [&'static str]> {
     let mut start = Vec::new();
     file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut start)?;
     Ok(if start == SQLITE_MAGIC { &SQLITE_SUFFIXES } else { &[""] })
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut text = path.as_os_str().to_owned();
+    text.push(suffix);
+    text.into()
 }
 
 async fn list_files(location: &Location, output: &ListOutputArgs, session: &Session) -> Outcome {

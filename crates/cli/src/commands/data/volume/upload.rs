@@ -9,9 +9,7 @@ use volume::{Contents, FileError, Grant, Handle, INODES_MAX, Limits, OpenOptions
 use super::{
     STAGING,
     archive::{self, Archive, Entry},
-    download::with_suffix,
     location::{self, Location},
-    suffixes_of,
     transfer::{self, Loan, Progress},
 };
 use crate::{
@@ -75,11 +73,8 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
             help,
         ));
     }
-    let suffixes = if absolute.is_file() { File::open(&absolute).and_then(suffixes_of).with_context(unreadable)? } else { &[""] };
     let mut entries = Vec::new();
-    for suffix in suffixes.iter().filter(|suffix| suffix.is_empty() || with_suffix(&absolute, suffix).is_file()) {
-        archive::add_local(&with_suffix(&absolute, suffix), format!("{name}{suffix}"), &mut entries)?;
-    }
+    let suffixes = archive::add_with_companions(&absolute, name, &mut entries)?;
     let stale = suffixes.iter().filter(|suffix| !is_directory(&format!("{path}{suffix}"))).map(|suffix| format!("{name}{suffix}"));
     let replaced = top_names(&entries).into_iter().chain(stale).collect();
     let upload =
