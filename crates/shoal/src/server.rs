@@ -273,7 +273,7 @@ pub fn worker_options(args: WorkerArgs, globals: &Globals) -> Result<ServerOptio
 fn remove_ingress(options: &mut ServerOptions) -> Result<(), Failure> {
     let for_clients = [
         // The systemd unit of the package sets the variable on every node.
-        ("--http", options.http.take() != Some(DEFAULT_HTTP) && std::env::var_os("SHOAL_HTTP").is_none()),
+        ("--http", std::env::args_os().any(|word| word == "--http" || word.as_encoded_bytes().starts_with(b"--http="))),
         ("--cert-dir", options.certificate_directory.is_some()),
         ("--https", options.https.is_some()),
         ("--advertise-https", options.advertise_https.is_some()),
@@ -283,6 +283,7 @@ fn remove_ingress(options: &mut ServerOptions) -> Result<(), Failure> {
         let help = format!("remove --no-ingress, or remove {flag} and its environment variable");
         return Err(Failure::usage(format!("{flag} configures the gateway for clients, and --no-ingress accepts no clients"), help));
     }
+    options.http = None;
     options.attributes.labels.insert(api::node::INGRESS_LABEL.to_owned(), false.to_string());
     Ok(())
 }

@@ -8,7 +8,10 @@ use std::{
 
 use api::endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path};
 use model::problem::chain;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
     assignment::{
@@ -145,8 +148,8 @@ enum StreamError {
     Differs,
 }
 
-/// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most;
-/// ends with the sender.
+/// Writes the newest table to `path`, and the known nodes to their file, once per [`ENDPOINTS_SAVE_EVERY`] at most,
+/// unless a partial table gains an app; ends with the sender.
 pub async fn persist(
     path: PathBuf,
     mut endpoints: watch::Receiver<Endpoints>,
@@ -161,6 +164,7 @@ pub async fn persist(
         let changed = (!Arc::ptr_eq(&known, &written)).then(|| identity.clone());
         written = known;
         let mode = assignment.borrow().as_ref().map_or(WriteMode::Rewrite, |state| WriteMode::of(state.cluster()));
+        let saved = table.clone();
         let save = move || {
             changed.inspect(WorkerIdentity::save_members);
             // The next change retries.
@@ -171,6 +175,15 @@ pub async fn persist(
         };
         let Ok(returned) = tokio::task::spawn_blocking(save).await else { return };
         journal = returned;
-        sleep(ENDPOINTS_SAVE_EVERY).await;
+        if assignment.borrow().as_ref().is_some_and(|state| !state.cluster().is_partial) {
+            sleep(ENDPOINTS_SAVE_EVERY).await;
+        } else {
+            let _ = timeout(ENDPOINTS_SAVE_EVERY, endpoints.clone().wait_for(|newest| has_new_app(newest, &saved))).await;
+        }
     }
+}
+
+/// A worker without ingress learns the targets of a link together with the caller, which needs them after a restart.
+fn has_new_app(newest: &Endpoints, saved: &EndpointTable) -> bool {
+    matches!(newest, Endpoints::Known(table) if table.components().any(|key| !saved.has_app(&key.component.app)))
 }

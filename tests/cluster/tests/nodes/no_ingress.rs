@@ -65,8 +65,11 @@ async fn links_follow_their_targets_and_work_without_a_control_plane() {
 
 #[test]
 fn flags_for_clients_are_refused() {
-    let output =
-        Command::new(binary()).args(["worker", "--join", "127.0.0.1:1", "--no-ingress", "--https", "127.0.0.1:0"]).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(64) && said.contains("remove --no-ingress, or remove --https"), "{said}");
+    for flag in ["--http", "--https"] {
+        let mut command = Command::new(binary());
+        command.args(["worker", "--join", "127.0.0.1:1", "--no-ingress", flag, "127.0.0.1:0"]).env("SHOAL_HTTP", "127.0.0.1:0");
+        let output = command.output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(64) && said.contains(&format!("remove --no-ingress, or remove {flag} ")), "{said}");
+    }
 }
