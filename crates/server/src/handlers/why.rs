@@ -127,6 +127,7 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
     let Some(serving) = serving else { return };
     let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());
     why_volume::add_loans(answer, &state_view.state, subject);
+    why::links::add_missing_targets(answer, state_view, subject);
     why::nodes::add_faults(answer, state_view, subject);
     why::capacity::add_memory(answer, state_view, subject, &load.memory_peaks);
     why::capacity::add_waiting_requests(answer, state_view, subject, &load.totals);

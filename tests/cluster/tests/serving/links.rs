@@ -56,6 +56,17 @@ async fn rejects_links_to_missing_components() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn why_names_a_link_whose_target_was_deleted() {
+    let node = cluster_tests::node::Node::start().await;
+    let users = shop().replace("{name: shop}", "{name: users}").replace(HOST, "users.localhost");
+    node.apply(&users).expect(0);
+    node.apply(&shop().replace("to: api", "to: users/api")).expect(0);
+    assert!(!node.run("why shop").expect(0).out.contains("does not exist"));
+    node.run("delete app users --yes").expect(0);
+    node.until_says("why shop", "the link `api` of shop/web leads to users/api, which does not exist").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_health_check_calls_the_components_of_its_own_revision() {
     let node = cluster_tests::node::Node::start().await;
     let versioned = guest("versioned");

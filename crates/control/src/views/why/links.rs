@@ -1,4 +1,4 @@
-//! `shoal why` for link URLs, which exist only inside components.
+//! `shoal why` for links: their URLs, which exist only inside components, and their targets.
 
 use api::v1::{WhyAnswer, WhyState, WhyStep};
 use model::{
@@ -6,7 +6,7 @@ use model::{
     links::LINK_DOMAIN,
 };
 
-use super::step;
+use super::{WhySubject, step};
 use crate::views::state_view::StateView;
 
 /// The link name in `url`: `api` for `http://api.internal/`.
@@ -40,6 +40,27 @@ pub fn of_link(state_view: &StateView, url: &str, name: &Name, namespace: &Name)
         inside
     };
     WhyAnswer { subject: url.to_owned(), verdict, works: false, steps, component: None }
+}
+
+/// Adds a step for each link of `subject` whose target has been deleted or renamed.
+pub fn add_missing_targets(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject) {
+    let routed = |app| view.state.revision(app, view.state.app(app)?.routed_revision()?);
+    let Some(app) = routed(&subject.app).and_then(|revision| view.apps.get(revision)) else { return };
+    for (name, component) in app.spec.components.iter().filter(|(name, _)| subject.component.as_ref().is_none_or(|asked| asked == *name)) {
+        for (link, to) in component.links.http.iter().map(|(link, spec)| (link, spec.to.of(&subject.app))) {
+            let target = view.state.app(&to.app).filter(|record| !record.is_deleting);
+            let revision = target.and_then(|record| view.state.revision(&record.id, record.routed_revision().unwrap_or(record.wanted)));
+            if revision.is_some_and(|revision| revision.component(to.component.as_str()).is_some()) {
+                continue;
+            }
+            let text = format!("the link `{link}` of {} leads to {to}, which does not exist", subject.app.component(name.clone()));
+            if answer.works {
+                answer.verdict = format!("{}; {text}", answer.verdict);
+            }
+            let help = "deploy that component again, or apply the app with another link".to_owned();
+            answer.steps.push(WhyStep { help: Some(help), ..step("link", WhyState::Warns, text) });
+        }
+    }
 }
 
 /// The components with the link `name`, each with its target.
