@@ -176,14 +176,14 @@ fn attempt(state: &State, id: &TimerId, timer: &Timer, unfit: &BTreeSet<NodeId>,
     Some(Next::Step(TimerStep::Begin { run: run.id, attempt: run.attempt + 1, node }))
 }
 
-/// Whether a transfer or a Job has stopped the component of the timer. An attempt would then fail without reaching it.
+/// Whether a transfer, a Job or a release has stopped the component of the timer. An attempt would then fail without reaching it.
 fn is_volume_borrowed(state: &State, id: &TimerId) -> bool {
     let app = &id.component.app;
     let revision = state.app(app).and_then(AppRecord::routed_revision).and_then(|number| state.revision(app, number));
     let volume = revision.and_then(|revision| state.volume_in(&app.namespace, revision.frozen.volume(&id.component.component)?));
-    volume.is_some_and(|volume| {
-        volume.transfer.is_some() || state.volume_holder(volume).is_some_and(|holder| holder.instance.component.app != *app)
-    })
+    let is_other =
+        |holder: &state::Placement| holder.instance.component.app != *app || Some(holder.revision) != revision.map(|one| one.number);
+    volume.is_some_and(|volume| volume.transfer.is_some() || state.volume_holder(volume).is_some_and(is_other))
 }
 
 /// For a timer whose trigger is gone. A call that is under way may finish.

@@ -58,7 +58,6 @@ struct Derived {
     placements: BTreeMap<Name, Constraints>,
     with_data: BTreeSet<Name>,
     with_hash_by: BTreeSet<Name>,
-    with_linked_check: BTreeSet<Name>,
     kept_running: BTreeSet<Name>,
     /// The Volume of each component that has one.
     volumes: BTreeMap<Name, Name>,
@@ -121,11 +120,6 @@ impl Frozen {
     pub fn rebalances(&self, component: &Name) -> bool {
         let written = self.placement(component).rebalance;
         self.job().is_none() && written.unwrap_or_else(|| !self.keeps_running(component) && self.volume(component).is_none())
-    }
-
-    /// Whether `component` has a health check and a link to a component of its own app, which that check may call.
-    pub fn has_linked_check(&self, component: &Name) -> bool {
-        self.derived().with_linked_check.contains(component)
     }
 
     /// The Volume that `component` mounts.
@@ -289,7 +283,6 @@ impl Frozen {
                 placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
                 with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
                 with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
-                with_linked_check: app.as_ref().map(components_with_linked_check).unwrap_or_default(),
                 kept_running,
                 volumes,
                 reserves,
@@ -320,11 +313,6 @@ fn components_with_data(app: &App) -> BTreeSet<Name> {
         }
         found = next;
     }
-}
-
-fn components_with_linked_check(app: &App) -> BTreeSet<Name> {
-    let links_within = |one: &Component| one.links.http.values().any(|link| link.to.of(&app.id()).app == app.id());
-    app.spec.components.iter().filter(|(_, one)| one.health.is_some() && links_within(one)).map(|(name, _)| name.clone()).collect()
 }
 
 fn has_hash_by(component: &Component) -> bool {

@@ -32,6 +32,9 @@ pub struct ReleaseRule {
     /// The components that handle the same messages in both revisions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub same_triggers: Vec<Name>,
+    /// The components that mount the same Volume in both revisions, and therefore run in only one of them at a time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub same_volumes: Vec<Name>,
 }
 
 /// What one gateway has counted during a release.

@@ -28,8 +28,6 @@ pub type ReportedPhases = Arc<BTreeMap<PlacementId, PlacementPhase>>;
 pub struct ObservedState {
     /// Phases reported by the worker of each node. Reports about placements of other nodes are ignored.
     pub phases: BTreeMap<NodeId, ReportedPhases>,
-    /// Placements that have started, and fail a health check that may call another component of their app. Only in apps with a Volume.
-    pub waiting_for_links: BTreeSet<PlacementId>,
     /// Nodes whose last report is too old. Their instances count as lost.
     pub silent: BTreeSet<NodeId>,
     /// Nodes that missed reports for about a second. Replacements start elsewhere; the old instances are stopped only

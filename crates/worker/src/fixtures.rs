@@ -80,7 +80,17 @@ fn any_app(number: usize) -> impl Strategy<Value = AssignedApp> {
         let (old, new, gate) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate);
         let preview = Some(format!("token-{number}"));
         AssignedRelease {
-            rule: ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() },
+            rule: ReleaseRule {
+                id: Index(1),
+                new,
+                old,
+                split,
+                gate,
+                falls_back: true,
+                preview,
+                same_triggers: Vec::new(),
+                same_volumes: Vec::new(),
+            },
             routes,
         }
     });

@@ -154,6 +154,9 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
     let is_same = |(name, new): &(&Name, &Component)| {
         new.message_trigger().is_some() && messages(new) == old_app.spec.components.get(*name).and_then(messages)
     };
+    let has_same_volume = |(name, volume): &(&Name, &Name)| {
+        old_app.spec.components.get(*name).and_then(|old| old.volume.as_ref()).is_some_and(|mount| mount.to == **volume)
+    };
     let rule = ReleaseRule {
         id: release.map_or(record.version, |release| release.id),
         new: new.number,
@@ -163,6 +166,7 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         falls_back: spec.auto_rollback,
         preview: release.map(|release| release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
+        same_volumes: new.frozen.volumes().iter().filter(has_same_volume).map(|(name, _)| name.clone()).collect(),
     };
     // The serving revision decides the certificate of its hosts. A new host needs one for the preview.
     let mut routes = routes_of(state, record, second, sources);

@@ -66,7 +66,6 @@ impl WorkerReports {
         let (drained, leaving) = self.leaving(state, &silent);
         ObservedState {
             phases,
-            waiting_for_links: self.waiting_for_links(state),
             silent,
             quiet,
             lapsed,
@@ -78,17 +77,6 @@ impl WorkerReports {
             leaving,
             ..ObservedState::default()
         }
-    }
-
-    fn waiting_for_links(&self, state: &State) -> BTreeSet<PlacementId> {
-        let is_waiting = |placement: &&state::Placement| {
-            let ComponentId { app, component } = &placement.instance.component;
-            let phase = self.last.get(&placement.node).and_then(|seen| seen.phases.get(&placement.id));
-            matches!(phase, Some(Phase::Waiting { .. }))
-                && state.revision(app, placement.revision).is_some_and(|revision| revision.frozen.has_linked_check(component))
-        };
-        let switching = state.apps_with(state::AppFeature::Volume).filter(|app| app.is_switching());
-        switching.flat_map(|app| state.placements_of(&app.id)).filter(is_waiting).map(|placement| placement.id).collect()
     }
 
     /// Drained nodes, and drained plus stopping nodes. A stopping node keeps its instances until it returns if no other

@@ -127,6 +127,9 @@ impl Candidates<'_> {
         let is_hidden = self.rule.split == Split::Weight(0);
         let mut choice = Choice { is_safe, has_counterpart: self.old.is_some() && !is_foreign, ..Choice::default() };
         let is_new = match pinned {
+            Some(_) if self.rule.same_volumes.contains(&component.component) => {
+                is_new_ready || !is_old_ready && pinned == Some(self.rule.new)
+            }
             Some(revision) if revision == self.rule.new => is_hidden || is_new_ready || !is_old_ready,
             Some(_) => !is_old_ready && is_new_ready && is_watched,
             None if is_foreign || !is_old_ready && is_watched => is_watched,

@@ -121,7 +121,17 @@ async fn a_canary_that_is_cut_off_gets_no_request() {
     let mut builder = TableBuilder::new();
     builder.release(
         &"hello".parse().expect("an app"),
-        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: false, preview: None, same_triggers: Vec::new() },
+        ReleaseRule {
+            id: Index(1),
+            new,
+            old,
+            split,
+            gate,
+            falls_back: false,
+            preview: None,
+            same_triggers: Vec::new(),
+            same_volumes: Vec::new(),
+        },
     );
     let component = rule("hello/web", 1).component;
     builder.instances(Instances { component, revision: old, queue_length: 9, queue_wait: WAIT, endpoints: one_endpoint(9) });

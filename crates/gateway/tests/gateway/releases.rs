@@ -38,7 +38,17 @@ impl Release {
     fn publish(&self, split: Split, change: impl FnOnce(&mut ReleaseRule)) {
         let (old, new, gate) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate);
         let preview = Some("secret".to_owned());
-        let mut release = ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new() };
+        let mut release = ReleaseRule {
+            id: Index(1),
+            new,
+            old,
+            split,
+            gate,
+            falls_back: true,
+            preview,
+            same_triggers: Vec::new(),
+            same_volumes: Vec::new(),
+        };
         change(&mut release);
         let mut builder = TableBuilder::new();
         builder.release(&"hello".parse().expect("an app"), release);
@@ -263,7 +273,10 @@ async fn a_hidden_revision_waits_for_its_own_callee() {
     let publish = |is_new_ready: bool| {
         let (split, gate, mut builder) = (Split::Weight(0), RolloutSpec::usual().gate, TableBuilder::new());
         let same_triggers = Vec::new();
-        builder.release(&callee.app, ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers });
+        builder.release(
+            &callee.app,
+            ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers, same_volumes: Vec::new() },
+        );
         for revision in [old, new] {
             let endpoints = if revision == old || is_new_ready { one_endpoint(1) } else { Vec::new() };
             builder.instances(Instances { component: callee.clone(), revision, queue_length: 2, queue_wait: DEADLINE, endpoints });

@@ -107,8 +107,8 @@ fn is_prepared(state: &State, observed: &ObservedState, app: &AppRecord) -> bool
         for placement in state.placements_of(&app.id).filter(|placement| placement.should_run() && placement.revision == app.wanted) {
             let needs_only_grants = match observed.phase(placement) {
                 PlacementPhase::AwaitingGrant => true,
-                // The handover of another Volume has begun and must not be reversed, or a health check may need the Volume's component.
-                PlacementPhase::Preparing => placement.grant.is_some() || observed.waiting_for_links.contains(&placement.id),
+                // The handover of another Volume has begun, and must not be reversed.
+                PlacementPhase::Preparing => placement.grant.is_some(),
                 _ => false,
             };
             if needs_only_grants {

@@ -199,10 +199,6 @@ impl ScriptRunner {
                 let placements = state.placements().filter(|placement| placement.instance.to_string() == *instance);
                 observed.open_requests.extend(placements.map(|placement| (placement.id, count.parse::<u32>().expect("a count"))));
             }
-            ["checks-link", instance] => {
-                let placements = state.placements().filter(|placement| placement.instance.to_string() == *instance);
-                observed.waiting_for_links.extend(placements.map(|placement| placement.id));
-            }
             ["overloaded", component] => observed.overloaded = &observed.overloaded ^ &[component.parse().expect("a component")].into(),
             ["busy", component] => observed.releases.busy = &observed.releases.busy ^ &[component.parse().expect("a component")].into(),
             ["unreported"] => observed.releases.is_complete ^= true,

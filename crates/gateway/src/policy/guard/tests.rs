@@ -26,8 +26,17 @@ fn table(routes: &[&str]) -> Arc<RoutingTable> {
                 "site" => rule.site = Some(SiteFacts { digest: Digest::of(value.as_bytes()), is_packed: true, fallback: None }),
                 "revision" => {
                     let (old, new, gate, split) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Split::Trial);
-                    let release =
-                        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers: Vec::new() };
+                    let release = ReleaseRule {
+                        id: Index(1),
+                        new,
+                        old,
+                        split,
+                        gate,
+                        falls_back: true,
+                        preview: None,
+                        same_triggers: Vec::new(),
+                        same_volumes: Vec::new(),
+                    };
                     builder.release(&rule.component.app, release);
                     rule.revision = new;
                 }

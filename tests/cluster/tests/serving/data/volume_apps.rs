@@ -90,6 +90,13 @@ async fn a_health_check_may_call_the_component_with_the_volume() {
         node.apply(&app(&format!("env: {{TURN: {turn}}}")).replace("components: {", &caller)).expect(0);
     }
     assert_eq!(node.json("get app files -o json")["status"]["serving"], 2);
+
+    // A check that fails for its own reasons never stops the serving revision.
+    assert_eq!(request(&node.http, "PUT", "/note", "kept").await.unwrap().status, 200);
+    node.write("broken.yaml", &app("").replace("components: {", &caller.replace("files.internal/", "files.internal/missing")));
+    node.run("apply -f broken.yaml --detach").expect(0);
+    node.until_says("why files", "which answered 404").await;
+    assert_eq!(read(&node.http, "/note").await, "kept");
 }
 
 #[tokio::test(flavor = "multi_thread")]
