@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tar::{EntryType, Header};
 use volume::{Metadata, Snapshot};
 
-use super::{STAGING, location, suffixes_of, with_suffix};
+use super::{SQLITE_SUFFIXES, STAGING, location, suffixes_of, with_suffix};
 use crate::output::sanitize::sanitize_line;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -164,6 +164,9 @@ fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()>
         let name =
             child.file_name().and_then(|name| name.to_str()).with_context(|| format!("the name of {} is not UTF-8", child.display()))?;
         let path = location::join(&path, name);
+        if is_beside_linked_database(local, name) {
+            continue;
+        }
         if child.is_symlink() && child.is_file() {
             add_with_companions(&child.canonicalize().with_context(read)?, &path, entries)?;
         } else {
@@ -171,6 +174,13 @@ fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()>
         }
     }
     Ok(())
+}
+
+/// Whether `name` is a journal or a WAL beside a link to a database. SQLite uses the files beside the target instead.
+fn is_beside_linked_database(directory: &Path, name: &str) -> bool {
+    let stems = SQLITE_SUFFIXES.iter().filter(|suffix| !suffix.is_empty()).filter_map(|suffix| name.strip_suffix(suffix));
+    let mut links = stems.map(|stem| directory.join(stem)).filter(|link| link.is_symlink() && link.is_file());
+    links.any(|link| File::open(link).and_then(suffixes_of).is_ok_and(|suffixes| suffixes.len() > 1))
 }
 
 #[cfg(test)]
@@ -241,9 +251,11 @@ mod tests {
         fs::write(at("real-wal"), "committed").unwrap();
         fs::create_dir(at("data")).unwrap();
         std::os::unix::fs::symlink("../real", at("data/db")).unwrap();
+        fs::write(at("data/db-wal"), "stale").unwrap();
         let mut entries = Vec::new();
         add_local(&at("data"), "data".to_owned(), &mut entries).unwrap();
         assert_eq!(entries.iter().map(|entry| &entry.path).collect::<Vec<_>>(), ["data", "data/db", "data/db-wal"]);
+        assert!(entries[2].contents.as_ref().unwrap().file.ends_with("real-wal"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, BufWriter, IsTerminal as _, Write},
-    os::unix::fs::PermissionsExt as _,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::Path,
 };
 
@@ -81,12 +81,9 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
             let below = entries_below(&snapshot, &file, &source.path);
             write_entry(&snapshot, file, &with_suffix(&new, suffix))?;
             below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
+            keep_access(&destination, &with_suffix(&new, suffix))?;
+            below.iter().try_for_each(|(path, _)| keep_access(&destination.join(path), &new.join(path)))?;
             copied.extend(below.into_iter().chain([(String::new(), file)]));
-        }
-        // A private file stays private when it is replaced.
-        if let Some(replaced) = destination.metadata().ok().filter(|replaced| replaced.is_dir() == top.is_directory) {
-            let mut staged = suffixes.iter().map(|suffix| with_suffix(&new, suffix)).filter(|path| path.exists());
-            staged.try_for_each(|path| fs::set_permissions(path, replaced.permissions()))?;
         }
         for (from, to) in replace.then_some((&destination, &old)).into_iter().chain([(&new, &destination)]) {
             let moves = suffixes.iter().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
@@ -95,6 +92,10 @@ pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, s
         Ok(())
     };
     write().map_err(|error| cannot_write(&destination, &error))?;
+    let leftover = staging.path().to_owned();
+    if let Err(error) = staging.close() {
+        session.terminal.hint(format!("the replaced files remain in {}: {}", leftover.display(), io_error_text(&error)));
+    }
     session.terminal.hint(format!("copied {} to {}", summary(&copied), destination.display()));
     Ok(Exit::Done)
 }
@@ -132,6 +133,15 @@ fn write_entry(snapshot: &Snapshot, file: Metadata, path: &Path) -> io::Result<(
     output.set_modified(file.modified)
 }
 
+/// Gives `staged` the owner and the permissions of the file that it replaces, so that a private file stays private.
+fn keep_access(replaced: &Path, staged: &Path) -> io::Result<()> {
+    let Some(old) = replaced.metadata().ok().filter(|old| old.is_dir() == staged.is_dir()) else { return Ok(()) };
+    // Only root can give a file away.
+    let _ = std::os::unix::fs::chown(staged, Some(old.uid()), Some(old.gid()));
+    // A directory must be writable to be moved or removed.
+    fs::set_permissions(staged, fs::Permissions::from_mode(old.mode() & 0o777 | if old.is_dir() { 0o700 } else { 0 }))
+}
+
 /// A temporary directory from which a rename reaches `path`.
 fn staging_beside(path: &Path) -> Result<tempfile::TempDir, Failure> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -150,6 +160,18 @@ fn cannot_write(path: &Path, error: &io::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replacement_keeps_the_permissions_but_no_special_bits() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replaced, staged) = (directory.path().join("replaced"), directory.path().join("staged"));
+        for path in [&replaced, &staged] {
+            fs::write(path, "").unwrap();
+        }
+        fs::set_permissions(&replaced, fs::Permissions::from_mode(0o4700)).unwrap();
+        keep_access(&replaced, &staged).unwrap();
+        assert_eq!(staged.metadata().unwrap().mode() & 0o7777, 0o700);
+    }
 
     #[test]
     fn keeps_a_file_that_appears_during_the_download() {
