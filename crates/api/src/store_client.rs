@@ -325,8 +325,7 @@ async fn read_lane(transport: &dyn StoreTransport, queue: &CallQueue<Read, ReadR
     while let Some(Collected { requests, mut answers, deadline }) = queue.collect().await {
         let mut batch = ReadBatch { requests };
         while !answers.is_empty() {
-            // A page with values has up to a mebibyte.
-            let has_page = batch.requests.iter().any(|(_, read)| matches!(read, Read::List { query, .. } if query.with_values));
+            let has_page = batch.requests.iter().any(|(_, read)| matches!(read, Read::List { query, .. } if query.is_bulk()));
             let transit = if has_page { STORE_TRANSIT_PER_MIB } else { Duration::ZERO };
             match retry(deadline + transit, transit, || send_reads(transport, &batch, reads)).await {
                 Ok((results, _)) if (1..=answers.len()).contains(&results.len()) => {

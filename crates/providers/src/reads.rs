@@ -109,8 +109,7 @@ impl Database {
 
     async fn page(&self, part: &Part, query: &ListQuery) -> Result<Page, StoreError> {
         let most = query.limit.map_or(PAGE_ITEMS_MAX, |limit| (limit as usize).clamp(1, PAGE_ITEMS_MAX));
-        // A page with values has up to a mebibyte.
-        let mut call = self.call(CALL_MAX + if query.with_values { TRANSIT_PER_MIB } else { Duration::ZERO }).await?;
+        let mut call = self.call(CALL_MAX + if query.is_bulk() { TRANSIT_PER_MIB } else { Duration::ZERO }).await?;
         let (head, mut results) = loop {
             let mut results = call.read(page_statements(part, query, most)).await?;
             match self.own_head(part, &results.rows())? {

@@ -49,6 +49,13 @@ pub struct ListQuery {
     pub with_values: bool,
 }
 
+impl ListQuery {
+    /// Whether its page probably needs the transit time of a mebibyte. Other reads keep their short timeout, and so their quick failover.
+    pub fn is_bulk(&self) -> bool {
+        self.with_values && self.limit.is_none_or(|limit| limit > crate::limits::SMALL_PAGE_ITEMS_MAX)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Page {
     pub items: Vec<Item>,

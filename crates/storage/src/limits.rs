@@ -17,6 +17,9 @@ pub const PAGE_ITEMS_MAX: usize = 1_000;
 /// Bytes of keys and values after which a page ends.
 pub const PAGE_BYTES: usize = 1 << 20;
 
+/// Items of a page that needs no further transit time: 256 KiB of a Volume.
+pub(crate) const SMALL_PAGE_ITEMS_MAX: u32 = 64;
+
 /// Entries that one page examines, so that a prefix without matches takes a millisecond at most.
 pub const PAGE_SCAN_MAX: usize = 10_000;
 
