@@ -4,6 +4,7 @@
 use api::v1::Effect;
 use model::{
     Code,
+    app::App,
     id::{AppId, ComponentId, Name, ObjectId},
     problem::Problem,
 };
@@ -11,11 +12,11 @@ use state::{AppRecord, State, command::Change};
 
 /// The first rule that `change` breaks. `after` has all changes of its request.
 pub(super) fn problem(after: &State, change: &Change) -> Option<Problem> {
+    let app = || after.app(change.app()?).filter(|app| !app.is_deleting);
     match change {
         Change::DeleteVolume(delete) => use_problem(after, &delete.id),
-        Change::Deploy(_) | Change::DeployScaled(_) | Change::SetScale(_) | Change::Undo(_) | Change::UndoScaled(_) => {
-            app_problem(after, after.app(change.app()?).filter(|app| !app.is_deleting)?)
-        }
+        Change::Deploy(_) | Change::DeployScaled(_) => app().and_then(|app| app_problem(after, app).or_else(|| rename_problem(after, app))),
+        Change::SetScale(_) | Change::Undo(_) | Change::UndoScaled(_) => app_problem(after, app()?),
         _ => None,
     }
 }
@@ -55,6 +56,22 @@ fn app_problem(state: &State, app: &AppRecord) -> Option<Problem> {
         let message = format!("component `{component}` cannot run on every node while its serving revision mounts the Volume `{volume}`");
         let help = "remove `volume` first, and change `scale` when that release has ended";
         Some(Problem::new(Code::E0106, message).at(format!("spec.components.{component}.scale")).help(help))
+    })
+}
+
+/// The serving revision calls a component by its name, and would find no instance once the Volume has gone to another name.
+fn rename_problem(state: &State, app: &AppRecord) -> Option<Problem> {
+    let (serving, wanted) = (state.revision(&app.id, app.serving?)?, state.revision(&app.id, app.wanted)?);
+    serving.frozen.volumes().iter().find_map(|(old, volume)| {
+        let (new, _) = wanted.frozen.volumes().iter().find(|(new, mounted)| *mounted == volume && *new != old)?;
+        let components = serde_json::from_str::<App>(&serving.frozen.canonical).ok()?.spec.components;
+        let target = app.id.component(old.clone());
+        let is_stopped = |name: &Name| app.scaled_replicas(name.as_str()) == Some(0) && !app.is_idle(name);
+        let mut callers = components.iter().filter(|(name, _)| *name != old && !is_stopped(name) && !is_stopped(old));
+        let (caller, _) = callers.find(|(_, one)| one.links.http.values().any(|link| link.to.of(&app.id) == target))?;
+        let message = format!("the Volume `{volume}` cannot move from component `{old}` to `{new}` while `{caller}` calls `{old}`");
+        let help = format!("keep the name, or stop it first:   shoal scale {}/{old}=0{}", app.id.name, app.id.namespace.within());
+        Some(Problem::new(Code::E0417, message).at(format!("spec.components.{new}.volume.to")).help(help))
     })
 }
 

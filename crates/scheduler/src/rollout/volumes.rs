@@ -38,12 +38,11 @@ pub(crate) fn claim(state: &State, observed: &ObservedState, placement: &Placeme
     }
     let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
     let is_released = app.is_switching() && app.wanted == placement.revision && !is_paused;
+    let may_begin = || !would_stop_service(state, observed, app, placement) || is_prepared(state, observed, app);
     match () {
         () if placement.grant.is_none() && due_job(state, placement).is_some() => Claim::None,
         () if is_serving => Claim::Serving,
-        () if is_released && (placement.grant.is_some() || awaits_grant(observed, placement) && is_prepared(state, observed, app)) => {
-            Claim::Release
-        }
+        () if is_released && (placement.grant.is_some() || awaits_grant(observed, placement) && may_begin()) => Claim::Release,
         () => Claim::None,
     }
 }
@@ -55,6 +54,21 @@ pub(crate) fn displaced_by<'a>(state: &'a State, holder: &Placement) -> Option<&
     let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);
     let volume = state.volume_of(holder).filter(|_| holder.grant.is_some() && holder.revision == app.wanted && !is_paused)?;
     state.revision(&app.id, app.serving?).filter(|serving| serving.frozen.volumes().values().any(|name| *name == volume.id.name))
+}
+
+/// Whether a grant to `placement` would take the Volume from a revision that works. A revision with a component that has only unhealthy
+/// instances does not work, and must not block its replacement, whose health checks may fail for the same reason.
+fn would_stop_service(state: &State, observed: &ObservedState, app: &AppRecord, placement: &Placement) -> bool {
+    let Some((serving, volume)) = app.serving.and_then(|number| state.revision(&app.id, number)).zip(state.volume_of(placement)) else {
+        return false;
+    };
+    let is_down = |name: &Name| {
+        let placements = state.placements_of(&app.id).filter(|one| one.should_run() && one.revision == serving.number);
+        let mut own = placements.filter(|one| one.instance.component.component == *name).peekable();
+        own.peek().is_some() && own.all(|one| *observed.phase(one) == PlacementPhase::Preparing)
+    };
+    let mut others = serving.frozen.spec.components.iter().map(|one| &one.name).filter(|name| serving.frozen.volume(name).is_none());
+    serving.frozen.volumes().values().any(|name| *name == volume.id.name) && !others.any(is_down)
 }
 
 fn awaits_grant(observed: &ObservedState, placement: &Placement) -> bool {

@@ -97,6 +97,13 @@ async fn a_health_check_may_call_the_component_with_the_volume() {
     node.run("apply -f broken.yaml --detach").expect(0);
     node.until_says("why files", "which answered 404").await;
     assert_eq!(read(&node.http, "/note").await, "kept");
+
+    let renamed = app("").replace("components: {web:", &format!("{}store:", caller.replace("to: web", "to: store")));
+    assert!(node.apply_with_permissions(&renamed).err.contains("while `front` calls `web`"));
+    node.run("rollout abort app/files").expect(0);
+    node.run("scale files/web=0").expect(0);
+    node.apply_with_permissions(&renamed).expect(0);
+    assert_eq!(read(&node.http, "/note").await, "kept");
 }
 
 #[tokio::test(flavor = "multi_thread")]
