@@ -59,7 +59,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     ensure!(!plays(scenes::UPSTREAM) || scenes::upstream::is_installed(), "the scene `{}` {}", scenes::UPSTREAM, scenes::upstream::NEEDS);
     let chat = if plays(scenes::WEBSOCKETS) { guests::build_named(root, &["chat"])?.pop() } else { None };
     let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
-    let files = if plays(scenes::VOLUME) { guests::build_named(root, &["files"])?.pop() } else { None };
+    let files = if plays(scenes::VOLUME) || plays(scenes::VOLUME_REWRITES) { guests::build_named(root, &["files"])?.pop() } else { None };
     let drones = if plays(scenes::REGIONS) { guests::build_named(root, &scenes::regions::GUESTS)? } else { Vec::new() };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;

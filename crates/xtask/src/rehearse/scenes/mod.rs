@@ -74,6 +74,7 @@ pub const REGISTRY: &str = "registry";
 pub const TOTAL_LOSS: &str = "total-loss";
 pub const UPSTREAM: &str = "upstream";
 pub const VOLUME: &str = "volume";
+pub const VOLUME_REWRITES: &str = "volume-rewrites";
 pub const WEBSOCKETS: &str = "websockets";
 
 const SCENES: &[Scene] = &[
@@ -104,6 +105,7 @@ const SCENES: &[Scene] = &[
     script("fair-shares", "components keep apart, and a higher priority gets room on full machines", placement::play),
     repeatable("bad-message", "a message that crashes its handler, among good ones", data::bad_message, &[]),
     repeatable("slow-link", "a 1 MiB value and a follower that catches up, at 20 Mbit/s", data::slow_link, &[Machine, Gateways]),
+    repeatable(VOLUME_REWRITES, "users replace files in a Volume through three releases", volume::rewrite, &[Gateways]),
     repeatable("drain", "the busiest machine is emptied for maintenance", machines::drain, &[Machine]),
     repeatable("join", "a fourth machine joins as a worker, and is removed again", machines::join, &[Machine]),
     script("node-autoscaling", "a sale needs two more machines, the first order fails, and both go when it is over", autoscale::play),

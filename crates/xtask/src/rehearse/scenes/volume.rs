@@ -3,7 +3,10 @@
 use std::{
     fs,
     process::Command,
-    sync::Mutex,
+    sync::{
+        Mutex,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -28,6 +31,11 @@ const HOST: &str = "files.localhost";
 /// The directory of the uploads in the app. The laptop's directory of this name has an empty file for every acknowledged upload.
 const UPLOADS: &str = "uploads";
 
+/// The app and the Volume of [`rewrite`], and the directory of its files.
+const DRAFTS: &str = "drafts";
+const DRAFTS_HOST: &str = "drafts.localhost";
+const DRAFTS_COUNT: usize = 8;
+
 pub fn play(stage: &mut Stage) -> Result<()> {
     stage.laptop.apply(MANIFEST)?;
     deploy(stage, "first")?;
@@ -49,6 +57,35 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     stage.laptop.run("delete app files --yes")?;
     stage.note(format!("{} uploads were acknowledged", acknowledged(stage)?.len()));
     check_export(stage, &stage.laptop)
+}
+
+/// Replaces a fixed set of files in a second Volume, whose size therefore stays constant. In a soak its app keeps running, so that it
+/// meets the faults of the other scenes, and the next repetition checks the files.
+pub fn rewrite(stage: &Stage) -> Result<()> {
+    let release = || deploy_as(stage, DRAFTS, &stage.unique("release"));
+    stage.laptop.apply(&MANIFEST.replace("files", DRAFTS).replace("256Mi", "16Mi"))?;
+    release()?;
+    check_drafts(stage)?;
+    let turn = AtomicUsize::new(0);
+    let replace = |gateway: &str| {
+        let (path, name) = (format!("{DRAFTS}/{}", turn.fetch_add(1, Relaxed) % DRAFTS_COUNT), stage.unique("draft"));
+        put(gateway, DRAFTS_HOST, &path, &name)?;
+        stage.laptop.write(&path, name)
+    };
+    watch(stage, replace, || (0..3).try_for_each(|_| release()))?;
+    check_drafts(stage)?;
+    if stage.options.soak.is_none() {
+        stage.laptop.run(&format!("delete app {DRAFTS} --yes"))?;
+    }
+    Ok(())
+}
+
+/// The laptop has the name of the last acknowledged contents of each file.
+fn check_drafts(stage: &Stage) -> Result<()> {
+    (0..DRAFTS_COUNT).map(|number| format!("{DRAFTS}/{number}")).try_for_each(|path| {
+        let Ok(name) = fs::read_to_string(stage.laptop.directory.join(&path)) else { return Ok(()) };
+        stage.ask_all_gateways(&Request::get(Target::Site, DRAFTS_HOST, &format!("/{path}"), &contents(&name)))
+    })
 }
 
 /// Fails unless an export through `shell` has every acknowledged upload. Does nothing if the scene has not run.
@@ -76,17 +113,22 @@ pub fn check_restored(stage: &Stage) -> Result<()> {
 }
 
 fn deploy(stage: &Stage, release: &str) -> Result<()> {
+    deploy_as(stage, "files", release)
+}
+
+/// The app, its host and its Volume have the same `name`.
+fn deploy_as(stage: &Stage, name: &str, release: &str) -> Result<()> {
     stage.laptop.apply(&format!(
         "apiVersion: shoal.dev/v1
 kind: App
-metadata: {{name: files}}
+metadata: {{name: {name}}}
 spec:
   components:
     web:
       source: {FILES_COMPONENT}
       env: {{RELEASE: {release}}}
-      routes: [{{host: {HOST}}}]
-      volume: {{to: files, paths: {{data: /data}}}}
+      routes: [{{host: {name}.localhost}}]
+      volume: {{to: {name}, paths: {{data: /data}}}}
 "
     ))
 }
@@ -127,10 +169,15 @@ fn holder(stage: &Stage) -> Result<usize> {
 fn upload(stage: &Stage, gateway: &str) -> Result<()> {
     let name = stage.unique("upload");
     let path = format!("{UPLOADS}/{name}");
-    let answer = Connection::open_with_timeout(gateway, TIMEOUT)?.request("PUT", HOST, &format!("/{path}"), &[], &contents(&name))?;
-    ensure!(answer.status == 200, "an upload got {}: {:.200}", answer.status, answer.body);
+    put(gateway, HOST, &path, &name)?;
     stage.laptop.write(&path, "")?;
     download(&name).send(gateway).with_context(|| format!("reading {name}"))
+}
+
+fn put(gateway: &str, host: &str, path: &str, name: &str) -> Result<()> {
+    let answer = Connection::open_with_timeout(gateway, TIMEOUT)?.request("PUT", host, &format!("/{path}"), &[], &contents(name))?;
+    ensure!(answer.status == 200, "an upload got {}: {:.200}", answer.status, answer.body);
+    Ok(())
 }
 
 fn download(name: &str) -> Request {
