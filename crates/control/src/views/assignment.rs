@@ -177,9 +177,12 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
 }
 
 /// Whether gateways must know `new` before it is ready: its `auth` holds from the start, and its health checks may call its own components.
+/// If a route moves, the switch also waits for the health checks of another app, which may call the new holder of a Volume.
 fn is_needed_early(new: &Revision, old: &Revision, sources: &impl AssignmentSources) -> bool {
     let checks_over_link = |component: &Component| component.health.is_some() && !component.links.http.is_empty();
+    let routes = |revision: &Revision| revision.frozen.spec.components.iter().flat_map(|one| one.routes.clone()).collect::<BTreeSet<_>>();
     new.frozen.loses_auth_in(&old.frozen)
+        || !new.frozen.volumes().is_empty() && routes(new) != routes(old)
         || new.frozen.has_links() && sources.app(new).is_some_and(|app| app.spec.components.values().any(checks_over_link))
 }
 

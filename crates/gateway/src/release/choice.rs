@@ -126,10 +126,11 @@ impl Candidates<'_> {
         let is_old_ready = !is_foreign && self.is_ready(&self.old);
         let is_hidden = self.rule.split == Split::Weight(0);
         let mut choice = Choice { is_safe, has_counterpart: self.old.is_some() && !is_foreign, ..Choice::default() };
+        // Only one revision holds a Volume, and the calls of all components go to that revision.
+        let follows_volume = link.is_some_and(|link| link.from.is_some()) && self.rule.same_volumes.contains(&component.component);
         let is_new = match pinned {
-            Some(_) if self.rule.same_volumes.contains(&component.component) => {
-                is_new_ready || !is_old_ready && pinned == Some(self.rule.new)
-            }
+            _ if follows_volume && is_new_ready => true,
+            Some(revision) if follows_volume => !is_old_ready && revision == self.rule.new,
             Some(revision) if revision == self.rule.new => is_hidden || is_new_ready || !is_old_ready,
             Some(_) => !is_old_ready && is_new_ready && is_watched,
             None if is_foreign || !is_old_ready && is_watched => is_watched,

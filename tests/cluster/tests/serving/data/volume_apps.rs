@@ -106,6 +106,29 @@ async fn a_health_check_may_call_the_component_with_the_volume() {
     assert_eq!(read(&node.http, "/note").await, "kept");
 }
 
+/// Both apps switch together, so the Volume changes hands only while the check of the other app passes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_route_moves_to_an_app_whose_health_check_calls_the_component_with_the_volume() {
+    let node = Node::start().await;
+    let moved = "{host: moved.localhost}";
+    let front = |routes: &str| {
+        let check = "health: {http: {path: '/?url=http://files.internal/', interval: 100ms, timeout: 1s, unhealthyAfter: 1}}";
+        let web =
+            format!("source: {}, routes: [{routes}], links: {{http: {{files: {{to: files/web}}}}}}, {check}", guest("caller").display());
+        format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: front}}\nspec: {{components: {{web: {{{web}}}}}}}\n")
+    };
+    // Without a queue, the check fails as soon as the old instance stops.
+    let files = app("resources: {queue: {length: 0}}");
+    node.apply(&[volume(""), files.replace("routes: [", &format!("routes: [{moved}, ")), front("")].join("---\n")).expect(0);
+    assert_eq!(request(&node.http, "PUT", "/note", "kept").await.unwrap().status, 200);
+
+    node.apply_with_permissions(&[files, front(moved)].join("---\n")).expect(0);
+    for name in ["files", "front"] {
+        assert_eq!(node.json(&format!("get app {name} -o json"))["status"]["serving"], 2, "{name}");
+    }
+    assert_eq!(read(&node.http, "/note").await, "kept");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_adopts_the_files_only_while_no_instance_holds_its_volume() {
     let Some(postgres) = Postgres::start().await else { return };
