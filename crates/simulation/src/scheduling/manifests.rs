@@ -1,13 +1,16 @@
 //! Random manifests: every combination of `scale`, `placement`, `resources`, `reuse`, `health`, triggers, links and `rollout`.
 
-use control::admission::scaling::scale_on_apply;
+use control::{
+    admission::scaling::{self, scale_on_apply},
+    views::app_cache::AppCache,
+};
 use model::{
-    id::Digest,
+    id::{AppId, Digest},
     manifest::{self, Document},
 };
 use state::{
     State,
-    command::{Change, Deploy, DeployScaled},
+    command::{Change, Deploy, DeployScaled, Undo},
 };
 
 use crate::random::Random;
@@ -169,6 +172,12 @@ pub(super) fn change(text: &str, state: &State) -> Change {
     };
     let deploy = Deploy::of(&app).expect("every source is a digest");
     Change::DeployScaled(DeployScaled { deploy, scale: scale_on_apply(state, &app) })
+}
+
+/// The change that `shoal rollout undo` would write.
+pub(super) fn undo(app: AppId, state: &State) -> Change {
+    let apps = AppCache::default();
+    scaling::undo(state, &|revision| apps.get(revision), Undo { app, to: None })
 }
 
 fn draw_component(name: &'static str, random: &mut Random) -> ComponentDraft {

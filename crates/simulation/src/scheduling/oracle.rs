@@ -235,7 +235,8 @@ impl Oracle {
 fn has_live_holder(cluster: &Cluster, volume: &ObjectId) -> bool {
     let Some(last) = cluster.state.volume(volume).map(|volume| volume.last_grant) else { return false };
     let heard = cluster.workers.values().filter(|worker| !was_absent(cluster, worker.node));
-    let mut holders = heard.flat_map(|worker| worker.instances.values()).filter(|instance| instance.grant == Some(last));
+    let instances = heard.flat_map(|worker| worker.instances.values());
+    let mut holders = instances.filter(|instance| instance.volume.as_ref() == Some(&volume.name) && instance.grant == Some(last));
     holders.any(|instance| !matches!(instance.phase, Phase::Stopped | Phase::Failed { .. }))
 }
 

@@ -1,10 +1,11 @@
-//! Worlds with a Volume that a service, two Jobs and transfers share, between the other events. `oracle` checks every grant.
+//! Worlds with a Volume that a service, two Jobs and transfers share, between the other events. Some revisions of the service have a second
+//! Volume. `oracle` checks every grant.
 
 use api::node::Phase;
 use model::id::{AppId, Digest, ObjectId};
 use state::{
-    Rollout,
-    command::{Change, PutVolume, TransferAction, Undo},
+    AppRecord, Rollout, VolumeRecord,
+    command::{Change, PutVolume, TransferAction},
 };
 
 use crate::{
@@ -35,8 +36,11 @@ pub fn run_with_volumes(seed: u64) -> VolumesOutcome {
     let mut world = World::new(random.fork(), None);
     let mut events = Events::new(random.fork(), &mut world);
     let mut batch = Batch::new(random.fork());
-    let put = PutVolume { id: volume_id(), metadata: Default::default(), max_bytes: 1 << 20, provider: None, expected_version: None };
-    world.request("declare the Volume".to_owned(), Change::PutVolume(put));
+    for id in [volume_id(), "index".parse().expect("a name")] {
+        let event = format!("declare the Volume {id}");
+        let put = PutVolume { id, metadata: Default::default(), max_bytes: 1 << 20, provider: None, expected_version: None };
+        world.request(event, Change::PutVolume(put));
+    }
     deploy(&mut world, Digest::of(b"notes"), 0, &mut random);
     for number in 1..=EVENTS {
         use_volume(&mut world, number, &mut random);
@@ -71,7 +75,7 @@ fn use_volume(world: &mut World, number: u32, random: &mut Random) {
         }
         (0..3, _) => deploy(world, Digest::of(&random.number().to_le_bytes()), number, random),
         (3, _) => deploy(world, if random.chance(300) { broken_artifact() } else { unstartable_artifact() }, number, random),
-        (4, _) => world.request("undo notes".to_owned(), Change::Undo(Undo { app: app_id(), to: None })),
+        (4, _) => world.request("undo notes".to_owned(), manifests::undo(app_id(), &world.cluster.state)),
         (5 | 6, _) => {
             let fields = format!("{MOUNT}, completions: 3, retries: 3, env: {{V: \"{number}\"}}, resources: {{memory: 16Mi}}");
             jobs::deploy(world, random.pick(&["migrate", "compact"]).unwrap_or_default(), &fields);
@@ -86,19 +90,28 @@ fn deploy(world: &mut World, source: Digest, version: u32, random: &mut Random) 
     let small = "resources: {memory: 16Mi, instanceMemory: 16Mi}";
     let web = format!("web: {{source: \"{source}\", env: {{V: \"{version}\"}}, {scale}{small}, {MOUNT}}}");
     let front = format!("front: {{source: \"{}\", scale: {{replicas: 2}}, {small}}}", Digest::of(&version.to_le_bytes()));
-    let components = if random.chance(300) { format!("{web}, {front}") } else { web };
+    let mut components = if random.chance(300) { format!("{web}, {front}") } else { web };
+    if random.chance(500) {
+        let source = if random.chance(150) && version <= EVENTS { unstartable_artifact() } else { Digest::of(b"index") };
+        components += &format!(", index: {{source: \"{source}\", {small}, {}}}", MOUNT.replace("notes", "index"));
+    }
     let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: notes}}, spec: {{components: {{{components}}}}}}}");
     world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));
 }
 
-/// Once the cluster is calm, the last revision serves with the Volume, unless something waits for a node.
+/// Once the cluster is calm, the last revision serves with its Volumes, unless something waits for a node.
 fn check_service(world: &World) -> Option<&'static str> {
     let state = &world.cluster.state;
-    let (id, app) = (volume_id(), state.app(&app_id())?);
-    if state.volume_users(&id).any(|(user, _)| !user.pending.is_empty()) {
+    let app = state.app(&app_id())?;
+    if state.volume_users(&volume_id()).any(|(user, _)| !user.pending.is_empty()) {
         return None;
     }
-    let volume = state.volume(&id)?;
+    let mounted = state.revision(&app.id, app.wanted)?.frozen.volumes().values();
+    mounted.filter_map(|name| state.volume_in(&app.id.namespace, name)).find_map(|volume| check_holder(world, app, volume))
+}
+
+fn check_holder(world: &World, app: &AppRecord, volume: &VolumeRecord) -> Option<&'static str> {
+    let state = &world.cluster.state;
     let holder = state.volume_holder(volume).filter(|holder| holder.should_run() && holder.instance.component.app == app.id);
     let instance = holder.and_then(|holder| world.cluster.workers.get(&holder.node)?.instances.get(&holder.id));
     match instance {

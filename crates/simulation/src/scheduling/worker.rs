@@ -14,7 +14,7 @@ use control::views::{
 };
 use model::{
     app::App,
-    id::{AppId, ComponentId, Digest, Generation, Index, NodeId, PlacementId, RevisionNumber, Timestamp},
+    id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber, Timestamp},
     node_fault::FaultKind,
 };
 use state::{Revision, SecretRecord};
@@ -35,7 +35,7 @@ pub(super) struct Instance {
     pub(super) revision: RevisionNumber,
     pub(super) ordinal: u32,
     pub(super) phase: Phase,
-    needs_grant: bool,
+    pub(super) volume: Option<Name>,
     pub(super) grant: Option<u64>,
     /// When the phase ends by itself.
     until: Timestamp,
@@ -152,7 +152,7 @@ impl Worker {
                 revision: program.revision,
                 ordinal: placement.ordinal,
                 phase: Phase::Starting,
-                needs_grant: program.volume.is_some(),
+                volume: program.volume.as_ref().map(|volume| volume.name.clone()),
                 grant: None,
                 until: Timestamp(self.code[&program.digest].max(now).0 + start_ms),
                 digest: program.digest,
@@ -178,7 +178,7 @@ impl Worker {
                 Phase::Starting if instance.digest == broken_artifact() => {
                     instance.phase = Phase::Failed { code: model::Code::E0301.into(), message: "does not compile".to_owned() };
                 }
-                Phase::Starting | Phase::AwaitingGrant if instance.needs_grant && instance.grant.is_none() => {
+                Phase::Starting | Phase::AwaitingGrant if instance.volume.is_some() && instance.grant.is_none() => {
                     instance.phase = Phase::AwaitingGrant
                 }
                 Phase::Starting | Phase::AwaitingGrant if instance.digest == unstartable_artifact() => {
