@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use harness::{http, processes, wait::wait_for};
+use test_support::control_group::ControlGroup;
 
 use super::{
     report::Section,
@@ -91,6 +92,9 @@ const TOLERANCE: usize = 8;
 /// A process returns freed memory to the system every half minute.
 const TRIM_MAX: Duration = Duration::from_secs(32);
 
+/// On a larger node, each unused slot keeps up to 2 MiB. The pools would then fill for hundreds of rounds, which hides a leak.
+const NODE_MIB: u64 = 2_048;
+
 /// Memory that the pools may keep without a sandbox: for each version of WASI a hundred slots and those of one round, 272 KiB each. How many of them
 /// were filled before the first measurement is random, so growth up to this limit is not a leak.
 const POOLS_MIB: f64 = 85.0;
@@ -99,8 +103,9 @@ const POOLS_MIB: f64 = 85.0;
 const GROWTH_MIB_MAX: f64 = 16.0;
 
 pub fn measure(bench: &Bench, rounds: usize) -> Result<Section> {
+    let group = ControlGroup::with_memory(NODE_MIB).context("cannot limit the memory of a control group: run this benchmark as root")?;
     // Idle code is unloaded with its sandboxes, so that none exist at a measurement.
-    let server = bench.start_with(&["--unload-after", "1s"])?;
+    let server = Bench::start_through(group.command(bench.shoal.as_os_str()), &["--unload-after", "1s"])?;
     for (name, guest) in [("hostile", "hostile"), ("shared", "hostile_p3"), ("start", "hostile_start")] {
         let route = format!("{{host: {name}.localhost, idleTimeout: 300ms}}");
         let limits = "resources: {cpuTime: 20ms, timeout: 300ms, memory: 16Mi}";

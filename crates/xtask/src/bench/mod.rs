@@ -70,7 +70,7 @@ Load:
   neighbors   how guests that use much CPU time and memory affect `hello`, and how `resources.cpu` divides a node (needs wrk)
   density     busy apps with default settings on nodes with 1 and 4 GiB (needs root)
   overload    guests that request three times their node's memory, next to a guest with reserved memory (needs root)
-  hostile     resources that a worker leaks in --rounds rounds of hostile guests; a full run has 10000
+  hostile     resources that a worker leaks in --rounds rounds of hostile guests; a full run has 10000 (needs root)
   hollow      --nodes (5000) simulated workers, --ingress (50) of them with ingress, with --apps (10000) and --instances (150000)
               --only: idle, apply, rollout, commands, node, quarter, leader; SHOAL_SCENARIO_SECONDS (600) limits each
 
