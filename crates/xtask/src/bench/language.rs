@@ -99,11 +99,11 @@ pub fn compare(section: &mut Section, work: &str, [own, native]: [f64; 2]) {
 
 /// CPU microseconds of a request on Shoal and natively. Alternates between both servers; the first round warms them up.
 pub fn request_costs(server: &Server, host: &str, native: &Native, rounds: usize, seconds: u64) -> Result<[f64; 2]> {
-    let sides = [(server.process.id(), &server.http), (native.process.id(), &native.address)];
+    let sides = [("Shoal", server.process.id(), &server.http), ("the native server", native.process.id(), &native.address)];
     let mut costs = [Vec::new(), Vec::new()];
     for _ in 0..=rounds {
-        for ((process, address), costs) in sides.into_iter().zip(&mut costs) {
-            costs.push(request_micros(process, address, host, seconds)?);
+        for ((name, process, address), costs) in sides.into_iter().zip(&mut costs) {
+            costs.push(request_micros(process, address, host, seconds).with_context(|| format!("loading {name}"))?);
         }
     }
     Ok(costs.map(|costs| median(costs.into_iter().skip(1))))
