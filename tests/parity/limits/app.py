@@ -21,6 +21,7 @@ from xml.dom import minidom
 
 DEPTH = 100_000
 left: list[str] = []
+responses = itertools.count()
 
 
 def nested(wrap: Any, first: Any = None) -> Any:
@@ -123,6 +124,22 @@ async def scratch() -> Any:
 
 async def upload() -> Any:
     return pathlib.Path("/tmp/photo.png").write_text("png")
+
+
+async def large() -> Any:
+    return f"{next(responses):<{4 << 20}}"
+
+
+async def leaked() -> Any:
+    """No free part of the heap fits the probe, so its address is the end of the heap."""
+    from wit_world.imports.wasi_http_types import Fields, OutgoingRequest
+
+    fields, request = Fields(), OutgoingRequest(Fields())
+    request.set_path_with_query("")
+    before = id(bytes(64 << 20))
+    for _ in range(200_000):
+        assert (fields.get("missing"), request.path_with_query()) == ([], "")
+    return id(bytes(64 << 20)) - before
 
 
 async def clients() -> Any:

@@ -2,9 +2,12 @@
 import fs from "node:fs";
 import http from "node:http";
 
+let responses = 0;
+
 http
   .createServer(async (request, response) => {
     const seen: unknown[] = [];
+    if (request.url === "/large") seen.push(`${responses++}`.padEnd(4 << 20));
     if (request.url === "/scratch") fs.writeFileSync("/tmp/page.cache", "");
     if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");
     if (request.url === "/calls") seen.push(...(await Promise.all([1, 2, 3].map(async () => (await fetch(`${process.env.PEER}`)).text()))));

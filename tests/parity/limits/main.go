@@ -1,10 +1,12 @@
-// Command limits leaves files in /tmp.
+// Command limits leaves files in /tmp, and sends large responses.
 package main
 
 import (
+	"fmt"
 	"log"
 	"net/http"
 	"os"
+	"strings"
 )
 
 func main() {
@@ -15,5 +17,10 @@ func main() {
 			}
 		})
 	}
+	responses := 0
+	http.HandleFunc("/large", func(response http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(response, responses, strings.Repeat(" ", 4<<20))
+		responses++
+	})
 	log.Fatal(http.ListenAndServe(":8080", nil))
 }

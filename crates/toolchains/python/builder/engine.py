@@ -20,6 +20,7 @@ import exceptions
 import preloading
 from component import without_code
 from errors import BuildError
+from leaks import without_leaks
 from recursion import with_measured_recursions
 
 TOOLS = Path(__file__).parent.parent
@@ -102,7 +103,7 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
         raise BuildError("the engine for Python cannot be linked")
     shutil.rmtree(inputs)
     output, reported = engine / "engine.wasm", facts(engine)
-    complete = with_measured_recursions(exceptions.restored(output.read_bytes(), modules.values()))
+    complete = without_leaks(with_measured_recursions(exceptions.restored(output.read_bytes(), modules.values())))
     output.write_bytes(preloading.rewrite(complete, reported["pidAddress"], reported["returnArea"]))
 
 

@@ -12,6 +12,7 @@ use tokio::{
 use crate::guests::parity::{self, shoal};
 
 const HOST: &str = "limits.localhost";
+const ONE_SANDBOX: &str = "reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}";
 
 pub async fn check_python(node: &Node) {
     let files = [
@@ -20,7 +21,7 @@ pub async fn check_python(node: &Node) {
     ];
     let project = parity::directory_with(&files);
     shoal(project.path(), "componentize app.py").expect(0);
-    deploy(node, project.path(), "reuse: {mode: serial, sandboxes: 1, maxRequests: 0, keepRunning: true}");
+    deploy(node, project.path(), &ONE_SANDBOX.replace("concurrent", "serial"));
     assert_eq!(get(node, "/timeouts").await, r#"[[1, null], "TimeoutError"]"#);
     node.until_says("logs limits", "warning: work in a thread pool has exceeded its timeout").await;
     assert_eq!(get(node, "/system").await, r#"[[[1, 2], 8, 5], "nobody", ["tax"], "distutils"]"#);
@@ -36,6 +37,8 @@ pub async fn check_python(node: &Node) {
     let (clients, ()) = tokio::join!(get(node, "/clients"), leave);
     assert_eq!(clients, r#"["http.request", "http.disconnect"]"#);
 
+    assert_eq!(get(node, "/leaked").await, "0", "the empty lists and strings of the host are freed");
+    check_sent_bytes_are_freed(node).await;
     assert_eq!(get(node, "/recursion").await, r#"[["RecursionError"], 400, 1, 5000]"#);
     assert_eq!(get(node, "/patterns").await, r#"[[1, 1], "LIKE or GLOB pattern too complex"]"#);
     assert_eq!(get(node, "/clients").await, clients, "the sandbox has kept its state");
@@ -67,6 +70,8 @@ pub async fn check_javascript(node: &Node) {
         assert_eq!(node.run("logs limits").out.contains("E0316: outgoing requests wait, because the sandbox has"), limit < 3);
     }
     assert_eq!(get(node, "/order").await, r#"["end","close"]"#);
+    deploy(node, project.path(), ONE_SANDBOX);
+    check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
 }
 
@@ -74,8 +79,18 @@ pub async fn check_go(node: &Node) {
     let project =
         parity::directory_with(&[("main.go", include_str!("../../../../parity/limits/main.go")), ("go.mod", "module limits\n\ngo 1.24\n")]);
     shoal(project.path(), "componentize .").expect(0);
-    deploy(node, project.path(), "");
+    deploy(node, project.path(), ONE_SANDBOX);
+    check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
+}
+
+/// One sandbox sends more bytes than its memory can hold. Each response has 4 MiB, and contains the number of earlier responses.
+async fn check_sent_bytes_are_freed(node: &Node) {
+    for earlier in 0..70 {
+        let body = get(node, "/large").await;
+        assert!(body.len() >= 4 << 20);
+        assert_eq!(body.trim_start_matches(['[', '"']).split(' ').next(), Some(earlier.to_string().as_str()));
+    }
 }
 
 /// A warning names only the first file of a sandbox, so a warning about the scratch file would hide the upload.
