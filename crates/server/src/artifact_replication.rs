@@ -10,7 +10,7 @@ use std::{
 use api::{peer::ARTIFACTS_PATH, v1::Principal};
 use axum::{
     body::Body,
-    http::{HeaderMap, Request, Response, header},
+    http::{HeaderMap, Request, Response, StatusCode, header},
 };
 use bytes::Bytes;
 use consensus::TransferError;
@@ -61,6 +61,28 @@ impl ReplicatedArtifacts {
     }
 }
 
+/// The result of a search for an artifact on all servers.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Search {
+    /// The artifact is on this server now.
+    Stored,
+    /// Every server has answered that it lacks the artifact.
+    Unknown,
+    /// The servers that may have the artifact, each with the reason why it has not sent a copy.
+    Incomplete(Vec<String>),
+}
+
+impl Search {
+    /// Fails with E0407 if the artifact may exist, so that nobody is told that it is unknown.
+    pub(crate) fn check_complete(&self, digest: &Digest) -> Result<(), ApiError> {
+        let Self::Incomplete(reasons) = self else { return Ok(()) };
+        let message = format!("artifact {digest} is on none of the servers that answer: {}", reasons.join("; "));
+        let help =
+            "`shoal member list` shows which servers answer; `shoal apply` uploads the artifact again if the manifest names its file";
+        Err(ApiError::new(Code::E0407, message, help))
+    }
+}
+
 /// The artifacts of this server and their copies on the others.
 pub(crate) struct ArtifactReplicator {
     /// The artifacts on this server.
@@ -86,14 +108,15 @@ impl ArtifactReplicator {
     /// `principal` may not change.
     ///
     /// # Errors
-    /// This server cannot store an artifact. After E0422 it has transferred leadership to a server that can.
+    /// This server cannot store an artifact. After E0422 it has transferred leadership to a server that can. E0407 if an artifact may
+    /// be on a server that does not answer.
     pub(crate) async fn fetch_missing(&self, principal: &Principal, documents: &documents::ParsedRequest) -> Result<(), ApiError> {
         let own = documents.apps().filter(|app| principal::check_namespace(principal, &app.metadata.namespace).is_ok());
         let digests: BTreeSet<Digest> = own.flat_map(App::artifacts).collect();
         for digest in &digests {
             // The check of the documents reports artifacts that no server has.
             match self.fetch(digest).await {
-                Ok(_) => {}
+                Ok(search) => search.check_complete(digest)?,
                 Err(error) if error.is_storage_fault() => return Err(self.hand_over(&digests, error).await),
                 Err(error) => return Err(error.into()),
             }
@@ -179,54 +202,64 @@ impl ArtifactReplicator {
         (other, answer.map(drop).map_err(|error| error.message().to_owned()))
     }
 
-    /// Fetches `digest` from any server that has it. Returns whether it is stored here now.
+    /// Fetches `digest` from any server that has it.
     ///
     /// # Errors
     /// A server has it, and this server cannot store it.
-    pub(crate) async fn fetch(&self, digest: &Digest) -> Result<bool, UploadError> {
+    pub(crate) async fn fetch(&self, digest: &Digest) -> Result<Search, UploadError> {
         self.fetch_preferring(None, digest).await
     }
 
     /// As [`Self::fetch`], beginning with the server `first`.
-    pub(crate) async fn fetch_preferring(&self, first: Option<u64>, digest: &Digest) -> Result<bool, UploadError> {
+    pub(crate) async fn fetch_preferring(&self, first: Option<u64>, digest: &Digest) -> Result<Search, UploadError> {
         if self.local.touch(digest).await {
-            return Ok(true);
+            return Ok(Search::Stored);
         }
         if first.is_some() {
             // The leader needs this copy for a majority, and the disk may have been repaired.
             *self.write_fault.lock().expect("nothing panics while holding this") = None;
         }
+        let mut reasons = Vec::new();
         for server in self.other_servers(first) {
-            let Some(response) = self.download_from(server, digest).await else { continue };
-            let size = content_length(response.headers());
-            match self.store(digest, size, response.into_body().into_data_stream()).await {
-                Ok(()) => return Ok(true),
-                Err(error) if error.is_storage_fault() || matches!(error, UploadError::Busy) => return Err(error),
-                Err(error) => {
-                    tracing::warn!(node.id = server, artifact = %digest, error = %chain(&error), "the copy of an artifact failed")
+            let reason = match self.download_from(server, digest).await {
+                Ok(None) => continue,
+                Ok(Some(response)) => {
+                    match self.store(digest, content_length(response.headers()), response.into_body().into_data_stream()).await {
+                        Ok(()) => return Ok(Search::Stored),
+                        Err(error) if error.is_storage_fault() || matches!(error, UploadError::Busy) => return Err(error),
+                        Err(error) => {
+                            tracing::warn!(node.id = server, artifact = %digest, error = %chain(&error), "the copy of an artifact failed");
+                            chain(&error)
+                        }
+                    }
                 }
-            }
+                Err(reason) => reason,
+            };
+            reasons.push(format!("{}: {reason}", self.peers.name(server)));
         }
-        Ok(false)
+        Ok(if reasons.is_empty() { Search::Unknown } else { Search::Incomplete(reasons) })
     }
 
     /// The response of any other server that has `digest`.
     pub(crate) async fn download(&self, digest: &Digest) -> Option<Response<Body>> {
         for server in self.other_servers(None) {
-            if let Some(response) = self.download_from(server, digest).await {
+            if let Ok(Some(response)) = self.download_from(server, digest).await {
                 return Some(response);
             }
         }
         None
     }
 
-    async fn download_from(&self, server: u64, digest: &Digest) -> Option<Response<Body>> {
+    /// Returns `None` if `server` lacks the artifact.
+    async fn download_from(&self, server: u64, digest: &Digest) -> Result<Option<Response<Body>>, String> {
         let request = Request::get(format!("{ARTIFACTS_PATH}/{digest}")).body(Body::empty()).expect("a digest is a path");
         match self.peers.request(server, Lane::Bytes, request, ARTIFACT_FETCH_MAX).await {
-            Ok(response) => response.status().is_success().then(|| response.map(Body::new)),
+            Ok(response) if response.status().is_success() => Ok(Some(response.map(Body::new))),
+            Ok(response) if response.status() == StatusCode::NOT_FOUND => Ok(None),
+            Ok(response) => Err(format!("the response has the status {}", response.status())),
             Err(error) => {
                 tracing::debug!(node.id = server, artifact = %digest, error = %chain(&error), "cannot fetch an artifact from a server");
-                None
+                Err(chain(&error))
             }
         }
     }
@@ -279,7 +312,7 @@ impl ArtifactReplicator {
             let Ok(added) = tokio::task::spawn_blocking(move || state.artifacts_added_after(after)).await else { return };
             wanted.extend(added);
             for digest in wanted.into_iter().filter(|digest| self.local.size(digest).is_none()) {
-                if !matches!(self.fetch(&digest).await, Ok(true)) {
+                if !matches!(self.fetch(&digest).await, Ok(Search::Stored)) {
                     search.missing.insert(digest);
                 }
             }

@@ -19,7 +19,7 @@ use tokio_util::io::ReaderStream;
 use super::{node::Worker, peer::PeerCaller};
 use crate::{
     api_error::ApiError,
-    artifact_replication::content_length,
+    artifact_replication::{Search, content_length},
     artifacts::{UploadError, limits::UPLOAD_MAX},
     context::ServerContext,
     extract::IdPath,
@@ -120,7 +120,7 @@ pub(crate) async fn send_to_worker(
         return Err(ApiError::new(Code::E0407, message, "the worker retries automatically"));
     }
     match context.artifacts.fetch(&digest).await {
-        Ok(_) => {}
+        Ok(search) => search.check_complete(&digest)?,
         Err(error) if error.is_storage_fault() => {
             return context.artifacts.download(&digest).await.ok_or_else(|| context.artifacts.api_error(error));
         }
@@ -151,7 +151,8 @@ pub(crate) async fn fetch(
     IdPath(digest): IdPath<Digest>,
 ) -> Result<StatusCode, ApiError> {
     let server = from.server()?;
-    if !context.artifacts.fetch_preferring(Some(server.node.0), &digest).await.map_err(|error| context.artifacts.api_error(error))? {
+    let search = context.artifacts.fetch_preferring(Some(server.node.0), &digest).await;
+    if search.map_err(|error| context.artifacts.api_error(error))? != Search::Stored {
         let message = format!("server {} cannot fetch artifact {digest} from any server", context.settings.node);
         return Err(ApiError::new(Code::E0407, message, ""));
     }

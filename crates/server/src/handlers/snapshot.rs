@@ -33,6 +33,7 @@ use tokio::{
 
 use crate::{
     api_error::{ApiError, NO_LEADER},
+    artifact_replication::Search,
     clock,
     context::ServerContext,
     current_state,
@@ -135,8 +136,8 @@ async fn collect_artifacts(
     // In a blocking task: this reads every kept revision.
     let named = tokio::task::spawn_blocking(move || state.artifacts()).await.unwrap_or_default();
     for digest in named {
-        let is_stored = context.artifacts.fetch(&digest).await.map_err(|error| context.artifacts.api_error(error))?;
-        if is_stored { found.stored.push(digest) } else { found.missing.push(digest) }
+        let search = context.artifacts.fetch(&digest).await.map_err(|error| context.artifacts.api_error(error))?;
+        if search == Search::Stored { found.stored.push(digest) } else { found.missing.push(digest) }
     }
     if !found.missing.is_empty() {
         tracing::warn!(artifacts.missing = found.missing.len(), "a snapshot is missing artifacts that no server has");

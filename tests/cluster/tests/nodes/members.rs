@@ -9,6 +9,7 @@ use cluster_tests::{
     raw,
 };
 use std::{
+    path::Path,
     process::Stdio,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
@@ -76,6 +77,22 @@ async fn deploys_only_after_artifacts_are_on_a_majority() {
     cluster.nodes[leader].shoal(&["apply", "-f", path, "--detach"]).expect(0);
     let held = |offset: usize| std::fs::read_dir(artifacts(offset)).map_or(0, |entries| entries.count());
     assert!(held(0) > 0 && held(1) > 0, "an accepted artifact is on two servers");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn artifact_is_unknown_only_if_every_server_lacks_it() {
+    let mut cluster = Cluster::start(3, 0).await;
+    let leader = cluster.leader().await;
+    let manifest = hello(Path::new(&format!("sha256:{}", "7".repeat(64))), "");
+    let refused = cluster.nodes[leader].apply(&manifest);
+    assert!(refused.err.contains("E0206") && refused.err.contains("never uploaded"), "{refused:?}");
+
+    let silent = (leader + 1) % 3;
+    cluster.nodes.remove(silent).stop().await;
+    let refused = cluster.nodes[0].apply(&manifest).expect(10);
+    let name = ["node-a", "node-b", "node-c"][silent];
+    assert!(["E0407", "is on none of the servers that answer", name].iter().all(|text| refused.err.contains(text)), "{refused:?}");
+    cluster.nodes[0].apply(&hello(&guest("hello"), "")).expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
