@@ -143,7 +143,12 @@ impl<'a> Deployed<'a> {
     }
 
     fn free_memory(&self, node: &NodeRecord) -> u64 {
-        node.memory_bytes.saturating_sub(self.cluster.state.booked_memory(node.id))
+        self.offered_memory(node).saturating_sub(self.cluster.state.booked_memory(node.id))
+    }
+
+    /// A server also holds the data of the Volumes.
+    fn offered_memory(&self, node: &NodeRecord) -> u64 {
+        scheduler::capacity::offered_memory(&self.cluster.state, node)
     }
 
     /// Whether `node` could run one more instance, once the instances that this revision replaces are gone.
@@ -259,7 +264,7 @@ impl<'a> Deployed<'a> {
             {
                 let crossed = domains.iter().filter(|domain| !shares(**domain, from, to));
                 let mut changes = crossed.map(|domain| (domain, in_domain(*domain, from).cmp(&(in_domain(*domain, to) + 1))));
-                let is_roomy = self.free_memory(to) >= need + to.memory_bytes / 4;
+                let is_roomy = self.free_memory(to) >= need + self.offered_memory(to) / 4;
                 let what = match changes.find(|(_, change)| change.is_ne()) {
                     Some((domain, change)) if change.is_gt() => format!("not spread over {domain:?}"),
                     None if !is_tied

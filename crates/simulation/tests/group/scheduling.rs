@@ -92,7 +92,8 @@ fn jobs_lose_no_task_and_starve_no_service() {
 #[test]
 fn a_volume_has_one_live_holder_and_returns_to_its_service() {
     let (mut grants, mut runs) = (0, 0);
-    for seed in 0..WORLDS / 2 {
+    // In the last two worlds, an instance would fit on a server only without the data of the Volumes.
+    for seed in (0..WORLDS / 2).chain([62, 451]) {
         let outcome = run_with_volumes(seed);
         assert!(outcome.violations.is_empty(), "{}\nseed {seed}: {:#?}", outcome.trace.join("\n"), outcome.violations);
         (grants, runs) = (grants + outcome.grants, runs + outcome.succeeded_runs);
