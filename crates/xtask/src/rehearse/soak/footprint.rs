@@ -77,6 +77,12 @@ impl Footprint {
     }
 }
 
+/// Removes all entries that the Raft logs of the first server have now.
+pub fn truncate_logs(stage: &Stage) -> Result<()> {
+    rotate_logs(&stage.servers[0], || Ok(()))?;
+    raft_group::remove_large_writes(&stage.laptop)
+}
+
 /// Overwrites large values until `server` has deleted every file that its logs have now. Calls `sample` after each round of writes.
 fn rotate_logs(server: &Machine, mut sample: impl FnMut() -> Result<()>) -> Result<()> {
     let mut old_files = Vec::new();

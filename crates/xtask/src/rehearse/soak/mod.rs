@@ -24,6 +24,10 @@ use pairs::{Pairs, Repeatable};
 /// Acknowledged orders at which all orders are deleted, so that the data does not grow with the duration: four minutes of traffic.
 const ORDERS_MAX: usize = 5_000;
 
+/// The Raft logs are truncated after each quarter of the soak, so that both windows follow logs of the same length. The index of a log
+/// reaches its limit only after more than an hour, and the heap keeps many of its pages after the truncation.
+const QUARTERS: u32 = 4;
+
 /// Keeps the setup and the repeatable scenes.
 pub fn select(mut scenes: Vec<&'static Scene>, only: &[String]) -> Result<Vec<&'static Scene>> {
     scenes.retain(|scene| !matches!(scene.play, Play::Script(_)));
@@ -47,7 +51,7 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
     }
     let mut pairs = Pairs::new(scenes.iter().filter_map(|scene| Repeatable::of(scene)).collect(), stage.options.seed.unwrap_or(1));
     let mut begin = Instant::now();
-    let mut baseline = None;
+    let (mut baseline, mut quarters) = (None, 1);
     while let Some(pair) = pairs.draw().filter(|_| begin.elapsed() < duration) {
         let name = pair.iter().map(|scene| scene.name).collect::<Vec<_>>().join(" + ");
         println!("minute {}: {name}", begin.elapsed().as_secs() / 60);
@@ -63,10 +67,16 @@ pub fn play(stage: &mut Stage, scenes: &[&Scene], duration: Duration) -> Vec<Row
             rows.push(Row::skipped("footprint"));
             return rows;
         }
-        if baseline.is_none() && begin.elapsed() >= duration / 4 {
-            let measuring = Instant::now();
-            baseline = Some(Footprint::measure(stage));
-            begin += measuring.elapsed();
+        if quarters < QUARTERS && begin.elapsed() >= duration * quarters / QUARTERS {
+            let start = Instant::now();
+            if baseline.is_none() {
+                baseline = Some(Footprint::measure(stage));
+            } else {
+                let truncated = footprint::truncate_logs(stage);
+                rows.push(conclude(stage, "logs", start, [truncated]));
+            }
+            begin += start.elapsed();
+            quarters += 1;
         }
     }
     let start = Instant::now();
