@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::client::ClientError;
 use model::{
     Code,
     problem::{Problem, Problems},
@@ -157,6 +158,11 @@ pub fn io_error_text(error: &std::io::Error) -> String {
         std::io::ErrorKind::IsADirectory => "it is a directory".to_owned(),
         _ => error.to_string(),
     }
+}
+
+/// Returns `None` if the object does not exist. An object that a command has listed may be deleted before the command uses it.
+pub(crate) fn unless_missing<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    response.map(Some).or_else(|error| if error.code() == Code::E0402 { Ok(None) } else { Err(error) })
 }
 
 impl From<anyhow::Error> for Failure {

@@ -12,6 +12,8 @@ pub mod globals;
 pub mod inline_logs;
 pub mod input;
 pub mod interrupt;
+#[cfg(test)]
+mod mock_server;
 pub mod node_autoscaler;
 mod oidc;
 mod older_nodes;

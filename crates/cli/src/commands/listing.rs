@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{cluster::resources, job::tables, list_query::ListQuery};
 use crate::{
-    failure::Failure,
+    failure::{Failure, unless_missing},
     input::target::Target,
     output::{
         format::{Listing, values},
@@ -239,7 +239,7 @@ async fn revisions(apps: &[AppView], session: &Session) -> Result<Vec<RevisionVi
     let mut lists = stream::iter(apps).map(async |app| client.revisions(&app.id()).await).buffered(REVISION_READS_AT_ONCE);
     let mut all = Vec::new();
     while let Some(list) = lists.next().await {
-        let mut revisions = list?.items;
+        let mut revisions = unless_missing(list)?.map(|list| list.items).unwrap_or_default();
         revisions.sort_by_key(|view| std::cmp::Reverse(view.number));
         all.extend(revisions);
     }
@@ -306,6 +306,14 @@ fn with_app<T: serde::Serialize>(app: &AppId, part: &T) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{mock_server, output::samples};
+
+    #[tokio::test]
+    async fn an_app_that_is_deleted_after_the_list_has_no_revisions() {
+        let session = mock_server::session("/hello/revisions", json!({"resourceVersion": 1, "items": []}));
+        let apps = ["deleted", "hello"].map(|name| samples::app(name, json!({})));
+        assert!(revisions(&apps, &session).await.expect("the listing continues").is_empty());
+    }
 
     #[test]
     fn sums_up_nodes_by_state_and_availability() {

@@ -23,7 +23,7 @@ use tokio::{
 
 use super::machine_command::{Invitation, MachineCommand};
 use crate::{
-    failure::{Exit, Failure, Outcome},
+    failure::{Exit, Failure, Outcome, unless_missing},
     interrupt,
     node_autoscaler::{
         Action, NodeAutoscaler, Settings,
@@ -265,7 +265,8 @@ impl Loop<'_> {
                 self.revoke(&[token_id]).await?;
             }
             (None, Ok(())) => {
-                ignore_missing(self.client.remove_node(&machine, true).await)?;
+                // Another loop, or an earlier attempt, may have removed the node and its tokens.
+                unless_missing(self.client.remove_node(&machine, true).await)?;
                 self.revoke(&self.last.token_ids(&machine)).await?;
                 self.say(&format!("{machine} is removed"));
             }
@@ -279,7 +280,7 @@ impl Loop<'_> {
 
     async fn revoke(&self, ids: &[String]) -> Result<(), ClientError> {
         for id in ids {
-            ignore_missing(self.client.revoke_join_token(id).await)?;
+            unless_missing(self.client.revoke_join_token(id).await)?;
         }
         Ok(())
     }
@@ -322,9 +323,4 @@ impl Loop<'_> {
         let consequence = if *self.stop.borrow() { String::new() } else { format!("\n  {consequence}") };
         self.session.terminal.eprint(format!("{} warning: {}{consequence}", Time(age::now()), sanitize(error)));
     }
-}
-
-/// Another loop, or an earlier try, has done it.
-fn ignore_missing<T>(answer: Result<T, ClientError>) -> Result<(), ClientError> {
-    answer.map(drop).or_else(|error| if error.code() == Code::E0402 { Ok(()) } else { Err(error) })
 }

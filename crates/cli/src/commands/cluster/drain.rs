@@ -9,7 +9,7 @@ use model::id::AppId;
 use tokio::time::Instant;
 
 use crate::{
-    failure::{Exit, Failure, Outcome},
+    failure::{Exit, Failure, Outcome, unless_missing},
     output::age::parse_span,
     session::Session,
 };
@@ -145,7 +145,7 @@ async fn first_pending_reason(left: &[&InstanceView], session: &Session) -> Resu
     let apps: BTreeSet<AppId> = left.iter().map(|instance| instance.instance.component.app.clone()).collect();
     let mut instances = Vec::new();
     for app in apps {
-        let view = session.client().await?.app(&app).await?;
+        let Some(view) = unless_missing(session.client().await?.app(&app).await)? else { continue };
         if let Some(wait) = view.status.waits.first() {
             return Ok(Some(wait.sentence()));
         }
@@ -160,7 +160,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::output::samples;
+    use crate::{mock_server, output::samples};
 
     fn instance(id: &str, node: &str, phase: &str) -> InstanceView {
         let mut view: Value = samples::instance(id, 1, phase);
@@ -204,6 +204,15 @@ mod tests {
         check("ready", "starting", Some("hello/web.2 on b is not ready yet: no answer"));
         check("ready", "ready", None);
         check("draining", "starting", None);
+    }
+
+    #[tokio::test]
+    async fn an_app_that_is_deleted_during_the_drain_is_skipped() {
+        let replacement = json!({"instances": [instance("hello/web.2", "b", "starting")]});
+        let session = mock_server::session("/hello", json!(samples::app("hello", replacement)));
+        let all = [instance("deleted/web.1", "a", "ready"), instance("hello/web.1", "a", "ready")];
+        let reason = first_pending_reason(&instances_on("a", &all), &session).await.expect("the drain continues");
+        assert_eq!(reason.as_deref(), Some("hello/web.2 on b is not ready yet"));
     }
 
     #[test]
