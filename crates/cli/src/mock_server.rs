@@ -7,6 +7,7 @@ use std::{
 };
 
 use api::client::Server;
+use model::Code;
 use serde_json::{Value, json};
 
 use crate::{session::Session, terminal::Terminal};
@@ -16,7 +17,7 @@ pub(crate) fn session(suffix: &'static str, object: Value) -> Session {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let server = Server::Http(listener.local_addr().expect("an address").to_string());
     thread::spawn(move || {
-        let missing = json!({"error": {"code": "E0402", "message": "the object does not exist"}});
+        let missing = json!({"error": {"code": Code::E0402.as_str(), "message": "the object does not exist"}});
         for mut stream in listener.incoming().flatten() {
             let head: Vec<String> = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
             let is_known = head.first().and_then(|line| line.split(' ').nth(1)).is_some_and(|path| path.ends_with(suffix));
