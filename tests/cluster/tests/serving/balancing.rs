@@ -30,18 +30,35 @@ async fn forwarded_of(node: &Node, count: u64) -> u64 {
     metric(node, "requests_forwarded").await - before
 }
 
-/// Opens the four requests that a gateway always keeps for one core. They last until their connections are dropped.
-async fn make_busy(node: &Node) -> Vec<TcpStream> {
+/// Waits until the instances of all nodes together have `expected` requests.
+async fn until_in_flight(cluster: &Cluster, expected: u64) {
+    eventually("the requests of all nodes", || async {
+        let mut total = 0;
+        for node in &cluster.nodes {
+            total += metric(node, "requests_in_flight").await;
+        }
+        (total == expected).then_some(())
+    })
+    .await;
+}
+
+/// Opens the four requests that a gateway keeps for one core, beside `others` on other nodes. They last until their connections are
+/// dropped. On a stalling machine, requests may look CPU-heavy for a moment. The gateway then keeps only one, so this starts again.
+async fn make_busy(cluster: &Cluster, node: &Node, others: u64) -> Vec<TcpStream> {
     eventually("the route", || async { raw::get(&node.http, HOST, "/").await.ok().filter(|answer| answer.status == 200) }).await;
-    eventually("a local instance", || async { (forwarded_of(node, 10).await == 0).then_some(()) }).await;
-    let mut connections = Vec::new();
-    for _ in 0..4 {
-        let mut connection = TcpStream::connect(&node.http).await.unwrap();
-        connection.write_all(format!("GET /sleep HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
-        connections.push(connection);
-    }
-    eventually("four local requests", || async { (metric(node, "requests_in_flight").await == 4).then_some(()) }).await;
-    connections
+    eventually("four local requests", || async {
+        until_in_flight(cluster, others).await;
+        eventually("a local instance", || async { (forwarded_of(node, 10).await == 0).then_some(()) }).await;
+        let mut connections = Vec::new();
+        for _ in 0..4 {
+            let mut connection = TcpStream::connect(&node.http).await.unwrap();
+            connection.write_all(format!("GET /sleep HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
+            connections.push(connection);
+        }
+        until_in_flight(cluster, others + 4).await;
+        (metric(node, "requests_in_flight").await == 4).then_some(connections)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +67,7 @@ async fn requests_stay_while_all_nodes_are_busy_and_leave_when_others_are_idle()
     cluster.nodes[0].apply(&manifest()).expect(0);
     let mut held = Vec::new();
     for node in &cluster.nodes {
-        held.push(make_busy(node).await);
+        held.push(make_busy(&cluster, node, 4 * held.len() as u64).await);
     }
     for node in &cluster.nodes {
         eventually("a first hop", || async { (forwarded_of(node, 10).await > 0).then_some(()) }).await;
