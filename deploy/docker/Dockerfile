@@ -1,5 +1,5 @@
 # One Shoal node in a container, with the program of `cargo xtask package`. Build it in the package directory:
-#   docker build -t shoal target/package/shoal-0.5.0-x86_64-linux
+#   docker build -t shoal target/package/shoal-0.6.0-x86_64-linux
 
 # The program needs only glibc, at least as recent as on the build machine.
 FROM debian:trixie-slim

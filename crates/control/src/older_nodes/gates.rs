@@ -88,7 +88,8 @@ mod tests {
             gates.push((Scope::Nodes, schema, what));
         }
         let mut table = "| release | on every | field or command |\n|---|---|---|\n".to_owned();
-        for (release, schemas) in [("0.1", 1..=9), ("0.2", 10..=15), ("0.3", 16..=16), ("0.4", 17..=17), ("0.5", 18..=SCHEMA)] {
+        let releases = [("0.1", 1..=9), ("0.2", 10..=15), ("0.3", 16..=16), ("0.4", 17..=17), ("0.5", 18..=18), ("0.6", 19..=SCHEMA)];
+        for (release, schemas) in releases {
             for (scope, word) in [(Scope::Servers, "server"), (Scope::Nodes, "node")] {
                 let row = gates.iter().filter(|(of, schema, _)| *of == scope && schemas.contains(schema));
                 let row: Vec<&str> = row.map(|(.., what)| what.as_str()).collect();

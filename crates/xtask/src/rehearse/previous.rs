@@ -11,8 +11,8 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// Release 0.4.0.
-pub const COMMIT: &str = "a6400987604a5bb949aa282a85f39252a606a857";
+/// Release 0.5.0.
+pub const COMMIT: &str = "9bae5bff0380b29dbff53ce501f226ab2a29bedd";
 
 /// The release build of `commit` of the clone at `root`.
 ///
