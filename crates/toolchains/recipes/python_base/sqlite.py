@@ -15,6 +15,8 @@ FEATURES = "COLUMN_METADATA DBSTAT_VTAB FTS3 FTS3_PARENTHESIS FTS4 FTS5 MATH_FUN
 OPTIONS = [
     *(f"-DSQLITE_ENABLE_{name}" for name in FEATURES.split()),
     "-DSQLITE_SOUNDEX",
+    "-DSQLITE_SECURE_DELETE",
+    "-DSQLITE_USE_URI",
     "-DSQLITE_MAX_VARIABLE_NUMBER=250000",
     # A sandbox has one thread, and can neither map files nor load libraries.
     "-DSQLITE_MUTEX_NOOP",

@@ -163,6 +163,11 @@ static int random_bytes(sqlite3_vfs *vfs, int length, char *buffer) {
     return getentropy(buffer, length) == 0 ? length : 0;
 }
 
+/* Nothing else runs while SQLite waits, so no lock can become free. */
+static int skip_sleep(sqlite3_vfs *vfs, int microseconds) {
+    return microseconds;
+}
+
 static PyObject *reseed(PyObject *module, PyObject *unused) {
     sqlite3_randomness(0, NULL);
     Py_RETURN_NONE;
@@ -172,5 +177,6 @@ static PyObject *reseed(PyObject *module, PyObject *unused) {
 int shoal_sqlite_init(const char *unused) {
     static PyMethodDef definition = {"reseed", reseed, METH_NOARGS};
     sqlite3_vfs_find(NULL)->xRandomness = random_bytes;
+    sqlite3_vfs_find(NULL)->xSleep = skip_sleep;
     return call(NULL, 0, "after_fork", "(N)", PyCFunction_New(&definition, NULL)) < 0 ? SQLITE_ERROR : SQLITE_OK;
 }
