@@ -80,7 +80,10 @@ impl Program {
         let handler = Handler::from_linked(&linked, config.is_task)?;
         let policy = ReusePolicy::from_config(&config, &handler);
         config.instances.set_limits(policy.instance);
-        let grants = Grants::from_config(&config, &shared.host_context)?;
+        let mut grants = Grants::from_config(&config, &shared.host_context)?;
+        if linked.component().get_export_index(None, inspect::lifecycle::MARKER).is_some() {
+            grants.hide_random_device();
+        }
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),
             bytes: config.instance_memory_bytes,

@@ -81,6 +81,11 @@ impl Code {
         self.kind
     }
 
+    /// Whether `shoal componentize` has built it.
+    pub fn has_language_runtime(&self) -> bool {
+        self.component.get_export_index(None, inspect::lifecycle::MARKER).is_some()
+    }
+
     fn link(&self, linker: &Linker<HostState>) -> wasmtime::Result<InstancePre<HostState>> {
         let mut linker = Cow::Borrowed(linker);
         for (index, module) in self.shared.iter().enumerate() {
@@ -263,7 +268,12 @@ impl Runtime {
         let engine = self.linked(code.kind)?;
         let linker = if config.volume.is_some() { engine.volume_linker(&code.component)? } else { &engine.linker };
         let linked = code.link(linker).map_err(|error| OpenError::Import { reason: format!("{error:#}") })?;
-        let has_lifecycle = !config.is_task && code.component.get_export_index(None, inspect::lifecycle::MARKER).is_some();
+        let has_language_runtime = code.has_language_runtime();
+        let has_lifecycle = !config.is_task && has_language_runtime;
+        // Other guests have no /tmp, and SQLite fails a large sort without a writable directory.
+        if let Some(mount) = config.volume.as_ref().filter(|_| !has_language_runtime).and_then(|mounts| mounts.paths.values().next()) {
+            config.env.entry("SQLITE_TMPDIR".to_owned()).or_insert_with(|| mount.clone());
+        }
         let lifecycle = has_lifecycle.then(|| Lifecycle::new(!config.links.is_empty()));
         let keeps_running = config.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running());
         if keeps_running {

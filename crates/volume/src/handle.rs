@@ -18,7 +18,7 @@ use crate::{
     limits::BLOCK_BYTES,
     planted::{self, Bug},
     shared::{Shared, persist},
-    tree::{DirectoryEntry, Metadata},
+    tree::{DirectoryEntry, LOCK_SUFFIX, Metadata},
 };
 
 /// Paths are relative to the handle, and cannot lead above it. A deleted file stays usable until its last handle is dropped.
@@ -53,6 +53,19 @@ impl Handle {
 
     pub fn metadata_at(&self, path: &str) -> Result<Metadata, FileError> {
         self.shared.with(|state| state.files.tree.find(self.id, path).map(|id| state.files.tree.metadata(id)))?
+    }
+
+    /// Like [`Self::metadata_at`], but an empty directory `NAME.lock` is not found while `NAME-journal` exists. SQLite before 3.47 takes
+    /// its own lock for that of another writer, so it would ignore the journal of a killed sandbox and corrupt the database. The lock
+    /// still works, because SQLite takes it by creating the directory.
+    pub fn metadata_for_guest(&self, path: &str) -> Result<Metadata, FileError> {
+        self.shared.with(|state| {
+            let tree = &state.files.tree;
+            let id = tree.find(self.id, path)?;
+            let has_journal = |database| tree.find(self.id, &format!("{database}-journal")).is_ok();
+            let is_hidden = tree.get(id).is_directory && !tree.has_entries(id) && path.strip_suffix(LOCK_SUFFIX).is_some_and(has_journal);
+            if is_hidden { Err(FileError::NotFound) } else { Ok(tree.metadata(id)) }
+        })?
     }
 
     /// The first entry of this directory whose name sorts after `name`. Start with the empty name.

@@ -1,7 +1,10 @@
-//! hello plus files: `?read=PATH` returns a file of the manifest, `?list=PATH` the names in a directory. For tests, `?write=PATH` tries to write, and
-//! `?open=PATH` opens a file as often as possible.
+//! hello plus files: `?read=PATH` returns a file of the manifest, `?list=PATH` the names in a directory. For tests, `?write=PATH` tries to write,
+//! `?open=PATH` opens a file as often as possible, `?start=PATH` shows its first 16 bytes, and `?env=NAME` a variable.
 
-use std::fs::{self, File};
+use std::{
+    fs::{self, File},
+    io::Read as _,
+};
 
 use wstd::http::{Body, Error, Request, Response, StatusCode};
 
@@ -12,6 +15,8 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
         Some(("read", path)) => fs::read(path),
         Some(("list", path)) => list(path).map(|names| names.join("\n").into_bytes()),
         Some(("write", path)) => write(path).map(|()| b"written".to_vec()),
+        Some(("start", path)) => start(path).map(|bytes| format!("{bytes:?}").into_bytes()),
+        Some(("env", name)) => Ok(std::env::var(name).unwrap_or_default().into_bytes()),
         Some(("open", path)) => Ok(open(path).into_bytes()),
         _ => return answer(StatusCode::BAD_REQUEST, b"add ?read=/path\n".to_vec()),
     };
@@ -19,6 +24,11 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
         Ok(bytes) => answer(StatusCode::OK, bytes),
         Err(error) => answer(StatusCode::NOT_FOUND, format!("{error}\n").into_bytes()),
     }
+}
+
+fn start(path: &str) -> std::io::Result<[u8; 16]> {
+    let mut bytes = [0; 16];
+    File::open(path)?.read_exact(&mut bytes).map(|()| bytes)
 }
 
 fn list(path: &str) -> std::io::Result<Vec<String>> {

@@ -2,7 +2,7 @@
 
 use std::{cell::LazyCell, env, error::Error};
 
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::Connection;
 use wasip2::{
     exports::http::incoming_handler::Guest,
     http::types::{Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam},
@@ -48,8 +48,7 @@ impl Guest for Orders {
 }
 
 fn open() -> Result<Connection, Box<dyn Error>> {
-    // The default VFS for WASI locks with a directory, which would outlive a killed sandbox. A Volume has one sandbox, and needs no lock.
-    let database = Connection::open_with_flags_and_vfs(env::var("DATABASE")?, OpenFlags::default(), "unix-none")?;
+    let database = Connection::open(env::var("DATABASE")?)?;
     database.execute_batch(SCHEMA)?;
     Ok(database)
 }

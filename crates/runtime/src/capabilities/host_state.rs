@@ -56,6 +56,10 @@ type Grant<C> = <C as Capability>::Grant;
 type State<C> = <C as Capability>::State;
 
 impl Grants {
+    pub(crate) fn hide_random_device(&mut self) {
+        self.filesystem.hide_random_device();
+    }
+
     pub(crate) fn from_config(config: &ProgramConfig, context: &HostContext) -> Result<Self, OpenError> {
         let http = http::Http::grant(config, context)?;
         Ok(Self {

@@ -51,11 +51,10 @@ pub(crate) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<(
     sockets::linker::link_wasi_03(linker)
 }
 
-/// A copy of `linker` whose files and streams know Volumes.
+/// A copy of `linker` whose streams know Volumes.
 pub(crate) fn with_volume(linker: &Linker<HostState>) -> wasmtime::Result<Linker<HostState>> {
     let mut linker = linker.clone();
     linker.allow_shadowing(true);
-    filesystem::linker::link_volume(&mut linker)?;
     io::ordered_writes::link(&mut linker)?;
     linker.allow_shadowing(false);
     Ok(linker)

@@ -159,6 +159,16 @@ async fn a_sandbox_removes_the_remains_of_an_interrupted_upload() {
 }
 
 #[tokio::test]
+async fn sqlite_keeps_its_temporary_files_in_the_volume_unless_the_manifest_says_otherwise() {
+    let bench = TestRuntime::new();
+    for (own, expected) in [(None, "/data"), (Some("/data/sorts"), "/data/sorts")] {
+        let env = own.map(|path| ("SQLITE_TMPDIR".to_owned(), path.to_owned())).into_iter().collect();
+        let program = bench.sample_with("reader", ProgramConfig { volume: Arc::<Bucket>::default().attach(1).await, env, ..config() });
+        assert_eq!(fetch(&program, "/?env=SQLITE_TMPDIR").await.unwrap().1, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_slow_client_does_not_keep_the_only_sandbox() {
     let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
     let program = bench.sample_with("files", ProgramConfig { volume: bucket.attach(1).await, ..config() });

@@ -266,3 +266,19 @@ async fn removes_only_empty_lock_directories_beside_a_file() {
     volume.remove_lock_directories().unwrap();
     assert_eq!(names(&root), ["Cargo", "Cargo.lock", "alone.lock", "db", "used", "used.lock"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_does_not_find_an_empty_lock_directory_beside_a_journal() {
+    let volume = attach(&TestBucket::new(1 << 20), 1, SMALL).await.unwrap();
+    let root = volume.root();
+    for directory in ["db.lock", "clean.lock", "used.lock"] {
+        root.create_directory(directory).await.unwrap();
+    }
+    for file in ["db-journal", "used-journal", "used.lock/pid", "file-journal", "file.lock"] {
+        root.open(file, CREATE).await.unwrap();
+    }
+    for (path, is_found) in [("db.lock", false), ("clean.lock", true), ("used.lock", true), ("file.lock", true)] {
+        assert_eq!(root.metadata_for_guest(path).is_ok(), is_found, "{path}");
+    }
+    assert!(matches!(root.create_directory("db.lock").await, Err(crate::FileError::Exists)), "the lock still excludes a second writer");
+}

@@ -33,6 +33,7 @@ fn build_guest() -> Result<String> {
     let target = process::cache_directory()?.join("sqlite-guest");
     let mut cargo = process::cargo();
     cargo.args(["build", "--quiet", "--release", "--locked", "--target", "wasm32-wasip2", "--target-dir"]).arg(&target);
+    cargo.env("LIBSQLITE3_FLAGS", "-DSQLITE_TEMP_STORE=3");
     if C_COMPILER.iter().all(|(name, _)| env::var_os(name).is_none()) {
         cargo.envs(C_COMPILER);
     }

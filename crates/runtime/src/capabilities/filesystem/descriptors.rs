@@ -1,4 +1,4 @@
-//! `wasi:filesystem` 0.2 for a program with a Volume. Each call goes to the Volume, or to wasmtime for a descriptor of `files`.
+//! `wasi:filesystem` 0.2. Each call goes to the Volume, to the random device, or to wasmtime for a descriptor of `files`.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,25 +21,44 @@ use wasmtime_wasi_io::streams::{DynInputStream, DynOutputStream};
 
 use super::{
     mounted::{ErrorLog, Listing, MountedVolume, OpenFile, StreamKind, hash_of, stat_of, type_of},
+    random_device::{self, RandomDevice, RandomReader},
     streams::{FileReader, FileWriter},
 };
 
-pub(super) struct WithVolume;
+pub(super) struct Descriptors;
 
 pub(super) struct View<'a> {
     pub(super) files: WasiFilesystemCtxView<'a>,
-    /// `None` in a probe sandbox, which sees no mounts.
+    pub(super) has_random_device: bool,
+    /// `None` without a Volume, and in a probe sandbox, which sees no mounts.
     pub(super) mounted: Option<&'a mut MountedVolume>,
 }
 
 type Fd = Resource<Descriptor>;
 
-impl HasData for WithVolume {
+impl HasData for Descriptors {
     type Data<'a> = View<'a>;
 }
 
-impl View<'_> {
-    /// `None` if wasmtime owns the descriptor.
+impl<'a> View<'a> {
+    /// wasmtime, for a descriptor that is not of a Volume. The random device supports only what its callers have handled before.
+    fn files_for(&mut self, fd: &Fd) -> FsResult<&mut WasiFilesystemCtxView<'a>> {
+        if self.device(fd).is_some() { Err(ErrorCode::NotPermitted.into()) } else { Ok(&mut self.files) }
+    }
+
+    fn device(&mut self, fd: &Fd) -> Option<RandomDevice> {
+        self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().copied()
+    }
+
+    /// Whether `path` below `fd` is the random device.
+    fn names_device(&mut self, fd: &Fd, path: &str) -> FsResult<bool> {
+        match self.device(fd) {
+            Some(_) if path != "." => Err(ErrorCode::NotDirectory.into()),
+            device => Ok(device.is_some()),
+        }
+    }
+
+    /// `None` unless the descriptor is of a Volume.
     fn file(&mut self, fd: &Fd) -> Option<OpenFile> {
         self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().cloned()
     }
@@ -88,6 +107,10 @@ impl preopens::Host for View<'_> {
             let mount = OpenFile { handle: handle.clone(), flags: DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY };
             directories.push((Resource::new_own(self.files.table.push(mount)?.rep()), path.clone()));
         }
+        // Last, because some guests take the first directory for their working directory.
+        if self.has_random_device {
+            directories.push((Resource::new_own(self.files.table.push(RandomDevice::Preopened)?.rep()), random_device::PATH.to_owned()));
+        }
         Ok(directories)
     }
 }
@@ -104,7 +127,14 @@ impl types::Host for View<'_> {
 
 impl HostDescriptor for View<'_> {
     async fn open_at(&mut self, fd: Fd, path_flags: PathFlags, path: String, how: OpenFlags, mut flags: DescriptorFlags) -> FsResult<Fd> {
-        let Some(base) = self.file(&fd) else { return self.files.open_at(fd, path_flags, path, how, flags).await };
+        if self.names_device(&fd, &path)? {
+            return if how == OpenFlags::empty() && !flags.contains(DescriptorFlags::WRITE) {
+                self.push(RandomDevice::Open)
+            } else {
+                Err(ErrorCode::NotPermitted.into())
+            };
+        }
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.open_at(fd, path_flags, path, how, flags).await };
         let options = OpenOptions {
             create: how.contains(OpenFlags::CREATE),
             exclusive: how.contains(OpenFlags::EXCLUSIVE),
@@ -123,14 +153,17 @@ impl HostDescriptor for View<'_> {
     }
 
     async fn read(&mut self, fd: Fd, length: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
-        let Some(file) = self.file(&fd) else { return self.files.read(fd, length, offset).await };
+        if self.device(&fd).is_some() {
+            return Ok((random_device::read(length).map_err(FsError::trap)?, false));
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.read(fd, length, offset).await };
         let data = self.answer(file.opened_for(DescriptorFlags::READ)?.read(offset, length).await)?;
         let is_end = data.is_empty() && length > 0;
         Ok((data, is_end))
     }
 
     async fn write(&mut self, fd: Fd, data: Vec<u8>, offset: u64) -> FsResult<u64> {
-        let Some(file) = self.file(&fd) else { return self.files.write(fd, data, offset).await };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.write(fd, data, offset).await };
         let handle = file.opened_for(DescriptorFlags::WRITE)?;
         let mut written = 0;
         while written < data.len() {
@@ -144,70 +177,95 @@ impl HostDescriptor for View<'_> {
     }
 
     fn read_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynInputStream>> {
-        let Some(file) = self.file(&fd) else { return self.files.read_via_stream(fd, offset) };
+        if self.device(&fd).is_some() {
+            return self.push(Box::new(RandomReader) as DynInputStream);
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.read_via_stream(fd, offset) };
         let reader = FileReader::new(file.opened_for(DescriptorFlags::READ)?, offset, self.errors());
         self.push(Box::new(reader) as DynInputStream)
     }
 
     fn write_via_stream(&mut self, fd: Fd, offset: u64) -> FsResult<Resource<DynOutputStream>> {
-        let Some(file) = self.file(&fd) else { return self.files.write_via_stream(fd, offset) };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.write_via_stream(fd, offset) };
         self.push_writer(file, Position::At(offset))
     }
 
     fn append_via_stream(&mut self, fd: Fd) -> FsResult<Resource<DynOutputStream>> {
-        let Some(file) = self.file(&fd) else { return self.files.append_via_stream(fd) };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.append_via_stream(fd) };
         self.push_writer(file, Position::End)
     }
 
     async fn set_size(&mut self, fd: Fd, size: u64) -> FsResult<()> {
-        let Some(file) = self.file(&fd) else { return self.files.set_size(fd, size).await };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.set_size(fd, size).await };
         self.answer(file.opened_for(DescriptorFlags::WRITE)?.set_size(size).await)
     }
 
     /// The gate makes changes durable before anybody can learn of them.
     async fn sync(&mut self, fd: Fd) -> FsResult<()> {
-        if self.file(&fd).is_some() { Ok(()) } else { self.files.sync(fd).await }
+        if self.file(&fd).is_some() { Ok(()) } else { self.files_for(&fd)?.sync(fd).await }
     }
 
     async fn sync_data(&mut self, fd: Fd) -> FsResult<()> {
-        if self.file(&fd).is_some() { Ok(()) } else { self.files.sync_data(fd).await }
+        if self.file(&fd).is_some() { Ok(()) } else { self.files_for(&fd)?.sync_data(fd).await }
     }
 
     async fn advise(&mut self, fd: Fd, offset: u64, length: u64, advice: Advice) -> FsResult<()> {
-        if self.file(&fd).is_some() { Ok(()) } else { self.files.advise(fd, offset, length, advice).await }
+        if self.file(&fd).is_some() { Ok(()) } else { self.files_for(&fd)?.advise(fd, offset, length, advice).await }
     }
 
     async fn get_flags(&mut self, fd: Fd) -> FsResult<DescriptorFlags> {
-        let Some(file) = self.file(&fd) else { return self.files.get_flags(fd).await };
+        if self.device(&fd).is_some() {
+            return Ok(DescriptorFlags::READ);
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.get_flags(fd).await };
         Ok(file.flags)
     }
 
     async fn get_type(&mut self, fd: Fd) -> FsResult<DescriptorType> {
-        let Some(file) = self.file(&fd) else { return self.files.get_type(fd).await };
+        if let Some(device) = self.device(&fd) {
+            return Ok(if matches!(device, RandomDevice::Preopened) { DescriptorType::Directory } else { random_device::STAT.type_ });
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.get_type(fd).await };
         self.answer(file.handle.metadata().map(|metadata| type_of(metadata.is_directory)))
     }
 
     async fn stat(&mut self, fd: Fd) -> FsResult<DescriptorStat> {
-        let Some(file) = self.file(&fd) else { return self.files.stat(fd).await };
+        if self.device(&fd).is_some() {
+            return Ok(random_device::STAT);
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.stat(fd).await };
         self.answer(file.handle.metadata().map(stat_of))
     }
 
     async fn stat_at(&mut self, fd: Fd, path_flags: PathFlags, path: String) -> FsResult<DescriptorStat> {
-        let Some(base) = self.file(&fd) else { return self.files.stat_at(fd, path_flags, path).await };
-        self.answer(base.handle.metadata_at(&path).map(stat_of))
+        if self.names_device(&fd, &path)? {
+            return Ok(random_device::STAT);
+        }
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.stat_at(fd, path_flags, path).await };
+        self.answer(base.handle.metadata_for_guest(&path).map(stat_of))
     }
 
     async fn metadata_hash(&mut self, fd: Fd) -> FsResult<MetadataHashValue> {
-        let Some(file) = self.file(&fd) else { return self.files.metadata_hash(fd).await };
+        if self.device(&fd).is_some() {
+            return Ok(random_device::HASH);
+        }
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.metadata_hash(fd).await };
         self.answer(file.handle.metadata().map(hash_of))
     }
 
     async fn metadata_hash_at(&mut self, fd: Fd, path_flags: PathFlags, path: String) -> FsResult<MetadataHashValue> {
-        let Some(base) = self.file(&fd) else { return self.files.metadata_hash_at(fd, path_flags, path).await };
+        if self.names_device(&fd, &path)? {
+            return Ok(random_device::HASH);
+        }
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.metadata_hash_at(fd, path_flags, path).await };
         self.answer(base.handle.metadata_at(&path).map(hash_of))
     }
 
     async fn is_same_object(&mut self, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
+        let devices = [&fd, &other].map(|fd| self.device(fd).is_some());
+        if devices.contains(&true) {
+            return Ok(devices == [true; 2]);
+        }
         match (self.file(&fd), self.file(&other)) {
             (None, None) => self.files.is_same_object(fd, other).await,
             (file, other) => Ok(file.zip(other).is_some_and(|(file, other)| file.handle.is_same_file(&other.handle))),
@@ -215,7 +273,7 @@ impl HostDescriptor for View<'_> {
     }
 
     async fn set_times(&mut self, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FsResult<()> {
-        let Some(file) = self.file(&fd) else { return self.files.set_times(fd, accessed, modified).await };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.set_times(fd, accessed, modified).await };
         self.set_modified(&file.handle, modified).await
     }
 
@@ -227,13 +285,13 @@ impl HostDescriptor for View<'_> {
         accessed: NewTimestamp,
         modified: NewTimestamp,
     ) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files.set_times_at(fd, flags, path, accessed, modified).await };
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.set_times_at(fd, flags, path, accessed, modified).await };
         let handle = self.answer(base.handle.open(&path, OpenOptions::default()).await)?;
         self.set_modified(&handle, modified).await
     }
 
     async fn read_directory(&mut self, fd: Fd) -> FsResult<Resource<DirectoryEntryStream>> {
-        let Some(file) = self.file(&fd) else { return self.files.read_directory(fd).await };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.read_directory(fd).await };
         if !self.answer(file.handle.metadata())?.is_directory {
             return Err(ErrorCode::NotDirectory.into());
         }
@@ -241,24 +299,25 @@ impl HostDescriptor for View<'_> {
     }
 
     async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files.create_directory_at(fd, path).await };
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.create_directory_at(fd, path).await };
         self.answer(base.handle.create_directory(&path).await)
     }
 
     async fn remove_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files.remove_directory_at(fd, path).await };
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.remove_directory_at(fd, path).await };
         self.answer(base.handle.remove_directory(&path).await)
     }
 
     async fn unlink_file_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files.unlink_file_at(fd, path).await };
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.unlink_file_at(fd, path).await };
         self.answer(base.handle.remove_file(&path).await)
     }
 
     async fn rename_at(&mut self, fd: Fd, path: String, new_fd: Fd, new_path: String) -> FsResult<()> {
+        self.files_for(&new_fd)?;
         match (self.file(&fd), self.file(&new_fd)) {
             (Some(base), Some(new_base)) => self.answer(base.handle.rename(&path, &new_base.handle, &new_path).await),
-            (None, None) => self.files.rename_at(fd, path, new_fd, new_path).await,
+            (None, None) => self.files_for(&fd)?.rename_at(fd, path, new_fd, new_path).await,
             _ => Err(ErrorCode::CrossDevice.into()),
         }
     }
@@ -273,11 +332,15 @@ impl HostDescriptor for View<'_> {
     }
 
     async fn readlink_at(&mut self, fd: Fd, path: String) -> FsResult<String> {
-        let Some(base) = self.file(&fd) else { return self.files.readlink_at(fd, path).await };
+        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.readlink_at(fd, path).await };
         self.answer(base.handle.metadata_at(&path).and(Err(FileError::Invalid)))
     }
 
     fn drop(&mut self, fd: Fd) -> wasmtime::Result<()> {
+        if self.device(&fd).is_some() {
+            self.files.table.delete(Resource::<RandomDevice>::new_own(fd.rep()))?;
+            return Ok(());
+        }
         if self.file(&fd).is_none() {
             return HostDescriptor::drop(&mut self.files, fd);
         }

@@ -1,8 +1,9 @@
-//! `wasi:filesystem`: the files of the manifest, read-only, under `/`, and the mounts of a Volume.
+//! `wasi:filesystem`: the files of the manifest, read-only, under `/`, the mounts of a Volume, and `/dev/urandom`.
 
 mod descriptors;
 pub(super) mod linker;
 pub(super) mod mounted;
+mod random_device;
 mod streams;
 
 use std::io;
@@ -14,21 +15,34 @@ use crate::{error::OpenError, logs::SandboxLog, program_config::ProgramConfig};
 
 pub(super) struct Filesystem;
 
-impl Capability for Filesystem {
-    /// The directory, opened once per program.
-    type Grant = WasiFilesystemCtx;
-    type State = WasiFilesystemCtx;
+#[derive(Clone)]
+pub(super) struct Files {
+    /// Opened once per program.
+    directories: WasiFilesystemCtx,
+    has_random_device: bool,
+}
 
-    fn grant(config: &ProgramConfig, _: &HostContext) -> Result<WasiFilesystemCtx, OpenError> {
-        let Some(path) = &config.files else { return Ok(WasiFilesystemCtx::default()) };
+impl Capability for Filesystem {
+    type Grant = Files;
+    type State = Files;
+
+    fn grant(config: &ProgramConfig, _: &HostContext) -> Result<Files, OpenError> {
         let mut builder = WasiCtx::builder();
-        let opened = builder.preopened_dir(path, "/", FsPerms::ReadOnly).map(|builder| builder.build());
-        let mut context =
+        if let Some(path) = &config.files {
+            let opened = builder.preopened_dir(path, "/", FsPerms::ReadOnly);
             opened.map_err(|error| OpenError::Files { path: path.clone(), source: io::Error::other(format!("{error:#}")) })?;
-        Ok(context.filesystem().clone())
+        }
+        Ok(Files { directories: builder.build().filesystem().clone(), has_random_device: true })
     }
 
-    fn build(grant: &WasiFilesystemCtx, _: &SandboxLog) -> WasiFilesystemCtx {
+    fn build(grant: &Files, _: &SandboxLog) -> Files {
         grant.clone()
+    }
+}
+
+impl Files {
+    /// The language runtimes of Shoal have their own file system, and those of 0.5 would take the device for a mount.
+    pub(super) fn hide_random_device(&mut self) {
+        self.has_random_device = false;
     }
 }
