@@ -183,9 +183,15 @@ impl RequestBody {
         is_paused && self.pause.insert(Box::pin(tokio::time::sleep(UPLOAD_PAUSE))).as_mut().poll(cx).is_pending()
     }
 
-    /// Whether a body without further frames was cut: hyper reports an HTTP/2 reset with `NO_ERROR` as its end.
+    /// Whether a body without further frames was cut: hyper reports an HTTP/2 reset with `NO_ERROR` as its end, and the body of a
+    /// calling component that was ended may stop without an error.
     fn was_reset(&self) -> bool {
-        matches!(self.inner, BodySource::Client(_) | BodySource::Node(_)) && !self.exchange.connection.is_h1() && !self.is_end_stream()
+        let may_stop_silently = match self.inner {
+            BodySource::Client(_) | BodySource::Node(_) => !self.exchange.connection.is_h1(),
+            BodySource::Component(_) => self.exchange.unattended.get().is_some(),
+            BodySource::ExpectContinue(_) | BodySource::Replay(_) => false,
+        };
+        may_stop_silently && !self.is_end_stream()
     }
 
     fn accept_frame(&mut self, frame: Frame<Bytes>) -> Result<Frame<Bytes>, BodyError> {
@@ -233,6 +239,11 @@ impl Body for RequestBody {
         };
         self.exchange.awaits_body.store(polled.is_pending(), Ordering::Relaxed);
         match polled {
+            // The client had sent all of it before it left.
+            Poll::Ready(None | Some(Err(_))) if self.exchange.unattended.get() == Some(&Some(self.taken_bytes)) => {
+                self.inner = BodySource::Client(None);
+                Poll::Ready(None)
+            }
             // hyper holds back trailers that arrive after the response, and reports the closed connection before them.
             Poll::Ready(Some(Err(BodyError::Read(cause)))) if cause.is_incomplete_message() && !self.needs_trailers => {
                 self.needs_trailers = true;

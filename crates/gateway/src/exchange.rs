@@ -87,6 +87,8 @@ pub(crate) struct Exchange {
     retry_endpoint: OnceLock<Mutex<Arc<EndpointState>>>,
     /// The target of the last attempt of an upstream's proxy on this node.
     pub(crate) upstream_target: Mutex<Option<Arc<str>>>,
+    /// Set when the request continues without its client, to the declared length of its body.
+    pub(crate) unattended: OnceLock<Option<u64>>,
     body_fault: AtomicU8,
     body_fault_waker: AtomicWaker,
 }
@@ -144,6 +146,7 @@ impl Exchange {
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             upstream_target: Mutex::default(),
+            unattended: OnceLock::new(),
             body_fault: AtomicU8::new(0),
             body_fault_waker: AtomicWaker::new(),
         }

@@ -50,7 +50,7 @@ impl<S: BackendService> LinkService<S> {
     }
 
     /// Serves `request`, which has an absolute URL and the `X-Request-Id` of the request that caused it. Dropping the
-    /// future or the body cancels the call.
+    /// future or the body is a disconnect of its client.
     pub fn call(
         &self,
         link: Link,

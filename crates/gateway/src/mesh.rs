@@ -38,10 +38,7 @@ pub use self::tunnel::{decode_handshake_response, encode_handshake};
 pub use crate::body::forwarded::{CallId, UploadSignal};
 use crate::{
     backend::BackendService,
-    balance::{
-        endpoint::EndpointState,
-        queue::{Admission, EndpointScope, Permit, QueueTicket},
-    },
+    balance::queue::{Admission, EndpointScope, Permit, QueueTicket},
     body::{
         RequestBody,
         forwarded::{Upload, UploadReader, Uploads},
@@ -60,6 +57,7 @@ use crate::{
     state::GatewayState,
     target::Target,
     telemetry::{request_id::RequestId, trace},
+    unattended::{Continuation, aborted},
     websocket::channels::decode_broadcasts,
 };
 
@@ -252,7 +250,7 @@ impl<S: BackendService> MeshService<S> {
     }
 
     /// Serves an HTTP/2 request from another gateway; the caller has authenticated the sender. Dropping the future or
-    /// the body cancels the request. Must be called in the order of arrival, so that a signal finds its upload.
+    /// the body is a disconnect of its client. Must be called in the order of arrival, so that a signal finds its upload.
     pub fn call(&self, request: Request<Incoming>) -> impl Future<Output = Response<MeshBody<S::Out>>> + Send + 'static + use<S> {
         let backend = self.backend.clone();
         let connection = self.connection.clone();
@@ -320,16 +318,13 @@ async fn handle<S: BackendService>(
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
     let affinity = parse_header(request.headers(), AFFINITY_HEADER);
-    let mut permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
+    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
     let endpoint = permit.endpoint().clone();
-    let (request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
-    let answered = tokio::select! {
-        biased;
-        answered = backend.oneshot(request) => answered,
-        () = aborted(&exchange, &endpoint) => Err(CallError::instance_stopped()),
-        () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
+    let (mut request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
+    let (answered, permit) = match Continuation::of(&mut request.request, &exchange, &endpoint, deadline) {
+        Some(continuation) => continuation.protect(call_instance(backend, request, exchange.clone(), permit)).await,
+        None => call_instance(backend, request, exchange.clone(), permit).await,
     };
-    permit.record_result();
     let mut response = answered.map_err(|error| {
         // The proxy of an upstream reads ahead, and knows whether a target has received anything.
         let is_of_proxy = error.kind == CallErrorKind::BadGateway || error.code == Code::E0504;
@@ -363,6 +358,23 @@ async fn handle<S: BackendService>(
         backend.endpoints.local_load().write(response.headers_mut());
     }
     Ok(response)
+}
+
+async fn call_instance<S: BackendService>(
+    backend: S,
+    request: LocalRequest,
+    exchange: Arc<Exchange>,
+    mut permit: Permit,
+) -> (Result<Response<S::Out>, CallError>, Permit) {
+    let deadline = request.deadline;
+    let answered = tokio::select! {
+        biased;
+        answered = backend.oneshot(request) => answered,
+        () = aborted(&exchange, permit.endpoint()) => Err(CallError::instance_stopped()),
+        () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
+    };
+    permit.record_result();
+    (answered, permit)
 }
 
 async fn handle_message<B>(gateway: &GatewayState, uploads: Uploads, request: Request<Incoming>) -> Result<ClientResponse<B>, MeshError> {
@@ -484,18 +496,6 @@ fn prepare(
     let deadline = arrived + call.timeout;
     let waited = call.waited + exchange.started.saturating_duration_since(arrived);
     (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited, may_return: false }, exchange)
-}
-
-/// Ready when the instance is stopped and has aborted the request.
-async fn aborted(exchange: &Exchange, endpoint: &EndpointState) {
-    loop {
-        // Created before the check, so that no abort is missed in between.
-        let next = exchange.connection.gateway.aborts.notified();
-        if exchange.is_aborted_by(endpoint) {
-            return;
-        }
-        next.await;
-    }
 }
 
 pin_project! {

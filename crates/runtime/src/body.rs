@@ -11,6 +11,7 @@ use futures_util::future::{Either, select};
 use http::{Method, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::WasiBody;
 
 use crate::{
@@ -18,6 +19,7 @@ use crate::{
     guest_task::GuestTask,
     logs::SandboxLog,
     program::Program,
+    request::Trace,
     reuse::{
         abandoned::{Continuation, Unread},
         event_streams::OpenStream,
@@ -67,11 +69,24 @@ pub(crate) struct ResponseContext {
     ordinal: u32,
     /// Set when the request may finish without its client.
     pub(crate) continuation: Option<Box<Continuation>>,
+    client_left: Option<CancellationToken>,
+}
+
+impl Drop for ResponseContext {
+    fn drop(&mut self) {
+        let Some(client_left) = &self.client_left else { return };
+        // The caller has let the request continue.
+        if client_left.is_cancelled() {
+            self.program.metrics.count(&self.program.metrics.abandoned);
+        }
+        client_left.cancel();
+    }
 }
 
 impl ResponseContext {
-    pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>, ordinal: u32) -> Self {
-        Self { program, request_id, has_body: method != Method::HEAD, ordinal, continuation: None }
+    pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>, ordinal: u32, trace: Option<&Trace>) -> Self {
+        let client_left = trace.and_then(|trace| trace.client_left.clone());
+        Self { program, request_id, has_body: method != Method::HEAD, ordinal, continuation: None, client_left }
     }
 
     /// The log of this request; the sandbox may serve another one by now. Created on demand, because most bodies log

@@ -81,7 +81,7 @@ impl Program {
     pub(crate) fn dispatch<B>(
         self: &Arc<Self>,
         mut request: http::Request<B>,
-        context: RequestContext,
+        mut context: RequestContext,
     ) -> impl Future<Output = Result<http::Response<SandboxBody>, SandboxError>> + Send + use<B>
     where
         B: Body<Data = Bytes> + Send + 'static,
@@ -89,6 +89,10 @@ impl Program {
     {
         if !context.is_check {
             self.metrics.count(&self.metrics.requests);
+        }
+        // Only the language runtimes of Shoal wait for it.
+        if let Some(trace) = context.trace.as_mut().filter(|_| self.lifecycle.is_some()) {
+            trace.client_left.get_or_insert_default();
         }
         if let Some(spin) = &self.spin {
             crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);
@@ -194,7 +198,8 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let response_context = ResponseContext::new(request.method(), Arc::clone(self), context.request_id, context.ordinal);
+        let response_context =
+            ResponseContext::new(request.method(), Arc::clone(self), context.request_id, context.ordinal, context.trace.as_ref());
         let mut sandbox = self.create_sandbox(reservation, log.clone())?;
         if let Some(own) = request.extensions().get::<OwnSandbox>() {
             own.started.get_or_init(|| ());

@@ -37,7 +37,7 @@ use crate::{
     error::{OpenError, SandboxError},
     memory_limit::Unused,
     meter::CpuMeter,
-    request::Scheme,
+    request::{Scheme, Started},
     volumes::turn::unless_interrupted,
 };
 
@@ -242,6 +242,7 @@ where
         Scheme::Http => types::Scheme::Http,
         Scheme::Https => types::Scheme::Https,
     };
+    Started::report(&request);
     let request = host.http().new_incoming_request(scheme, request)?;
     let unused = host.memory.unused_reservation();
     let outparam = host.http().new_response_outparam_from_callback(move |answered| {
@@ -264,6 +265,7 @@ pub(crate) fn insert_request_03<B>(
 where
     B: Body<Data = Bytes, Error = HttpError> + Send + 'static,
 {
+    Started::report(&request);
     let (head, body) = request.into_parts();
     let authority = match (head.uri.authority(), head.headers.get(http::header::HOST)) {
         (Some(authority), _) => authority.clone(),

@@ -6,6 +6,7 @@ use std::{
 };
 
 use http::HeaderValue;
+use tokio_util::sync::CancellationToken;
 use wasmtime::component::GuestTaskId;
 
 use crate::component_metrics::RequestUsage;
@@ -40,6 +41,18 @@ pub struct OwnSandbox {
     pub started: Arc<OnceLock<()>>,
 }
 
+/// Set when a guest has the request. An extension of the request.
+#[derive(Debug, Clone)]
+pub struct Started(pub Arc<OnceLock<()>>);
+
+impl Started {
+    pub(crate) fn report<B>(request: &http::Request<B>) {
+        if let Some(Self(started)) = request.extensions().get() {
+            started.get_or_init(|| ());
+        }
+    }
+}
+
 /// A W3C trace context. Outgoing requests of the guest propagate it.
 #[derive(Debug, Clone)]
 pub struct Trace {
@@ -51,6 +64,8 @@ pub struct Trace {
     pub request_id: Option<HeaderValue>,
     /// Number of nested component calls for the request.
     pub depth: u8,
+    /// Cancelled when nobody waits for the response any more. A guest can wait for that.
+    pub client_left: Option<CancellationToken>,
 }
 
 /// The 32 hexadecimal digits of a trace id.

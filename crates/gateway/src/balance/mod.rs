@@ -48,6 +48,7 @@ use crate::{
     request::{AdmittedRequest, Destination, RoutedRequest},
     response_body::GuestBody,
     route,
+    unattended::Continuation,
 };
 
 /// On a request to an upstream: the gateway can still try another instance, so the proxy should not resort to an unhealthy target.
@@ -74,7 +75,6 @@ where
     }
 
     fn call(&mut self, routed: RoutedRequest) -> Self::Future {
-        let idle = routed.route.rule.idle_timeout;
         let now = clock::micros(routed.exchange.started);
         let Backend { component, endpoints, .. } = &*routed.backend;
         let node = &routed.exchange.connection.gateway.node;
@@ -84,9 +84,7 @@ where
         };
         match permit {
             Some(permit) if is_only_attempt(&routed, &permit) => {
-                let exchange = routed.exchange.clone();
-                let call = self.inner.call(admit(routed, &permit, Duration::ZERO));
-                BalanceFuture::Local { call, permit: Some(permit), idle, exchange }
+                send(admit(routed, &permit, Duration::ZERO), permit, |admitted| self.inner.call(admitted))
             }
             Some(permit) => BalanceFuture::Boxed { call: Box::pin(send_with_retries(self.inner.clone(), routed, permit)) },
             None => BalanceFuture::Boxed { call: Box::pin(queue_and_send(self.inner.clone(), routed)) },
@@ -108,26 +106,42 @@ fn admit(mut routed: RoutedRequest, permit: &Permit, waited: Duration) -> Admitt
     AdmittedRequest { request, exchange, route, target, deadline, waited, may_return: false }
 }
 
+/// Makes one attempt with `call`.
+fn send<F, B>(mut admitted: AdmittedRequest, permit: Permit, call: impl FnOnce(AdmittedRequest) -> F) -> BalanceFuture<F, B>
+where
+    F: Future<Output = Result<Response<B>, Refusal>> + Send + 'static,
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+{
+    let AdmittedRequest { request, exchange, route, deadline, .. } = &mut admitted;
+    // The server behind an upstream sees the disconnect, and decides for itself.
+    let continuation = (!route.rule.is_upstream).then(|| Continuation::of(request, exchange, permit.endpoint(), *deadline)).flatten();
+    let (idle, exchange) = (route.rule.idle_timeout, exchange.clone());
+    let attempt = BalanceFuture::Local { call: call(admitted), permit: Some(permit), idle, exchange };
+    match continuation {
+        Some(continuation) => BalanceFuture::Boxed { call: Box::pin(continuation.protect(attempt)) },
+        None => attempt,
+    }
+}
+
 /// Queues the request, then sends it to the local instance or to another node.
 async fn queue_and_send<S, B>(inner: S, mut routed: RoutedRequest) -> Result<Response<GuestBody<B>>, Refusal>
 where
-    S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal> + Clone,
+    S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal, Future: Send> + Clone + Send + 'static,
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let permit = wait_for_permit(&mut routed).await?;
     if !is_only_attempt(&routed, &permit) {
         return Box::pin(send_with_retries(inner, routed, permit)).await;
     }
-    let idle = routed.route.rule.idle_timeout;
     let waited = routed.waiting_since.elapsed();
-    let exchange = routed.exchange.clone();
-    let call = inner.oneshot(admit(routed, &permit, waited));
-    BalanceFuture::Local { call, permit: Some(permit), idle, exchange }.await
+    send(admit(routed, &permit, waited), permit, |admitted| inner.oneshot(admitted)).await
 }
 
 /// Sends a request to another node, and retries on the next one where that is safe.
 async fn send_with_retries<S, B>(inner: S, mut routed: RoutedRequest, mut permit: Permit) -> Result<Response<GuestBody<B>>, Refusal>
 where
-    S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal> + Clone,
+    S: Service<AdmittedRequest, Response = Response<B>, Error = Refusal, Future: Send> + Clone + Send + 'static,
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     let ended = RequestBody::empty(routed.exchange.clone());
     let body = std::mem::replace(routed.request.body_mut(), ended);
@@ -146,10 +160,10 @@ where
         let marks = [was_probe.then_some(NO_WAIT_HEADER), has_alternative.then_some(ALTERNATIVE_HEADER)];
         request.request.headers_mut().extend(marks.into_iter().flatten().map(|name| (name, HeaderValue::from_static("1"))));
         let sent_at = Instant::now();
-        let call = inner.clone().oneshot(AdmittedRequest { may_return, ..admit(request, &permit, sent_at - routed.waiting_since) });
+        let admitted = AdmittedRequest { may_return, ..admit(request, &permit, sent_at - routed.waiting_since) };
+        let attempt = send(admitted, permit, |admitted| inner.clone().oneshot(admitted));
         routed.backend.component.metrics.count_attempt(&endpoint);
-        let idle = routed.route.rule.idle_timeout;
-        let error = match (BalanceFuture::Local { call, permit: Some(permit), idle, exchange: routed.exchange.clone() }).await {
+        let error = match attempt.await {
             Err(Refusal::Failed(error)) => error,
             answered => {
                 endpoint.node().inspect(|node| node.record_success());

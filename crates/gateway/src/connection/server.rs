@@ -92,7 +92,11 @@ impl<S: BackendService, L: Accept> Gateway<S, L> {
         shared.drain.cancel();
         shared.tasks.close();
         shared.mesh_calls.close();
-        let finished = futures_util::future::join(shared.tasks.wait(), shared.mesh_calls.wait());
+        let finished = async {
+            futures_util::future::join(shared.tasks.wait(), shared.mesh_calls.wait()).await;
+            // A forwarded request whose sender has left continues as a task.
+            shared.tasks.wait().await;
+        };
         let aborted = match tokio::time::timeout_at(since + shared.limits.drain_max, finished).await {
             Ok(_) => 0,
             Err(_) => shared.tasks.len() + shared.mesh_calls.len(),

@@ -26,5 +26,6 @@ mod timeouts;
 mod tls;
 mod tokens;
 mod trailers;
+mod unattended;
 mod upgrades;
 mod withdrawn_keys;

@@ -1,5 +1,5 @@
 //! Lets a request in a serial sandbox finish after its client has left, so that the sandbox can be kept. The response is
-//! discarded.
+//! discarded. This concerns safe methods and responses that already stream: the gateway does not drop other started requests.
 
 use std::{
     error::Error,

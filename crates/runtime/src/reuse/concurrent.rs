@@ -27,7 +27,13 @@ pub(super) async fn handle(
     limit: Duration,
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
-    let response_context = ResponseContext::new(request.method(), Arc::clone(&program), Arc::clone(&context.request_id), context.ordinal);
+    let response_context = ResponseContext::new(
+        request.method(),
+        Arc::clone(&program),
+        Arc::clone(&context.request_id),
+        context.ordinal,
+        context.trace.as_ref(),
+    );
     let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.trace.take());
     let is_background = context.is_check && pending.is_background();

@@ -127,7 +127,8 @@ where
     let is_new = sandbox.instance.is_none();
     // The timeout of a health check would end every start.
     let (limit, left) = if is_check && is_new && program.starts_slowly() { (program.timeout, program.timeout) } else { (limit, left) };
-    let mut response_context = ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id), sandbox.id.home);
+    let mut response_context =
+        ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id), sandbox.id.home, trace.as_ref());
     let request = Upload::wrap(request);
     // A failed health check must end its sandbox, and a request that may not wait could not displace this request.
     if !is_check && !program.reuse.policy.queue_timeout.is_zero() {

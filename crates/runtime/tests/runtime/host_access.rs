@@ -113,7 +113,7 @@ async fn propagates_trace_context() {
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let state = Some(Box::new("vendor=1".parse().unwrap()));
     let call = RequestContext {
-        trace: Some(Trace { parent: trace.parse().unwrap(), state, request_id: None, depth: 0 }),
+        trace: Some(Trace { parent: trace.parse().unwrap(), state, request_id: None, depth: 0, client_left: None }),
         ..request_context("request-1")
     };
     let response = caller.handle(get(&format!("/?url=http://{address}/")), call).await.unwrap();
@@ -134,7 +134,7 @@ async fn propagates_trace_per_request_in_shared_sandbox() {
     for how in ["ask", "ask-older"] {
         let ask = async |name: &str| {
             let call = RequestContext {
-                trace: Some(Trace { parent: trace(name).parse().unwrap(), state: None, request_id: None, depth: 0 }),
+                trace: Some(Trace { parent: trace(name).parse().unwrap(), state: None, request_id: None, depth: 0, client_left: None }),
                 ..request_context("request-1")
             };
             read(program.handle(get(&format!("/{how}?{address}/{name}")), call).await.unwrap()).await.unwrap()
@@ -232,6 +232,23 @@ async fn gives_read_only_access_to_files() {
     assert_eq!(error.code(), "E0312", "open files are not limited: {error}");
     let without = bench.sample("reader");
     assert_eq!(fetch(&without, "/?read=/etc/app.toml").await.unwrap().0, 404);
+}
+
+#[tokio::test]
+async fn the_random_device_has_fresh_bytes_and_hides_no_file() {
+    let (bench, files) = (TestRuntime::new(), tempfile::tempdir().unwrap());
+    fs::create_dir(files.path().join("dev")).unwrap();
+    fs::write(files.path().join("dev/settings"), "own").unwrap();
+    let with_files = bench.sample_with("reader", ProgramConfig { files: Some(files.path().to_owned()), ..config() });
+    assert_eq!(fetch(&with_files, "/?read=/dev/settings").await.unwrap(), (200, "own".to_owned()));
+    for reader in [with_files, bench.sample("reader")] {
+        let ask = async |what: &str| fetch(&reader, &format!("/?{what}")).await.unwrap();
+        let (first, second) = (ask("start=/dev/urandom").await, ask("start=/dev/urandom").await);
+        assert!(first.0 == 200 && second.0 == 200 && first != second, "{first:?} {second:?}");
+        for refused in ["write=/dev/urandom", "list=/dev/urandom", "start=/dev/urandom/below"] {
+            assert_eq!(ask(refused).await.0, 404, "{refused}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -11,13 +11,13 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use gateway::{CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry};
+use gateway::{Attendance, CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
 use model::Code;
 use pin_project_lite::pin_project;
-use runtime::{Program, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Trace};
+use runtime::{Program, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Started, Trace};
 use tokio::time::Instant;
 use tower::Service;
 
@@ -215,7 +215,11 @@ impl RequestHandler for Program {
         ordinal: u32,
         usage: Option<Arc<RequestUsage>>,
     ) -> impl Future<Output = Result<Response<Self::Body>, CallError>> + Send {
-        let LocalRequest { request, request_id, scheme, trace, deadline, depth, waited, .. } = request;
+        let LocalRequest { mut request, request_id, scheme, trace, deadline, depth, waited, .. } = request;
+        let client_left = request.extensions_mut().remove().map(|Attendance { started, client_left }| {
+            request.extensions_mut().insert(Started(started));
+            client_left
+        });
         let scheme = if scheme == http::uri::Scheme::HTTPS { Scheme::Https } else { Scheme::Http };
         let left = deadline.saturating_duration_since(Instant::now());
         let left = left - limits::SANDBOX_TIMEOUT_LEAD.min(left / 10);
@@ -226,6 +230,7 @@ impl RequestHandler for Program {
             state,
             request_id: Some(request_id.header().clone()),
             depth,
+            client_left,
         });
         let call = RequestContext {
             request_id: request_id.text().clone(),

@@ -13,6 +13,7 @@ use storage::{
     queue::Topics,
 };
 use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
 use crate::{
@@ -29,6 +30,24 @@ pub(super) enum DataLink {
     Queue(Arc<dyn Topics>),
     /// Its instances and channels, once the gateway runs.
     OwnApp(AppId, Option<Arc<dyn LinkClient>>),
+}
+
+/// WASI cannot tell a guest that its client has left before the response, so the JavaScript runtime asks with this request.
+pub(super) fn is_client_watch(request: &Request<WasiBody>) -> bool {
+    request.method() == "SHOAL-WATCH" && request.uri().host() == Some("shoal.internal")
+}
+
+/// Answers 410 when the client has left, or 404 at once if the caller has no client.
+pub(super) async fn watch_client(
+    client_left: Option<CancellationToken>,
+) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
+    let mut response = Response::new(WasiBody::default());
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    if let Some(client_left) = client_left {
+        client_left.cancelled().await;
+        *response.status_mut() = StatusCode::GONE;
+    }
+    Ok((response, Box::new(async { Ok(()) })))
 }
 
 /// `permit` limits the requests of the sandbox, and with them the values that the host holds for it.

@@ -1,6 +1,7 @@
 //! Guests in each language: toolchains, templates, and parity with native runs.
 
 pub(crate) mod databases;
+mod disconnects;
 pub(crate) mod engines;
 pub(crate) mod go;
 pub(crate) mod javascript;

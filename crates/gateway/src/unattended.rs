@@ -1,0 +1,143 @@
+//! Requests that continue without their client. Owns the rule that a started request that may change data is not stopped
+//! halfway; must never know what an instance does with a request.
+
+use std::{
+    future::Future,
+    pin::{Pin, pin},
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use http::{Method, Request, Response, header};
+use http_body::Body;
+use http_body_util::BodyExt as _;
+use tokio::{runtime::Handle, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use crate::{balance::endpoint::EndpointState, exchange::Exchange};
+
+/// An extension of each request that is not GET, HEAD or OPTIONS.
+#[derive(Debug, Clone, Default)]
+pub struct Attendance {
+    /// The backend sets it when a guest has the request. From then on, the request outlives its client.
+    pub started: Arc<OnceLock<()>>,
+    /// Cancelled when the request continues without its client.
+    pub client_left: CancellationToken,
+}
+
+/// What a request needs to continue without its client.
+pub(crate) struct Continuation {
+    attendance: Attendance,
+    exchange: Arc<Exchange>,
+    endpoint: Arc<EndpointState>,
+    deadline: Instant,
+    declared_bytes: Option<u64>,
+}
+
+/// A call that continues in its own task if it is dropped. It keeps its permit, so it counts for capacity and for a drain.
+pub(crate) struct Finishing<F>(Option<(Pin<Box<F>>, Continuation)>)
+where
+    F: Future<Output: Reply> + Send + 'static;
+
+/// The result of a call.
+pub(crate) trait Reply: Send {
+    /// Reads the response body to its end: a guest may send its head before it has done its work.
+    fn discard(self) -> impl Future<Output = ()> + Send;
+}
+
+impl Continuation {
+    /// `None` for a safe method, which ends with its client.
+    pub(crate) fn of<B>(
+        request: &mut Request<B>,
+        exchange: &Arc<Exchange>,
+        endpoint: &Arc<EndpointState>,
+        deadline: Instant,
+    ) -> Option<Self> {
+        if matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
+            return None;
+        }
+        let attendance = Attendance::default();
+        // Only the other node knows whether it has started the request, and a reset of the hop would cut its upload.
+        if !endpoint.is_local() {
+            attendance.started.get_or_init(|| ());
+        }
+        request.extensions_mut().insert(attendance.clone());
+        let declared_bytes = request.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        Some(Self { attendance, exchange: exchange.clone(), endpoint: endpoint.clone(), deadline, declared_bytes })
+    }
+
+    pub(crate) fn protect<F: Future<Output: Reply> + Send + 'static>(self, call: F) -> Finishing<F> {
+        Finishing(Some((Box::pin(call), self)))
+    }
+
+    fn spawn(self, call: impl Future<Output: Reply> + Send + 'static) {
+        let Self { attendance, exchange, endpoint, deadline, declared_bytes } = self;
+        // The gateway itself drops a call at its deadline, and when it refuses its body.
+        let is_refused = Instant::now() >= deadline || exchange.body_refusal(0, Duration::ZERO).is_some();
+        // Without a tokio runtime the process is shutting down.
+        if attendance.started.get().is_none() || is_refused || Handle::try_current().is_err() {
+            return;
+        }
+        exchange.unattended.get_or_init(|| declared_bytes);
+        attendance.client_left.cancel();
+        let gateway = exchange.connection.gateway.clone();
+        gateway.tasks.spawn(async move {
+            tokio::select! {
+                biased;
+                () = exchange.connection.gateway.abort_all.cancelled() => {}
+                () = aborted(&exchange, &endpoint) => {}
+                () = tokio::time::sleep_until(deadline) => {}
+                () = async { call.await.discard().await } => {}
+            }
+        });
+    }
+}
+
+impl<F: Future<Output: Reply> + Send + 'static> Future for Finishing<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        let reply = ready!(self.0.as_mut().expect("polled after completion").0.as_mut().poll(cx));
+        self.0 = None;
+        Poll::Ready(reply)
+    }
+}
+
+impl<F: Future<Output: Reply> + Send + 'static> Drop for Finishing<F> {
+    fn drop(&mut self) {
+        if let Some((call, continuation)) = self.0.take().filter(|_| !std::thread::panicking()) {
+            continuation.spawn(call);
+        }
+    }
+}
+
+impl<B: Body + Send, E: Send> Reply for Result<Response<B>, E> {
+    async fn discard(self) {
+        let Ok(body) = self.map(Response::into_body) else { return };
+        let mut body = pin!(body);
+        while body.frame().await.is_some_and(|frame| frame.is_ok()) {
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+/// A reply with what must be held until its end.
+impl<R: Reply, Held: Send> Reply for (R, Held) {
+    async fn discard(self) {
+        let (reply, _held) = self;
+        reply.discard().await;
+    }
+}
+
+/// Ready when the instance is stopped and has aborted the request.
+pub(crate) async fn aborted(exchange: &Exchange, endpoint: &EndpointState) {
+    loop {
+        // Created before the check, so that no abort is missed in between.
+        let next = exchange.connection.gateway.aborts.notified();
+        if exchange.is_aborted_by(endpoint) {
+            return;
+        }
+        next.await;
+    }
+}

@@ -1,0 +1,122 @@
+//! Started requests whose client leaves.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use gateway::{Instances, Link};
+use http_body_util::{BodyExt as _, channel::Channel};
+use tokio::sync::Semaphore;
+
+use crate::{
+    forwarding::pair,
+    memory::{MemoryBench, after, patient},
+    support::{Bench, DEADLINE, Stub, bench_target, one_endpoint, table, wait_until},
+};
+
+fn request(method: &str, path: &str, declared: usize) -> String {
+    format!("{method} {path} HTTP/1.1\r\nHost: hello.localhost\r\nContent-Length: {declared}\r\n\r\nfour")
+}
+
+fn outcomes(bench: &Bench) -> Vec<String> {
+    bench.stub.commits.lock().expect("the lock is not poisoned").clone()
+}
+
+async fn leave(bench: &MemoryBench, request: &str) {
+    let mut client = bench.connect();
+    client.send(request).await;
+    wait_until("a guest that works", || bench.calls() == 1).await;
+    drop(client);
+    wait_until("the end of the connection", || bench.metric("gateway_connections_open{listener=\"http\"}") == Some(0.0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_started_request_with_an_unsafe_method_continues_and_keeps_its_slot() {
+    for (method, path, continues) in [
+        ("POST", "/commit", true),
+        ("DELETE", "/commit", true),
+        ("MKCOL", "/commit", true),
+        ("GET", "/commit", false),
+        ("OPTIONS", "/commit", false),
+        ("POST", "/wait", false),
+    ] {
+        let bench = MemoryBench::with(patient(|_| {}));
+        leave(&bench, &request(method, path, 4)).await;
+        assert_eq!(bench.handle.in_flight(&bench_target()), u32::from(continues), "{method} {path}");
+        bench.open_gate(1);
+        wait_until("a free slot", || bench.handle.in_flight(&bench_target()) == 0).await;
+        assert_eq!(outcomes(&bench), if continues { vec!["read 4", "sent"] } else { vec![] }, "{method} {path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_ends_at_its_timeout_and_with_its_instance() {
+    let timeout = Duration::from_secs(10);
+    for (is_stopped, expected) in [(false, timeout), (true, Duration::ZERO)] {
+        let bench = MemoryBench::with(patient(|rule| rule.timeout = timeout));
+        leave(&bench, &request("POST", "/commit", 4)).await;
+        if is_stopped {
+            bench.handle.publish(table(&[], |_| {}));
+            assert_eq!(bench.handle.abort_requests(&bench_target()), 1);
+        }
+        after(expected, wait_until("a free slot", || bench.handle.in_flight(&bench_target()) == 0)).await;
+        assert!(outcomes(&bench).is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_waits_for_it() {
+    let bench = MemoryBench::with(patient(|_| {}));
+    leave(&bench, &request("POST", "/commit", 4)).await;
+    let stub = bench.stub.clone();
+    let work = async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        stub.gate.as_ref().expect("a gate").add_permits(1);
+    };
+    let (drained, ()) = tokio::join!(bench.stop(), work);
+    assert_eq!((drained.aborted, stub.commits.lock().expect("the lock is not poisoned").len()), (0, 2));
+}
+
+#[tokio::test]
+async fn it_continues_on_another_node_where_half_an_upload_is_an_error() {
+    for (declared, read) in [(4, "read 4"), (5, "read error")] {
+        let (edge, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
+        let mut client = edge.connect().await;
+        client.send(request("POST", "/commit", declared)).await;
+        wait_until("a guest that works", || there.calls() == 1).await;
+        drop(client);
+        wait_until("the end of the connection", || edge.metric("gateway_connections_open{listener=\"http\"}") == Some(0.0)).await;
+        assert_eq!(there.handle.in_flight(&bench_target()), 1);
+        there.stub.gate.as_ref().expect("a gate").add_permits(1);
+        wait_until("a free slot", || there.handle.in_flight(&bench_target()) == 0).await;
+        assert_eq!((outcomes(&there)[0].as_str(), there.stub.dropped.load(Ordering::SeqCst)), (read, 0));
+    }
+}
+
+/// Goal: the body of a caller that was ended stops without an error, and is complete only at its declared length.
+#[tokio::test(start_paused = true)]
+async fn a_call_outlives_its_caller() {
+    for (declared, read) in [(Some(4), "read 4"), (Some(5), "read error"), (None, "read error")] {
+        let bench = MemoryBench::with(patient(|_| {}));
+        let (mut sender, body) = Channel::new(1);
+        sender.send_data("four".into()).await.expect("it has room");
+        let mut request = http::Request::post("http://web.internal/commit").body(body.boxed()).expect("a request");
+        request.headers_mut().extend(declared.map(|bytes: u32| (http::header::CONTENT_LENGTH, bytes.into())));
+        let mut linked = gateway::TableBuilder::new();
+        let target = bench_target();
+        linked.link(&target.component, target.revision);
+        linked.instances(Instances {
+            component: target.component.clone(),
+            revision: target.revision,
+            queue_length: 2,
+            queue_wait: DEADLINE,
+            endpoints: one_endpoint(100),
+        });
+        bench.handle.publish(linked.build());
+        tokio::select! {
+            _ = bench.links.call(Link { to: target.component.clone(), depth: 0, from: None }, request) => panic!("the gate is closed"),
+            () = wait_until("a guest that works", || bench.calls() == 1) => drop(sender),
+        }
+        bench.open_gate(1);
+        wait_until("a free slot", || bench.handle.in_flight(&target) == 0).await;
+        assert_eq!(outcomes(&bench), [read, "sent"]);
+    }
+}
