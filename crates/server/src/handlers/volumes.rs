@@ -71,11 +71,14 @@ pub(crate) async fn delete(
 ) -> Result<JsonResponse<WriteAnswer>, ApiError> {
     let id = object_id(&caller, names)?;
     let state = context.state();
+    // Before the holder is checked, whose advice to stop the app would not help.
+    if let Some(problem) = volumes::use_problem(&state, &id) {
+        return Err(ApiError::of_problem(problem));
+    }
     if state.volume(&id).is_some() && !query.with_data {
         let command = format!("shoal delete volume {} --with-data{}", id.name, id.namespace.within());
         let message = format!("deleting the Volume `{id}` would delete its files");
-        let unconfirmed = || ApiError::new(Code::E0417, message, format!("to delete it with all data:   {command}"));
-        return Err(volumes::use_problem(&state, &id).map_or_else(unconfirmed, ApiError::of_problem));
+        return Err(ApiError::new(Code::E0417, message, format!("to delete it with all data:   {command}")));
     }
     let change = Change::DeleteVolume(DeleteObject { id, expected_version: query.expect });
     let written = context.write_queue.write(ChangeRequest::change(&caller, "", clock::now(), change)).await?;

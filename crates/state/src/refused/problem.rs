@@ -11,8 +11,13 @@ use crate::namespace_policy::PolicyViolation;
 
 const LISTS: &str = "`shoal get configs -A`, `shoal get secrets -A`, `shoal get stores -A`, `shoal get queues -A`, `shoal get volumes -A` and `shoal get namespaces` list the existing objects";
 
-const IN_USE_HELP: &str =
-    "deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions";
+/// Every kept revision counts, because an undo needs what it refers to.
+const IN_HISTORY_HELP: &str = "delete that app and wait until it is gone; or deploy it without the reference, and keep the object until that \
+                               revision leaves the history, after 50 newer revisions";
+
+const KEY_IN_USE_HELP: &str = "deploy that app without the key, and wait until that release has ended";
+
+const PROVIDER_HELP: &str = "apply it with another Secret in `provider.secret` first";
 
 const NAMESPACE_HELP: &str =
     "delete the objects of the namespace and revoke its tokens first; a Store, a Queue or a Volume is deleted only with --with-data";
@@ -124,9 +129,8 @@ impl Refused {
             }
             Self::UnknownObject { .. } => LISTS.to_owned(),
             Self::ObjectConflict { .. } => "read it again, merge your change and apply that, or leave `resourceVersion` out".to_owned(),
-            Self::InUse { object, .. } if object.starts_with("Namespace") => NAMESPACE_HELP.to_owned(),
-            Self::InUse { .. } => IN_USE_HELP.to_owned(),
-            Self::VolumeAttached { holder, .. } => holder.as_ref().map_or_else(|| TRANSFER_HELP.to_owned(), stop_help),
+            Self::InUse { object, by } => in_use_help(object, by).to_owned(),
+            Self::VolumeAttached { holder, action, .. } => attached_help(holder.as_ref(), action),
             Self::VolumeBorrowed { .. } => TRANSFER_HELP.to_owned(),
             Self::TransferEnded { .. } => "start the transfer again".to_owned(),
             Self::MissingReference { .. } => "apply it first, in the same namespace, or in the same file as the app".to_owned(),
@@ -163,12 +167,29 @@ impl Refused {
     }
 }
 
-fn stop_help(ComponentId { app, component }: &ComponentId) -> String {
-    format!(
-        "wait for the end of a Job's run, or stop a component first:   shoal scale {}/{component}=0{}",
-        app.name,
-        app.namespace.within()
-    )
+fn in_use_help(object: &str, by: &str) -> &'static str {
+    if object.starts_with("Namespace") {
+        NAMESPACE_HELP
+    } else if !by.contains(" of app `") {
+        PROVIDER_HELP
+    } else if object.starts_with("the key") {
+        KEY_IN_USE_HELP
+    } else {
+        IN_HISTORY_HELP
+    }
+}
+
+fn attached_help(holder: Option<&ComponentId>, action: &str) -> String {
+    match (holder, action) {
+        (None, _) => TRANSFER_HELP.to_owned(),
+        // Admission has found no app that still mounts it.
+        (Some(_), "delete" | "move") => "its last instance is about to stop: try again in a moment".to_owned(),
+        (Some(ComponentId { app, component }), _) => format!(
+            "wait for the end of a Job's run, or stop a component first:   shoal scale {}/{component}=0{}",
+            app.name,
+            app.namespace.within()
+        ),
+    }
 }
 
 /// The app as an argument of the command line.

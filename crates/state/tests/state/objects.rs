@@ -117,14 +117,14 @@ fn refuses_to_delete_a_secret_in_use() {
     expect![[r#"
         E0417 Secret `api` is still in use: r1 of app `hello` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
+        help: delete that app and wait until it is gone; or deploy it without the reference, and keep the object until that revision leaves the history, after 50 newer revisions
     "#]]
     .assert_eq(&text(&cluster.request(delete_secret("api")).expect_err("the Secret is in use")));
     let dropped = cluster.request(secret("api", SecretKind::Opaque, &["old"])).expect_err("the key is in use");
     expect![[r#"
         E0417 the key `token` of Secret `api` is still in use: r1 of app `hello` needs it
         at  
-        help: deploy without it first, or wait for a deleted app to be removed; a revision leaves the history after 50 newer revisions
+        help: deploy that app without the key, and wait until that release has ended
     "#]]
     .assert_eq(&text(&dropped));
     let other = cluster.request(secret("api", SecretKind::Tls, &["token"]));
