@@ -55,6 +55,7 @@ pub struct State {
     pub(crate) authorities: Arc<Authorities>,
     pub(crate) is_drill: bool,
     pub(crate) recovered_at: Option<Timestamp>,
+    pub(crate) chosen_voters: Option<u32>,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
     pub(crate) acme_account: Option<Arc<AcmeAccount>>,
     /// By host.
@@ -104,6 +105,7 @@ impl State {
             authorities: Arc::default(),
             is_drill: false,
             recovered_at: None,
+            chosen_voters: None,
             settings: None,
             acme_account: None,
             acme_failures: RedBlackTreeMapSync::new_sync(),
@@ -114,6 +116,11 @@ impl State {
             watch_cache: WatchCache::since(Index(0)),
             is_dry_run: false,
         }
+    }
+
+    /// The number of voters that an operator has chosen, if any.
+    pub fn chosen_voters(&self) -> Option<u32> {
+        self.chosen_voters
     }
 
     /// A copy for a dry run. It records no events, audit entries, idempotent answers or changes for watches. Results

@@ -1,7 +1,7 @@
 //! Reconciles the members of the Raft group with the servers of the state, one step at a time.
 //!
-//! A new server is a learner until it has caught up. The number of voters stays odd, and is three unless an operator
-//! promotes more. Two voters tolerate no failure, so the second and the third are promoted together. Silence does not
+//! A new server is a learner until it has caught up. There are three voters, unless an operator
+//! has chosen more by promoting servers. Two voters tolerate no failure, so the second and the third are promoted together. Silence does not
 //! cost a vote. `vote_spread` chooses who gets a free one.
 
 use std::{
@@ -11,7 +11,10 @@ use std::{
 
 use consensus::{Membership, MembershipState, Peer, ReplicationProgress};
 use model::id::NodeId;
-use state::{State, command::Locality};
+use state::{
+    State,
+    command::{Locality, NAMED_SCHEMA},
+};
 
 use crate::membership::{
     limits::{LEARNER_LAG_MAX, VOTERS_TARGET},
@@ -24,6 +27,8 @@ pub struct MemberGroup {
     pub servers: BTreeSet<NodeId>,
     pub localities: BTreeMap<NodeId, Locality>,
     pub voters: BTreeSet<NodeId>,
+    /// See [`State::chosen_voters`].
+    pub chosen_voters: Option<u32>,
     /// Learners with their lag. `None` for one that does not answer now.
     pub learners: Vec<(NodeId, Option<u64>)>,
     /// Learners whose promotion failed. Others are tried first.
@@ -82,6 +87,7 @@ impl MemberGroup {
             servers: state.servers().map(|node| node.id).collect(),
             localities: state.servers().map(|node| (node.id, node.locality.clone())).collect(),
             voters: ids(&status.membership.voters),
+            chosen_voters: state.chosen_voters(),
             learners: status.membership.learners.iter().map(|peer| (NodeId(peer.id), behind(peer.id))).collect(),
             refused: refused.clone(),
             pending_removals: status.pending_removals.clone(),
@@ -111,12 +117,42 @@ pub fn next_step(group: &MemberGroup) -> Option<MembershipStep> {
     }
     let ready = group.learners.iter().filter(|(_, behind)| behind.is_some_and(|behind| behind <= LEARNER_LAG_MAX));
     let ready: Vec<NodeId> = ready.map(|(id, _)| *id).collect();
-    // An even number of voters needs one more, an odd number two.
-    let needed = if group.voters.len().is_multiple_of(2) { 1 } else { 2 };
+    let missing = target(group.chosen_voters).saturating_sub(group.voters.len());
+    // An even number of voters needs one more to tolerate another failure, an odd number two.
+    let needed = if group.voters.len().is_multiple_of(2) { 1 } else { missing.min(2) };
     let voters: Vec<Seat> = group.voters.iter().map(|id| group.seat(*id)).collect();
     let voters: Vec<&Seat> = voters.iter().collect();
     let next = ready.iter().min_by_key(|id| (group.refused.contains(id), candidacy(&group.seat(**id), &voters)))?;
-    (group.voters.len() < VOTERS_TARGET && ready.len() >= needed).then_some(MembershipStep::Promote(*next))
+    (missing > 0 && ready.len() >= needed).then_some(MembershipStep::Promote(*next))
+}
+
+fn target(chosen: Option<u32>) -> usize {
+    VOTERS_TARGET.max(chosen.unwrap_or(0) as usize)
+}
+
+/// How a number of voters came about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VoterChange {
+    Promoted,
+    /// Without a successor.
+    Demoted,
+    /// The leader has found it, as after an upgrade from a release that recorded no choice.
+    Found,
+}
+
+/// The number to record as the operator's choice when there are `voters` after `change`, if it is a new one.
+pub fn new_choice(state: &State, change: VoterChange, voters: usize) -> Option<u32> {
+    choice(state.chosen_voters(), change, voters).filter(|_| state.has_schema(NAMED_SCHEMA))
+}
+
+fn choice(chosen: Option<u32>, change: VoterChange, voters: usize) -> Option<u32> {
+    let is_new = match change {
+        VoterChange::Promoted => voters > target(chosen),
+        VoterChange::Demoted => voters >= VOTERS_TARGET,
+        // An even number may be a vote on its way to another server.
+        VoterChange::Found => chosen.is_none() && voters > VOTERS_TARGET && !voters.is_multiple_of(2),
+    };
+    u32::try_from(voters).ok().filter(|_| is_new)
 }
 
 /// Records a failed promotion, so that other learners are tried first. Clears the record after a success and after one
@@ -180,6 +216,38 @@ mod tests {
         check(&[1, 9, 12], &[1, 5, 9], &[(12, Some(0))], Some(MembershipStep::Remove(NodeId(5))));
         check(&[1, 9, 12], &[1, 9], &[(12, Some(0))], Some(MembershipStep::Promote(NodeId(12))));
         check(&[1, 5, 9, 12, 13], &[1, 5, 9, 12], &[(13, Some(0))], None);
+    }
+
+    #[test]
+    fn returns_to_the_chosen_number_of_voters() {
+        // The choice, the voters, the ready learners, and whether one is promoted.
+        for (chosen, voters, ready, expected) in
+            [(5, 4, 1, true), (5, 3, 2, true), (5, 3, 1, false), (5, 5, 2, false), (4, 3, 1, true), (4, 4, 1, false)]
+        {
+            let all: Vec<u64> = (0..voters + ready).collect();
+            let learners = (voters..voters + ready).map(|id| (NodeId(id), Some(0))).collect();
+            let voters = ids(&all[..voters as usize]);
+            let group = MemberGroup { servers: ids(&all), voters, learners, chosen_voters: Some(chosen), ..MemberGroup::default() };
+            assert_eq!(next_step(&group).is_some(), expected, "{group:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_operator_changes_the_choice() {
+        use VoterChange::{Demoted, Found, Promoted};
+        for (chosen, change, voters, expected) in [
+            (None, Promoted, 2, None),
+            (None, Promoted, 4, Some(4)),
+            (Some(5), Promoted, 4, None),
+            (Some(5), Demoted, 4, Some(4)),
+            (None, Demoted, 1, None),
+            (None, Found, 5, Some(5)),
+            (None, Found, 4, None),
+            (None, Found, 3, None),
+            (Some(4), Found, 5, None),
+        ] {
+            assert_eq!(choice(chosen, change, voters), expected, "{chosen:?} {change:?} {voters}");
+        }
     }
 
     #[test]

@@ -15,7 +15,10 @@ use consensus::{MembershipError, TransferError};
 use control::older_nodes::admission as older_nodes;
 use control::{
     admission::caller::Caller,
-    membership::vote_spread::{Reach, better_voters, needs_successor, next_move, successor},
+    membership::{
+        vote_spread::{Reach, better_voters, needs_successor, next_move, successor},
+        voters::VoterChange,
+    },
 };
 use model::{Code, id::NodeId, problem::chain};
 use state::command::ExternalAction;
@@ -39,11 +42,17 @@ pub(crate) async fn promote(
     Path(name): Path<String>,
 ) -> Result<JsonResponse<MemberAnswer>, ApiError> {
     let node = find_server(&context.state(), &name)?;
-    if context.replica.consensus.membership().borrow().is_voter(node.id.0) {
-        return Ok(JsonResponse(MemberAnswer { message: format!("{name} is already a voter"), node: name }));
+    let (is_voter, voters) = {
+        let membership = context.replica.consensus.membership().borrow().clone();
+        (membership.is_voter(node.id.0), membership.voters.len())
+    };
+    if !is_voter {
+        give_vote(&context, &caller, node.id).await?;
     }
-    give_vote(&context, &caller, node.id).await?;
-    Ok(JsonResponse(MemberAnswer { message: format!("{name} votes"), node: name }))
+    // Also for a voter, so that an interrupted command can be repeated.
+    record_choice(&context, VoterChange::Promoted, voters + usize::from(!is_voter)).await?;
+    let message = if is_voter { format!("{name} is already a voter") } else { format!("{name} votes") };
+    Ok(JsonResponse(MemberAnswer { message, node: name }))
 }
 
 pub(crate) async fn demote(
@@ -76,6 +85,9 @@ pub(crate) async fn demote(
     }
     if let Some(heir) = heir {
         give_vote(&context, &caller, heir).await?;
+    } else {
+        // First, or the leader would give the vote away again.
+        record_choice(&context, VoterChange::Demoted, seats.iter().filter(|seat| seat.votes && seat.id != node).count()).await?;
     }
     take_vote(&context, &caller, node).await?;
     let instead = heir.map(|heir| format!("; {} votes instead", context.peers.name(heir.0))).unwrap_or_default();
@@ -109,6 +121,12 @@ pub(crate) async fn spread(
     let voters: Vec<String> = wanted.iter().map(|id| context.peers.name(id.0)).collect();
     let cost = if reach == Reach::Regions { "; every write now waits for a second region" } else { "" };
     Ok(JsonResponse(MemberAnswer { message: format!("the voters are {}{cost}", voters.join(", ")), node }))
+}
+
+async fn record_choice(context: &ServerContext, change: VoterChange, voters: usize) -> Result<(), ApiError> {
+    context.membership.record_choice(change, voters).await.map_err(|error| {
+        ApiError::new(Code::E0407, format!("the number of voters was not recorded: {}", chain(&error)), "run the command again")
+    })
 }
 
 async fn give_vote(context: &ServerContext, caller: &Caller, node: NodeId) -> Result<(), ApiError> {

@@ -4,21 +4,21 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bootstrap::founding::{latency_check::Profile, replicated_state::ReplicatedState};
-use consensus::Leadership;
+use consensus::{Leadership, ProposeError};
 use control::membership::{
     group_status::GroupStatus,
     joining::{LastSeen, LeaderTenure},
     pending_removals::PendingRemovals,
     replication_deadline::ReplicationDeadline,
     vote_spread::{self, Reach, Seat},
-    voters::{MemberGroup, MembershipStep, ReplicationStatus, next_step, record_outcome},
+    voters::{MemberGroup, MembershipStep, ReplicationStatus, VoterChange, new_choice, next_step, record_outcome},
 };
 use control::views::live_reports::LiveReports;
 use model::{
     id::{Index, NodeId},
     problem::chain,
 };
-use state::{NodeRecord, ObjectKey, State};
+use state::{NodeRecord, ObjectKey, State, command::NamedCommand};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
@@ -100,6 +100,11 @@ impl MembershipController {
             let leads = leadership.borrow().is_leading();
             if leads {
                 let (group, state) = self.current_group(&refused);
+                if !group.in_joint_consensus
+                    && let Err(error) = self.record_choice(VoterChange::Found, group.voters.len()).await
+                {
+                    tracing::debug!(error = %chain(&error), "cannot record the number of voters yet");
+                }
                 let spread = || if group.in_joint_consensus { None } else { self.spreading_step(&state, &mut has_advised) };
                 if let Some(step) = next_step(&group).or_else(spread) {
                     let taken = self.apply_step(&state, step).await;
@@ -111,6 +116,12 @@ impl MembershipController {
                 tokio::time::sleep(pause).await;
             }
         }
+    }
+
+    /// Records that the cluster keeps `voters` voters from now on, if `change` makes that the operator's choice.
+    pub(crate) async fn record_choice(&self, change: VoterChange, voters: usize) -> Result<(), ProposeError> {
+        let Some(count) = new_choice(&self.replica.state(), change, voters) else { return Ok(()) };
+        self.replica.consensus.propose(NamedCommand::ChooseVoters { count }.into()).await.map(drop)
     }
 
     /// Votes move by themselves only for a server that has just joined. Otherwise the log names the command, once.

@@ -199,6 +199,23 @@ async fn promotes_a_fourth_server_to_voter_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replacing_a_server_keeps_the_chosen_number_of_voters() {
+    let mut cluster = Cluster::start_with(3, &["--no-worker"]).await;
+    for name in ["s4", "s5"] {
+        cluster.join_server_with(name, &["--no-worker"]).await;
+        cluster.nodes[0].until_says(&format!("member promote {name}"), "vote").await;
+    }
+    cluster.until_members(5, 5).await;
+    drop(cluster.nodes.pop());
+    cluster.join_server_with("s5", &["--no-worker", "--replace", "s5"]).await;
+    cluster.nodes[0].until_says("member list", "tolerates the loss of 2 members").await;
+
+    cluster.nodes[0].run("member demote s5").expect(0);
+    cluster.nodes[0].run("member demote s4").expect(0);
+    cluster.until_members(5, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_cluster_prints_join_commands_without_tokens() {
     let node = Node::start().await;
     let log = eventually("the join commands", || {
