@@ -1,7 +1,9 @@
 //! `shoal snapshot`: saves the cluster state to a file or to S3, and restores a data directory from it.
 
 mod bucket;
+mod bucket_artifacts;
 pub mod cluster_key;
+mod credentials;
 mod destination;
 mod source;
 
@@ -19,12 +21,13 @@ use cli::{
     reconnect, s3,
     session::{self, Session},
 };
-use model::id::Name;
+use model::{Code, id::Name, problem::Problem};
 use supervisor::{RestoreOptions, Restored};
 use tokio::{runtime::Handle, task::block_in_place};
 
 use self::{
     bucket::BucketDestination,
+    credentials::Credentials,
     destination::{Destination, Piece, SavedSnapshot},
 };
 
@@ -39,12 +42,12 @@ pub struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Save the cluster state to a file, which is not encrypted, or to S3, encrypted with the cluster key.
+    /// Save the cluster state and its artifacts to a file, which is not encrypted, or to S3, encrypted with the cluster key.
     Save {
         /// The file or named pipe to write, `-` for standard output, or s3://BUCKET/NAME (configured by the AWS_* variables).
         file: PathBuf,
-        /// Include the artifacts, so that an empty cluster can run the restored apps.
-        #[arg(long)]
+        /// Has no effect: artifacts are always included. Accepted so that a scheduled backup does not stop.
+        #[arg(long, hide = true)]
         with_artifacts: bool,
         /// Include the cluster key, which decrypts the secrets in the file. Only on a server, and not for S3.
         #[arg(long)]
@@ -66,6 +69,9 @@ enum SnapshotCommand {
         /// Reject a snapshot without artifacts. Artifacts in the snapshot are always restored.
         #[arg(long)]
         with_artifacts: bool,
+        /// Whether the API tokens, API keys and login rules of the snapshot stay valid [default: ask; keep in a drill].
+        #[arg(long, value_name = "keep|revoke", hide_possible_values = true)]
+        credentials: Option<Credentials>,
         /// Test the snapshot while its cluster runs: components get no egress, so they cannot reach production databases or services.
         #[arg(long)]
         drill: bool,
@@ -79,8 +85,8 @@ enum SnapshotCommand {
 
 pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
     match args.what {
-        SnapshotCommand::Save { file, with_artifacts, with_keys, key_file, yes } => {
-            let query = SnapshotQuery { artifacts: with_artifacts, keys: with_keys };
+        SnapshotCommand::Save { file, with_artifacts: _, with_keys, key_file, yes } => {
+            let query = SnapshotQuery { artifacts: true, keys: with_keys };
             match s3::url(&file) {
                 Some(url) => save_to_bucket(url, query, key_file.as_deref(), session).await,
                 None if key_file.is_some() => {
@@ -90,8 +96,9 @@ pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
             }
         }
         SnapshotCommand::ExportKey { file } => cluster_key::export(&file, session).await,
-        SnapshotCommand::Restore { file, key_file, with_artifacts, drill } => {
-            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts, is_drill: drill }, session)
+        SnapshotCommand::Restore { file, key_file, with_artifacts, credentials, drill } => {
+            let credentials = credentials.or(drill.then_some(Credentials::Keep));
+            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts, is_drill: drill }, credentials, session)
         }
     }
 }
@@ -109,7 +116,7 @@ async fn save_to_bucket(url: &str, query: SnapshotQuery, key_file: Option<&Path>
         return Err(Failure::new(Exit::Unreachable, message, "retry when the cluster has a leader, or save to a local file"));
     }
     let saved = block_in_place(|| destination.save(&session.terminal, |size| next_piece(&mut download, size, session)))?;
-    report_saved(url, &saved, &download, session).await?;
+    report_saved(url, &saved, key_file.is_some(), &download, session).await?;
     session.terminal.hint("it is encrypted with the cluster key, and was read back and verified");
     Ok(Exit::Done)
 }
@@ -138,7 +145,7 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     }
     let saved = block_in_place(|| destination.save(file, |size| next_piece(&mut download, size, session)))?;
     let name = if is_stdout { "snapshot".to_owned() } else { file.display().to_string() };
-    report_saved(&name, &saved, &download, session).await?;
+    report_saved(&name, &saved, saved.about.with_keys, &download, session).await?;
     if saved.about.format == bootstrap::backup::FORMAT_WITH_STORES {
         session
             .terminal
@@ -147,7 +154,7 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     session.terminal.hint(if saved.about.with_keys {
         "it contains the key of the cluster, which decrypts all secrets and signs certificates: protect the file"
     } else {
-        "restoring it requires the cluster key: export it with   shoal snapshot export-key FILE   and store it separately"
+        "restoring it requires the exported cluster key: store the two separately"
     });
     Ok(Exit::Done)
 }
@@ -157,29 +164,50 @@ fn next_piece(download: &mut Download, size: u64, session: &Session) -> Piece {
     Ok(Handle::current().block_on(download.next())?.map(Vec::from))
 }
 
-/// Reports a verified snapshot to the user and, unless it is stale, to the server.
-async fn report_saved(name: &str, saved: &SavedSnapshot, download: &Download, session: &Session) -> Result<(), Failure> {
-    let SavedSnapshot { size, about } = saved;
+/// Reports a verified snapshot to the user. It counts as a backup only if it is current, and can restore a serving cluster without the servers.
+async fn report_saved(
+    name: &str,
+    saved: &SavedSnapshot,
+    has_key_copy: bool,
+    download: &Download,
+    session: &Session,
+) -> Result<(), Failure> {
+    let (SavedSnapshot { size, about }, client) = (saved, session.client().await?);
+    let artifacts = about.artifacts.unwrap_or(0);
+    session.terminal.print(format!(
+        "{name} saved: {}, {artifacts} artifacts, entry {}, state {}",
+        bytes(*size),
+        about.index,
+        about.state_hash
+    ));
+    if about.format == bootstrap::backup::FORMAT_WITH_STORES {
+        warn_of_omitted_data(client, session).await;
+    }
     if let Some(stale) = download.stale() {
         session.terminal.eprint(format!(
             "warning: no leader confirmed this snapshot, so it may lack recent changes: it comes from {}, which last heard from a leader {} s ago",
             stale.node,
             stale.silence.as_secs()
         ));
-    } else {
-        // Older servers lack the path. After any other failure the metric is too old, which is the safe side.
-        let _ = session.client().await?.note_snapshot_saved().await;
     }
-    let artifacts = about.artifacts.map(|count| format!(", {count} artifacts")).unwrap_or_default();
-    session.terminal.print(format!("{name} saved: {}{artifacts}, entry {}, state {}", bytes(*size), about.index, about.state_hash));
+    let incomplete = |why: String, help: &str| {
+        let problem = Problem::new(Code::E0623, format!("{name} cannot be restored after the loss of the servers: {why}"));
+        // The timer does not retry after this exit code.
+        Failure { exit: Exit::Failed, ..Failure::from_problem(problem.help(help)) }
+    };
+    if !has_key_copy && let Some(why) = cluster_key::risk_of_loss(client).await {
+        return Err(incomplete(why, cluster_key::EXPORT_HELP));
+    }
     if !about.missing.is_empty() {
         let list: Vec<String> = about.missing.iter().map(ToString::to_string).collect();
-        session
-            .terminal
-            .eprint(format!("warning: these artifacts of apps are on no server and therefore not in the file: {}", list.join(", ")));
+        return Err(incomplete(
+            format!("no server has these artifacts of apps: {}", list.join(", ")),
+            "apply those apps again, and then save again",
+        ));
     }
-    if about.format == bootstrap::backup::FORMAT_WITH_STORES {
-        warn_of_omitted_data(session.client().await?, session).await;
+    if download.stale().is_none() {
+        // After a failure the metric is too old, which is the safe side.
+        let _ = client.note_snapshot_saved().await;
     }
     Ok(())
 }
@@ -211,12 +239,12 @@ async fn warn_of_omitted_data(client: &Client, session: &Session) {
     }
 }
 
-fn restore(file: &Path, terms: &RestoreOptions<'_>, session: &Session) -> Outcome {
+fn restore(file: &Path, terms: &RestoreOptions<'_>, given: Option<Credentials>, session: &Session) -> Outcome {
     let Some(data) = session::data_directory(&session.globals) else {
         return Err(Failure::usage("no data directory is named", "name an empty one:   --data-dir DIR"));
     };
     session.terminal.live("restoring …");
-    let restored = block_in_place(|| source::restore(file, &data, terms))?;
+    let restored = block_in_place(|| source::restore(file, &data, terms, &|found| credentials::decide(found, given, &session.terminal)))?;
     let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, autoscaled, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {

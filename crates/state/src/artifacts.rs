@@ -16,6 +16,14 @@ impl State {
         self.all_revisions().flat_map(|revision| revision.frozen.artifacts()).collect()
     }
 
+    /// Those of the revisions that run or may get the traffic back.
+    pub fn active_artifacts(&self) -> BTreeSet<Digest> {
+        let apps = self.apps().filter(|app| !app.is_deleting);
+        let revisions =
+            apps.flat_map(|app| app.active_revisions().chain(app.standby()).filter_map(|number| self.revision(&app.id, number)));
+        revisions.flat_map(|revision| revision.frozen.artifacts()).collect()
+    }
+
     /// Those of the revisions that were added after `index`; all, if these are not known.
     pub fn artifacts_added_after(&self, index: Index) -> BTreeSet<Digest> {
         let Ok(changes) = self.changes_after(index) else { return self.artifacts() };

@@ -63,9 +63,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub use allocator::Allocator;
 pub use bootstrap::formation::{InvalidPeerList, PeerList};
 pub use bootstrap::founding::{
+    credentials::CredentialChoice,
     latency_check::Profile,
     recovery::{OtherServer, SurvivingServer},
-    restore::{RestoreOptions, Restored},
+    restore::{RestoreInput, RestoreOptions, Restored},
 };
 pub use landlock_support::LandlockSupport;
 pub use limits::FREE_BYTES_MIN;

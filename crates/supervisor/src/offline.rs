@@ -5,7 +5,7 @@ use std::{io::Read, path::Path};
 
 use bootstrap::founding::{
     recovery::{Recovery, SurvivingServer, SurvivorError},
-    restore::{self, RestoreError, RestoreOptions, Restored},
+    restore::{self, RestoreError, RestoreInput, RestoreOptions, Restored},
 };
 use model::problem::chain;
 
@@ -51,9 +51,9 @@ impl<'a> RestoreTarget<'a> {
     ///
     /// # Errors
     /// A [`model::problem::Problem`] with the code E0612. The restore can be repeated.
-    pub fn restore(self, from: impl Read, options: &RestoreOptions<'_>) -> anyhow::Result<Restored> {
+    pub fn restore(self, from: impl Read, options: &RestoreOptions<'_>, input: &mut dyn RestoreInput) -> anyhow::Result<Restored> {
         let data = &self.directory.path;
-        let restored = restore::restore(from, data, options).map_err(|error| {
+        let restored = restore::restore(from, data, options, input).map_err(|error| {
             // Frees the space. If this fails, the next attempt removes the files.
             let _ = remove(&data.join("control"));
             to_problem(StartError::Restore { path: self.file.to_owned(), why: chain(&error), remedy: remedy(&error) })
@@ -87,6 +87,8 @@ fn remedy(error: &RestoreError) -> &'static str {
         RestoreError::WrongKey(_) | RestoreError::Key(_) => {
             "use the exported key of the saved cluster, or control/cluster.key from one of its servers"
         }
+        RestoreError::Artifact { .. } => "restore from the bucket, or download the directory `artifacts` beside the snapshot too",
+        RestoreError::Undecided => "add   --credentials keep   or   --credentials revoke",
         RestoreError::Authority(_) => "check the clock of this machine, and restore again",
         RestoreError::Write(_) => "free space, or restore into another directory with   --data-dir DIR",
         RestoreError::File(_) | RestoreError::State(_) | RestoreError::Damaged { .. } => "use another snapshot; nothing was restored",
@@ -157,13 +159,26 @@ fn remedy_of_log(error: &SurvivorError) -> &'static str {
 mod tests {
     use super::*;
 
+    struct NoInput;
+
+    impl RestoreInput for NoInput {
+        fn open_artifact(&mut self, _: &str) -> std::io::Result<Box<dyn Read>> {
+            Err(std::io::ErrorKind::NotFound.into())
+        }
+
+        fn decide(&mut self, _: &[String]) -> Option<crate::CredentialChoice> {
+            None
+        }
+    }
+
     #[test]
     fn restores_only_into_empty_directory() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("file");
         let data = directory.path().join("data");
         let refused = |data: &Path| {
-            let restore = |target: RestoreTarget<'_>| target.restore(b"something else".as_slice(), &RestoreOptions::default());
+            let restore =
+                |target: RestoreTarget<'_>| target.restore(b"something else".as_slice(), &RestoreOptions::default(), &mut NoInput);
             format!("{:#}", RestoreTarget::open(&file, data).and_then(restore).expect_err("refused"))
         };
         assert!(refused(&data).contains("not a snapshot"), "{}", refused(&data));

@@ -74,6 +74,17 @@ impl<W: Write> Encryptor<W> {
     }
 }
 
+/// Each write becomes a chunk, so small writes need a buffer.
+impl<W: Write> Write for Encryptor<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.append(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
 impl<R: Read> Decryptor<R> {
     /// # Errors
     /// `InvalidInput` for another cluster key; `InvalidData`, here and in `read`, for a file that is damaged or not encrypted.

@@ -33,6 +33,8 @@ pub enum PartKind {
     Artifact(Digest),
     /// A snapshot of the storage group: the data of all Stores.
     Storage,
+    /// An artifact that is kept as an encrypted file of its own. The content is its path, relative to the directory of the backup.
+    ArtifactReference(Digest),
 }
 
 impl PartKind {
@@ -43,6 +45,7 @@ impl PartKind {
             Self::Key => 3,
             Self::Artifact(_) => 4,
             Self::Storage => 5,
+            Self::ArtifactReference(_) => 6,
         }
     }
 }
@@ -65,7 +68,7 @@ pub struct BackupInfo {
     pub release: String,
     /// The number of artifacts. `None` for a backup without them.
     pub artifacts: Option<u64>,
-    /// Requested artifacts that no server had. Truncated if there are very many.
+    /// Artifacts that running apps need and no server had. Truncated if there are very many.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<Digest>,
     /// Whether the file contains the cluster key.

@@ -109,6 +109,7 @@ impl<R: Read> BackupReader<R> {
             (3, _, true) => PartKind::Key,
             (4, Ok(digest), _) => PartKind::Artifact(digest),
             (5, _, true) => PartKind::Storage,
+            (6, Ok(digest), _) => PartKind::ArtifactReference(digest),
             _ => return Err(BackupError::Damaged { what: "it has an unknown part" }),
         };
         self.part_is_open = true;
@@ -181,6 +182,18 @@ impl<R: Read> Read for BackupPart<'_, R> {
         self.chunk_bytes_left -= read;
         Ok(read)
     }
+}
+
+/// The digest of an artifact that is kept apart from its backup.
+///
+/// # Errors
+/// `content` cannot be read.
+pub fn digest_of(mut content: impl Read) -> io::Result<Digest> {
+    let (mut sum, mut buffer) = (Sha256::new(), vec![0; CHUNK_BYTES_MAX]);
+    while let count @ 1.. = content.read(&mut buffer)? {
+        sum.update(&buffer[..count]);
+    }
+    Ok(Digest(sum.finalize().into()))
 }
 
 fn io_error(error: BackupError) -> io::Error {

@@ -39,7 +39,7 @@ impl<W: Write> BackupWriter<W> {
     /// An error of `write`, or the file cannot be written.
     pub fn stream(&mut self, kind: &PartKind, write: impl FnOnce(&mut ChunkWriter<'_, W>) -> io::Result<()>) -> io::Result<()> {
         self.put(&[kind.number()])?;
-        let name: &[u8] = if let PartKind::Artifact(digest) = kind { &digest.0 } else { &[] };
+        let name: &[u8] = if let PartKind::Artifact(digest) | PartKind::ArtifactReference(digest) = kind { &digest.0 } else { &[] };
         self.put(&[u8::try_from(name.len()).map_err(io::Error::other)?])?;
         self.put(name)?;
         let mut pieces = ChunkWriter { file: self, chunk: Vec::with_capacity(CHUNK_BYTES_MAX) };

@@ -92,7 +92,8 @@ pub fn certify_restored(
         // Shoal 0.1 restored the directory, with the identity of the saved cluster.
         None => {
             let authority = create_restored_authority(recovery.cluster, now)?;
-            let restored = Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: false });
+            let restored =
+                Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: false, revokes_credentials: false });
             Recovery { cluster: authority.cluster(), restored, ..recovery.clone() }.write(data).map_err(FoundingError::File)?;
             authority
         }

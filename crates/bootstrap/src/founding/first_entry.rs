@@ -6,8 +6,8 @@ use api::peer::Introduction;
 use consensus::{Consensus, Leadership, Peer};
 use model::{id::NodeId, problem::chain};
 use state::{
-    Applied, Command,
-    command::{CommandV1, FoundCluster, NodeKeys, Recover, Restore, SealedBytes},
+    Applied, Command, State,
+    command::{CommandV1, FoundCluster, NamedCommand, NodeKeys, Recover, Restore, Revocation, SealedBytes},
 };
 use tokio::time::timeout;
 use transport::{Clock, ClusterId, SystemClock};
@@ -95,11 +95,16 @@ pub async fn write_founding(
     }
 }
 
-/// Writes the first entry of a recovered group or a restored cluster, if `data` contains a recovery.
+/// Writes the first entry of a recovered group or a restored cluster, if `data` contains a recovery. `revocation` is called if the
+/// restore revokes credentials.
 ///
 /// # Errors
 /// The group elects no leader, the entry cannot be written, or the recovery file cannot be read or removed.
-pub async fn write_recovery(consensus: &Consensus<ReplicatedState>, first: &FirstServer<'_>) -> Result<(), FirstEntryError> {
+pub async fn write_recovery(
+    consensus: &Consensus<ReplicatedState>,
+    first: &FirstServer<'_>,
+    revocation: impl FnOnce(&State) -> Revocation,
+) -> Result<(), FirstEntryError> {
     let failed = |message: String| first.failed(message);
     let io = |attempt: &'static str| move |source| FirstEntryError::Io { attempt, source };
     let Some(recovery) = Recovery::read(first.data).map_err(io("read control/recovery.json"))? else { return Ok(()) };
@@ -116,16 +121,18 @@ pub async fn write_recovery(consensus: &Consensus<ReplicatedState>, first: &Firs
     leads.map_err(|_| failed("the new group has no leader".into()))?.map_err(|_| failed("the log is closed".into()))?;
     let recover = Recover { at: SystemClock.now(), node: recovery.node, facts: facts(first.introduction, first.keys) };
     let command = match recovery.restored.clone() {
-        Some(RestoredCluster { authority, is_drill }) => CommandV1::Restore(Restore {
-            recover,
-            cluster: recovery.cluster.to_bytes(),
-            ca_certificate: authority.certificate,
-            ca_key: SealedBytes(authority.key),
-            is_drill,
-        }),
-        None => CommandV1::Recover(recover),
+        Some(RestoredCluster { authority, is_drill, revokes_credentials }) => {
+            let (cluster, ca_key) = (recovery.cluster.to_bytes(), SealedBytes(authority.key));
+            let restore = Restore { recover, cluster, ca_certificate: authority.certificate, ca_key, is_drill };
+            if revokes_credentials {
+                NamedCommand::RestoreAndRevoke { restore: Box::new(restore), revocation: revocation(&consensus.state().0) }.into()
+            } else {
+                Command::V1(CommandV1::Restore(restore))
+            }
+        }
+        None => Command::V1(CommandV1::Recover(recover)),
     };
-    match consensus.propose(Command::V1(command)).await.map_err(|error| failed(chain(&error)))?.1 {
+    match consensus.propose(command).await.map_err(|error| failed(chain(&error)))?.1 {
         Ok(Applied::Recovered { node, .. }) if recovery.restored.is_some() => {
             let drill = recovery.restored.is_some_and(|restored| restored.is_drill);
             tracing::warn!(node.id = node.0, cluster.id = %recovery.cluster, drill, "a snapshot was restored as a new cluster");

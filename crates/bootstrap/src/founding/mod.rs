@@ -6,6 +6,7 @@
 pub mod advertised_address;
 pub mod audit_progress;
 pub mod cluster;
+pub mod credentials;
 pub mod discovery;
 pub mod divergence_record;
 pub mod first_entry;

@@ -44,6 +44,9 @@ pub struct RestoredCluster {
     pub authority: FoundingAuthority,
     /// See [`State::is_drill`].
     pub is_drill: bool,
+    /// Whether its first entry revokes the credentials of the snapshot.
+    #[serde(default)]
+    pub revokes_credentials: bool,
 }
 
 impl Recovery {

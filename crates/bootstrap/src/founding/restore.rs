@@ -15,9 +15,10 @@ use transport::{Authority, AuthorityDigest, Clock as _, ClusterId, ClusterKey, S
 use zeroize::Zeroizing;
 
 use crate::{
-    backup::{BackupError, BackupInfo, BackupPart, BackupReader, FORMAT_WITH_STORES, PartKind, key_export},
+    backup::{BackupError, BackupInfo, BackupReader, FORMAT_WITH_STORES, PartKind, key_export},
     founding::{
         cluster::{FoundingError, create_restored_authority, open_authority},
+        credentials::{self, CredentialChoice},
         files::FoundingAuthority,
         recovery::{self, Recovery, RestoredCluster},
         replicated_state::ReplicatedState,
@@ -40,6 +41,10 @@ pub enum RestoreError {
     /// The file has no cluster key, and none was given.
     #[error("the snapshot holds no cluster key, which is required to decrypt its secrets and its CA")]
     NoKey,
+    #[error("the artifact {path} of the snapshot cannot be read")]
+    Artifact { path: String, source: io::Error },
+    #[error("it was not decided whether the credentials in the snapshot stay valid")]
+    Undecided,
     #[error("the given key belongs to another cluster")]
     WrongKey(#[source] FoundingError),
     #[error("cannot create the CA of the restored cluster")]
@@ -60,6 +65,24 @@ pub struct RestoreOptions<'a> {
     pub is_drill: bool,
 }
 
+/// What a restore needs beside the snapshot itself.
+pub trait RestoreInput {
+    /// The decrypted content of a [`PartKind::ArtifactReference`].
+    fn open_artifact(&mut self, path: &str) -> io::Result<Box<dyn Read>>;
+
+    /// Called once the snapshot is verified, if it has `credentials`, with one line for each. None ends the restore.
+    fn decide(&mut self, credentials: &[String]) -> Option<CredentialChoice>;
+}
+
+/// The parts of a snapshot, unverified.
+#[derive(Default)]
+struct Parts {
+    recovered: Option<RecoveredState<ReplicatedState>>,
+    stored: Option<RecoveredState<ReplicatedStorage>>,
+    key: Option<ClusterKey>,
+    artifacts: BTreeSet<Digest>,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
     pub info: BackupInfo,
@@ -68,7 +91,7 @@ pub struct Restored {
     /// The only server.
     pub node: NodeId,
     pub artifacts: u64,
-    /// Artifacts that apps reference and the file lacks.
+    /// Artifacts that running apps need and the file lacks.
     pub missing: Vec<Digest>,
     /// Nodes of the saved cluster, which are no members of this one.
     pub nodes: usize,
@@ -87,29 +110,14 @@ pub struct Restored {
 /// # Errors
 /// The file is invalid or lacks what `options` require, the key is missing or wrong, or the directory cannot be
 /// written.
-pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Result<Restored, RestoreError> {
+pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>, input: &mut dyn RestoreInput) -> Result<Restored, RestoreError> {
     let control = data.join("control");
     fs::create_dir_all(control.join("artifacts"))?;
     let mut reader = BackupReader::open(from)?;
     if options.with_artifacts && reader.about().artifacts.is_none() {
         return Err(RestoreError::NoArtifacts);
     }
-    let mut recovered = None;
-    let mut stored = None;
-    let mut found_key = None;
-    let mut artifacts = BTreeSet::new();
-    while let Some(part) = reader.next_part()? {
-        match part.kind.clone() {
-            PartKind::State => recovered = Some(RecoveredState::<ReplicatedState>::from_snapshot(part)?),
-            PartKind::Storage => stored = Some(RecoveredState::<ReplicatedStorage>::from_snapshot(part)?),
-            PartKind::Key => found_key = Some(parse_key(Zeroizing::new(part.read_small()?))?),
-            PartKind::Artifact(digest) => {
-                store_artifact(part, &control.join("artifacts"), &digest)?;
-                artifacts.insert(digest);
-            }
-            PartKind::Info => return Err(damaged("it has two descriptions")),
-        }
-    }
+    let Parts { recovered, stored, key: found_key, artifacts } = read_parts(&mut reader, &control.join("artifacts"), input)?;
     let about = reader.about().clone();
     let recovered = recovered.ok_or_else(|| damaged("it has no state"))?;
     let state_hash = Digest(recovered.machine().0.hash());
@@ -127,11 +135,13 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         None => found_key.ok_or(RestoreError::NoKey)?,
     };
     let authority = new_authority(&recovered.machine().0, &key)?;
+    let revived = credentials::revived(&recovered.machine().0, SystemClock.now());
+    let revokes_credentials = !revived.is_empty() && input.decide(&revived).ok_or(RestoreError::Undecided)? == CredentialChoice::Revoke;
     let restored = Restored {
         state_hash,
         node: NodeId(recovery::first_free_index(&recovered.machine().0, recovered.last())),
         artifacts: artifacts.len() as u64,
-        missing: recovered.machine().0.artifacts().into_iter().filter(|digest| !artifacts.contains(digest)).collect(),
+        missing: recovered.machine().0.active_artifacts().into_iter().filter(|digest| !artifacts.contains(digest)).collect(),
         nodes: recovered.machine().0.nodes().count(),
         messages: stored.as_ref().map_or(0, |stored| stored.machine().message_count()),
         autoscaled: recovered
@@ -150,11 +160,39 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>) -> Re
         cluster: authority.cluster(),
         group: ClusterId::random(),
         node: restored.node,
-        restored: Some(RestoredCluster { authority: FoundingAuthority::of(&authority, &key), is_drill: options.is_drill }),
+        restored: Some(RestoredCluster {
+            authority: FoundingAuthority::of(&authority, &key),
+            is_drill: options.is_drill,
+            revokes_credentials,
+        }),
     };
     recovery::begin(recovered, stored, data, &recovery)?;
     recovery.write(data)?;
     Ok(restored)
+}
+
+/// Writes the artifacts to `directory`.
+fn read_parts(reader: &mut BackupReader<impl Read>, directory: &Path, input: &mut dyn RestoreInput) -> Result<Parts, RestoreError> {
+    let mut parts = Parts::default();
+    while let Some(part) = reader.next_part()? {
+        match part.kind.clone() {
+            PartKind::State => parts.recovered = Some(RecoveredState::from_snapshot(part)?),
+            PartKind::Storage => parts.stored = Some(RecoveredState::from_snapshot(part)?),
+            PartKind::Key => parts.key = Some(parse_key(Zeroizing::new(part.read_small()?))?),
+            PartKind::Artifact(digest) => {
+                store_artifact(part, directory, &digest, |error| BackupError::from(error).into())?;
+                parts.artifacts.insert(digest);
+            }
+            PartKind::ArtifactReference(digest) => {
+                let path = String::from_utf8(part.read_small()?).map_err(|_| damaged("the path of an artifact is invalid"))?;
+                let unreadable = |source| RestoreError::Artifact { path: path.clone(), source };
+                store_artifact(input.open_artifact(&path).map_err(unreadable)?, directory, &digest, unreadable)?;
+                parts.artifacts.insert(digest);
+            }
+            PartKind::Info => return Err(damaged("it has two descriptions")),
+        }
+    }
+    Ok(parts)
 }
 
 fn install_key(key: &ClusterKey, data: &Path, options: &RestoreOptions<'_>) -> Result<(), RestoreError> {
@@ -179,12 +217,17 @@ fn parse_key(bytes: Zeroizing<Vec<u8>>) -> Result<ClusterKey, RestoreError> {
 }
 
 /// Verifies the digest before the rename.
-fn store_artifact<R: Read>(mut part: BackupPart<'_, R>, directory: &Path, digest: &Digest) -> Result<(), RestoreError> {
+fn store_artifact(
+    mut from: impl Read,
+    directory: &Path,
+    digest: &Digest,
+    unreadable: impl Fn(io::Error) -> RestoreError,
+) -> Result<(), RestoreError> {
     let mut file = AtomicFile::create(&directory.join(format!("{}.wasm", digest.hex())))?;
     let mut sum = Sha256::new();
     let mut buffer = vec![0; 64 << 10];
     loop {
-        let read = part.read(&mut buffer).map_err(BackupError::from)?;
+        let read = from.read(&mut buffer).map_err(&unreadable)?;
         if read == 0 {
             break;
         }

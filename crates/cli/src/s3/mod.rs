@@ -7,7 +7,7 @@ mod responses;
 mod settings;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read, Write},
     ops::Range,
     time::Duration,
@@ -37,6 +37,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 const ERROR_CHARS_MAX: usize = 500;
 
 /// An object, which need not exist, or a prefix.
+#[derive(Clone)]
 pub struct Object {
     store: AmazonS3,
     bucket: String,
@@ -90,12 +91,49 @@ impl Object {
         self.is_prefix
     }
 
-    /// The URLs of the newest objects below this prefix, newest first.
-    pub fn newest(&self, count: usize) -> io::Result<Vec<String>> {
+    /// The last segment of its key.
+    pub fn name(&self) -> &str {
+        self.key.filename().unwrap_or_default()
+    }
+
+    /// The object at `path`, relative to the directory of this one.
+    pub fn beside(&self, path: &str) -> io::Result<Self> {
+        let directory = self.key.as_ref().rsplit_once('/').map_or("", |(directory, _)| directory);
+        Ok(Self { key: Path::parse(format!("{directory}/{path}")).map_err(io::Error::other)?, ..self.clone() })
+    }
+
+    /// For each name among the objects below this prefix, the newest object with that name.
+    pub fn newest_by_name(&self) -> io::Result<BTreeMap<String, Self>> {
+        let mut objects = self.store.list(Some(&self.key));
+        let mut newest = BTreeMap::new();
+        while let Some(object) = self.wait(objects.try_next())? {
+            let found = (object.last_modified, object.location);
+            let known = newest.entry(found.1.filename().unwrap_or_default().to_owned()).or_insert_with(|| found.clone());
+            if found > *known {
+                *known = found;
+            }
+        }
+        Ok(newest.into_iter().map(|(name, (_, key))| (name, Self { key, ..self.clone() })).collect())
+    }
+
+    /// Creates this object as a copy of `source`, without transferring its content. Does nothing if it is `source`.
+    ///
+    /// # Errors
+    /// `AlreadyExists`, or a request fails.
+    pub fn copy_from(&self, source: &Self) -> io::Result<()> {
+        if self.key == source.key {
+            return Ok(());
+        }
+        self.ensure_absent()?;
+        self.wait(self.store.copy(&source.key, &self.key))
+    }
+
+    /// The URLs of the newest objects below this prefix whose key `is_listed`, newest first.
+    pub fn newest(&self, count: usize, is_listed: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
         let mut objects = self.store.list(Some(&self.key));
         let mut newest = BTreeSet::new();
         while let Some(object) = self.wait(objects.try_next())? {
-            newest.insert((object.last_modified, object.location));
+            newest.extend(is_listed(object.location.as_ref()).then_some((object.last_modified, object.location)));
             if newest.len() > count {
                 newest.pop_first();
             }

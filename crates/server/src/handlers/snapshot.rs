@@ -123,7 +123,7 @@ pub(super) fn age_seconds(context: &ServerContext) -> u64 {
 #[derive(Debug, Default)]
 struct SnapshotArtifacts {
     stored: Vec<Digest>,
-    /// Not available on any server. The snapshot is written without them.
+    /// Needed by a running app, and not available on any server. The snapshot is written without them.
     missing: Vec<Digest>,
 }
 
@@ -134,10 +134,14 @@ async fn collect_artifacts(
     let mut found = SnapshotArtifacts::default();
     let state = export.machine().0.clone();
     // In a blocking task: this reads every kept revision.
-    let named = tokio::task::spawn_blocking(move || state.artifacts()).await.unwrap_or_default();
+    let (named, active) = tokio::task::spawn_blocking(move || (state.artifacts(), state.active_artifacts())).await.unwrap_or_default();
     for digest in named {
         let search = context.artifacts.fetch(&digest).await.map_err(|error| context.artifacts.api_error(error))?;
-        if search == Search::Stored { found.stored.push(digest) } else { found.missing.push(digest) }
+        if search == Search::Stored {
+            found.stored.push(digest);
+        } else if active.contains(&digest) {
+            found.missing.push(digest);
+        }
     }
     if !found.missing.is_empty() {
         tracing::warn!(artifacts.missing = found.missing.len(), "a snapshot is missing artifacts that no server has");

@@ -1,18 +1,21 @@
 //! Saves a snapshot to S3: encrypted, under a new name, and successfully only after it was read back.
 
-use std::io;
+use std::io::{self, BufWriter};
 
-use bootstrap::backup::{BackupError, BackupInfo, Decryptor, Encryptor};
+use bootstrap::backup::{BackupError, BackupInfo, BackupReader, BackupWriter, CHUNK_BYTES_MAX, Decryptor, Encryptor, PartKind};
 use cli::{
     failure::{Exit, Failure},
-    s3::Object,
+    s3::{Object, Upload},
     session::error_chain,
     terminal::Terminal,
 };
 use model::{Code, problem::Problem};
 use transport::ClusterKey;
 
-use super::destination::{self, Piece, SavedSnapshot};
+use super::{
+    bucket_artifacts::BucketArtifacts,
+    destination::{self, Piece, SavedSnapshot},
+};
 
 pub(super) const SETTINGS_HELP: &str = "check the bucket, its permissions, AWS_REGION, AWS_ENDPOINT_URL, AWS_CA_BUNDLE and the credentials";
 
@@ -35,9 +38,10 @@ impl<'a> BucketDestination<'a> {
     /// Uploads the pieces of `next`, which receives the size so far.
     pub(super) fn save(self, terminal: &Terminal, next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
         let url = self.url;
-        let saved = self.upload(next)?;
+        let mut artifacts = BucketArtifacts::new(&self.object, &self.key);
+        let saved = self.upload(next, &mut artifacts)?;
         terminal.live("reading the snapshot back …");
-        let reason = match self.read_back() {
+        let reason = match self.read_back(&artifacts) {
             Ok(about) if about == saved.about => return Ok(saved),
             Ok(_) => "it contains another snapshot".to_owned(),
             Err(BackupError::Read(error)) => error.to_string(),
@@ -51,26 +55,40 @@ impl<'a> BucketDestination<'a> {
         })
     }
 
-    fn upload(&self, mut next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+    fn upload(&self, next: impl FnMut(u64) -> Piece, artifacts: &mut BucketArtifacts<'_>) -> Result<SavedSnapshot, Failure> {
         let failed = |error: io::Error| {
             let help = match error.kind() {
                 io::ErrorKind::AlreadyExists => "choose a new name: a backup in S3 is never overwritten, even with --yes".to_owned(),
                 io::ErrorKind::ConnectionAborted => "earlier backups are unchanged".to_owned(),
+                // The stream from the server has ended.
+                io::ErrorKind::UnexpectedEof => return destination::incomplete(&error.into()),
                 _ => format!("earlier backups are unchanged; {SETTINGS_HELP}"),
             };
             Failure::new(Exit::Error, format!("cannot upload {}: {error}", self.url), help)
         };
-        let mut encryptor = self.object.upload().and_then(|upload| Encryptor::begin(upload, &self.key)).map_err(failed)?;
-        let saved = destination::verify(|size| {
-            let piece = next(size)?;
-            encryptor.append(piece.as_deref().unwrap_or_default()).map_err(failed)?;
-            Ok(piece)
+        let encryptor = self.object.upload().and_then(|upload| Encryptor::begin(upload, &self.key)).map_err(failed)?;
+        let mut out = BufWriter::with_capacity(CHUNK_BYTES_MAX, encryptor);
+        let saved = destination::read_pieces(next, |from| {
+            let mut reader = BackupReader::open(from).map_err(|error| destination::incomplete(&error))?;
+            let mut writer = BackupWriter::begin(&mut out, reader.about()).map_err(failed)?;
+            while let Some(part) = reader.next_part().map_err(|error| destination::incomplete(&error))? {
+                let written = match part.kind.clone() {
+                    PartKind::Artifact(digest) => {
+                        artifacts.store(digest, part).and_then(|path| writer.part(&PartKind::ArtifactReference(digest), path.as_bytes()))
+                    }
+                    kind => writer.part(&kind, part),
+                };
+                written.map_err(failed)?;
+            }
+            writer.finish().map_err(failed)?;
+            Ok(reader.about().clone())
         })?;
-        encryptor.finish().map_err(failed)?.complete().map_err(failed)?;
+        out.into_inner().map_err(io::Error::from).and_then(Encryptor::finish).and_then(Upload::complete).map_err(failed)?;
         Ok(saved)
     }
 
-    fn read_back(self) -> Result<BackupInfo, BackupError> {
-        destination::read_to_end(Decryptor::open(self.object.download()?, &self.key)?)
+    fn read_back(&self, artifacts: &BucketArtifacts<'_>) -> Result<BackupInfo, BackupError> {
+        artifacts.read_back()?;
+        destination::read_to_end(Decryptor::open(self.object.clone().download()?, &self.key)?)
     }
 }

@@ -35,7 +35,8 @@ pub(super) async fn export(file: &Path, session: &Session) -> Outcome {
     }
     if let Err(error) = client.record_key_export().await {
         let reason = error_chain(&error);
-        session.terminal.eprint(format!("warning: the cluster did not record the export, so `shoal doctor` will still warn: {reason}"));
+        let message = format!("the key was written, but the cluster did not record the export, so backups will still fail: {reason}");
+        return Err(Failure::new(Exit::from_error_code(error.code()), message, "run the command again when the cluster has a leader"));
     }
     session.terminal.eprint(format!("cluster key {id} exported"));
     session
@@ -62,17 +63,22 @@ pub(super) async fn for_backup(key_file: Option<&Path>, session: &Session) -> Re
             let message = format!("{} contains key {}, but this cluster has key {}", path.display(), key.id(), status.key_id);
             return Err(Failure::new(Exit::Error, message, EXPORT_HELP));
         }
-        Ok(status) if !status.exported && key_file.is_none() => session.terminal.eprint(format!(
-            "warning: the cluster key has not been exported, and this backup cannot be restored without it: {EXPORT_HELP}"
-        )),
         Err(error) if key_file.is_some() => {
             let message = format!("cannot verify that {} is the key of this cluster: {}", path.display(), error_chain(&error));
             return Err(Failure::new(Exit::from_error_code(error.code()), message, format!("omit --key-file, and {ON_SERVER_HELP}")));
         }
-        // Servers of 0.3 report no status, and a server's own key needs no verification.
+        // A server's own key needs no verification.
         Ok(_) | Err(_) => {}
     }
     Ok(key)
+}
+
+/// Why the key would be lost with the servers. None if it has been exported.
+pub(super) async fn risk_of_loss(client: &Client) -> Option<String> {
+    match client.key_status().await {
+        Ok(status) => (!status.exported).then(|| "the cluster key has not been exported".to_owned()),
+        Err(error) => Some(format!("it is unknown whether the cluster key has been exported: {}", error_chain(&error))),
+    }
 }
 
 pub(super) fn read(path: &Path, help: &str) -> Result<ClusterKey, Failure> {

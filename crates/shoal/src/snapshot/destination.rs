@@ -101,17 +101,23 @@ impl Destination {
 }
 
 /// Reads all pieces and verifies their checksum.
-pub(super) fn verify(next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+fn verify(next: impl FnMut(u64) -> Piece) -> Result<SavedSnapshot, Failure> {
+    read_pieces(next, |from| read_to_end(from).map_err(|error| incomplete(&error)))
+}
+
+/// Gives the pieces to `read` as one stream. A failure of `next` takes precedence, because it has ended that stream.
+pub(super) fn read_pieces(
+    next: impl FnMut(u64) -> Piece,
+    read: impl FnOnce(&mut dyn Read) -> Result<BackupInfo, Failure>,
+) -> Result<SavedSnapshot, Failure> {
     let mut pieces = PieceReader { next, unread: VecDeque::new(), size: 0, failure: None };
-    let verified = read_to_end(&mut pieces);
-    match (pieces.failure, verified) {
-        (Some(failure), _) => Err(failure),
-        (None, Ok(about)) => Ok(SavedSnapshot { size: pieces.size, about }),
-        (None, Err(error)) => {
-            let problem = Problem::new(Code::E0612, format!("the snapshot is incomplete: {error}"));
-            Err(Failure::from_problem(problem.help("try again; no backup was saved")))
-        }
-    }
+    let about = read(&mut pieces);
+    pieces.failure.map_or(about, Err).map(|about| SavedSnapshot { size: pieces.size, about })
+}
+
+pub(super) fn incomplete(error: &BackupError) -> Failure {
+    let problem = Problem::new(Code::E0612, format!("the snapshot is incomplete: {error}"));
+    Failure::from_problem(problem.help("try again; no backup was saved"))
 }
 
 /// Reads a snapshot and verifies its checksum.

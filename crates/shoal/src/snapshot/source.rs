@@ -12,9 +12,10 @@ use cli::{
     s3::{self, Object},
 };
 use model::{Code, problem::Problem};
-use supervisor::{RestoreOptions, RestoreTarget, Restored};
+use supervisor::{CredentialChoice, RestoreInput, RestoreOptions, RestoreTarget, Restored};
+use transport::ClusterKey;
 
-use super::{bucket::SETTINGS_HELP, cluster_key};
+use super::{bucket::SETTINGS_HELP, bucket_artifacts::is_artifact, cluster_key};
 
 const KEY_HELP: &str = "use   --key-file FILE   with the file that `shoal snapshot export-key` wrote for the saved cluster";
 
@@ -27,20 +28,54 @@ struct Source {
     error: Option<io::Error>,
 }
 
-pub(super) fn restore(name: &Path, data: &Path, options: &RestoreOptions<'_>) -> Result<Restored, Failure> {
+/// Asks for what is not in the snapshot.
+struct Input<'a> {
+    name: &'a Path,
+    object: Option<Object>,
+    key_file: Option<&'a Path>,
+    decide: &'a dyn Fn(&[String]) -> Result<CredentialChoice, Failure>,
+    undecided: Option<Failure>,
+}
+
+impl RestoreInput for Input<'_> {
+    fn open_artifact(&mut self, path: &str) -> io::Result<Box<dyn Read>> {
+        let key_file = self.key_file.ok_or_else(|| io::Error::other("it is encrypted, and no key was given"))?;
+        let key = ClusterKey::read(key_file).map_err(io::Error::other)?;
+        let encrypted: Box<dyn Read> = match &self.object {
+            Some(object) => Box::new(object.beside(path)?.download()?),
+            None => Box::new(File::open(self.name.with_file_name(path))?),
+        };
+        Ok(Box::new(Decryptor::open(encrypted, &key)?))
+    }
+
+    fn decide(&mut self, credentials: &[String]) -> Option<CredentialChoice> {
+        (self.decide)(credentials).map_err(|failure| self.undecided = Some(failure)).ok()
+    }
+}
+
+/// `decide` is called with the credentials of the snapshot, if it has any.
+pub(super) fn restore(
+    name: &Path,
+    data: &Path,
+    options: &RestoreOptions<'_>,
+    decide: &dyn Fn(&[String]) -> Result<CredentialChoice, Failure>,
+) -> Result<Restored, Failure> {
     let failed = |error: io::Error| failure(name, &error);
     let object = s3::url(name).map(Object::open).transpose()?;
     match s3::url(name).zip(object.as_ref()) {
-        Some((url, object)) if object.is_prefix() => return Err(prefix_failure(url, &object.newest(LISTED_MAX).map_err(failed)?)),
+        Some((url, object)) if object.is_prefix() => {
+            return Err(prefix_failure(url, &object.newest(LISTED_MAX, |key| !is_artifact(key)).map_err(failed)?));
+        }
         Some(_) => {}
         // A mistyped name leaves the directory untouched.
         None => _ = name.metadata().map_err(failed)?,
     }
     // Before the first read, because the restore may be killed while it waits for the network or a pipe.
     let target = RestoreTarget::open(name, data)?;
-    let mut source = Source { from: open(name, object, options.key)?, error: None };
-    let restored = target.restore(&mut source, options);
-    restored.map_err(|error| source.error.map_or_else(|| error.into(), |cause| failure(name, &cause)))
+    let mut source = Source { from: open(name, object.clone(), options.key)?, error: None };
+    let mut input = Input { name, object, key_file: options.key, decide, undecided: None };
+    let restored = target.restore(&mut source, options, &mut input);
+    restored.map_err(|error| input.undecided.or(source.error.map(|cause| failure(name, &cause))).unwrap_or_else(|| error.into()))
 }
 
 fn open(name: &Path, object: Option<Object>, key_file: Option<&Path>) -> Result<Box<dyn Read>, Failure> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::id::Timestamp;
+use model::id::{Timestamp, TokenId};
 
 use super::{apps::refuse_above, objects::refuse_version_conflict};
 use crate::{
@@ -18,6 +18,11 @@ impl State {
     /// Whether the ID token with this digest was exchanged.
     pub fn has_login(&self, id_token: &[u8; 32]) -> bool {
         self.logins.contains_key(id_token)
+    }
+
+    /// Whether a login has created the API token `id`.
+    pub fn is_login_token(&self, id: &TokenId) -> bool {
+        self.logins.values().any(|login| login.token == *id)
     }
 
     /// The time of the last recovery or restore. [`Self::has_login`] may have forgotten earlier exchanges.

@@ -7,10 +7,10 @@ use model::id::{Index, NodeId, PlacementId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{LOGIN_SCHEMA, NodeKeys, RESTORE_SCHEMA, Recover, Restore},
+    command::{LOGIN_SCHEMA, NodeKeys, RESTORE_SCHEMA, Recover, Restore, Revocation},
     event::EventKind,
     limits::{AUTHORITY_BYTES_MAX, RECOVERY_STEP, truncated},
-    record::NodeRecord,
+    record::{NodeRecord, SecretVersion},
     refused::Refused,
     state::State,
     watch_cache::WatchCache,
@@ -61,7 +61,13 @@ impl State {
         Ok(Applied::Recovered { node: *node, retired })
     }
 
-    pub(super) fn restore_cluster(&mut self, restore: &Restore) -> Result<Applied, Refused> {
+    pub(super) fn apply_restore(&mut self, restore: &Restore, revocation: Option<&Revocation>) -> Result<Applied, Refused> {
+        let applied = self.restore_cluster(restore, revocation);
+        self.audit_recovery(&restore.recover, "restore", &applied);
+        applied
+    }
+
+    fn restore_cluster(&mut self, restore: &Restore, revocation: Option<&Revocation>) -> Result<Applied, Refused> {
         let Restore { recover, cluster: id, ca_certificate, ca_key, is_drill } = restore;
         let what = || "restoring a snapshot".to_owned();
         refuse_above(what(), "bytes of certificate", ca_certificate.len() as u64, AUTHORITY_BYTES_MAX as u64)?;
@@ -99,7 +105,37 @@ impl State {
         let drill = if *is_drill { "; it is a drill, whose components have no egress" } else { "" };
         let message = format!("a snapshot was restored as a new cluster, without the earlier nodes and join tokens{drill}");
         self.record_event(recover.at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
+        if let Some(revocation) = revocation {
+            self.revoke_credentials(recover.at, revocation);
+        }
         Ok(applied)
+    }
+
+    /// Cannot be refused, because that would leave credentials valid.
+    fn revoke_credentials(&mut self, at: Timestamp, Revocation { api_keys, cluster_spec }: &Revocation) {
+        let tokens: Vec<_> = self.api_tokens.values().map(|token| token.id.clone()).collect();
+        tokens.iter().for_each(|token| self.api_tokens.remove(token));
+        for (id, sealed) in api_keys {
+            let Some(mut record) = self.secrets.get(id).cloned() else { continue };
+            let Some(newest) = record.versions.last().cloned() else { continue };
+            let before = record.bytes();
+            record.versions.retain(|version| self.is_secret_version_pinned(id, version.number));
+            record.versions.push(SecretVersion {
+                number: newest.number + 1,
+                at,
+                by: "restore".to_owned(),
+                sealed: sealed.clone(),
+                ..newest
+            });
+            record.version = self.index;
+            self.indexes.value_bytes = self.indexes.value_bytes - before + record.bytes();
+            self.secrets.insert(record);
+        }
+        if let Some((settings, spec)) = self.settings.as_mut().map(Arc::make_mut).zip(cluster_spec.as_ref()) {
+            (settings.spec, settings.changed_at, settings.version) = (spec.clone(), at, self.index);
+        }
+        let message = "the API tokens, API keys and login rules of the snapshot were revoked".to_owned();
+        self.record_event(at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
     }
 
     /// Adds a server that is not in the state. It replaces a node with the same name.

@@ -7,8 +7,8 @@ use model::{
 use state::{
     Applied, AuditOutcome, Authorities, FOUNDER, Refused, State,
     command::{
-        Change, Command, CommandV1, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA, Recover, Restore,
-        RotateAuthority, SealedBytes,
+        Change, Command, CommandV1, NAMED_SCHEMA, NamedCommand, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA,
+        Recover, Restore, Revocation, RotateAuthority, SealedBytes, SecretKind,
     },
     limits::{EARLIER_INSTANCES_MAX, RECOVERY_STEP},
 };
@@ -203,6 +203,37 @@ fn restore_revokes_logins_and_records_its_time() {
     entry.recover.facts.schema = state::command::LOGIN_SCHEMA;
     restore(&mut cluster, &entry).expect("restores");
     assert_eq!((cluster.state.api_tokens().count(), cluster.state.recovered_at()), (0, Some(entry.recover.at)));
+}
+
+#[test]
+fn restore_revokes_credentials_once() {
+    let mut cluster = crate::logins::cluster_with_logins();
+    for _ in 0..2 {
+        cluster.request(crate::support::secret("staff", SecretKind::ApiKeys, &["ann"])).expect("puts");
+    }
+    let mut restore = restoring(&cluster, "z", 42, false);
+    restore.recover.facts.schema = NAMED_SCHEMA;
+    let (staff, start) = (cluster.state.secrets().next().expect("a Secret").id.clone(), restore.recover.node.0);
+    let revocation = Revocation { api_keys: vec![(staff.clone(), SealedBytes(vec![9]))], cluster_spec: Some("{ }".to_owned()) };
+    let command = Command::from(NamedCommand::RestoreAndRevoke { restore: Box::new(restore), revocation });
+    for index in [start + 1, start + 2] {
+        cluster.state.apply(Index(index), &command).expect("restores");
+    }
+    let state = State::restore(&mut cluster.state.records().map(Ok)).expect("every invariant holds");
+    let versions = state.secret(&staff).expect("kept").versions.iter().map(|version| (version.number, version.sealed.0.clone()));
+    assert_eq!(versions.collect::<Vec<_>>(), [(3, vec![9])]);
+    assert_eq!(state.settings().expect("kept").spec, "{ }");
+}
+
+#[test]
+fn chosen_voters_keep_their_bytes_and_survive_a_snapshot() {
+    let (mut cluster, command) = (group(), Command::from(NamedCommand::ChooseVoters { count: 5 }));
+    let bytes = bincode::serde::encode_to_vec(&command, bincode::config::standard()).expect("encodes");
+    assert_eq!(bytes, b"\x00\x15\x16\xa1\x6cChooseVoters\xa1\x65count\x05");
+    let before = cluster.state.chosen_voters();
+    cluster.state.apply(cluster.state.index().next(), &command).expect("applies");
+    let state = State::restore(&mut cluster.state.records().map(Ok)).expect("every invariant holds");
+    assert_eq!((before, state.chosen_voters()), (None, Some(5)));
 }
 
 #[test]

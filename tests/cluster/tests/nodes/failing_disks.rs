@@ -278,6 +278,7 @@ async fn writes_continue_after_io_errors_on_the_leader() {
 async fn snapshot_without_a_leader_is_saved_with_a_warning_and_replaces_no_backup() {
     let mut cluster = Cluster::start(3, 0).await;
     cluster.nodes[0].apply(CONFIG).expect(0);
+    cluster.nodes[0].run("snapshot export-key key --data-dir data").expect(0);
     assert!(!cluster.nodes[0].run("snapshot save current.backup").expect(0).err.contains("warning"));
     cluster.nodes[0].run("snapshot save current.backup --yes").expect(0);
     cluster.nodes.truncate(1);
@@ -298,6 +299,7 @@ async fn snapshot_without_a_leader_is_saved_with_a_warning_and_replaces_no_backu
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshot_is_written_to_standard_output_and_named_pipes() {
     let node = Node::start().await;
+    node.run("snapshot export-key key --data-dir data").expect(0);
     let at = |name: &str| node.data().with_file_name(name);
     let restore = |name: &str, bytes: &[u8]| {
         fs::write(at("copy"), bytes).expect("written");

@@ -92,13 +92,15 @@ async fn restores_a_snapshot_on_another_machine() {
     let file = directory.path().join("all");
     let bare = directory.path().join("bare");
     let data = directory.path().join("data");
-    let saved = before
-        .shoal(&["snapshot", "save", text(&file), "--with-artifacts", "--with-keys", "--data-dir", text(&before.data())])
-        .expect(0)
-        .out;
-    before.shoal(&["snapshot", "save", text(&bare)]).expect(0);
+    let saved = before.shoal(&["snapshot", "save", text(&file), "--with-keys", "--data-dir", text(&before.data())]).expect(0).out;
+    let counted = before.data().join("control/backed-up");
+    fs::remove_file(&counted).expect("a snapshot with its key counts as a backup");
+    let error = before.shoal(&["snapshot", "save", text(&bare)]).expect(8).err;
+    assert!(error.contains("E0623") && error.contains("export-key") && !counted.exists(), "{error}");
     let key = directory.path().join("cluster.key");
-    fs::copy(before.data().join("control/cluster.key"), &key).expect("copied");
+    before.shoal(&["snapshot", "export-key", text(&key), "--data-dir", text(&before.data())]).expect(0);
+    before.run("snapshot save later").expect(0);
+    assert!(counted.exists());
     drop(before);
 
     let whole = fs::read(&file).expect("readable");
@@ -110,10 +112,8 @@ async fn restores_a_snapshot_on_another_machine() {
     assert!(error.contains("E0612") && error.contains("torn"), "{error}");
     let error = restore(&bare, &[]).expect(1).err;
     assert!(error.contains("E0612") && error.contains("--key-file"), "{error}");
-    let error = restore(&bare, &["--key-file", text(&key), "--with-artifacts"]).expect(1).err;
-    assert!(error.contains("E0612") && error.contains("holds no artifacts"), "{error}");
     let restored = restore(&bare, &["--key-file", text(&key)]).expect(0);
-    assert!(restored.err.contains("1 artifacts"), "no warning about the missing artifacts: {restored:?}");
+    assert!(restored.out.contains("1 artifacts") && !restored.err.contains("warning"), "{restored:?}");
     fs::remove_dir_all(&data).expect("removed");
     let restored = restore(&file, &["--with-artifacts"]).expect(0).out;
     assert_eq!(state_hash(&restored), state_hash(&saved), "the restored state differs");

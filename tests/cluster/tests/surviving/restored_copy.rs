@@ -35,7 +35,7 @@ fn names(node: &Node, kind: &str) -> Vec<String> {
 pub fn copy_of(node: &Node, flags: &[&str]) -> (TempDir, CommandOutput) {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("all.backup");
-    node.shoal(&["snapshot", "save", text(&file), "--with-artifacts", "--with-keys", "--data-dir", text(&node.data())]).expect(0);
+    node.shoal(&["snapshot", "save", text(&file), "--with-keys", "--data-dir", text(&node.data())]).expect(0);
     let data = directory.path().join("data");
     let restored = node.shoal(&[&["snapshot", "restore", text(&file), "--data-dir", text(&data)], flags].concat()).expect(0);
     (directory, restored)
@@ -158,4 +158,35 @@ async fn machines_of_the_saved_cluster_join_the_restored_one_only_when_told_to()
         until_written(node, key).await;
         restored.shoal(&["store", "get", "data/notes", key]).expect(0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_return_only_on_request() {
+    let node = Node::start().await;
+    let token = node.run("token create leaver --role admin").expect(0).out;
+    let secret = "{apiVersion: shoal.dev/v1, kind: Secret, metadata: {name: staff}, spec: {type: apiKeys, data: {ann: 0123456789abcdef0123456789abcdef}}}";
+    let web = format!(
+        "{{source: {}, routes: [{{host: shop.localhost, auth: {{apiKeys: {{secret: staff}}}}}}]}}",
+        cluster_tests::guest("hello").display()
+    );
+    let app = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}");
+    node.apply(&format!("{secret}\n---\n{app}\n")).expect(0);
+    node.run("snapshot save backup --with-keys --data-dir data").expect(0);
+    let refused = node.run("snapshot restore backup --data-dir copy").expect(64).err;
+    for listed in ["API token `leaver`", "API keys in the Secret `staff`: ann", "--credentials revoke"] {
+        assert!(refused.contains(listed), "{refused}");
+    }
+
+    let status = async |address: &str, (host, path): (&str, &str), key: &str| {
+        let request = http::Request::get(path).header("host", host).header("authorization", format!("Bearer {}", key.trim()));
+        let answer = cluster_tests::raw::send(address, request.body(Default::default()).expect("a request")).await;
+        answer.ok().map(|answer| answer.status).filter(|status| [200, 401].contains(status))
+    };
+    for (choice, expected) in [("keep", 200), ("revoke", 401)] {
+        let copy = Node::start_in(copy_of(&node, &["--credentials", choice]).0, &[]).await;
+        assert_eq!(eventually("the API", || status(&copy.api, ("localhost", "/v1/whoami"), &token)).await, expected);
+        let with_key = || status(&copy.http, ("shop.localhost", "/"), "0123456789abcdef0123456789abcdef");
+        assert_eq!(eventually("the route", with_key).await, expected);
+    }
+    assert!(copy_of(&node, &["--drill"]).1.err.contains("they stay valid"));
 }

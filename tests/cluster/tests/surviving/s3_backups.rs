@@ -5,14 +5,17 @@ use std::{
     io::{self, BufRead, BufReader, Write as _},
     net::{TcpListener, TcpStream},
     os::unix::fs::MetadataExt as _,
+    path::Path,
     process::{Command, Stdio},
     sync::{Arc, mpsc},
 };
 
 use cluster_tests::{
     DEADLINE,
-    cluster::Cluster,
+    cluster::{Cluster, hello},
+    eventually, guest,
     node::{CommandOutput, Node},
+    raw,
     registry::scripted,
     s3::{self, SeaweedFs},
     store, volume,
@@ -65,7 +68,9 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
     operator.node.apply(&volume::volume("")).expect(0);
     operator.node.write("address", VALUE);
     operator.node.run("volume cp address files:/data/").expect(0);
-    check(&mut operator.save("daily/first"), 0, NOT_EXPORTED);
+    operator.node.apply(&hello(&guest("hello"), "")).expect(0);
+    check(&mut operator.save("daily/first"), 8, NOT_EXPORTED);
+    assert!(!operator.node.data().join("control/backed-up").exists());
     // A local backup with the key is lost with the machine.
     check(&mut operator.command("save local --with-keys --data-dir data"), 0, "saved");
     check(&mut operator.command("export-key local --data-dir data"), 1, "exists");
@@ -80,7 +85,10 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
     let mut timer = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/systemd/shoal-backup"));
     timer.env("PATH", format!("{}:/usr/bin:/bin", cluster_tests::binary().parent().expect("a directory").display()));
     timer.env("SHOAL_DATA_DIR", operator.node.data()).env("SHOAL_BACKUP_DIR", "s3://shoal/daily/");
-    let saved = check(bucket.configure(&mut timer), 0, "saved");
+    let (endpoint, requests) = proxy(&bucket, Fault::None);
+    let saved = check(bucket.configure(&mut timer).env("AWS_ENDPOINT_URL", endpoint), 0, "saved");
+    let writes: Vec<String> = requests.try_iter().filter(|head| head.starts_with("PUT") && head.contains("/artifacts/")).collect();
+    assert!(matches!(&writes[..], [copy] if copy.contains("x-amz-copy-source")), "{writes:?}");
     assert!(!saved.err.contains(NOT_EXPORTED), "{saved:?}");
     check(timer.env("SHOAL_BACKUP_KEEP", "3"), 64, "lifecycle rule");
     check(timer.env("SHOAL_BACKUP_DIR", "gs://shoal").current_dir(machine.path()), 64, "s3://BUCKET/PREFIX");
@@ -103,10 +111,13 @@ async fn bucket_and_exported_key_restore_a_lost_cluster() {
         command
     };
     check(&mut restore("s3://shoal/daily/"), 64, &format!("{url}\n    s3://shoal/daily/first"));
+    check_downloaded(&bucket, machine.path(), &object, &writes[0]);
     check(&mut restore(url), 0, "restored");
     let restored = Node::start_in(machine, &[]).await;
     restored.until_says("store get data/notes a", VALUE).await;
     restored.until_says("volume export files -", VALUE).await;
+    eventually("the app", || async { raw::get(&restored.http, "hello.localhost", "/").await.ok().filter(|answer| answer.status == 200) })
+        .await;
     assert!(key_check(&restored).starts_with("ok"));
 }
 
@@ -149,6 +160,23 @@ async fn server_without_a_leader_uploads_nothing() {
     drop(cluster.nodes.remove(0));
     check(&mut Operator { node: &cluster.nodes[0], bucket: &bucket }.save("stale"), 10, "no leader has confirmed");
     assert!(bucket.read("stale").is_err());
+}
+
+/// A downloaded `object` is restored with its artifact, which the request `copy` has written.
+fn check_downloaded(bucket: &SeaweedFs, machine: &Path, object: &[u8], copy: &str) {
+    let artifact = copy.split(' ').nth(1).expect("a path").trim_start_matches("/shoal/");
+    let downloaded = machine.join(artifact);
+    let offline = |name: &str| {
+        let mut command = Command::new(cluster_tests::binary());
+        command.args(["snapshot", "restore", name, "--key-file", "key", "--data-dir", "from-files"]).current_dir(machine);
+        command.env("XDG_CONFIG_HOME", machine);
+        command
+    };
+    fs::create_dir_all(downloaded.parent().expect("a directory")).expect("created");
+    fs::write(machine.join("daily/renamed"), object).expect("written");
+    check(&mut offline("daily/renamed"), 1, "download the directory `artifacts`");
+    fs::write(downloaded, bucket.read(artifact).expect("copied")).expect("written");
+    check(&mut offline("daily/renamed"), 0, "1 artifacts");
 }
 
 fn check_bad_input(operator: &Operator<'_>, good: &[u8]) {
@@ -242,6 +270,7 @@ async fn check_https(operator: &Operator<'_>) {
 /// All but `CorruptReads` affect the second part of an upload.
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
+    None,
     /// Disconnects once. Also responds to the completion as if it had been repeated after a lost response.
     Flaky,
     Full,

@@ -195,7 +195,7 @@ async fn a_disk_that_fills_stops_writes_of_data_before_the_control_plane() {
 async fn a_snapshot_of_the_first_release_with_stores_is_restored() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../formats/stores/all.backup");
-    offline(&["snapshot", "restore", file], &directory.path().join("data")).expect(0);
+    offline(&["snapshot", "restore", file, "--credentials", "keep"], &directory.path().join("data")).expect(0);
     let node = Node::start_in(directory, &["--name", "node-a"]).await;
     assert_eq!(node.shoal(&["store", "get", "orders/done", "größe"]).expect(0).out, "value");
     assert!(node.shoal(&["queue", "peek", "orders/dead"]).expect(0).out.contains("status 400: cannot handle bad"));

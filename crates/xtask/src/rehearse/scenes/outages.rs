@@ -30,7 +30,7 @@ const NEW_ADDRESS: &str = "10.0.0.44";
 const AFTERMATH: Duration = Duration::from_secs(15);
 
 pub fn play(stage: &mut Stage) -> Result<()> {
-    let back_up = |stage: &Stage| stage.servers[0].shell.run("snapshot save daily.backup --yes");
+    let back_up = |stage: &Stage| stage.servers[0].shell.run("snapshot save daily.backup --with-keys --yes");
     back_up(stage)?;
     let targets: Vec<_> = stage.servers.iter().map(|server| format!("{}:9090", server.address)).collect();
     let prometheus = Prometheus::start(&stage.laptop.directory, &targets)?;

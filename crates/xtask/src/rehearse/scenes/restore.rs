@@ -16,10 +16,10 @@ const DRILL_PREFIX: &str = "drill-";
 pub fn drill(stage: &Stage) -> Result<()> {
     let saved = stage.traffic.acknowledged();
     let server = &stage.servers[0].shell;
-    server.run("snapshot save all.backup --with-artifacts --with-keys --yes")?;
+    server.run("snapshot save all.backup --with-keys --yes")?;
     server.copy_to("all.backup", &stage.spare.shell)?;
     let before_start = stage::books(&stage.laptop, "shop")?;
-    stage.spare.shell.run("snapshot restore all.backup --data-dir data --with-artifacts --drill")?;
+    stage.spare.shell.run("snapshot restore all.backup --data-dir data --drill")?;
     stage.spare.enable("server")?;
 
     // From the first moment: a copy without instances of its own is the one that would forward to the nodes of the snapshot.

@@ -25,7 +25,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     let snapshot = |server: &Machine, command: &str| {
         // The bucket listens on the laptop's loopback interface, so the command runs there, with the server's disk.
         let shell = Shell { namespace: None, ..server.shell.clone() };
-        let line = format!("snapshot {command} s3://{BUCKET}/daily.backup --with-artifacts --data-dir {DATA_DIRECTORY}");
+        let line = format!("snapshot {command} s3://{BUCKET}/daily.backup --data-dir {DATA_DIRECTORY}");
         process::output(bucket.configure(&mut shell.command(&line)))
     };
     stage.servers[2].shell.run(&format!("snapshot export-key {KEY_FILE}"))?;
@@ -39,7 +39,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     let start = Instant::now();
     let first = &stage.servers[0];
     stage.laptop.copy_to(KEY_FILE, &first.shell)?;
-    snapshot(first, &format!("restore --key-file {KEY_FILE}"))?;
+    snapshot(first, &format!("restore --key-file {KEY_FILE} --credentials keep"))?;
     start_cluster(stage)?;
     for server in &stage.servers {
         wait::until(PATIENCE * 2, || serves_everything(server, stage.options.apps))?;

@@ -50,8 +50,7 @@ async fn a_volume_is_deleted_only_on_request(backend: &mut Backend) {
     store::until_metric(&node, "shoal_volume_max_bytes{namespace=\"default\",volume=\"notes\"} 67108864").await;
     node.run("store ls notes/files").expect(6);
     node.apply(store::STORE).expect(0);
-    let saved =
-        node.shoal(&["snapshot", "save", node.data().with_file_name("saved").to_str().expect("a temporary path is text")]).expect(0);
+    let saved = node.run("snapshot save saved --with-keys --data-dir data").expect(0);
     assert_eq!(saved.err.contains("back up their databases: default/notes"), backend.0.is_some(), "{saved:?}");
     assert_eq!(saved.err.contains("back up their databases: default/data"), backend.0.is_some(), "{saved:?}");
 

@@ -63,7 +63,8 @@ async fn a_restore_ends_logins_and_refuses_earlier_id_tokens() {
 
     let mut restore = Command::new(binary());
     restore.args(["snapshot", "restore", "backup", "--data-dir", "data"]).current_dir(&machine).env("XDG_CONFIG_HOME", machine.path());
-    check(&mut restore, 0, "restored");
+    check(&mut restore, 64, "login rule for");
+    check(restore.args(["--credentials", "keep"]), 0, "restored");
     let restored = Node::start_in(machine, &[]).await;
     restored.until_says("audit", "restore").await;
     assert_eq!(status(&restored, &token, "/v1/whoami").await, 401);
