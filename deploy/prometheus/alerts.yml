@@ -148,6 +148,20 @@ groups:
         annotations:
           summary: "The Volume {{ $labels.namespace }}/{{ $labels.volume }} is more than 80% full: raise its maxBytes, or delete files."
 
+      - alert: ShoalMessagesFailed
+        expr: max by (namespace, queue, topic) (shoal_queue_failed_messages) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages have failed: shoal queue peek {{ $labels.queue }}/{{ $labels.topic }} --failed -n {{ $labels.namespace }}"
+
+      - alert: ShoalFailedMessagesExpiring
+        expr: >-
+          min by (namespace, queue, topic) (shoal_queue_failed_expiry_seconds) - time() < 3 * 86400
+          or max by (namespace, queue, topic) (shoal_queue_failed_bytes / shoal_queue_max_bytes) > 0.8
+        labels: {severity: critical}
+        annotations:
+          summary: "Failed messages will soon be deleted: shoal queue retry {{ $labels.queue }}/{{ $labels.topic }} -n {{ $labels.namespace }}"
+
       - alert: ShoalNodeCertificateNotRenewed
         expr: >-
           shoal_server_certificate_not_after_seconds - time() < 6 * 3600

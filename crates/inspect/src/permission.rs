@@ -106,7 +106,7 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
     let buckets = buckets.map(|link| Permission::Bucket { store: link.to.clone(), bucket: link.bucket.clone(), access: link.access });
     let trigger = component.message_trigger();
     let linked = component.links.queue.values().flat_map(|link| link.topics.iter().map(move |topic| (&link.to, topic)));
-    let published = linked.chain(trigger.and_then(|trigger| Some((&trigger.from, trigger.dead_letter.as_ref()?))));
+    let published = linked.chain(trigger.and_then(|trigger| Some((&trigger.from, trigger.dead_letter_topic()?))));
     let topics = published.map(|(queue, topic)| Permission::Publish { queue: queue.clone(), topic: topic.clone() });
     let topics = topics.chain(trigger.map(|trigger| Permission::Consume { queue: trigger.from.clone(), topic: trigger.topic.clone() }));
     let shares = reuses_sandbox(component, inspection).then_some(Permission::ReuseSandbox);

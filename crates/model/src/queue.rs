@@ -52,7 +52,7 @@ record! {
     pub TOPIC "Topic" as Topic {
         /// Age at which a message is deleted, handled or not. If omitted, it stays until every consumer has handled it.
         "retention": Shape::Duration => optional retention: Option<Millis>,
-        /// The size limit, including an overhead per message. Without a `provider`, it counts against `storage.maxBytes` of the Cluster.
+        /// The size limit, including an overhead per message. Failed messages have a separate limit of the same size. Without a `provider`, it counts against `storage.maxBytes` of the Cluster.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }
@@ -92,8 +92,20 @@ record! {
         "maxInFlight": Shape::Integer { min: 1, max: MESSAGES_IN_FLIGHT_MAX as u64 }; default("16") => max_in_flight: u32,
         /// How many times a failed message is retried. The delay starts at 1 s and doubles up to 5 minutes.
         "retries": Shape::Integer { min: 0, max: MESSAGE_RETRIES_MAX as u64 }; default("5") => retries: u32,
-        /// The topic of the same Queue for messages that have exhausted their retries. If omitted, they are dropped.
+        /// The topic of the same Queue for messages that have failed, or `none` to drop them. If omitted, their own topic keeps them for 14 days.
         "deadLetter": Shape::Name => optional dead_letter: Option<Name>,
+    }
+}
+
+impl MessageTrigger {
+    /// Whether it says `deadLetter: none`.
+    pub fn drops_failed(&self) -> bool {
+        self.dead_letter.as_ref().is_some_and(|topic| topic.as_str() == "none")
+    }
+
+    /// The topic that `deadLetter` names.
+    pub fn dead_letter_topic(&self) -> Option<&Name> {
+        self.dead_letter.as_ref().filter(|_| !self.drops_failed())
     }
 }
 

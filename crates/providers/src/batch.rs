@@ -8,7 +8,7 @@ use model::id::Timestamp;
 use storage::{
     StoreError,
     command::{Batch, Operation, Outcome, Outcomes, Refusal, Session, Write, Written},
-    queue::Settlement,
+    queue::{FailurePolicy, Settlement},
     wire,
 };
 use tokio::time::{Instant, timeout_at};
@@ -139,15 +139,16 @@ fn reading(part: u64, batch: &Batch) -> Reading<'_> {
         match operation {
             Operation::Write { writes, .. } => keys.get_or_insert_default().extend(writes),
             Operation::Publish { message, .. } => needs.keys.extend(message.key.map(Vec::from)),
-            Operation::Settle { id, settlement, dead_letter, .. } => {
+            Operation::Settle { id, settlement, .. } | Operation::SettleOrKeep { id, settlement, .. } => {
                 needs.ids.push(signed(*id));
-                needs.contents.extend(dead_letter.filter(|_| matches!(settlement, Settlement::Fail { .. })).map(|_| signed(*id)));
+                needs.contents.extend(matches!(settlement, Settlement::Fail { .. }).then_some(signed(*id)));
             }
             Operation::Redrive { ids, .. } => {
                 needs.ids.extend(ids.iter().copied().map(signed));
                 needs.contents.extend(ids.iter().copied().map(signed));
+                needs.failed.extend(ids.iter().copied().map(signed));
             }
-            Operation::Purge { .. } => {}
+            Operation::Purge { .. } | Operation::PurgeFailed { .. } => {}
         }
     }
     keys.map_or(Reading::Messages(needs), Reading::Keys)
@@ -157,7 +158,11 @@ fn size(operation: &Operation) -> usize {
     match operation {
         Operation::Write { writes, .. } => writes.iter().map(Write::bytes).sum(),
         Operation::Publish { message, .. } => message.bytes(),
-        Operation::Settle { .. } | Operation::Redrive { .. } | Operation::Purge { .. } => 0,
+        Operation::Settle { .. }
+        | Operation::SettleOrKeep { .. }
+        | Operation::Redrive { .. }
+        | Operation::Purge { .. }
+        | Operation::PurgeFailed { .. } => 0,
     }
 }
 
@@ -202,11 +207,14 @@ impl Locked {
         let count = match operation {
             Operation::Write { bucket, writes } => return self.buckets.get_mut(&bucket.id).ok_or(Refusal::Deleted)?.write(*bucket, writes),
             Operation::Publish { topic, message } => return Ok(vec![self.topics.publish(*topic, message)?]),
-            Operation::Settle { topic, consumer, id, settlement, dead_letter } => {
-                return self.topics.settle((*topic, consumer, *id), settlement, *dead_letter);
+            Operation::Settle { topic, consumer, id, settlement, dead_letter }
+            | Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter } => {
+                let policy = FailurePolicy { dead_letter: *dead_letter, keeps: matches!(operation, Operation::SettleOrKeep { .. }) };
+                return self.topics.settle((*topic, consumer, *id), settlement, policy);
             }
             Operation::Redrive { topic, ids } => self.topics.redrive(*topic, ids),
-            Operation::Purge { topic } => self.topics.purge(*topic),
+            Operation::Purge { topic } => self.topics.purge_failed(*topic) + self.topics.purge(*topic),
+            Operation::PurgeFailed { topic } => self.topics.purge_failed(*topic),
         };
         Ok(vec![Written::Messages { count }])
     }

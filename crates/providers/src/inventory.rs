@@ -36,8 +36,8 @@ impl Database {
         let (mut head, mut statements) = (self.head(row)?, Vec::new());
         let is_moved = former.origin != part.origin;
         if let Some(occupant) = at(part).filter(|_| is_moved) {
-            if number(occupant, "items") > 0 {
-                let is_repeated = self.owns(occupant) && head.items == 0;
+            if self.head(occupant)?.all_items() > 0 {
+                let is_repeated = self.owns(occupant) && head.all_items() == 0;
                 return if is_repeated { call.commit(Vec::new()).await } else { Err(changed()) };
             }
             self.head(occupant)?.remove(&mut statements);
@@ -72,8 +72,8 @@ pub(crate) fn holding(row: &Row, head: &Head) -> Holding {
         owner: owner(row),
         name: name.split('`').nth(1).map(str::to_owned),
         is_topic: head.topic.is_some() || name.starts_with("topic"),
-        items: head.items,
-        bytes: head.bytes,
+        items: head.all_items(),
+        bytes: head.bytes + head.failed().bytes,
         last_write: None,
         declared_at: head.topic.as_ref().map(|topic| topic.declared_at.clone()).unwrap_or_default(),
         retention_ms: head.topic.as_ref().and_then(|topic| topic.retention_ms),

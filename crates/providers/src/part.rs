@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use storage::{
     DeclaredAt, StoreError,
-    queue::{BulkCounters, TopicCounters},
+    queue::{BulkCounters, FailedStats, TopicCounters},
 };
 use tokio_postgres::Row;
 
@@ -32,7 +32,17 @@ macro_rules! space {
         "(SELECT space FROM shoal.parts WHERE origin = $1 AND part = $2)"
     };
 }
-pub(crate) use space;
+
+/// The space of the failed messages of a row of `shoal.parts`. See [`Head::failed_space`].
+macro_rules! failed_space {
+    ($row:literal) => {
+        concat!("-((", $row, ".id << 32) + coalesce((", $row, ".topic::json #>> '{failed,generation}')::bigint, 0))")
+    };
+    () => {
+        concat!("(SELECT ", $crate::part::failed_space!("p"), " FROM shoal.parts p WHERE origin = $1 AND part = $2)")
+    };
+}
+pub(crate) use {failed_space, space};
 
 #[derive(Clone)]
 pub(crate) struct Head {
@@ -40,6 +50,8 @@ pub(crate) struct Head {
     pub(crate) part: u64,
     /// The space of its data when it was read.
     first_space: i64,
+    /// Spaces of failed messages that were purged since.
+    purged_spaces: Vec<i64>,
     generation: i64,
     pub(crate) revision: u64,
     /// Above `revision` under the lock only if the database went back in time.
@@ -65,6 +77,28 @@ pub(crate) struct TopicState {
     /// Release 0.2 neither writes nor keeps it.
     #[serde(default)]
     pub(crate) declared_at: DeclaredAt,
+    #[serde(default)]
+    pub(crate) failed: Failed,
+}
+
+/// The failed messages of a topic: rows of `shoal.messages` in a space of their own.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Failed {
+    generation: i64,
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Failed {
+    /// Takes one message of `bytes` off the sums.
+    pub(crate) fn subtract(&mut self, bytes: u64) {
+        (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
+    }
+
+    /// Without the time of the oldest.
+    pub(crate) fn stats(self) -> FailedStats {
+        FailedStats { messages: self.messages, bytes: self.bytes, oldest_at: None }
+    }
 }
 
 /// The rows of a consumer in `shoal.pending`, which are too many to count at each look.
@@ -115,6 +149,30 @@ impl Head {
         (self.row << 32) + self.generation
     }
 
+    pub(crate) fn failed(&self) -> Failed {
+        self.topic.as_ref().map(|topic| topic.failed).unwrap_or_default()
+    }
+
+    /// Negative, so that it is no other space.
+    pub(crate) fn failed_space(&self) -> i64 {
+        -((self.row << 32) + self.failed().generation)
+    }
+
+    /// Its keys, or its messages including the failed ones.
+    pub(crate) fn all_items(&self) -> u64 {
+        self.items + self.failed().messages
+    }
+
+    /// As [`Self::empty`], for the failed messages. Returns how many there were.
+    pub(crate) fn empty_failed(&mut self) -> u64 {
+        let (space, Failed { generation, messages, .. }) = (self.failed_space(), self.failed());
+        if let Some(topic) = self.topic.as_mut().filter(|_| messages > 0) {
+            topic.failed = Failed { generation: generation + 1, ..Failed::default() };
+            self.purged_spaces.push(space);
+        }
+        messages
+    }
+
     /// Takes no time for the data, which the upkeep removes.
     pub(crate) fn empty(&mut self) {
         (self.generation, self.items, self.bytes) = (self.generation + 1, 0, 0);
@@ -123,12 +181,15 @@ impl Head {
     /// Deletes the row, and leaves the data to the upkeep.
     pub(crate) fn remove(&self, statements: &mut Vec<Statement>) {
         statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.space()));
+        if self.failed().messages > 0 {
+            statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.failed_space()));
+        }
         statements.push(sql("DELETE FROM shoal.parts WHERE id = $1").with(self.row));
     }
 
     pub(crate) fn store(&self, statements: &mut Vec<Statement>) {
-        if self.space() != self.first_space {
-            statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(self.first_space));
+        for space in (self.space() != self.first_space).then_some(&self.first_space).into_iter().chain(&self.purged_spaces) {
+            statements.push(sql("INSERT INTO shoal.garbage VALUES ($1)").with(*space));
         }
         let text =
             "UPDATE shoal.parts SET generation = $2, revision = $3, compacted = $4, items = $5, bytes = $6, topic = $7 WHERE id = $1";
@@ -156,6 +217,7 @@ impl Database {
             row: row.get("id"),
             part: number(row, "part"),
             first_space: row.get("space"),
+            purged_spaces: Vec::new(),
             generation: row.get("generation"),
             revision: number(row, "revision"),
             watermark: if self.owns(row) { self.watermarks().raise(key, number(row, "revision")) } else { 0 },

@@ -15,7 +15,7 @@ use tokio_postgres::Row;
 use crate::{
     database::Database,
     limits::{CALL_MAX, TRANSIT_PER_MIB, WATCH_POLL_EVERY},
-    part::{Part, of_parts, space},
+    part::{Part, failed_space, of_parts, space},
     statement::{Statement, key, look_up, number, optional_number, signed},
 };
 
@@ -28,6 +28,18 @@ macro_rules! scan_end {
             " ORDER BY version OFFSET $4 LIMIT 1), (SELECT version FROM shoal.tombstones WHERE version > $3 AND space = ",
             space!(),
             " ORDER BY version OFFSET $4 LIMIT 1), (SELECT revision FROM shoal.parts WHERE origin = $1 AND part = $2))"
+        )
+    };
+}
+
+/// Up to `$4` messages of a space with ids above `$3`, with their content until they have `$5` bytes.
+macro_rules! message_page {
+    ($space:expr) => {
+        concat!(
+            "SELECT id, CASE WHEN sum(bytes) OVER (ORDER BY id) - bytes < $5 THEN content END AS content \
+             FROM (SELECT * FROM shoal.messages WHERE id > $3 AND space = ",
+            $space,
+            " ORDER BY id LIMIT $4) page ORDER BY id"
         )
     };
 }
@@ -167,12 +179,21 @@ impl Database {
 
     /// Up to `most` messages with ids above `after`, oldest first, until they fill a page; and whether there are more.
     pub async fn messages(&self, part: &Part, after: u64, most: usize) -> Result<(Vec<(u64, Message)>, bool), StoreError> {
-        let text = concat!(
-            "SELECT id, CASE WHEN sum(bytes) OVER (ORDER BY id) - bytes < $5 THEN content END AS content \
-             FROM (SELECT * FROM shoal.messages WHERE id > $3 AND space = ",
-            space!(),
-            " ORDER BY id LIMIT $4) page ORDER BY id"
-        );
+        self.message_page(message_page!(space!()), part, after, most).await
+    }
+
+    /// As [`Self::messages`], for the failed ones.
+    pub async fn failed_messages(&self, part: &Part, after: u64, most: usize) -> Result<(Vec<(u64, Message)>, bool), StoreError> {
+        self.message_page(message_page!(failed_space!()), part, after, most).await
+    }
+
+    async fn message_page(
+        &self,
+        text: &'static str,
+        part: &Part,
+        after: u64,
+        most: usize,
+    ) -> Result<(Vec<(u64, Message)>, bool), StoreError> {
         let rows = self.read_own(part, part.sql(text).with(signed(after)).with(most as i64 + 1).with(PAGE_BYTES as i64)).await?;
         let contents = rows.iter().take(most).map_while(|row| Some((number(row, "id"), row.get::<_, Option<&[u8]>>("content")?)));
         let messages: Vec<_> = contents.map(|(id, content)| Ok((id, self.message(content)?))).collect::<Result<_, StoreError>>()?;

@@ -7,13 +7,14 @@ use storage::{
     StoreError,
     command::{Refusal, TopicSettings, Written},
     limits::{DEAD_LETTER_FULL_DELAY_MS, DEDUPLICATION_MS},
-    queue::{DeadLetter, Message, NewMessage, Settlement},
+    queue::{DeadLetter, Destination, FailurePolicy, Message, NewMessage, Settlement, TopicCounters},
     wire,
 };
+use tokio_postgres::Row;
 
 use crate::{
     database::{Database, Results},
-    part::{Backlog, Head, Part, TopicState, space},
+    part::{Backlog, Head, Part, TopicState, failed_space, space},
     statement::{Statement, delete_found, look_up, number, signed, sql},
 };
 
@@ -24,6 +25,8 @@ pub(crate) struct Needs {
     /// Those of `ids` that may move to another topic.
     pub(crate) contents: Vec<i64>,
     pub(crate) keys: Vec<Vec<u8>>,
+    /// Failed messages, with their content.
+    pub(crate) failed: Vec<i64>,
 }
 
 /// By id.
@@ -39,6 +42,8 @@ pub(crate) struct Topic {
     pending: BTreeMap<u64, BTreeMap<String, Turn>>,
     stored_pending: BTreeMap<u64, BTreeMap<String, Turn>>,
     removed: Vec<i64>,
+    failed: BTreeMap<u64, Held>,
+    removed_failed: Vec<i64>,
     /// The message of each idempotency key, and whether the database lacks it.
     keys: BTreeMap<Vec<u8>, (u64, bool)>,
 }
@@ -76,12 +81,24 @@ impl Needs {
             );
             statements.push(part.sql(text).with(self.keys.clone()));
         }
+        if !self.failed.is_empty() {
+            let text = concat!("SELECT id, bytes, content FROM ", look_up!("messages", "id", "$3", "space = ", failed_space!()));
+            statements.push(part.sql(text).with(self.failed.clone()));
+        }
     }
 }
 
 impl Database {
     pub(crate) fn message(&self, content: &[u8]) -> Result<Message, StoreError> {
         wire::decode(content).map_err(|_| self.failed("a row of shoal.messages is damaged"))
+    }
+
+    fn held(&self, rows: &[Row]) -> Result<BTreeMap<u64, Held>, StoreError> {
+        let read = |row: &Row| {
+            let content = row.get::<_, Option<&[u8]>>("content").map(|content| self.message(content)).transpose()?;
+            Ok((number(row, "id"), Held { bytes: number(row, "bytes"), content, is_new: false }))
+        };
+        rows.iter().map(read).collect()
     }
 }
 
@@ -91,10 +108,7 @@ impl Topic {
         let (mut messages, mut keys) = (BTreeMap::new(), BTreeMap::new());
         let mut pending: BTreeMap<u64, BTreeMap<String, Turn>> = BTreeMap::new();
         if !needs.ids.is_empty() {
-            for row in results.rows() {
-                let content = row.get::<_, Option<&[u8]>>("content").map(|content| database.message(content)).transpose()?;
-                messages.insert(number(&row, "id"), Held { bytes: number(&row, "bytes"), content, is_new: false });
-            }
+            messages = database.held(&results.rows())?;
             for row in results.rows() {
                 let turn = Turn { due: number(&row, "due"), attempts: number(&row, "attempts") };
                 pending.entry(number(&row, "id")).or_default().insert(row.get("consumer"), turn);
@@ -103,7 +117,8 @@ impl Topic {
         if !needs.keys.is_empty() {
             keys.extend(results.rows().iter().map(|row| (row.get("key"), (number(row, "id"), false))));
         }
-        Ok(Self { head, messages, stored_pending: pending.clone(), pending, removed: Vec::new(), keys })
+        let failed = if needs.failed.is_empty() { BTreeMap::new() } else { database.held(&results.rows())? };
+        Ok(Self { head, messages, stored_pending: pending.clone(), pending, removed: Vec::new(), failed, removed_failed: Vec::new(), keys })
     }
 
     pub(crate) fn state(&mut self) -> &mut TopicState {
@@ -119,16 +134,55 @@ impl Topic {
         if needed_bytes > max_bytes {
             return Err(Refusal::TopicFull { needed_bytes, max_bytes });
         }
-        // Never below the time: a database that lost its last commits must not give out an id that a handler still holds.
-        state.last_id = (state.last_id.max(self.head.watermark) + 1).max(message.at.0.saturating_mul(1_000));
-        self.head.revision = state.last_id;
         state.counters.published += 1;
-        let id = state.last_id;
+        let id = self.next_id(message.at);
+        let state = self.head.topic.get_or_insert_default();
         let consumers = state.consumers.keys().filter(|name| only.is_none_or(|only| only == *name));
         self.pending.insert(id, consumers.map(|name| (name.clone(), turn)).collect());
         self.messages.insert(id, Held { bytes, content: Some(message), is_new: true });
         (self.head.items, self.head.bytes) = (self.head.items + 1, needed_bytes);
         Ok(id)
+    }
+
+    /// Never below the time: a database that lost its last commits must not give out an id that a handler still holds.
+    fn next_id(&mut self, now: Timestamp) -> u64 {
+        let id = (self.state().last_id.max(self.head.watermark) + 1).max(now.0.saturating_mul(1_000));
+        self.state().last_id = id;
+        self.head.revision = id;
+        id
+    }
+
+    /// Adds `letter` to the failed messages, and returns its id. The upkeep makes room for it.
+    fn keep(&mut self, letter: Message) -> u64 {
+        let (id, bytes) = (self.next_id(letter.at), letter.bytes());
+        let failed = &mut self.state().failed;
+        (failed.messages, failed.bytes) = (failed.messages + 1, failed.bytes + bytes);
+        self.failed.insert(id, Held { bytes, content: Some(letter), is_new: true });
+        id
+    }
+
+    fn remove_failed(&mut self, id: u64) {
+        let Some(held) = self.failed.remove(&id) else { return };
+        self.state().failed.subtract(held.bytes);
+        self.removed_failed.push(signed(id));
+    }
+
+    /// Ends the message for `consumer`, and removes it after the last one.
+    fn finish(&mut self, consumer: &str, id: u64, count: impl FnOnce(&mut TopicCounters)) -> Vec<Written> {
+        count(&mut self.state().counters);
+        let turns = self.pending.entry(id).or_default();
+        turns.remove(consumer);
+        if turns.is_empty() {
+            self.remove(id);
+        }
+        vec![Written::Messages { count: 1 }]
+    }
+
+    fn retry(&mut self, now: Timestamp, (consumer, id): (&str, u64), attempts: u32, delay_ms: u64) -> Vec<Written> {
+        self.state().counters.retried += 1;
+        let turn = Turn { due: now.0.saturating_add(delay_ms), attempts: attempts.into() };
+        self.pending.entry(id).or_default().insert(consumer.to_owned(), turn);
+        vec![Written::Messages { count: 1 }]
     }
 
     /// Removes the message for all consumers.
@@ -141,26 +195,14 @@ impl Topic {
     }
 
     fn content(&self, id: u64) -> Option<Message> {
-        self.messages.get(&id)?.content.clone()
+        self.failed.get(&id).or(self.messages.get(&id))?.content.clone()
     }
 
     /// Returns whether a consumer may have something new.
     pub(crate) fn store(mut self, now: Timestamp, statements: &mut Vec<Statement>) -> bool {
         let space = self.head.space();
-        let new = self.messages.iter().filter(|(_, held)| held.is_new);
-        let new: Vec<(u64, &Message)> = new.filter_map(|(id, held)| Some((*id, held.content.as_ref()?))).collect();
-        let has_new = !new.is_empty();
-        if has_new {
-            let insert = sql("INSERT INTO shoal.messages SELECT $1, * FROM unnest($2, $3, $4, $5, $6)").with(space);
-            let insert = insert.column(&new, |(id, _)| signed(*id)).column(&new, |(_, message)| signed(message.at.0));
-            let insert = insert.column(&new, |(_, message)| signed(message.due.map_or(0, |due| due.0)));
-            let insert = insert.column(&new, |(_, message)| signed(message.bytes()));
-            statements.push(insert.column(&new, |(_, message)| wire::encode(message).to_vec()));
-        }
-        if !self.removed.is_empty() {
-            let removed = std::mem::take(&mut self.removed);
-            statements.push(sql(delete_found!("messages", "id", "$2", "space = $1")).with(space).with(removed));
-        }
+        let has_new = store_messages(space, &self.messages, &self.removed, statements);
+        store_messages(self.head.failed_space(), &self.failed, &self.removed_failed, statements);
         let keys: Vec<_> = self.keys.iter().filter(|(_, (_, is_new))| *is_new).collect();
         if !keys.is_empty() {
             let text = "INSERT INTO shoal.recent_keys SELECT $1, *, $2 FROM unnest($3, $4) \
@@ -198,6 +240,23 @@ impl Topic {
     }
 }
 
+/// Inserts the new ones of `messages` and deletes the `removed` ones. Returns whether there are new ones.
+fn store_messages(space: i64, messages: &BTreeMap<u64, Held>, removed: &[i64], statements: &mut Vec<Statement>) -> bool {
+    let new = messages.iter().filter(|(_, held)| held.is_new);
+    let new: Vec<(u64, &Message)> = new.filter_map(|(id, held)| Some((*id, held.content.as_ref()?))).collect();
+    if !new.is_empty() {
+        let insert = sql("INSERT INTO shoal.messages SELECT $1, * FROM unnest($2, $3, $4, $5, $6)").with(space);
+        let insert = insert.column(&new, |(id, _)| signed(*id)).column(&new, |(_, message)| signed(message.at.0));
+        let insert = insert.column(&new, |(_, message)| signed(message.due.map_or(0, |due| due.0)));
+        let insert = insert.column(&new, |(_, message)| signed(message.bytes()));
+        statements.push(insert.column(&new, |(_, message)| wire::encode(message).to_vec()));
+    }
+    if !removed.is_empty() {
+        statements.push(sql(delete_found!("messages", "id", "$2", "space = $1")).with(space).with(removed.to_vec()));
+    }
+    !new.is_empty()
+}
+
 /// The rows of `these` that `others` lack.
 fn difference<'a>(
     these: &'a BTreeMap<u64, BTreeMap<String, Turn>>,
@@ -230,44 +289,36 @@ impl Topics {
         &mut self,
         (topic, consumer, id): (u64, &str, u64),
         settlement: &Settlement,
-        dead_letter: Option<TopicSettings>,
+        policy: FailurePolicy,
     ) -> Result<Vec<Written>, Refusal> {
         let now = self.now;
         let source = self.topic(topic)?;
         if !source.pending.get(&id).is_some_and(|turns| turns.contains_key(consumer)) {
             return Ok(vec![Written::Messages { count: 0 }]);
         }
-        let failed = dead_letter.zip(source.content(id)).filter(|_| matches!(settlement, Settlement::Fail { .. }));
-        let ends_in_ring = failed.as_ref().is_some_and(|(target, message)| message.has_gone(topic, target.id));
-        let is_kept = failed.is_some() && !ends_in_ring;
-        let retry = match (settlement, failed) {
-            (Settlement::Retry { attempt, delay_ms }, _) => Some((*attempt, *delay_ms)),
-            (Settlement::Fail { attempt, reason }, Some((target, message))) if is_kept => {
-                let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: *attempt, reason: reason.clone() };
-                let arrival = message.arrival(id);
-                let mut letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message };
-                letter.extend_trail(topic, arrival);
-                let moved = self.topic(target.id).and_then(|dead| dead.append(letter, target, None));
-                moved.is_err().then_some((*attempt, DEAD_LETTER_FULL_DELAY_MS))
-            }
-            _ => None,
+        let (attempt, reason) = match settlement {
+            Settlement::Done => return Ok(source.finish(consumer, id, |counters| counters.handled += 1)),
+            Settlement::Retry { attempt, delay_ms } => return Ok(source.retry(now, (consumer, id), *attempt, *delay_ms)),
+            Settlement::Fail { attempt, reason } => (*attempt, reason.clone()),
         };
-        let source = self.topic(topic)?;
-        let counters = &mut source.state().counters;
-        match (retry, settlement) {
-            (Some(_), _) => counters.retried += 1,
-            (None, Settlement::Fail { .. }) if is_kept => counters.dead_lettered += 1,
-            (None, Settlement::Fail { .. }) => counters.dropped += 1,
-            (None, _) => counters.handled += 1,
-        }
-        let turns = source.pending.entry(id).or_default();
-        turns.remove(consumer);
-        let next = retry.map(|(attempts, delay_ms)| Turn { due: now.0.saturating_add(delay_ms), attempts: attempts.into() });
-        turns.extend(next.map(|turn| (consumer.to_owned(), turn)));
-        if turns.is_empty() {
-            source.remove(id);
-        }
-        Ok(vec![Written::Messages { count: 1 }; if ends_in_ring { 2 } else { 1 }])
+        let Some(message) = source.content(id) else { return Ok(source.finish(consumer, id, |counters| counters.dropped += 1)) };
+        let (destination, arrival) = (policy.destination(topic, &message), message.arrival(id));
+        let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: attempt, reason };
+        let mut letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message };
+        letter.extend_trail(topic, arrival);
+        Ok(match destination {
+            Destination::DeadLetter(target) => match self.topic(target.id).and_then(|dead| dead.append(letter, target, None)) {
+                Ok(_) => self.topic(topic)?.finish(consumer, id, |counters| counters.dead_lettered += 1),
+                Err(_) => self.topic(topic)?.retry(now, (consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS),
+            },
+            Destination::Kept => {
+                source.finish(consumer, id, |counters| counters.dead_lettered += 1);
+                vec![Written::Published { id: source.keep(letter), duplicate: false }]
+            }
+            Destination::Dropped => {
+                source.finish(consumer, id, |counters| counters.dropped += 1).repeat(1 + usize::from(policy.dead_letter.is_some()))
+            }
+        })
     }
 
     /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
@@ -284,12 +335,24 @@ impl Topics {
             message.return_to(origin.topic);
             source.append(Message { at: self.now, ..message }, settings, Some(&origin.consumer)).ok()?;
             source.state().bulk_counters.redriven += 1;
-            self.all.get_mut(&topic).map(|dead| dead.remove(id))
+            let holder = self.all.get_mut(&topic)?;
+            holder.remove_failed(id);
+            holder.remove(id);
+            Some(())
         };
         ids.iter().filter_map(|id| give_back(*id)).count() as u64
     }
 
-    /// Returns how many messages there were.
+    /// Returns how many there were.
+    pub(crate) fn purge_failed(&mut self, topic: u64) -> u64 {
+        let Some(topic) = self.all.get_mut(&topic).filter(|topic| topic.head.failed().messages > 0) else { return 0 };
+        let count = topic.head.empty_failed();
+        (topic.failed, topic.removed_failed) = Default::default();
+        topic.state().bulk_counters.purged += count;
+        count
+    }
+
+    /// Leaves the failed messages. Returns how many others there were.
     pub(crate) fn purge(&mut self, topic: u64) -> u64 {
         let Some(topic) = self.all.get_mut(&topic).filter(|topic| topic.head.items > 0) else { return 0 };
         let count = topic.head.items;

@@ -7,7 +7,7 @@ use storage::{
     BucketUsage, Holding, PartSummary, StoreError, Summary, TopicConfiguration,
     command::{BucketSettings, TopicSettings, Write},
     limits::PAGE_SCAN_MAX,
-    queue::{ConsumerStats, TopicStats},
+    queue::{ConsumerStats, FailedStats, TopicStats},
 };
 use tokio_postgres::Row;
 
@@ -16,7 +16,7 @@ use crate::{
     database::{Call, Database},
     inventory::holding,
     limits::{CALL_MAX, LOCKED_MAX, REMOVED_PER_STEP, SESSION_MINUTES, TOMBSTONE_US, UPKEEP_MAX},
-    part::{self, Backlog, Head, Part},
+    part::{self, Backlog, Head, Part, TopicState, failed_space},
     statement::{Statement, delete_found, key, number, optional_number, signed, sql},
     topic::{Needs, Topic},
 };
@@ -43,22 +43,35 @@ pub struct Chores {
     pub has_garbage: bool,
 }
 
+/// As a column: when the oldest failed message of the part `p` failed.
+macro_rules! oldest_failed {
+    () => {
+        concat!("(SELECT at FROM shoal.messages WHERE space = ", failed_space!("p"), " ORDER BY id LIMIT 1) AS oldest_failed")
+    };
+}
+
 /// `xmax` of a row is the last transaction that has locked it. Reading it writes nothing, unlike an attempt to take the lock.
-const HEADS: &str = "SELECT *, CASE WHEN xmax = ANY(ARRAY(SELECT transactionid FROM pg_locks WHERE granted)) THEN xmax::text END AS holder \
-    FROM shoal.parts WHERE (origin, part) IN (SELECT * FROM unnest($1, $2))";
+const HEADS: &str = concat!(
+    "SELECT *, CASE WHEN xmax = ANY(ARRAY(SELECT transactionid FROM pg_locks WHERE granted)) THEN xmax::text END AS holder, ",
+    oldest_failed!(),
+    " FROM shoal.parts p WHERE (origin, part) IN (SELECT * FROM unnest($1, $2))"
+);
 
 const TIMED_DUE: &str = "SELECT p.part, c.name, (SELECT count(*) FROM (SELECT FROM shoal.pending \
     WHERE space = p.space AND consumer = c.name AND due BETWEEN 1 AND shoal.now_ms() ORDER BY due LIMIT $3) due) AS count \
     FROM shoal.parts p, json_each(p.topic::json -> 'consumers') AS c (name, backlog) \
     WHERE (p.origin, p.part) IN (SELECT * FROM unnest($1, $2)) AND c.backlog ->> 'timed' <> '0'";
 
-const CHORES: &str = "SELECT origin, part, name, shoal.now_ms() AS now, \
+const CHORES: &str = concat!(
+    "SELECT p.*, shoal.now_ms() AS now, \
     (SELECT at FROM shoal.messages WHERE space = p.space ORDER BY id LIMIT 1) AS oldest, \
     coalesce((SELECT expires_at FROM shoal.entries WHERE space = p.space AND expires_at IS NOT NULL ORDER BY expires_at LIMIT 1) \
     <= shoal.now_ms() \
     OR (SELECT version FROM shoal.tombstones WHERE space = p.space ORDER BY version LIMIT 1) \
-    < shoal.now_us() - $2, false) AS has_expired, \
-    (topic::json ->> 'retention_ms') AS retention FROM shoal.parts p WHERE owner = $1";
+    < shoal.now_us() - $2, false) AS has_expired, ",
+    oldest_failed!(),
+    " FROM shoal.parts p WHERE owner = $1"
+);
 
 const HAS_GARBAGE: &str = "SELECT coalesce(EXISTS (SELECT FROM shoal.garbage) \
     OR (SELECT until FROM shoal.recent_keys ORDER BY until LIMIT 1) <= shoal.now_ms() \
@@ -112,9 +125,10 @@ impl Survey {
         self.configured.get(&topic).map_or(0, |(_, as_of)| *as_of)
     }
 
-    fn add(&mut self, head: Head, timed_due: &[Row]) {
+    fn add(&mut self, head: Head, row: &Row, timed_due: &[Row]) {
         let mut part = PartSummary { usage: BucketUsage { keys: head.items, bytes: head.bytes }, ..PartSummary::default() };
         if let Some(topic) = head.topic {
+            part.failed = failed_stats(&topic, row);
             let stats = |(name, backlog): (String, Backlog)| {
                 let row = timed_due.iter().find(|row| number(row, "part") == head.part && row.get::<_, &str>("name") == name);
                 let due = row.map_or(0, |row| number(row, "count"));
@@ -150,7 +164,7 @@ impl Database {
             survey.stalled.extend(stall.map(|error| (part.id, error)));
             let head = self.head(row)?;
             survey.holdings.insert(part.id, holding(row, &head));
-            survey.add(head, &timed_due);
+            survey.add(head, row, &timed_due);
         }
         Ok(survey)
     }
@@ -159,9 +173,8 @@ impl Database {
         let statements = vec![sql(CHORES).with(self.cluster()).with(TOMBSTONE_US), sql(HAS_GARBAGE).with(SESSION_MINUTES)];
         let mut results = self.call(CALL_MAX).await?.read(statements).await?;
         let part = |row: &Row| {
-            let retention_ms = row.get::<_, Option<&str>>("retention").and_then(|text| text.parse::<u64>().ok());
-            let ends_at = optional_number(row, "oldest").zip(retention_ms).map(|(at, retention_ms)| at.saturating_add(retention_ms));
-            let has_expired = row.get::<_, bool>("has_expired") || ends_at.is_some_and(|at| at <= number(row, "now"));
+            let topic = row.get::<_, Option<&str>>("topic").and_then(|text| serde_json::from_str(text).ok());
+            let has_expired = row.get::<_, bool>("has_expired") || topic.is_some_and(|topic| has_expired_messages(&topic, row));
             let origin = row.get::<_, &[u8]>("origin").try_into().ok()?;
             Some((Part { origin, id: number(row, "part"), name: row.get("name") }, has_expired))
         };
@@ -232,7 +245,7 @@ impl Database {
         head.remove(&mut statements);
         call.commit(statements).await?;
         self.watermarks().forget((part.origin, part.id));
-        Ok(if head.topic.is_some() { head.items } else { 0 })
+        Ok(if head.topic.is_some() { head.all_items() } else { 0 })
     }
 
     /// Removes some of the rows that belong to nothing any more.
@@ -269,6 +282,40 @@ impl Call<'_> {
     }
 }
 
+/// `row` has the column of `oldest_failed!`.
+fn failed_stats(topic: &TopicState, row: &Row) -> FailedStats {
+    FailedStats { oldest_at: optional_number(row, "oldest_failed").map(Timestamp), ..topic.failed.stats() }
+}
+
+/// `row` is of [`CHORES`].
+fn has_expired_messages(topic: &TopicState, row: &Row) -> bool {
+    let failed = failed_stats(topic, row);
+    let ends_at = optional_number(row, "oldest").zip(topic.retention_ms).map(|(at, retention_ms)| at.saturating_add(retention_ms));
+    let mut ends = ends_at.into_iter().chain(failed.next_expiry().map(|at| at.0));
+    failed.exceeds(topic.max_bytes) || ends.any(|at| at <= number(row, "now"))
+}
+
+/// Removes some of the failed messages that are too old, or that have to make room.
+async fn expire_failed(call: &mut Call<'_>, head: &mut Head) -> Result<Vec<Statement>, StoreError> {
+    let space = head.failed_space();
+    let Some(topic) = head.topic.as_mut().filter(|topic| topic.failed.messages > 0) else { return Ok(Vec::new()) };
+    let text = "SELECT id, bytes, at AS oldest_failed, shoal.now_ms() AS now FROM shoal.messages WHERE space = $1 ORDER BY id LIMIT $2";
+    let mut removed: Vec<i64> = Vec::new();
+    for row in call.one(sql(text).with(space).with(REMOVED_PER_STEP)).await? {
+        let stats = failed_stats(topic, &row);
+        if stats.next_expiry().is_some_and(|at| at.0 <= number(&row, "now")) {
+            topic.counters.expired += 1;
+        } else if stats.exceeds(topic.max_bytes) {
+            topic.counters.dropped += 1;
+        } else {
+            break;
+        }
+        topic.failed.subtract(number(&row, "bytes"));
+        removed.push(row.get("id"));
+    }
+    Ok(vec![sql(delete_found!("messages", "id", "$2", "space = $1")).with(space).with(removed)])
+}
+
 async fn expire_keys(call: &mut Call<'_>, mut head: Head) -> Result<Vec<Statement>, StoreError> {
     let expired = "SELECT key, version, expires_at, octet_length(value)::bigint AS size, NULL::bytea AS value FROM shoal.entries \
                    WHERE space = $1 AND expires_at <= shoal.now_ms() ORDER BY expires_at LIMIT $2";
@@ -291,9 +338,12 @@ async fn expire_keys(call: &mut Call<'_>, mut head: Head) -> Result<Vec<Statemen
     Ok(statements)
 }
 
-async fn expire_messages(call: &mut Call<'_>, part: &Part, head: Head) -> Result<Vec<Statement>, StoreError> {
-    let mut statements = Vec::new();
-    let Some(retention_ms) = head.topic.as_ref().and_then(|topic| topic.retention_ms) else { return Ok(statements) };
+async fn expire_messages(call: &mut Call<'_>, part: &Part, mut head: Head) -> Result<Vec<Statement>, StoreError> {
+    let mut statements = expire_failed(call, &mut head).await?;
+    let Some(retention_ms) = head.topic.as_ref().and_then(|topic| topic.retention_ms) else {
+        head.store(&mut statements);
+        return Ok(statements);
+    };
     let text =
         "SELECT id FROM (SELECT id, at FROM shoal.messages WHERE space = $1 ORDER BY id LIMIT $2) oldest WHERE at <= shoal.now_ms() - $3";
     let rows = call.one(sql(text).with(head.space()).with(REMOVED_PER_STEP).with(signed(retention_ms))).await?;

@@ -114,6 +114,8 @@ pub enum EventKind {
     VolumeGranted,
     /// A transfer was returned or has expired.
     VolumeReturned,
+    /// A topic keeps failed messages, or will soon delete some.
+    FailedMessages,
 }
 
 impl EventKind {
@@ -181,6 +183,7 @@ impl EventKind {
             Self::VolumeDeleted => "VolumeDeleted",
             Self::VolumeGranted => "VolumeGranted",
             Self::VolumeReturned => "VolumeReturned",
+            Self::FailedMessages => "FailedMessages",
         }
     }
 }

@@ -70,16 +70,31 @@ pub enum Operation {
         settlement: Settlement,
         dead_letter: Option<TopicSettings>,
     },
-    /// Gives dead letters back to the consumers that failed on them.
+    /// Gives dead letters or failed messages back to the consumers that failed on them.
     Redrive {
         topic: u64,
         ids: Vec<u64>,
     },
-    /// Deletes every message.
+    /// Deletes every message, including the failed ones.
     Purge {
         topic: u64,
     },
+    /// As `Settle`, but a message that it would drop is added to the failed messages of its topic. The result then has its id among them.
+    SettleOrKeep {
+        topic: u64,
+        consumer: String,
+        id: u64,
+        settlement: Settlement,
+        dead_letter: Option<TopicSettings>,
+    },
+    /// Deletes the failed messages of a topic.
+    PurgeFailed {
+        topic: u64,
+    },
 }
+
+/// The first schema of the cluster in which all servers read [`Operation::SettleOrKeep`] and [`Operation::PurgeFailed`].
+pub const FAILED_MESSAGES_SCHEMA: u32 = 19;
 
 /// A topic as its Queue declared it when the operation was proposed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,7 +224,11 @@ impl Operation {
         match self {
             Self::Write { bucket, .. } => bucket.id,
             Self::Publish { topic, .. } => topic.id,
-            Self::Settle { topic, .. } | Self::Redrive { topic, .. } | Self::Purge { topic } => *topic,
+            Self::Settle { topic, .. }
+            | Self::SettleOrKeep { topic, .. }
+            | Self::Redrive { topic, .. }
+            | Self::Purge { topic }
+            | Self::PurgeFailed { topic } => *topic,
         }
     }
 }

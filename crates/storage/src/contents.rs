@@ -9,7 +9,7 @@ use crate::{
     bucket::BucketUsage,
     command::TopicSettings,
     machine::Storage,
-    queue::{BulkCounters, TopicStats},
+    queue::{BulkCounters, FailedStats, TopicStats},
 };
 
 /// By the id of a bucket or topic. One that is not known is empty.
@@ -19,6 +19,8 @@ pub trait Contents {
     fn topic_stats(&self, topic: u64, now: Timestamp) -> TopicStats;
 
     fn bulk_counters(&self, topic: u64) -> BulkCounters;
+
+    fn failed_stats(&self, topic: u64) -> FailedStats;
 }
 
 /// The numbers of some buckets and topics at one moment, by id.
@@ -30,6 +32,7 @@ pub struct PartSummary {
     pub usage: BucketUsage,
     pub stats: TopicStats,
     pub bulk_counters: BulkCounters,
+    pub failed: FailedStats,
 }
 
 /// A bucket or a topic as it is stored, whether or not a cluster declares it.
@@ -43,7 +46,7 @@ pub struct Holding {
     /// `[NAMESPACE/]OBJECT/PART`. The servers keep none.
     pub name: Option<String>,
     pub is_topic: bool,
-    /// Keys or messages.
+    /// Keys, or messages including the failed ones.
     pub items: u64,
     pub bytes: u64,
     pub last_write: Option<Timestamp>,
@@ -94,7 +97,7 @@ impl Storage {
         let topics = self.topics.iter().map(|(id, topic)| Holding {
             id: *id,
             is_topic: true,
-            items: topic.messages.size() as u64,
+            items: topic.count(),
             bytes: topic.bytes(),
             last_write: topic.messages.last().map(|(_, message)| message.at),
             retention_ms: topic.head.retention_ms,
@@ -108,8 +111,12 @@ impl Storage {
 impl Summary {
     /// Adds what `contents` know of the bucket or topic `id`.
     pub fn add(&mut self, contents: &dyn Contents, id: u64, now: Timestamp) {
-        let part =
-            PartSummary { usage: contents.usage(id), stats: contents.topic_stats(id, now), bulk_counters: contents.bulk_counters(id) };
+        let part = PartSummary {
+            usage: contents.usage(id),
+            stats: contents.topic_stats(id, now),
+            bulk_counters: contents.bulk_counters(id),
+            failed: contents.failed_stats(id),
+        };
         self.0.insert(id, part);
     }
 }
@@ -126,6 +133,10 @@ impl Contents for Summary {
     fn bulk_counters(&self, topic: u64) -> BulkCounters {
         self.0.get(&topic).map(|part| part.bulk_counters).unwrap_or_default()
     }
+
+    fn failed_stats(&self, topic: u64) -> FailedStats {
+        self.0.get(&topic).map(|part| part.failed).unwrap_or_default()
+    }
 }
 
 impl Contents for Storage {
@@ -139,5 +150,9 @@ impl Contents for Storage {
 
     fn bulk_counters(&self, topic: u64) -> BulkCounters {
         Storage::bulk_counters(self, topic)
+    }
+
+    fn failed_stats(&self, topic: u64) -> FailedStats {
+        Storage::failed_stats(self, topic)
     }
 }

@@ -25,7 +25,7 @@ impl Storage {
                 for (_, operation) in &batch.operations {
                     match operation {
                         Operation::Write { bucket, writes } if writes.contains(&Write::Clear) => buckets.extend([bucket.id]),
-                        Operation::Purge { topic } => topics.extend([*topic]),
+                        Operation::Purge { topic } | Operation::PurgeFailed { topic } => topics.extend([*topic]),
                         _ => {}
                     }
                 }
@@ -40,7 +40,7 @@ impl Storage {
         }
         let buckets = buckets.iter().filter_map(|id| self.buckets.get(id)).filter(|bucket| bucket.usage().keys >= FREED_APART_ENTRIES_MIN);
         let topics = topics.iter().filter_map(|id| self.topics.get(id));
-        let topics = topics.filter(|topic| topic.messages.size() as u64 + topic.keys.count() >= FREED_APART_ENTRIES_MIN);
+        let topics = topics.filter(|topic| topic.count() + topic.keys.count() >= FREED_APART_ENTRIES_MIN);
         let garbage = Garbage { buckets: buckets.cloned().collect(), topics: topics.cloned().collect() };
         (!garbage.is_empty()).then_some(garbage)
     }

@@ -74,6 +74,9 @@ pub const DEDUPLICATION_KEY_BYTES: u64 = 256;
 /// Milliseconds until a message is delivered again whose dead-letter topic is full. Part of the format.
 pub const DEAD_LETTER_FULL_DELAY_MS: u64 = 60_000;
 
+/// How long a topic keeps a failed message, in milliseconds: 14 days outlast most absences of an operator. Part of the format.
+pub const FAILED_RETENTION_MS: u64 = 14 * 86_400_000;
+
 /// Longest pause between two attempts of a message, unless its consumer asks for more.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 

@@ -12,7 +12,7 @@ use crate::{
     error::StoreError,
     keyvalue::{Entry, ListQuery, Page},
     limits::{EXPIRED_PER_COMMAND_MAX, RECOVERY_STEP},
-    queue::topic::Topic,
+    queue::{FailurePolicy, topic::Topic},
     sessions::Sessions,
 };
 
@@ -70,11 +70,14 @@ impl Storage {
         let count = match operation {
             Operation::Write { bucket, writes } => return self.write(at, *bucket, writes),
             Operation::Publish { topic, message } => return Ok(vec![self.publish(at, *topic, message)?]),
-            Operation::Settle { topic, consumer, id, settlement, dead_letter } => {
-                return Ok(self.settle(at, (*topic, consumer, *id), settlement, *dead_letter, version));
+            Operation::Settle { topic, consumer, id, settlement, dead_letter }
+            | Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter } => {
+                let policy = FailurePolicy { dead_letter: *dead_letter, keeps: matches!(operation, Operation::SettleOrKeep { .. }) };
+                return Ok(self.settle(at, (*topic, consumer, *id), settlement, policy, version));
             }
             Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids, version),
             Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, |topic| topic.purge(version)),
+            Operation::PurgeFailed { topic } => self.topics.get_mut(topic).map_or(0, Topic::purge_failed),
         };
         Ok(vec![Written::Messages { count }])
     }

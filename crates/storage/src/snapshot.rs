@@ -69,6 +69,11 @@ enum Record<'a> {
     },
     /// After its topic, unless all are 0: servers of 0.1 do not read it.
     BulkCounters(BulkCounters),
+    /// After its topic. Written from schema 19 on.
+    FailedMessage {
+        id: u64,
+        message: Cow<'a, Message>,
+    },
 }
 
 /// Why records are not a valid state.
@@ -119,6 +124,7 @@ impl Storage {
                     current = Some(id);
                 }
                 Record::Message { id, message } => storage.restored_topic(current)?.insert(id, message.into_owned()),
+                Record::FailedMessage { id, message } => storage.restored_topic(current)?.failed.insert(id, message.into_owned()),
                 Record::IdempotencyKey { id, key, until } => storage.restored_topic(current)?.keys.insert(id, key, until),
                 Record::Consumer { name } => storage.restored_topic(current)?.add_consumer(name.into_owned(), Pending::default()),
                 Record::BulkCounters(counters) => storage.restored_topic(current)?.bulk_counters = counters,
@@ -151,6 +157,7 @@ impl Storage {
 
 fn topic_records(id: u64, topic: &Topic) -> impl Iterator<Item = Record<'_>> {
     let messages = topic.messages.iter().map(|(id, message)| Record::Message { id: *id, message: Cow::Borrowed(message) });
+    let failed = topic.failed.messages.iter().map(|(id, message)| Record::FailedMessage { id: *id, message: Cow::Borrowed(message) });
     let keys = topic.keys.iter().map(|(id, key, until)| Record::IdempotencyKey { id, key, until });
     let consumers = topic.consumers.iter().flat_map(|(name, pending)| {
         let ready = pending.ready.iter().map(|id| Record::Pending { id: *id, delay: None });
@@ -158,7 +165,7 @@ fn topic_records(id: u64, topic: &Topic) -> impl Iterator<Item = Record<'_>> {
         std::iter::once(Record::Consumer { name: Cow::Borrowed(name) }).chain(ready).chain(delayed)
     });
     let counters = topic.bulk_counters.if_used().map(Record::BulkCounters);
-    std::iter::once(Record::Topic { id, head: topic.head }).chain(counters).chain(messages).chain(keys).chain(consumers)
+    std::iter::once(Record::Topic { id, head: topic.head }).chain(counters).chain(messages).chain(failed).chain(keys).chain(consumers)
 }
 
 fn bucket_records(id: u64, bucket: &Bucket) -> impl Iterator<Item = Record<'_>> {

@@ -46,6 +46,7 @@ pub enum Change {
     Settle { id: u64, settlement: Settlement },
     Redrive { ids: Vec<u64> },
     Purge,
+    PurgeFailed,
 }
 
 impl Change {
@@ -55,7 +56,7 @@ impl Change {
             Self::Keys(writes) => (writes.len().max(1), writes.iter().map(Write::bytes).sum()),
             Self::Publish(message) => (1, message.bytes()),
             Self::Redrive { ids } => (ids.len().max(1), 0),
-            Self::Settle { .. } | Self::Purge => (1, 0),
+            Self::Settle { .. } | Self::Purge | Self::PurgeFailed => (1, 0),
         }
     }
 
@@ -71,7 +72,7 @@ impl Change {
             Self::Redrive { ids } if ids.len() > WRITES_MAX => {
                 Err(StoreError::TooLarge(format!("a request names at most {WRITES_MAX} messages")))
             }
-            Self::Settle { .. } | Self::Redrive { .. } | Self::Purge => Ok(()),
+            Self::Settle { .. } | Self::Redrive { .. } | Self::Purge | Self::PurgeFailed => Ok(()),
         }
     }
 }

@@ -41,9 +41,14 @@ impl Client {
         self.post(&messages_path(topic), message).await
     }
 
-    /// Gives dead letters back to the consumers that failed on them.
+    /// Gives failed messages or dead letters back to the consumers that failed on them.
     pub async fn retry_messages(&self, topic: &TopicId, request: &RetryRequest) -> Result<MessageCount, ClientError> {
         self.post(&format!("{}/retry", messages_path(topic)), request).await
+    }
+
+    /// Deletes the failed messages of a topic.
+    pub async fn purge_failed_messages(&self, topic: &TopicId) -> Result<MessageCount, ClientError> {
+        self.call(Method::DELETE, &format!("{}/failed", messages_path(topic)), None).await
     }
 
     /// Deletes all messages of a topic.

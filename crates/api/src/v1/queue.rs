@@ -67,6 +67,9 @@ pub struct TopicView {
     /// Their bytes, as counted against `maxBytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+    /// The failed messages that it keeps beside them. Missing if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<FailedView>,
     /// Messages since it was created: `published`, `handled`, `retried`, `deadLettered`, `dropped` and `expired`; `purged`, `redriven`
     /// and `replayed` if there are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -74,6 +77,31 @@ pub struct TopicView {
     /// The components that get its messages.
     #[serde(default)]
     pub consumers: Vec<ConsumerView>,
+}
+
+impl TopicView {
+    /// Its failed messages. None if the counts are missing.
+    pub fn failed_messages(&self) -> Option<u64> {
+        self.messages.map(|_| self.failed.as_ref().map_or(0, |failed| failed.messages))
+    }
+
+    /// Its messages, including the failed ones. None if the counts are missing.
+    pub fn all_messages(&self) -> Option<u64> {
+        Some(self.messages? + self.failed_messages()?)
+    }
+}
+
+/// The failed messages of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedView {
+    /// Their number.
+    pub messages: u64,
+    /// Their bytes. Above `maxBytes` of the topic, the oldest are deleted.
+    pub bytes: u64,
+    /// When the oldest expires.
+    #[schema(value_type = String, format = DateTime)]
+    pub next_expiry_at: Time,
 }
 
 /// A component that consumes a topic.
@@ -96,6 +124,8 @@ pub struct MessageQuery {
     pub after: Option<u64>,
     /// Messages per page, at most 1,000.
     pub limit: Option<u32>,
+    /// List the failed messages in place of the others.
+    pub failed: Option<bool>,
 }
 
 /// A page of messages.
@@ -130,7 +160,7 @@ pub struct MessageView {
     /// Any other body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_base64: Option<String>,
-    /// Present for a message that failed in another topic.
+    /// Present for a message that failed, here or in another topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<DeadLetterView>,
 }
@@ -177,7 +207,7 @@ pub struct PublishAnswer {
     pub duplicate: bool,
 }
 
-/// Which dead letters go back to their consumers.
+/// Which failed messages or dead letters go back to their consumers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RetryRequest {

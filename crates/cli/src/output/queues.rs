@@ -38,7 +38,7 @@ pub fn queues(queues: &[QueueView], shape: TableShape) -> Table {
 /// One row per consumer of a topic, or one for a topic without any.
 pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
     let wide = ["retention", "published", "handled", "retried", "dead-lettered", "dropped", "expired", "purged", "redriven", "replayed"];
-    let mut table = shape.table(&["topic", "status", "messages", "size", "consumer", "lag", "delayed"], &wide);
+    let mut table = shape.table(&["topic", "status", "messages", "size", "failed", "consumer", "lag", "delayed"], &wide);
     for (queue, topic) in queues.iter().flat_map(|queue| queue.topics.iter().map(move |topic| (queue, topic))) {
         for consumer in topic.consumers.iter().map(Some).chain(topic.consumers.is_empty().then_some(None)) {
             let usual = [
@@ -46,6 +46,7 @@ pub fn topics(queues: &[QueueView], shape: TableShape) -> Table {
                 status(queue.storage.as_ref(), queue.provider.as_ref()),
                 count(topic.messages),
                 size(topic.bytes, topic.max_bytes),
+                count(topic.failed_messages()),
                 consumer.map_or_else(|| "-".to_owned(), |consumer| sanitize_line(&consumer.component)),
                 count(consumer.map(|consumer| consumer.lag)),
                 count(consumer.map(|consumer| consumer.delayed)),

@@ -3,13 +3,14 @@
 use model::{
     id::{ComponentId, Name, NodeId, ObjectId, RevisionNumber},
     quantity::Millis,
-    queue::TopicId,
+    queue::{MessageTrigger, TopicId},
     store::{Access, BucketId},
 };
 use state::State;
 use storage::{
     StoreError,
-    command::{BucketSettings, Operation, TopicSettings},
+    command::{BucketSettings, FAILED_MESSAGES_SCHEMA, Operation, TopicSettings},
+    queue::{FailurePolicy, Settlement},
     wire::{Change, Target},
 };
 
@@ -38,7 +39,7 @@ pub enum Resource {
     Subscription {
         topic: u64,
         consumer: String,
-        dead_letter: Option<TopicSettings>,
+        policy: FailurePolicy,
     },
 }
 
@@ -71,8 +72,13 @@ impl Resource {
             },
             (Self::Topic { settings, caller: StoreCaller::Api }, Change::Redrive { ids }) => Operation::Redrive { topic: settings.id, ids },
             (Self::Topic { settings, caller: StoreCaller::Api }, Change::Purge) => Operation::Purge { topic: settings.id },
-            (Self::Subscription { topic, consumer, dead_letter }, Change::Settle { id, settlement }) => {
-                Operation::Settle { topic, consumer, id, settlement, dead_letter }
+            (Self::Topic { settings, caller: StoreCaller::Api }, Change::PurgeFailed) => Operation::PurgeFailed { topic: settings.id },
+            (Self::Subscription { topic, consumer, policy: FailurePolicy { dead_letter, keeps } }, Change::Settle { id, settlement }) => {
+                if keeps && matches!(settlement, Settlement::Fail { .. }) {
+                    Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter }
+                } else {
+                    Operation::Settle { topic, consumer, id, settlement, dead_letter }
+                }
             }
             _ => return Err(wrong_kind()),
         })
@@ -151,11 +157,21 @@ pub fn resolve(
         }
         _ => {
             let trigger = spec.and_then(|spec| spec.message_trigger()).ok_or_else(wrong_kind)?;
-            let settings = |topic| topic_settings(state, &TopicId::new(namespace, &trigger.from, topic));
-            let dead_letter = trigger.dead_letter.as_ref().map(settings).transpose()?;
-            Ok(Resource::Subscription { topic: settings(&trigger.topic)?.id, consumer: consumer_name(component), dead_letter })
+            subscription(state, component, trigger)
         }
     }
+}
+
+fn subscription(state: &State, component: &ComponentId, trigger: &MessageTrigger) -> Result<Resource, StoreError> {
+    let settings = |topic| topic_settings(state, &TopicId::new(&component.app.namespace, &trigger.from, topic));
+    let dead_letter = match trigger.dead_letter.as_ref().map(settings) {
+        // A topic that is called `none` still gets the messages.
+        Some(Err(_)) if trigger.drops_failed() => None,
+        found => found.transpose()?,
+    };
+    let is_dropped = dead_letter.is_none() && trigger.drops_failed();
+    let policy = FailurePolicy { dead_letter, keeps: !is_dropped && state.has_schema(FAILED_MESSAGES_SCHEMA) };
+    Ok(Resource::Subscription { topic: settings(&trigger.topic)?.id, consumer: consumer_name(component), policy })
 }
 
 /// How old the data may be that `target` reads; none unless it is a link with `reads: local`.

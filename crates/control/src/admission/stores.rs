@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use model::{
     Code,
-    app::App,
+    app::{App, Component},
     data_parts::{DataKind, Part, declared, used_parts},
     id::{ComponentId, Name, ObjectId},
     manifest::near,
@@ -19,7 +19,7 @@ use state::{
     State,
     command::{BucketLimits, PutQueue, PutStore, TopicLimits},
 };
-use storage::Contents;
+use storage::{Contents, command::FAILED_MESSAGES_SCHEMA};
 
 use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
@@ -46,7 +46,7 @@ pub fn id_of(part: &Part, state: &State) -> Option<u64> {
     }
 }
 
-/// The keys or messages of `part`, and their bytes.
+/// The keys or messages of `part`, and their bytes. Failed messages count, and have a `maxBytes` of their own.
 pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
     let usage = match part.kind {
         DataKind::Store => state.bucket(&BucketId { store: part.object.clone(), bucket: part.name.clone() }).map(|bucket| {
@@ -55,7 +55,8 @@ pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
         }),
         DataKind::Queue => state.topic(&TopicId { queue: part.object.clone(), topic: part.name.clone() }).map(|topic| {
             let stats = storage.topic_stats(topic.id, Default::default());
-            (stats.messages, stats.bytes)
+            let failed = storage.failed_stats(topic.id);
+            (stats.messages + failed.messages, stats.bytes.max(failed.bytes))
         }),
         DataKind::Volume => state.volume(&part.object).map(|volume| {
             let usage = storage.usage(volume.bucket);
@@ -106,6 +107,7 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
     let mut problems = Vec::new();
     for one in &request.apps {
         for (name, component) in &one.app.spec.components {
+            problems.extend(unsupported_drop(state, &one.app, name, component).map(|problem| (one.document, problem)));
             for (part, [object_field, part_field]) in used_parts(component, &one.app.metadata.namespace) {
                 let [kind, noun, _] = part.kind.words();
                 let (field, missing, help) = match parts_of(&part) {
@@ -134,6 +136,18 @@ pub fn unresolved_links(state: &State, request: &ValidatedRequest) -> Vec<(usize
         }
     }
     problems
+}
+
+/// E0414 for `deadLetter: none` while a server would look for a topic of that name, and give the consumer no messages.
+fn unsupported_drop(state: &State, app: &App, name: &Name, component: &Component) -> Option<Problem> {
+    let trigger = component.message_trigger().filter(|trigger| trigger.drops_failed() && !state.has_schema(FAILED_MESSAGES_SCHEMA))?;
+    let topic = TopicId::new(&app.metadata.namespace, &trigger.from, trigger.dead_letter.as_ref()?);
+    let problem = Problem::new(Code::E0414, format!("`deadLetter: none` of component `{name}` needs shoal 0.6 on every server"));
+    let problem = problem.at(format!("spec.components.{name}.triggers.messages.deadLetter"));
+    state
+        .topic(&topic)
+        .is_none()
+        .then(|| problem.help("upgrade the servers first, or leave it out: until then, failed messages are dropped"))
 }
 
 /// E0402 if a bucket or topic of `earlier`, a revision that is to return, has been deleted since.

@@ -5,6 +5,7 @@
 
 pub mod adoption;
 pub mod claims;
+pub mod failed_messages;
 #[cfg(test)]
 mod tests;
 pub mod unknown;

@@ -116,6 +116,7 @@ function topicView(queue, topic) {
   // The messages of a topic with consumers come and go, and the button would flicker.
   const hasButton = peek || isDead || (topic.messages > 0 && !topic.consumers?.length);
   return h("div", { "data-key": topic.name }, usageView(topic, topic.messages, "message"), (topic.consumers ?? []).map(consumerView),
+    topic.failed && h("p", "warn toned", `${count(topic.failed.messages, "failed message")}: shoal queue peek ${queue.name}/${topic.name} --failed`),
     hasButton && h("button", { class: isDead ? "peek warn toned" : "peek", "data-key": "peek", "data-peek": path, "aria-expanded": Boolean(peek) },
       `${peek ? "Hide" : "Show"} ${isDead ? "dead letters" : "messages"}`),
     peek && [h("ul", "", peek.items.map(messageView)), h("p", "muted", peek.note)]);

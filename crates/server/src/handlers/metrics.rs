@@ -276,8 +276,21 @@ fn topic_metrics(state: &state::State, stored: &Summary, page: &mut String) {
         ("events", "counter", "Messages of a topic by what happened to them", Vec::new()),
         ("lag", "gauge", "Messages that are due for a consumer and not handled", Vec::new()),
         ("delayed", "gauge", "Messages of a consumer that wait for their delay or for a retry", Vec::new()),
+        ("failed_messages", "gauge", "Failed messages that a topic keeps", Vec::new()),
+        ("failed_bytes", "gauge", "Bytes of the failed messages of a topic, as counted against their limit", Vec::new()),
+        ("failed_expiry_seconds", "gauge", "When the oldest failed message of a topic expires", Vec::new()),
     ];
-    let [(.., messages), (.., bytes), (.., max_bytes), (.., events), (.., lag), (.., delayed)] = &mut families;
+    let [
+        (.., messages),
+        (.., bytes),
+        (.., max_bytes),
+        (.., events),
+        (.., lag),
+        (.., delayed),
+        (.., failed_messages),
+        (.., failed_bytes),
+        (.., failed_expiry),
+    ] = &mut families;
     for (queue, name, topic) in state.queues().flat_map(|queue| queue.topics.iter().map(move |(name, topic)| (queue, name, topic))) {
         if !stored.0.contains_key(&topic.id) {
             continue;
@@ -290,6 +303,10 @@ fn topic_metrics(state: &state::State, stored: &Summary, page: &mut String) {
             lag.push((format!("{labels},consumer=\"{consumer}\""), stats.lag));
             delayed.push((format!("{labels},consumer=\"{consumer}\""), stats.delayed));
         }
+        let failed = stored.failed_stats(topic.id);
+        failed_messages.push((labels.clone(), failed.messages));
+        failed_bytes.push((labels.clone(), failed.bytes));
+        failed_expiry.extend(failed.next_expiry().map(|at| (labels.clone(), at.0 / 1_000)));
         messages.push((labels.clone(), stats.messages));
         bytes.push((labels.clone(), stats.bytes));
         max_bytes.push((labels, topic.limits.max_bytes));

@@ -18,7 +18,7 @@ use data_encoding::BASE64;
 use model::{Code, data_parts::DataKind, queue::TopicId};
 use state::QueueRecord;
 use storage::{
-    command::Written,
+    command::{FAILED_MESSAGES_SCHEMA, Written},
     limits::{PAGE_BYTES, PAGE_ITEMS_MAX},
     queue::{Message, NewMessage},
     wire::{Change, Target},
@@ -87,16 +87,23 @@ pub(crate) async fn peek(
     let state = context.state();
     let settings = store_access::topic_settings(&state, &topic)?;
     let limit = query.limit.map_or(PAGE_ITEMS_MAX, |limit| PAGE_ITEMS_MAX.min(limit as usize));
+    let (after, is_failed) = (query.after.unwrap_or(0), query.failed == Some(true));
     if let Some(located) = context.stores.member.databases.of_part(&state, settings.id).transpose()? {
-        let (messages, more) =
-            patiently(|| located.open.database.messages(located.part(settings.id), query.after.unwrap_or(0), limit)).await?;
+        let (database, part) = (&located.open.database, located.part(settings.id));
+        let (messages, more) = if is_failed {
+            patiently(|| database.failed_messages(part, after, limit)).await?
+        } else {
+            patiently(|| database.messages(part, after, limit)).await?
+        };
         let items = messages.iter().map(|(id, message)| message_view(*id, message, state.queue(&topic.queue))).collect();
         return Ok(JsonResponse(MessageList { items, more }));
     }
     let stored = context.stores.member.current_within(READ_BARRIER_MAX).await?.state();
     let mut page = MessageList { items: Vec::new(), more: false };
     let mut bytes = 0;
-    for (id, message) in stored.0.messages(settings.id, query.after.unwrap_or(0)) {
+    let messages: Box<dyn Iterator<Item = _>> =
+        if is_failed { Box::new(stored.0.failed_messages(settings.id, after)) } else { Box::new(stored.0.messages(settings.id, after)) };
+    for (id, message) in messages {
         page.more = page.items.len() >= limit || bytes >= PAGE_BYTES as u64;
         if page.more {
             break;
@@ -172,6 +179,19 @@ pub(crate) async fn purge(
     path: TopicPath,
 ) -> Result<JsonResponse<MessageCount>, ApiError> {
     change_messages(&context, topic_id(&caller, path)?, Change::Purge).await
+}
+
+pub(crate) async fn purge_failed(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    path: TopicPath,
+) -> Result<JsonResponse<MessageCount>, ApiError> {
+    let topic = topic_id(&caller, path)?;
+    // Below that schema no topic keeps any.
+    if !context.state().has_schema(FAILED_MESSAGES_SCHEMA) {
+        return Ok(JsonResponse(MessageCount { messages: 0 }));
+    }
+    change_messages(&context, topic, Change::PurgeFailed).await
 }
 
 async fn change_messages(context: &ServerContext, topic: TopicId, change: Change) -> Result<JsonResponse<MessageCount>, ApiError> {

@@ -22,7 +22,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 50] = [
+const AUDITED: [(&str, &str, AuditTrail); 51] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -63,6 +63,7 @@ const AUDITED: [(&str, &str, AuditTrail); 50] = [
     ("DELETE", "/v1/namespaces/{namespace}/queues/{name}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
     ("DELETE", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages", AuditTrail::Nothing("messages are data of apps")),
+    ("DELETE", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/failed", AuditTrail::Nothing("messages are data of apps")),
     ("POST", "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry", AuditTrail::Nothing("messages are data of apps")),
     ("DELETE", "/v1/namespaces/{namespace}/volumes/{name}", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/volumes/{name}/borrow", AuditTrail::Change),

@@ -1,4 +1,4 @@
-//! Writes events about databases that fail and about unknown data, on the leader of the control plane.
+//! Writes events about databases that fail, unknown data and failed messages, on the leader of the control plane.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,24 +6,26 @@ use std::{
 };
 
 use api::v1::DataOwner;
-use control::data::unknown;
+use control::data::{failed_messages::Notice, unknown};
+use model::queue::TopicId;
 use state::{
     Command, EventKind, State,
     command::{CommandV1, DataEvent, DataEventKind, LEDGER_SCHEMA},
 };
+use storage::{Contents as _, command::FAILED_MESSAGES_SCHEMA, queue::FailedStats};
 use tokio::time::{Instant, sleep};
 
-use super::member::StorageMember;
+use super::{databases::Surveyed, member::StorageMember};
 use crate::{
     clock,
     leading::while_leading,
-    limits::{DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, UNKNOWN_DATA_EVERY},
+    limits::{DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, FAILED_MESSAGES_EVENT_EVERY, UNKNOWN_DATA_EVERY},
 };
 
 /// Runs until the process stops.
 pub(crate) async fn run(member: Arc<StorageMember>) {
     let lead = || async {
-        tokio::join!(report_outages(&member), report_unknown_data(&member));
+        tokio::join!(report_outages(&member), report_unknown_data(&member), report_failed_messages(&member));
     };
     while_leading(&member.replica, lead).await;
 }
@@ -79,6 +81,40 @@ async fn report_unknown_data(member: &StorageMember) {
         drop((state, declared));
         sleep(UNKNOWN_DATA_EVERY).await;
     }
+}
+
+async fn report_failed_messages(member: &StorageMember) {
+    // By topic: what was said last, and when.
+    let mut reported: BTreeMap<u64, (Notice, Instant)> = BTreeMap::new();
+    loop {
+        sleep(DATABASE_SURVEY_EVERY).await;
+        let state = until(member, |state| state.has_schema(FAILED_MESSAGES_SCHEMA) && state.queues().next().is_some()).await;
+        reported.retain(|_, (_, at)| at.elapsed() < FAILED_MESSAGES_EVENT_EVERY);
+        for queue in state.queues().collect::<Vec<_>>() {
+            for (name, topic) in &queue.topics {
+                let Some(failed) = failed_stats(member, &state, topic.id) else { continue };
+                let Some(notice) = Notice::of(failed, topic.limits.max_bytes, clock::now()) else {
+                    reported.remove(&topic.id);
+                    continue;
+                };
+                if reported.get(&topic.id).is_none_or(|(known, _)| *known != notice) {
+                    reported.insert(topic.id, (notice, Instant::now()));
+                    let id = TopicId { queue: queue.id.clone(), topic: name.clone() };
+                    let message = notice.message(&id, failed, topic.limits.max_bytes);
+                    write(member, DataEventKind::FailedMessages, format!("queue/{}", queue.id), message).await;
+                }
+            }
+        }
+    }
+}
+
+/// None while this server does not know them.
+fn failed_stats(member: &StorageMember, state: &State, topic: u64) -> Option<FailedStats> {
+    let surveyed = member.databases.surveyed(state, topic, |surveyed| match surveyed {
+        Surveyed::Found(summary) => Some(summary.failed_stats(topic)),
+        Surveyed::Unknown | Surveyed::Failed => None,
+    });
+    surveyed.unwrap_or_else(|| Some(member.open_log()?.state().0.failed_stats(topic)))
 }
 
 /// The first state that takes these events, and for which `condition` holds.

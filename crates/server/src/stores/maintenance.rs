@@ -109,7 +109,12 @@ async fn remove_data(member: &StorageMember, consensus: &StorageConsensus) -> Du
         deleted.or_else(|| stored.0.next_expiry().filter(|at| *at <= now).map(|_| Command::Expire { at: now }))
     };
     let Some(command) = command else { return STORAGE_MAINTENANCE_EVERY };
-    let messages = if let Command::DropTopic { topic } = command { consensus.state().0.topic_stats(topic, now).messages } else { 0 };
+    let messages = if let Command::DropTopic { topic } = command {
+        let stored = consensus.state();
+        stored.0.topic_stats(topic, now).messages + stored.0.failed_stats(topic).messages
+    } else {
+        0
+    };
     let proposed = consensus.propose(command).await;
     if proposed.is_ok() && messages > 0 {
         member.deleted_messages.fetch_add(messages, Ordering::Relaxed);

@@ -73,6 +73,7 @@ impl SplitWrites {
             // Each letter says where it goes.
             Operation::Redrive { .. } => true,
             Operation::Settle { dead_letter: Some(dead), settlement: storage::queue::Settlement::Fail { .. }, .. }
+            | Operation::SettleOrKeep { dead_letter: Some(dead), .. }
                 if dead.id == part.id =>
             {
                 true

@@ -113,6 +113,7 @@ impl State {
             DataEventKind::DatabaseDown => EventKind::DatabaseDown,
             DataEventKind::DatabaseUp => EventKind::DatabaseUp,
             DataEventKind::UnknownData => EventKind::UnknownData,
+            DataEventKind::FailedMessages => EventKind::FailedMessages,
         };
         self.record_event(event.at, kind, None, truncated(&event.object), truncated(&event.message));
         Applied::EventsRecorded { events: 1 }

@@ -61,6 +61,8 @@ pub enum DataEventKind {
     DatabaseDown,
     DatabaseUp,
     UnknownData,
+    /// Written from schema 19 on.
+    FailedMessages,
 }
 
 impl Claim {

@@ -74,9 +74,15 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
     Ok(request)
 }
 
-/// What the log line of a failed message lacks after its settlement gave `written`; usually nothing.
-pub fn ring_note(written: &[Written]) -> &'static str {
-    if written.len() > 1 { "; it has gone there before, so it is dropped to end the ring of dead-letter topics" } else { "" }
+/// For the log: what became of a message whose settlement with [`Settlement::Fail`] gave `written`.
+pub fn fate(trigger: &MessageTrigger, written: &[Written]) -> String {
+    let MessageTrigger { from, topic, .. } = trigger;
+    match (written, trigger.dead_letter_topic()) {
+        ([Written::Published { id, .. }], _) => format!("is kept as the failed message {id}:   shoal queue retry {from}/{topic}"),
+        ([Written::Messages { count: 0 }], _) => "was no longer pending".to_owned(),
+        ([_], Some(dead)) => format!("goes to {from}/{dead}"),
+        _ => "is dropped".to_owned(),
+    }
 }
 
 /// What happens to `delivery` after `answer`.

@@ -50,7 +50,7 @@ pub enum Settlement {
         attempt: u32,
         delay_ms: u64,
     },
-    /// Moves the message to the dead-letter topic, or drops it if there is none.
+    /// Moves the message to the dead-letter topic, if there is one. Otherwise its operation keeps or drops it.
     Fail {
         attempt: u32,
         reason: String,
@@ -89,6 +89,12 @@ impl Message {
     pub fn bytes(&self) -> u64 {
         let origin = self.dead_letter.as_ref().map_or(0, |origin| origin.consumer.len() + origin.reason.len());
         (header_bytes(&self.headers) + self.body.len() + origin) as u64 + ENTRY_OVERHEAD_BYTES
+    }
+
+    /// Part of the format.
+    pub(crate) fn checksum(&self, id: u64) -> u64 {
+        let head = [id, self.at.0, self.due.map_or(0, |due| due.0)].map(u64::to_le_bytes);
+        crc32c::crc32c_append(crc32c::crc32c(head.as_flattened()), &self.body).into()
     }
 }
 

@@ -5,6 +5,7 @@ pub mod delivery;
 
 mod crashes;
 mod deduplication;
+mod failed;
 mod headers;
 mod leases;
 pub(crate) mod message;
@@ -14,6 +15,7 @@ pub(crate) mod topic;
 use model::id::Name;
 
 pub use self::{
+    failed::{Destination, FailedStats, FailurePolicy},
     headers::Arrival,
     leases::{Leases, Pull, WorkerProcess},
     message::{DeadLetter, Delivery, Message, NewMessage, Settlement},

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use model::id::Timestamp;
 
 use super::{
+    failed::{Destination, FailedStats, FailurePolicy},
     message::{DeadLetter, Message, NewMessage, Settlement},
-    topic::{BulkCounters, Topic, TopicHead, TopicStats},
+    topic::{BulkCounters, Topic, TopicCounters, TopicHead, TopicStats},
 };
 use crate::{
     command::{CommandVersion, Refusal, TopicSettings, Written},
@@ -37,47 +38,60 @@ impl Storage {
         now: Timestamp,
         (topic, consumer, id): (u64, &str, u64),
         settlement: &Settlement,
-        dead_letter: Option<TopicSettings>,
+        policy: FailurePolicy,
         version: CommandVersion,
     ) -> Vec<Written> {
         let source = self.topics.get(&topic).filter(|source| source.consumers.get(consumer).is_some_and(|pending| pending.contains(id)));
         let Some(message) = source.and_then(|source| source.messages.get(&id)) else { return vec![Written::Messages { count: 0 }] };
-        let ends_in_ring = version == CommandVersion::V2
-            && matches!(settlement, Settlement::Fail { .. })
-            && dead_letter.is_some_and(|target| message.has_gone(topic, target.id));
-        let dead_letter = dead_letter.filter(|_| !ends_in_ring);
-        let retry = match (settlement, dead_letter) {
-            (Settlement::Retry { attempt, delay_ms }, _) => Some((*attempt, *delay_ms)),
-            (Settlement::Fail { attempt, reason }, Some(target)) => {
-                let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: *attempt, reason: reason.clone() };
-                let mut letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message.clone() };
-                if version == CommandVersion::V2 {
-                    letter.extend_trail(topic, message.arrival(id));
-                }
-                let moved = self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None));
-                moved.is_err().then_some((*attempt, DEAD_LETTER_FULL_DELAY_MS))
-            }
-            (Settlement::Done | Settlement::Fail { .. }, _) => None,
+        let (attempt, reason) = match settlement {
+            Settlement::Done => return self.finish((topic, consumer, id), |counters| counters.handled += 1),
+            Settlement::Retry { attempt, delay_ms } => return self.retry(now, (topic, consumer, id), *attempt, *delay_ms),
+            Settlement::Fail { attempt, reason } => (*attempt, reason.clone()),
         };
-        let source = self.topics.get_mut(&topic).expect("it was just read");
-        let counters = &mut source.head.counters;
-        match (retry, settlement, dead_letter) {
-            (Some(_), ..) => counters.retried += 1,
-            (None, Settlement::Fail { .. }, Some(_)) => counters.dead_lettered += 1,
-            (None, Settlement::Fail { .. }, None) => counters.dropped += 1,
-            (None, ..) => counters.handled += 1,
+        let origin = DeadLetter { topic, id, consumer: consumer.to_owned(), attempts: attempt, reason };
+        let mut letter = Message { at: now, due: None, dead_letter: Some(Box::new(origin)), ..message.clone() };
+        if version == CommandVersion::V2 {
+            letter.extend_trail(topic, message.arrival(id));
         }
-        match retry.zip(source.consumers.get_mut(consumer)) {
-            Some(((attempts, delay_ms), pending)) => pending.insert(id, Some((Timestamp(now.0.saturating_add(delay_ms)), attempts))),
-            None => source.finish(consumer, id),
+        let destination = match (version, policy.dead_letter) {
+            (CommandVersion::V1, Some(target)) => Destination::DeadLetter(target),
+            _ => policy.destination(topic, message),
+        };
+        match destination {
+            Destination::DeadLetter(target) => match self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None)) {
+                Ok(_) => self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1),
+                Err(_) => self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS),
+            },
+            Destination::Kept => {
+                self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1);
+                vec![Written::Published { id: self.topics.get_mut(&topic).expect("it was just read").keep(letter), duplicate: false }]
+            }
+            Destination::Dropped => {
+                self.finish((topic, consumer, id), |counters| counters.dropped += 1).repeat(1 + usize::from(policy.dead_letter.is_some()))
+            }
         }
-        vec![Written::Messages { count: 1 }; if ends_in_ring { 2 } else { 1 }]
+    }
+
+    fn finish(&mut self, (topic, consumer, id): (u64, &str, u64), count: impl FnOnce(&mut TopicCounters)) -> Vec<Written> {
+        let source = self.topics.get_mut(&topic).expect("it has a pending message");
+        count(&mut source.head.counters);
+        source.finish(consumer, id);
+        vec![Written::Messages { count: 1 }]
+    }
+
+    fn retry(&mut self, now: Timestamp, (topic, consumer, id): (u64, &str, u64), attempts: u32, delay_ms: u64) -> Vec<Written> {
+        let source = self.topics.get_mut(&topic).expect("it has a pending message");
+        source.head.counters.retried += 1;
+        let pending = source.consumers.get_mut(consumer).expect("it has a pending message");
+        pending.insert(id, Some((Timestamp(now.0.saturating_add(delay_ms)), attempts)));
+        vec![Written::Messages { count: 1 }]
     }
 
     /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
     pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64], version: CommandVersion) -> u64 {
         let mut give_back = |id: u64| {
-            let mut message = self.topics.get(&topic)?.messages.get(&id)?.clone();
+            let holder = self.topics.get(&topic)?;
+            let mut message = holder.failed.messages.get(&id).or(holder.messages.get(&id))?.clone();
             let origin = message.dead_letter.take()?;
             let source = self.topics.get_mut(&origin.topic)?;
             if !source.consumers.is_empty() && !source.consumers.contains_key(&origin.consumer) {
@@ -88,7 +102,10 @@ impl Storage {
             }
             source.append(Message { at: now, ..message }, source.head.max_bytes, Some(&origin.consumer)).ok()?;
             source.bulk_counters.redriven += u64::from(version == CommandVersion::V2);
-            self.topics.get_mut(&topic).map(|dead| dead.remove(id))
+            let holder = self.topics.get_mut(&topic)?;
+            holder.failed.remove(id);
+            holder.remove(id);
+            Some(())
         };
         ids.iter().filter_map(|id| give_back(*id)).count() as u64
     }
@@ -105,6 +122,16 @@ impl Storage {
     /// The messages of `topic` with ids above `after`, oldest first.
     pub fn messages(&self, topic: u64, after: u64) -> impl Iterator<Item = (u64, &Message)> {
         let messages = self.topics.get(&topic).into_iter().flat_map(move |topic| topic.messages.range(after.saturating_add(1)..));
+        messages.map(|(id, message)| (*id, message))
+    }
+
+    pub fn failed_stats(&self, topic: u64) -> FailedStats {
+        self.topics.get(&topic).map(|topic| topic.failed.stats()).unwrap_or_default()
+    }
+
+    /// As [`Self::messages`], for the failed ones.
+    pub fn failed_messages(&self, topic: u64, after: u64) -> impl Iterator<Item = (u64, &Message)> {
+        let messages = self.topics.get(&topic).into_iter().flat_map(move |topic| topic.failed.messages.range(after.saturating_add(1)..));
         messages.map(|(id, message)| (*id, message))
     }
 

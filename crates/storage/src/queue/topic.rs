@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     deduplication::RecentKeys,
+    failed::FailedMessages,
     message::{Delivery, Message, NewMessage},
 };
 use crate::{
@@ -24,6 +25,7 @@ pub(crate) struct Topic {
     pub(crate) consumers: BTreeMap<String, Pending>,
     /// All messages while there is no consumer, so that the first one does not take time for each.
     unclaimed: Pending,
+    pub(crate) failed: FailedMessages,
     pub(crate) keys: RecentKeys,
     pub(crate) bulk_counters: BulkCounters,
     bytes: u64,
@@ -50,11 +52,11 @@ pub struct TopicCounters {
     pub handled: u64,
     /// Deliveries that failed and are tried again.
     pub retried: u64,
-    /// Moved to a dead-letter topic.
+    /// Moved to a dead-letter topic, or to the failed messages.
     pub dead_lettered: u64,
-    /// Failed for good without a dead-letter topic or in a ring of them, or left by a removed consumer.
+    /// Failed and not kept, displaced by newer failed messages, or left by a removed consumer.
     pub dropped: u64,
-    /// Deleted by `retention`.
+    /// Deleted by `retention`, or by that of failed messages.
     pub expired: u64,
 }
 
@@ -198,9 +200,20 @@ impl Topic {
         Ok(id)
     }
 
+    /// Adds `letter` to the failed messages, whose oldest make room for it. Returns its id.
+    pub(crate) fn keep(&mut self, letter: Message) -> u64 {
+        self.head.last_id += 1;
+        self.failed.insert(self.head.last_id, letter);
+        while self.failed.stats().exceeds(self.head.max_bytes) {
+            self.failed.remove_oldest();
+            self.head.counters.dropped += 1;
+        }
+        self.head.last_id
+    }
+
     pub(crate) fn insert(&mut self, id: u64, message: Message) {
         self.bytes += message.bytes();
-        self.checksum = self.checksum.wrapping_add(checksum(id, &message));
+        self.checksum = self.checksum.wrapping_add(message.checksum(id));
         if self.consumers.is_empty() {
             self.unclaimed.insert(id, first_delay(&message));
         }
@@ -211,17 +224,17 @@ impl Topic {
     pub(crate) fn remove(&mut self, id: u64) {
         let Some(message) = self.messages.get(&id) else { return };
         self.bytes -= message.bytes();
-        self.checksum = self.checksum.wrapping_sub(checksum(id, message));
+        self.checksum = self.checksum.wrapping_sub(message.checksum(id));
         self.messages.remove_mut(&id);
         self.consumers.values_mut().chain([&mut self.unclaimed]).for_each(|pending| pending.remove(id));
     }
 
-    /// Removes the oldest message, or else idempotency key. Returns false if there is neither.
+    /// Removes the oldest message, or else idempotency key or failed message. Returns false if there is none.
     pub(crate) fn remove_first(&mut self) -> bool {
         match self.messages.first() {
             Some((&id, _)) => self.remove(id),
             None if self.keys.count() > 0 => self.keys.remove_oldest(),
-            None => return false,
+            None => return self.failed.remove_oldest(),
         }
         true
     }
@@ -235,9 +248,21 @@ impl Topic {
         }
     }
 
+    /// Returns how many there were.
+    pub(crate) fn purge_failed(&mut self) -> u64 {
+        let count = std::mem::take(&mut self.failed).stats().messages;
+        self.bulk_counters.purged += count;
+        count
+    }
+
+    /// Its messages, including the failed ones.
+    pub(crate) fn count(&self) -> u64 {
+        self.messages.size() as u64 + self.failed.stats().messages
+    }
+
     /// Returns how many messages there were.
     pub(crate) fn purge(&mut self, version: CommandVersion) -> u64 {
-        let count = self.messages.size() as u64;
+        let count = self.count();
         if version == CommandVersion::V2 {
             self.bulk_counters.purged += count;
         }
@@ -320,7 +345,7 @@ impl Topic {
     }
 
     pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
-        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).min()
+        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).chain(self.failed.stats().next_expiry()).min()
     }
 
     /// Removes one message or idempotency key whose time is over, if there is one.
@@ -329,6 +354,10 @@ impl Topic {
             self.remove(id);
             self.head.counters.expired += 1;
             return true;
+        }
+        if self.failed.stats().next_expiry().is_some_and(|at| at <= now) {
+            self.head.counters.expired += 1;
+            return self.failed.remove_oldest();
         }
         self.keys.next_expiry().filter(|at| *at <= now).map(|_| self.keys.remove_oldest()).is_some()
     }
@@ -343,8 +372,9 @@ impl Topic {
         Some(Delivery { id, attempt: failed.saturating_add(1), message: self.messages.get(&id)?.clone() })
     }
 
+    /// Including the failed messages.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes + self.failed.stats().bytes
     }
 
     pub(crate) fn stats(&self, now: Timestamp) -> TopicStats {
@@ -358,17 +388,15 @@ impl Topic {
         let pending = self.consumers.values().flat_map(|pending| [pending.ready.size() as u64, pending.delayed.size() as u64]);
         let bulk = self.bulk_counters.if_used().into_iter().flat_map(|counters| counters.named().map(|(_, count)| count));
         let sums = [self.head.last_id, self.head.configured_as_of, self.bytes, self.checksum, self.keys.count()];
-        sums.into_iter().chain([published, handled, retried, dead_lettered, dropped, expired]).chain(pending).chain(bulk)
+        sums.into_iter()
+            .chain([published, handled, retried, dead_lettered, dropped, expired])
+            .chain(pending)
+            .chain(bulk)
+            .chain(self.failed.hashed())
     }
 }
 
 /// The time and the failed attempts with which a consumer starts on `message`.
 fn first_delay(message: &Message) -> Option<(Timestamp, u32)> {
     message.due.map(|due| (due, 0))
-}
-
-/// Part of the format.
-fn checksum(id: u64, message: &Message) -> u64 {
-    let head = [id, message.at.0, message.due.map_or(0, |due| due.0)].map(u64::to_le_bytes);
-    crc32c::crc32c_append(crc32c::crc32c(head.as_flattened()), &message.body).into()
 }

@@ -61,7 +61,7 @@ fn fail_in(fixture: &mut Fixture, from: TopicSettings, to: TopicSettings) -> boo
     fixture.now += 10;
     let id = fixture.ids(from)[0];
     let settle = Operation::Settle { topic: from.id, consumer: "a".to_owned(), id, settlement: fail(), dead_letter: Some(to) };
-    matches!(fixture.operate(settle), Outcome::Written(written) if !delivery::ring_note(&written).is_empty())
+    matches!(fixture.operate(settle), Outcome::Written(written) if written.len() > 1)
 }
 
 fn retry(fixture: &mut Fixture, topic: TopicSettings) {

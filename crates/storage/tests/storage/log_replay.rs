@@ -16,7 +16,7 @@ use test_support::{
 };
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::SettleOrKeep"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -62,7 +62,7 @@ fn count(coverage: &mut Coverage, operation: &Operation, outcome: &Outcome) {
     for result in results {
         cover!(coverage, result, Written: Set Deleted Added Cleared Published Messages);
     }
-    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge);
+    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge SettleOrKeep PurgeFailed);
     match operation {
         Operation::Settle { settlement, .. } => cover!(coverage, settlement, Settlement: Done Retry Fail),
         Operation::Write { writes, .. } => {
@@ -120,13 +120,19 @@ fn operation(bucket: u64, version: u64) -> impl Strategy<Value = Operation> {
         20 => (prop::option::weighted(0.2, Just(200)), max_bytes(), prop::collection::vec(write(version), 1..3))
             .prop_map(move |(ttl_ms, max_bytes, writes)| Operation::Write { bucket: BucketSettings { id: bucket, ttl_ms, max_bytes }, writes }),
         12 => (topic(bucket), message).prop_map(|(topic, message)| Operation::Publish { topic, message }),
-        30 => (topic(bucket), "[ab]", 1..10u64, settlement, prop::option::weighted(0.8, topic(bucket))).prop_map(
-            |(topic, consumer, id, settlement, dead_letter)| {
-                Operation::Settle { topic: topic.id, consumer, id, settlement, dead_letter: dead_letter.filter(|dead| dead.id != topic.id) }
+        30 => (topic(bucket), "[ab]", 1..10u64, settlement, prop::option::weighted(0.7, topic(bucket)), any::<bool>()).prop_map(
+            |(topic, consumer, id, settlement, dead_letter, keeps)| {
+                let (topic, dead_letter) = (topic.id, dead_letter.filter(|dead| dead.id != topic.id));
+                if keeps {
+                    Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter }
+                } else {
+                    Operation::Settle { topic, consumer, id, settlement, dead_letter }
+                }
             }
         ),
         4 => topic(bucket).prop_map(|topic| Operation::Redrive { topic: topic.id, ids: (1..14).collect() }),
         1 => topic(bucket).prop_map(|topic| Operation::Purge { topic: topic.id }),
+        3 => topic(bucket).prop_map(|topic| Operation::PurgeFailed { topic: topic.id }),
     ]
 }
 

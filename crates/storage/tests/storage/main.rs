@@ -1,6 +1,7 @@
 //! Tests of the stored data through its public interface.
 
 mod dead_letters;
+mod failed_messages;
 mod format;
 mod http_form;
 mod leases;

@@ -33,6 +33,7 @@ use prometheus_client::{
 use runtime::OwnSandbox;
 use storage::{
     StoreError,
+    command::Written,
     limits::{CRASHES_MAX, CRASHES_SUSPECT, PULL_WAIT},
     queue::{
         Delivery, Settlement,
@@ -225,11 +226,12 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
             self.isolated().remove(&delivery.id);
         }
         self.progress.send_modify(|progress| progress.in_flight -= 1);
-        let line = self.log_text(delivery.id, reason, &settlement);
         // A message that is not settled is delivered again.
-        match self.subscription.change(Change::Settle { id: delivery.id, settlement }).await {
-            Ok(written) => line.into_iter().for_each(|text| self.log(text + delivery::ring_note(&written), request_id.clone())),
-            Err(StoreError::Provider(why)) if line.is_some() => {
+        match self.subscription.change(Change::Settle { id: delivery.id, settlement: settlement.clone() }).await {
+            Ok(written) => {
+                self.log_text(delivery.id, reason, &settlement, &written).into_iter().for_each(|text| self.log(text, request_id.clone()))
+            }
+            Err(StoreError::Provider(why)) if reason.is_some() => {
                 self.note_outage(delivery.id, &why, request_id);
                 sleep(PULL_WAIT).await;
             }
@@ -361,18 +363,13 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
         }
     }
 
-    /// The log line for an attempt that failed for `reason`.
-    fn log_text(&self, id: u64, reason: Option<String>, settlement: &Settlement) -> Option<String> {
-        let MessageTrigger { from, topic, dead_letter, .. } = &self.trigger;
-        let (attempt, fate) = match (settlement, dead_letter) {
-            (Settlement::Done, _) => return None,
-            (Settlement::Retry { attempt, delay_ms }, _) => {
-                (attempt, format!("will be redelivered in {:.1} s", *delay_ms as f64 / 1_000.0))
-            }
-            (Settlement::Fail { attempt, .. }, Some(dead)) => (attempt, format!("goes to {from}/{dead}")),
-            (Settlement::Fail { attempt, .. }, None) => {
-                (attempt, "is dropped; `deadLetter` in `triggers.messages` would keep it".to_owned())
-            }
+    /// The log line for an attempt that failed for `reason`, and whose `settlement` gave `written`.
+    fn log_text(&self, id: u64, reason: Option<String>, settlement: &Settlement, written: &[Written]) -> Option<String> {
+        let MessageTrigger { from, topic, .. } = &self.trigger;
+        let (attempt, fate) = match settlement {
+            Settlement::Done => return None,
+            Settlement::Retry { attempt, delay_ms } => (attempt, format!("will be redelivered in {:.1} s", *delay_ms as f64 / 1_000.0)),
+            Settlement::Fail { attempt, .. } => (attempt, delivery::fate(&self.trigger, written)),
         };
         Some(format!("message {id} of {from}/{topic} failed at attempt {attempt} ({}) and {fate}", reason?))
     }

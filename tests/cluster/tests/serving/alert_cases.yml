@@ -100,3 +100,17 @@ tests:
     promql_expr_test:
       - {eval_time: 19m, expr: 'count(ALERTS{alertname="ShoalVolumeFilling", alertstate="firing"})', exp_samples: []}
       - {eval_time: 27m, expr: 'count(ALERTS{alertname="ShoalVolumeFilling", alertstate="firing"})', exp_samples: [{value: 1}]}
+
+  - name: failed messages are kept, and near their expiry or their limit
+    interval: 1m
+    input_series:
+      - {series: 'shoal_queue_failed_messages{instance="a", queue="shop", topic="old"}', values: 0x9 1x30}
+      - {series: 'shoal_queue_failed_expiry_seconds{instance="a", queue="shop", topic="old"}', values: _x10 260400x30}
+      - {series: 'shoal_queue_failed_bytes{instance="a", queue="shop", topic="full"}', values: 70x29 85x10}
+      - {series: 'shoal_queue_max_bytes{instance="a", queue="shop", topic="full"}', values: 100x40}
+    promql_expr_test:
+      - {eval_time: 9m, expr: 'count(ALERTS{alertname="ShoalMessagesFailed", alertstate="firing"})', exp_samples: []}
+      - {eval_time: 11m, expr: 'count(ALERTS{alertname="ShoalMessagesFailed", alertstate="firing"})', exp_samples: [{value: 1}]}
+      - {eval_time: 19m, expr: 'count(ALERTS{alertname="ShoalFailedMessagesExpiring", alertstate="firing"})', exp_samples: []}
+      - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalFailedMessagesExpiring", alertstate="firing"})', exp_samples: [{value: 1}]}
+      - {eval_time: 32m, expr: 'count(ALERTS{alertname="ShoalFailedMessagesExpiring", alertstate="firing"})', exp_samples: [{value: 2}]}

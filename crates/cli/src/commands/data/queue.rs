@@ -34,9 +34,9 @@ const EXAMPLES: &str = "A Queue is created by `shoal apply`; `shoal explain queu
 Examples:
   shoal queue ls                                   all topics, their consumers and the lag
   shoal queue publish shop/orders '{\"order\": 7}' --delay 30s
-  shoal queue peek shop/dead                       what failed, and why
-  shoal queue retry shop/dead                      retry all dead letters
-  shoal queue purge shop/dead";
+  shoal queue peek shop/orders --failed            what failed, and why
+  shoal queue retry shop/orders                    deliver the failed messages again
+  shoal queue purge shop/orders --failed";
 
 #[derive(Debug, Subcommand)]
 enum QueueCommand {
@@ -61,25 +61,31 @@ enum QueueCommand {
         /// Only messages after this id.
         #[arg(long, value_name = "ID")]
         after: Option<u64>,
+        /// Show the failed messages that the topic keeps.
+        #[arg(long)]
+        failed: bool,
         #[command(flatten)]
         output: ListOutputArgs,
     },
     /// Publish a message.
     #[command(visible_alias = "send")]
     Publish(PublishArgs),
-    /// Redeliver dead letters to the components that failed to process them.
+    /// Redeliver failed messages or dead letters to the components that failed to process them.
     Retry {
-        /// The dead-letter topic.
+        /// The topic that holds them.
         #[arg(value_name = "QUEUE/TOPIC")]
         topic: String,
         /// The messages [default: all].
         #[arg(value_name = "ID")]
         ids: Vec<u64>,
     },
-    /// Delete all messages of a topic.
+    /// Delete all messages of a topic, including the failed ones.
     Purge {
         #[arg(value_name = "QUEUE/TOPIC")]
         topic: String,
+        /// Delete only the failed messages.
+        #[arg(long)]
+        failed: bool,
         /// Do not ask for confirmation; required without a terminal.
         #[arg(short, long)]
         yes: bool,
@@ -116,23 +122,32 @@ impl QueueArgs {
 pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
     match args.what {
         QueueCommand::Ls { queue, all_namespaces, output } => list(queue.as_deref(), all_namespaces, &output, session).await,
-        QueueCommand::Peek { topic, limit, after, output } => peek(&parse_topic(&topic, session)?, (limit, after), &output, session).await,
+        QueueCommand::Peek { topic, limit, after, failed, output } => {
+            let query = MessageQuery { after, limit: None, failed: failed.then_some(true) };
+            peek(&parse_topic(&topic, session)?, query, limit, &output, session).await
+        }
         QueueCommand::Publish(args) => publish(args, session).await,
         QueueCommand::Retry { topic, ids } => retry(&parse_topic(&topic, session)?, ids, session).await,
-        QueueCommand::Purge { topic, yes } => {
-            let topic = parse_topic(&topic, session)?;
-            let topics = async { Ok(session.client().await?.queue(&topic.queue).await?.topics) };
-            let topics = announce::look_up(topics, yes, &session.terminal).await?;
-            if let Some(known) = topics.iter().find(|known| known.name == topic.topic && known.messages != Some(0)) {
-                session.terminal.eprint(format!("{topic} holds {}", counted(known.messages, "message")));
-            }
-            let question = format!("Delete all messages of {topic}?");
-            require_confirmation(&session.terminal, yes, &format!("the messages of {topic} are not deleted"), &question)?;
-            let deleted = session.client().await?.purge_topic(&topic).await?.messages;
-            session.terminal.print(format!("{topic}: {} deleted", messages(deleted)));
-            Ok(Exit::Done)
+        QueueCommand::Purge { topic, failed, yes } => purge(&parse_topic(&topic, session)?, failed, yes, session).await,
+    }
+}
+
+async fn purge(topic: &TopicId, only_failed: bool, yes: bool, session: &Session) -> Outcome {
+    let noun = if only_failed { "failed message" } else { "message" };
+    let topics = async { Ok(session.client().await?.queue(&topic.queue).await?.topics) };
+    let topics = announce::look_up(topics, yes, &session.terminal).await?;
+    if let Some(known) = topics.iter().find(|known| known.name == topic.topic) {
+        let held = if only_failed { known.failed_messages() } else { known.all_messages() };
+        if held != Some(0) {
+            session.terminal.eprint(format!("{topic} holds {}", counted(held, noun)));
         }
     }
+    let question = format!("Delete all {noun}s of {topic}?");
+    require_confirmation(&session.terminal, yes, &format!("the {noun}s of {topic} are not deleted"), &question)?;
+    let client = session.client().await?;
+    let deleted = if only_failed { client.purge_failed_messages(topic).await? } else { client.purge_topic(topic).await? };
+    session.terminal.print(format!("{topic}: {} deleted", counted(Some(deleted.messages), noun)));
+    Ok(Exit::Done)
 }
 
 async fn list(queue: Option<&str>, all_namespaces: bool, output: &ListOutputArgs, session: &Session) -> Outcome {
@@ -154,20 +169,24 @@ async fn list(queue: Option<&str>, all_namespaces: bool, output: &ListOutputArgs
     output.print(&Listing { table, objects, names, single: false }, "no queues; `shoal explain queue` shows how to declare one", session)
 }
 
-async fn peek(topic: &TopicId, (limit, mut after): (u32, Option<u64>), output: &ListOutputArgs, session: &Session) -> Outcome {
+async fn peek(topic: &TopicId, mut query: MessageQuery, limit: u32, output: &ListOutputArgs, session: &Session) -> Outcome {
     let mut items = Vec::new();
     let mut more = true;
     while more && items.len() < limit as usize {
-        let page = session.client().await?.topic_messages(topic, &MessageQuery { after, limit: Some(limit - items.len() as u32) }).await?;
-        after = page.items.last().map(|message| message.id);
+        query.limit = Some(limit - items.len() as u32);
+        let page = session.client().await?.topic_messages(topic, &query).await?;
+        query.after = page.items.last().map(|message| message.id);
         more = page.more;
         items.extend(page.items);
     }
     let names = items.iter().map(|message| message.id.to_string()).collect();
     let listing = Listing { table: views::messages(&items, age::now()), objects: values(&items), names, single: false };
-    let exit = output.print(&listing, &format!("no messages in {topic}"), session)?;
-    if let Some(after) = after.filter(|_| more) {
-        session.terminal.hint(format!("there are more:   shoal queue peek {topic} --after {after}{}", topic.queue.namespace.within()));
+    let (noun, flag) = if query.failed.is_some() { ("failed messages", " --failed") } else { ("messages", "") };
+    let exit = output.print(&listing, &format!("no {noun} in {topic}"), session)?;
+    if let Some(after) = query.after.filter(|_| more) {
+        session
+            .terminal
+            .hint(format!("there are more:   shoal queue peek {topic}{flag} --after {after}{}", topic.queue.namespace.within()));
     }
     Ok(exit)
 }
@@ -196,11 +215,8 @@ async fn publish(args: PublishArgs, session: &Session) -> Outcome {
 async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome {
     let client = session.client().await?;
     // Listed first: a message that fails again at once must not be retried for ever.
-    let mut more = ids.is_empty();
-    while more {
-        let page = client.topic_messages(topic, &MessageQuery { after: ids.last().copied(), limit: None }).await?;
-        ids.extend(page.items.iter().map(|message| message.id));
-        more = page.more;
+    if ids.is_empty() {
+        ids = retryable_ids(topic, session).await?;
     }
     if !ids.is_empty() {
         session.terminal.eprint(format!("{topic}: {} to be delivered again", messages(ids.len() as u64)));
@@ -213,10 +229,26 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome
     match (ids.len() as u64).saturating_sub(moved) {
         0 => Ok(Exit::Done),
         left => {
-            let help = "only dead letters can be requeued, and only if the original topic is not full and still has the consumer; `shoal queue peek` shows them";
+            let help = "only dead letters and failed messages can be requeued, and only if the original topic is not full and still has the consumer; `shoal queue peek` shows them";
             Err(Failure::new(Exit::Error, format!("{} of {topic} could not be requeued", messages(left)), help))
         }
     }
+}
+
+/// The failed messages and the dead letters in `topic`.
+async fn retryable_ids(topic: &TopicId, session: &Session) -> Result<Vec<u64>, Failure> {
+    let client = session.client().await?;
+    let has_failed = client.queue(&topic.queue).await?.topics.iter().any(|known| known.name == topic.topic && known.failed.is_some());
+    let mut ids = Vec::new();
+    for failed in [None].into_iter().chain(has_failed.then_some(Some(true))) {
+        let (mut query, mut more) = (MessageQuery { failed, ..MessageQuery::default() }, true);
+        while more {
+            let page = client.topic_messages(topic, &query).await?;
+            ids.extend(page.items.iter().filter(|message| message.dead_letter.is_some()).map(|message| message.id));
+            (query.after, more) = (page.items.last().map(|message| message.id), page.more);
+        }
+    }
+    Ok(ids)
 }
 
 fn messages(count: u64) -> String {

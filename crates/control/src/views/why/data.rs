@@ -108,7 +108,10 @@ fn deleted(state: &State, part: &Part) -> Option<WhyStep> {
 
 fn nearly_full(state: &State, storage: &dyn Contents, part: &Part) -> Option<WhyStep> {
     let max_bytes = *crate::admission::stores::parts(part.kind, state, &part.object)?.get(&part.name)?;
-    let percent = (100 * crate::admission::stores::usage(part, state, storage).1).checked_div(max_bytes.0)?;
+    let id = crate::admission::stores::id_of(part, state)?;
+    // Failed messages take no room from a publisher.
+    let bytes = if part.kind == DataKind::Queue { storage.topic_stats(id, Timestamp::default()).bytes } else { storage.usage(id).bytes };
+    let percent = (100 * bytes).checked_div(max_bytes.0)?;
     let result = if part.kind == DataKind::Volume { "fail with ENOSPC" } else { "get 507" };
     let text = format!("the {part} is {percent} % full: writes that do not fit {result}");
     let help = format!("raise its `maxBytes` of {max_bytes}, or delete {}", part.kind.words()[2]);
@@ -123,18 +126,22 @@ fn messages(state: &State, storage: &dyn Contents, id: &ComponentId, trigger: &M
     let topic = format!("{}/{}", trigger.from, trigger.topic);
     let own = stats.consumers.get(&consumer_name(id)).copied().unwrap_or_default();
     let text = format!("{id} consumes {topic}: lag {}, {} delayed or waiting for a retry", own.lag, own.delayed);
-    let failed = match &trigger.dead_letter {
-        Some(dead) => stats_of(dead).map(|stats| stats.messages).filter(|count| *count > 0).map(|count| {
-            let dead = format!("{}/{dead}", trigger.from);
-            let help = format!("`shoal queue peek {dead}{}` shows why they failed", namespace.within());
-            (format!("the dead-letter topic {dead} holds {}", counted(count)), help)
-        }),
-        None => (stats.counters.dropped > 0).then(|| {
-            let help = format!("set `triggers.messages.deadLetter` of component `{}` to keep them", id.component);
-            (format!("the topic {topic} has dropped {} that a consumer did not handle", counted(stats.counters.dropped)), help)
-        }),
-    };
-    let failed = failed.map(|(text, help)| WhyStep { help: Some(help), ..step("messages", WhyState::Warns, text) });
+    let within = namespace.within();
+    let dead = trigger.dead_letter.as_ref().and_then(|dead| {
+        let count = Some(stats_of(dead)?.messages).filter(|count| *count > 0)?;
+        let dead = format!("{}/{dead}", trigger.from);
+        Some((
+            format!("the dead-letter topic {dead} holds {}", counted(count)),
+            format!("`shoal queue peek {dead}{within}` shows why they failed"),
+        ))
+    });
+    let kept = state.topic(&TopicId::new(namespace, &trigger.from, &trigger.topic)).map(|own| storage.failed_stats(own.id).messages);
+    let kept = kept.filter(|count| *count > 0).map(|count| {
+        let help =
+            format!("`shoal queue peek {topic} --failed{within}` shows why; to deliver them again:   shoal queue retry {topic}{within}");
+        (format!("the topic {topic} keeps {} that failed", counted(count)), help)
+    });
+    let failed = dead.into_iter().chain(kept).map(|(text, help)| WhyStep { help: Some(help), ..step("messages", WhyState::Warns, text) });
     [step("messages", WhyState::Passes, text)].into_iter().chain(failed).collect()
 }
 

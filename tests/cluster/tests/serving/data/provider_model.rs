@@ -118,6 +118,7 @@ impl Pair {
         let position = self.pick(&[0, 0, 1]);
         let (topic, other) = (TOPICS[position], TOPICS[1 - position]);
         let held: Vec<u64> = self.storage.messages(topic.id, 0).map(|(id, _)| id).collect();
+        let failed: Vec<u64> = self.storage.failed_messages(topic.id, 0).map(|(id, _)| id).collect();
         let id = self.pick(&[&held[..], &[held.last().map_or(1, |last| last + 1)]].concat());
         let delay_ms = self.pick(&[0, 0, DAY_MS]);
         match self.below(100) {
@@ -130,7 +131,8 @@ impl Pair {
                 }
             }
             53 => Operation::Purge { topic: topic.id },
-            54..59 => Operation::Redrive { topic: topic.id, ids: vec![id, id, id + 1] },
+            54..59 => Operation::Redrive { topic: topic.id, ids: [id, id, id + 1].into_iter().chain(failed.first().copied()).collect() },
+            59 => Operation::PurgeFailed { topic: topic.id },
             kind => {
                 let settlement = match kind % 4 {
                     0 => Settlement::Done,
@@ -145,6 +147,25 @@ impl Pair {
 
     async fn apply_batch(&mut self, sequence: u64) {
         let operations = (0..=self.below(6) as u32).map(|position| (position, self.operation())).collect();
+        self.apply(sequence, operations).await;
+    }
+
+    /// A batch of its own, because a database makes room for a failed message only afterwards.
+    async fn fail_message(&mut self, sequence: u64) {
+        let position = self.pick(&[0, 1]);
+        let (topic, dead_letter) = (TOPICS[position].id, self.pick(&[None, Some(TOPICS[1 - position])]));
+        let Some((id, _)) = self.storage.messages(topic, 0).last() else { return };
+        let settlement = Settlement::Fail { attempt: 1, reason: "x".repeat(250) };
+        let consumer = self.pick(&CONSUMERS).to_owned();
+        self.apply(sequence, vec![(0, Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter })]).await;
+        let part = &self.parts[1 + position];
+        if answer(|| self.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), true)) {
+            answer(|| self.database.expire(part)).await.expect("an answer");
+            self.seen.insert("Displaced".to_owned());
+        }
+    }
+
+    async fn apply(&mut self, sequence: u64, operations: Vec<(u32, Operation)>) {
         let batch = Batch { session: Session { id: [7; 16], sequence }, operations };
         let mut own = batch.clone();
         for (_, operation) in &mut own.operations {
@@ -168,7 +189,7 @@ impl Pair {
             expected.into_iter().map(|(position, outcome)| (position, without_versions(outcome.into_result()))).collect();
         let parts = self.parts.each_ref();
         let found = answer(|| self.database.write(&parts, &own)).await.expect("an answer");
-        if sequence.is_multiple_of(4) {
+        if sequence % 8 < 2 {
             assert_eq!(answer(|| self.database.write(&parts, &own)).await.as_ref(), Ok(&found), "a repeated batch");
         }
         let found: Vec<_> = found.into_iter().map(|(position, result)| (position, without_versions(result))).collect();
@@ -232,6 +253,9 @@ impl Pair {
         for part in &parts[1..] {
             assert_eq!(summary.topic_stats(part.id, self.now), self.storage.topic_stats(part.id, self.now));
             assert_eq!(summary.bulk_counters(part.id), self.storage.bulk_counters(part.id));
+            assert_eq!(summary.failed_stats(part.id).bytes, self.storage.failed_stats(part.id).bytes);
+            let (failed, _) = answer(|| self.database.failed_messages(part, 0, 100)).await.expect("an answer");
+            assert!(failed.iter().map(|(id, _)| *id).eq(self.storage.failed_messages(part.id, 0).map(|(id, _)| id)));
             let due = answer(|| self.database.due(part, consumer, &[], 100)).await.expect("an answer");
             let ids: Vec<u64> = due.iter().map(|(id, _)| *id).collect();
             let found = answer(|| self.database.deliveries(part, consumer, &ids)).await.expect("an answer");
@@ -259,7 +283,10 @@ async fn random_operations_end_alike() {
             let as_of = pair.pick(&[step, step, step, 1]);
             pair.configure(as_of).await;
         }
-        pair.apply_batch(step).await;
+        pair.apply_batch(2 * step).await;
+        if step % 2 == 0 {
+            pair.fail_message(2 * step + 1).await;
+        }
         pair.compare_topics().await;
         if step % 5 == 0 {
             pair.compare_lists(Some(since)).await;
@@ -267,7 +294,7 @@ async fn random_operations_end_alike() {
             answer(|| pair.database.collect_garbage()).await.expect("an answer");
         }
     }
-    for kind in ["Cleared", "ConditionFailed", "BucketFull", "TopicFull", "NotANumber", "Overflow"] {
+    for kind in ["Cleared", "ConditionFailed", "BucketFull", "TopicFull", "NotANumber", "Overflow", "Displaced"] {
         assert!(pair.seen.contains(kind), "no operation ended with {kind}");
     }
 }
@@ -287,4 +314,26 @@ async fn a_watch_from_before_a_forgotten_deletion_must_list_again() {
     answer(|| database.expire(&part)).await.expect("an answer");
     assert_eq!(list(Some(4)).await, Err(StoreError::Compacted(4)));
     assert_eq!(list(Some(5)).await.map(|page| page.items), Ok(Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_message_expires_after_14_days() {
+    let Some(postgres) = Postgres::start().await else { return };
+    let mut pair = Pair::new(&postgres);
+    pair.align_ids(&postgres).await;
+    let (topic, consumers) = (TOPICS[0], BTreeSet::from(["a".to_owned()]));
+    let (part, configuration) = (pair.parts[1].clone(), TopicConfiguration::new(topic, consumers.clone()));
+    answer(|| pair.database.configure(&part, &configuration, 1)).await.expect("an answer");
+    pair.storage.apply(&Command::ConfigureTopicV2 { topic, consumers, as_of: 1 });
+    pair.apply(1, vec![(0, Operation::Publish { topic, message: NewMessage::default() })]).await;
+    let (id, settlement) =
+        (pair.storage.messages(topic.id, 0).next().expect("a message").0, Settlement::Fail { attempt: 1, reason: String::new() });
+    pair.apply(2, vec![(0, Operation::SettleOrKeep { topic: topic.id, consumer: "a".to_owned(), id, settlement, dead_letter: None })])
+        .await;
+    for (days, is_expired) in [(13, false), (1, true)] {
+        postgres.sql(&format!("UPDATE shoal.messages SET at = at - {}", days * DAY_MS));
+        assert!(answer(|| pair.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), is_expired)));
+        answer(|| pair.database.expire(&part)).await.expect("an answer");
+        assert_eq!(postgres.sql("SELECT count(*) FROM shoal.messages") == "0", is_expired);
+    }
 }

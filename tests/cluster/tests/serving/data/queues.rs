@@ -17,7 +17,8 @@ on_both_backends!(
     lag_scales_a_consumer_from_zero_and_back,
     messages_wait_for_a_consumer_and_are_deleted_only_on_request,
     commands_say_beforehand_how_many_messages_they_delete_or_repeat,
-    a_message_keeps_its_identity_and_ends_in_a_ring
+    a_message_keeps_its_identity_and_ends_in_a_ring,
+    failed_messages_are_kept_unless_the_consumer_drops_them
 );
 
 /// Continues the manifest of `orders`. The consumer quotes this password when it refuses the message `poison`.
@@ -204,7 +205,7 @@ async fn commands_say_beforehand_how_many_messages_they_delete_or_repeat(backend
     }
     until_lags(&node, &[("mail", 0), ("stats", 2)]).await;
 
-    let apply = ["apply", "--accept-permissions"];
+    let apply = ["apply", "--accept-permissions", "--yes"];
     for words in [&["plan"][..], &apply] {
         let repeats = "`shop/mailer` starts with 2 messages that the topic `shop/orders` holds, also 2 that `shop/mail` has handled";
         said_once(run(words, &shop(&["mailer", "stats"])), repeats);
@@ -236,23 +237,50 @@ async fn a_message_keeps_its_identity_and_ends_in_a_ring(backend: &mut Backend) 
         "    back: {{source: {}, triggers: {{messages: {{from: shop, topic: dead, deadLetter: orders}}}}}}\n",
         guest("orders").display()
     );
-    let ring = orders("{replicas: 1}", "") + &back;
-    let path = node.write("ring.yaml", &ring);
-    for warned in [node.shoal(&["lint", "-f", path.to_str().expect("a temporary path is text")]), node.apply(&ring)] {
-        assert!(warned.code == 0 && warned.err.contains("E0434") && warned.err.contains("dead -> orders -> dead"), "{warned:?}");
-    }
+    node.apply(&(orders("{replicas: 1}", "") + &back)).expect(0);
     let headers = json!({"ce-specversion": "1.0", "ce-id": "order-7", "CE-Source": "/checkout", "ce-time": "2026-01-02T03:04:05Z"});
     let request = http::Request::post(MESSAGES).header("host", "localhost").header("content-type", "application/json");
     let request = request.body(json!({"body": "bad 0 400", "headers": headers}).to_string().into()).expect("a request");
     let answer = raw::send(&node.api, request).await.expect("an answer");
     assert_eq!(answer.status, 200, "{answer:?}");
 
-    until_logged(&node, "it is dropped to end the ring of dead-letter topics").await;
-    let totals = &until_messages(&node, "orders", 0).await["totals"];
-    assert_eq!([&totals["published"], &totals["deadLettered"], &totals["dropped"]], [2, 1, 1]);
+    until_logged(&node, "is kept as the failed message").await;
+    let topic = until_messages(&node, "orders", 0).await;
+    assert_eq!([&topic["totals"]["published"], &topic["totals"]["dropped"], &topic["failed"]["messages"]], [2, 0, 1]);
     until_messages(&node, "dead", 0).await;
     eventually("three deliveries", || async {
         (node.shoal(&["logs", "orders"]).out.matches("bad: attempt 1 of /checkout order-7 ").count() == 3).then_some(())
     })
     .await;
+}
+
+async fn failed_messages_are_kept_unless_the_consumer_drops_them(backend: &mut Backend) {
+    let node = backend.node().await;
+    let manifest = |dead_letter: &str| orders("{replicas: 1}", "").replace("deadLetter: dead,", dead_letter);
+    let until_total = async |name: &str, count: u64| {
+        eventually(name, || async { queue::topic(&node, "orders").filter(|topic| topic["totals"][name] == count) }).await
+    };
+    node.apply(&manifest("")).expect(0);
+    node.shoal(&["queue", "publish", "shop/orders", "bad 0 400"]).expect(0);
+    let topic = until_total("deadLettered", 1).await;
+    assert_eq!([&topic["messages"], &topic["bytes"], &topic["failed"]["messages"]], [0, 0, 1]);
+    assert!(node.run("queue peek shop/orders --failed").expect(0).out.contains("status 400: cannot handle bad"));
+    assert!(node.run("why orders/consumer").out.contains("keeps 1 message that failed"));
+    node.until_says("get events", "keeps 1 failed message, each for 14 days").await;
+    until_metric(&node, "shoal_queue_failed_messages{namespace=\"default\",queue=\"shop\",topic=\"orders\"} 1").await;
+
+    assert_eq!(node.run("queue retry shop/orders").expect(0).out, "shop/orders: 1 message requeued\n");
+    assert_eq!(until_total("deadLettered", 2).await["failed"]["messages"], 1);
+    node.shoal(&["queue", "publish", "shop/orders", "later", "--delay", "1h"]).expect(0);
+    assert_eq!(node.run("queue purge shop/orders --failed --yes").expect(0).out, "shop/orders: 1 failed message deleted\n");
+    assert_eq!(until_messages(&node, "orders", 1).await["failed"], Value::Null);
+
+    node.apply(&manifest("deadLetter: none,")).expect(0);
+    // The earlier revision may still take the first messages.
+    eventually("a dropped message", || async {
+        node.shoal(&["queue", "publish", "shop/orders", "bad 0 400"]).expect(0);
+        queue::topic(&node, "orders").filter(|topic| topic["totals"]["dropped"] != 0)
+    })
+    .await;
+    until_logged(&node, "and is dropped").await;
 }
