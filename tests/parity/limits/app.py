@@ -8,15 +8,18 @@ import getpass
 import importlib.metadata
 import itertools
 import json
+import locale
 import multiprocessing.pool
+import os
 import pathlib
 import pickle
 import re
 import sqlite3
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from typing import Any
+from urllib.request import urlopen
 from xml.dom import minidom
 
 DEPTH = 100_000
@@ -97,9 +100,29 @@ async def patterns() -> Any:
         return matches, str(error)
 
 
+def result_of(work: Any) -> Any:
+    try:
+        return work()
+    except Exception as error:
+        return type(error).__name__
+
+
+async def locales() -> Any:
+    results = [result_of(functools.partial(locale.setlocale, locale.LC_NUMERIC, name)) for name in ("C", "de_DE.UTF-8", None)]
+    os.environ["TZ"] = "Europe/Berlim"
+    return results, result_of(time.tzset)
+
+
+async def transfer() -> Any:
+    return [urlopen(f"{os.environ['PEER']}/{step}").status for step in ("debit", "credit")]
+
+
 async def timeouts() -> Any:
     with ThreadPoolExecutor() as pool:
-        waits = [pool.submit(abs, 1).result(timeout=60), pool.submit(time.sleep, 0.1).result(timeout=0.01)]
+        slow = pool.submit(time.sleep, 3)
+        attempts = [lambda: slow.result(0.01), lambda: next(as_completed([slow], 0.01)), lambda: len(wait([slow], 0.01).not_done)]
+        waits = [pool.submit(abs, 1).result(timeout=60), *map(result_of, attempts), slow.result(), slow.result(0)]
+        waits += [list(pool.map(abs, [-2], timeout=60)), result_of(lambda: list(pool.map(time.sleep, [2], timeout=0.01)))]
     # Work that waits only for other work does not time out, whatever other timers the loop has.
     before, after = (asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9) for _ in range(2))
     await asyncio.gather(asyncio.sleep(0.25), before, asyncio.to_thread(time.sleep, 3), after)

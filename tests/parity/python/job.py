@@ -5,7 +5,6 @@ import contextlib
 import gc
 import hashlib
 import importlib
-import locale
 import multiprocessing
 import platform
 import random
@@ -44,8 +43,6 @@ def caught() -> None:
         multiprocessing.RLock()
     for _ in range(2):
         importlib.import_module("stubs").check()
-        for name in ("", "de_DE.UTF-8", "C"):
-            locale.setlocale(locale.LC_ALL, name)
         with contextlib.suppress(RuntimeError):
             threading.Timer(0, print).start()
         with contextlib.suppress(OSError):

@@ -20,7 +20,7 @@ async def app(scope: Any, _: Any, send: Any) -> None:
     global visits
     if scope["type"] == "http":
         visits += 1
-        await send({"type": "http.response.start", "status": 200})
+        await send({"type": "http.response.start", "status": 500 if KEY == "x" else 200})
         await send({"type": "http.response.body", "body": f"{KEY} {visits}".encode()})
         return
     try:

@@ -21,6 +21,7 @@ import preloading
 from component import without_code
 from errors import BuildError
 from leaks import without_leaks
+from local_time import with_time_zones
 from recursion import with_measured_recursions
 
 TOOLS = Path(__file__).parent.parent
@@ -104,6 +105,7 @@ def link(modules: dict[str, bytes], engine: Path, lock: int) -> None:
     shutil.rmtree(inputs)
     output, reported = engine / "engine.wasm", facts(engine)
     complete = without_leaks(with_measured_recursions(exceptions.restored(output.read_bytes(), modules.values())))
+    complete = with_time_zones(complete, reported["timeZonePointer"])
     output.write_bytes(preloading.rewrite(complete, reported["pidAddress"], reported["returnArea"]))
 
 

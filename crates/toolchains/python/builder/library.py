@@ -7,7 +7,7 @@ from component import CODE, CORE_MODULE, END, name, number, read_number, read_se
 
 CUSTOM, TYPE, FUNCTION = 0, 1, 3
 FUNCTION_NAMES = 1
-CALL, LOCAL_GET, IF = b"\x10", b"\x20", b"\x04\x40"
+CALL, CALL_INDIRECT, LOCAL_GET, IF = b"\x10", b"\x11", b"\x20", b"\x04\x40"
 
 
 class Library:
@@ -27,11 +27,18 @@ class Library:
     def wrap(self, function: str, before: bytes, after: bytes) -> None:
         """Runs these instructions around `function`. Its code moves to the end of the library, so no index changes."""
         own = self.indices[function] - self.imported
-        arguments = b"".join(local(index) for index in range(parameter_counts(self.parts[TYPE])[self.types[own]]))
         moved = self.imported + len(self.bodies)
         self.bodies.append(self.bodies[own])
         self.types.append(self.types[own])
-        self.bodies[own] = vector([]) + before + arguments + CALL + number(moved) + after + END
+        self.bodies[own] = vector([]) + before + self.arguments(own) + CALL + number(moved) + after + END
+
+    def redirect(self, function: str, pointer: bytes) -> None:
+        """Replaces `function` with a call of the function whose position in the table the instructions `pointer` give."""
+        own = self.indices[function] - self.imported
+        self.bodies[own] = vector([]) + self.arguments(own) + pointer + CALL_INDIRECT + number(self.types[own]) + number(0) + END
+
+    def arguments(self, own: int) -> bytes:
+        return b"".join(local(index) for index in range(parameter_counts(self.parts[TYPE])[self.types[own]]))
 
     def encode(self) -> bytes:
         bodies = [number(len(body)) + body for body in self.bodies]

@@ -17,6 +17,7 @@ from asyncio import CancelledError  # noqa: E402
 
 from shoal_sandbox import compiler, program  # noqa: E402
 from shoal_sandbox.files.temporary import warn_of_kept_file  # noqa: E402
+from shoal_sandbox.serve import django_safety  # noqa: E402
 from shoal_sandbox.serve.exchange import Exchange  # noqa: E402
 
 
@@ -50,6 +51,7 @@ class IncomingHandler(exports.IncomingHandler):
             self.application = self.application or app().serve()
             exchange = Exchange(request, response_out)
             try:
+                django_safety.check_request(exchange.authority)
                 self.application(exchange)
             except (Exception, CancelledError) as failure:
                 program.report(failure)

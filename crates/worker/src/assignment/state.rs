@@ -465,6 +465,8 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         start_retries: None,
         earlier: Vec::new(),
         provided: None,
+        // It is fixed for a revision, but servers before 0.6 omit it.
+        public_host: None,
         ..program.clone()
     };
     own(one) == own(other)

@@ -49,6 +49,9 @@ use crate::{
     upstream::registry::Upstreams,
 };
 
+/// Tells a language runtime that its program is reachable from other machines.
+const PUBLIC_HOST_VARIABLE: &str = "SHOAL_PUBLIC_HOST";
+
 pub struct SandboxEngine {
     runtime: Arc<Runtime>,
     code: CodeStore,
@@ -291,11 +294,15 @@ impl Engine for SandboxEngine {
             let secrets = secrets.iter().map(|(name, value)| (name.clone(), value.reveal().to_owned()));
             own.iter().map(|(name, value)| (name.clone(), value.clone())).chain(secrets).collect()
         };
+        let mut env: BTreeMap<_, _> = with(&assigned.env);
+        env.extend(
+            assigned.public_host.clone().filter(|_| code.has_language_runtime()).map(|host| (PUBLIC_HOST_VARIABLE.to_owned(), host)),
+        );
         let config = ProgramConfig {
             component: assigned.component.clone(),
             revision: assigned.revision,
             is_task: assigned.is_task,
-            env: with(&assigned.env),
+            env,
             args: assigned.args.clone(),
             config: with(&assigned.config),
             redactor: redactor(secrets),

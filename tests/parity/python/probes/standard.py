@@ -10,6 +10,31 @@ def dates() -> Any:
     return datetime.strptime("2026-03-31 23:30 +0000", "%Y-%m-%d %H:%M %z").astimezone(ZoneInfo("Europe/Berlin")).isoformat()
 
 
+def time_zones() -> Any:
+    import os
+    import sqlite3
+    import time
+    from datetime import datetime
+
+    earlier, results = os.environ.get("TZ", "UTC"), []
+    try:
+        for zone in ("Asia/Tokyo", ":Australia/Sydney", "CET-1CEST,M3.5.0,M10.5.0/3", "UTC+3", "UTC"):
+            os.environ["TZ"] = zone
+            time.tzset()
+            # Both times are 02:30 in central Europe.
+            moments = [datetime.fromtimestamp(seconds) for seconds in (86_400, 1_792_888_200, 1_792_891_800)]
+            results += [
+                [(str(moment.astimezone()), moment.fold, moment.timestamp(), moment.astimezone().tzname()) for moment in moments],
+                (time.timezone, time.altzone, time.daylight, time.tzname, time.ctime(86_400), datetime(2026, 7, 1).strftime("%s")),
+                (time.mktime((2026, 1, 15, 12, 0, 0, 0, 0, -1)), time.strftime("%H %Z %z", time.localtime(1_782_864_000))),
+                sqlite3.connect(":memory:").execute("select datetime('2026-07-01 12:00', 'localtime')").fetchone(),
+            ]
+    finally:
+        os.environ["TZ"] = earlier
+        time.tzset()
+    return results
+
+
 def date_formats() -> Any:
     from datetime import datetime
 

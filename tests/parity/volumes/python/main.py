@@ -72,6 +72,30 @@ def read() -> None:
     expect((MEDIA / "photo").read_text(), "photo")
 
 
+def options() -> None:
+    """The compile options of Debian's SQLite."""
+    database = sqlite3.connect(f"file:{DATA}/options.db?mode=rwc", isolation_level=None)
+    database.executescript("CREATE TABLE notes (text); INSERT INTO notes VALUES ('a'), ('b'), ('c'), ('private')")
+    expect(database.execute("DELETE FROM notes ORDER BY text DESC LIMIT ?", (1,)).rowcount, 1)
+    expect(b"private" in (DATA / "options.db").read_bytes(), False)
+    expect(database.execute("UPDATE notes SET text = 'x' || text RETURNING text ORDER BY text LIMIT 1 OFFSET 1").fetchall(), [("xb",)])
+    for rest, error in [("ORDER BY 1", "ORDER BY without LIMIT on DELETE"), ("LIMIT 1), (SELECT 2", 'near ")": syntax error')]:
+        expect(outcome(database.execute, f"DELETE FROM notes {rest}"), error)
+    expect(database.execute("SELECT count(*) FROM notes").fetchone(), (3,))
+    # The wait would outlast the Job.
+    database.execute("BEGIN IMMEDIATE")
+    expect(outcome(sqlite3.connect(DATA / "options.db", timeout=7200).execute, "DELETE FROM notes"), "database is locked")
+
+
+def temporary() -> None:
+    expect("/tmp/scratch" in outcome(sqlite3.connect, "/tmp/notes.db"), True)
+    sqlite3.connect("/tmp/scratch/notes.db").execute("CREATE TABLE notes (text)")
+    Path("/tmp/copy.db").write_bytes(Path("/tmp/scratch/notes.db").read_bytes())
+    copy = sqlite3.connect("/tmp/copy.db")
+    expect(copy.execute("SELECT * FROM notes").fetchall(), [])
+    expect(outcome(copy.execute, "INSERT INTO notes VALUES (1)"), "attempt to write a readonly database")
+
+
 def overlay() -> None:
     seed, instance = Path("instance/seed.txt"), Path("instance")
     expect([seed.read_text(), os.access(instance, os.W_OK), outcome(instance.mkdir)], ["packaged", True, "EEXIST"])

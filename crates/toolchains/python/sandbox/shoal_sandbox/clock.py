@@ -11,8 +11,8 @@ from .patching import replace
 
 DIRECTIVE = re.compile(r"%([-_0^#]*)(\d*)[EO]?(.?)", re.ASCII | re.DOTALL)
 
-# The conversions that the C library has.
-KNOWN = frozenset("%ABCDFGHIMRSTUVWXYZabcdeghjmnprstuwxyz")
+# The conversions that the C library has. Its `%s` ignores the time zone.
+KNOWN = frozenset("%ABCDFGHIMRSTUVWXYZabcdeghjmnprtuwxyz")
 NUMBERS = frozenset("CGHIMSUVWYdegjklmsuwy")
 PADDED_WITH_SPACES = frozenset("ekls")
 # The conversions that glibc adds, each with the conversion that has the same value.
@@ -35,9 +35,9 @@ def is_standard(template: str) -> bool:
 
 def convert(directive: re.Match[str], moment: tuple[Any, ...]) -> str:
     flags, width, letter = directive[1], int(directive[2] or 0), directive[3]
-    if letter not in KNOWN and letter not in ADDED:
+    if letter not in KNOWN and letter not in ADDED and letter != "s":
         return directive[0]
-    text = standard_strftime(f"%{ADDED.get(letter, letter)}", *moment)
+    text = str(int(time.mktime(*moment))) if letter == "s" else standard_strftime(f"%{ADDED.get(letter, letter)}", *moment)
     padding = flags.replace("^", "").replace("#", "")[-1:]
     if letter in NUMBERS:
         padding = padding or ("_" if letter in PADDED_WITH_SPACES else "0")

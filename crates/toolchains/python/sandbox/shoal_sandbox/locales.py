@@ -1,20 +1,14 @@
-"""The C library accepts the name of any locale, and then formats and sorts as in the C locale."""
+"""Refuses other locales than C. The C library accepts any name, and would then format and sort as in the C locale."""
 
-import functools
 import importlib
 import re
-import sys
 from typing import Any
 
 from .patching import replace
 
 C_LOCALE = re.compile(r"(C|POSIX)(\..*)?")
 
-
-@functools.lru_cache(maxsize=16)
-def warn(name: str) -> None:
-    effect = "numbers, dates and sorting follow the C locale"
-    print(f"warning: a sandbox has no locale {name}, so {effect}; use Babel, or the formats of your framework", file=sys.stderr)
+ADVICE = "a sandbox has only the C locale; use Babel, or the formats of your framework"
 
 
 def install() -> None:
@@ -22,10 +16,12 @@ def install() -> None:
     standard = locale._setlocale
 
     def set_locale(category: int, name: str | None = None, /) -> str:
+        # An empty name stands for the variables of the environment, so only the result tells which locale was selected.
+        earlier: str = standard(category)
         selected: str = standard(category, name)
-        for part in [] if name is None else selected.split(";"):
-            if not C_LOCALE.fullmatch(part):
-                warn(part)
+        if unsupported := [part for part in selected.split(";") if not C_LOCALE.fullmatch(part)]:
+            standard(category, earlier)
+            raise locale.Error(f"unsupported locale setting {unsupported[0]}: {ADVICE}")
         return selected
 
     replace(locale, _setlocale=set_locale)

@@ -17,11 +17,11 @@ from typing import Any, NoReturn, TypedDict
 
 from wit_world.imports import exit as host
 
-from . import fork, preload
+from . import fork, preload, time_zone
 from .files import modules, volume
 from .files.tree import PROJECT, disk
 from .patching import after_import, replace
-from .serve import asgi, django_static, wsgi
+from .serve import asgi, django_safety, django_static, wsgi
 from .serve.exchange import WAKE_METHOD, Exchange
 from .warmup import warm_up
 
@@ -57,8 +57,8 @@ def start(archive: memoryview) -> Entry:
     sys.argv[:1] = [entry["file"]]
     # Libraries call `Path.home()` when they are imported. Below /tmp, a program would lose its data without an error.
     os.environ.setdefault("HOME", PROJECT)
-    replace(time, tzset=check_time_zone)
-    check_time_zone()
+    replace(time, tzset=time_zone.tzset)
+    time_zone.tzset()
     # Packages extend the path, or install hooks, through `.pth` files. `site` would read them with the unchanged `_io`.
     replace(site, io=io)
     site.addsitedir("/packages")
@@ -71,14 +71,6 @@ def write_all(write: Callable[[memoryview], int], data: bytes) -> int:
     while rest:
         rest = rest[write(rest) :]
     return len(whole)
-
-
-def check_time_zone() -> None:
-    """The C library knows no zones. Django calls this with its TIME_ZONE."""
-    zone = os.environ.get("TZ", "").removeprefix(":")
-    if zone.removeprefix("Etc/") not in ("", "UTC", "UTC0", "GMT"):
-        advice = f"for that zone call `datetime.now(ZoneInfo({zone!r}))`, or `timezone.localtime()` of Django"
-        print(f"warning: `datetime.now()` and `date.today()` are in UTC, and not in {zone}; {advice}", file=sys.stderr)
 
 
 def is_module(path: str) -> bool:
@@ -106,6 +98,7 @@ class App:
         self.loop = asyncio.new_event_loop()
         asyncio.set_event_loop(self.loop)
         self.application = find(entry)
+        django_safety.check_start()
         self.is_asgi = asgi.is_asgi(self.application)
         if os.environ.get("DJANGO_SERVE_STATIC", "").lower() in ("1", "true"):
             self.application = django_static.wrap(self.application, self.is_asgi)
@@ -175,4 +168,4 @@ def name_user(getpass: Any) -> None:
 
 @after_import("zoneinfo")
 def add_time_zones(zoneinfo: Any) -> None:
-    zoneinfo.reset_tzpath(["/python/zones"])
+    zoneinfo.reset_tzpath([time_zone.ZONES])

@@ -44,7 +44,7 @@ def prepare() -> None:
             modules.linked[path.removeprefix(f"{directory}/").removesuffix(NATIVE_SUFFIX).replace("/", ".")] = path
     for part in (descriptors, paths, modules, channels, sockets, patching, clock, locales):
         part.install()
-    for name in ("net.tls", "threads"):
+    for name in ("net.tls", "threads", "futures"):
         importlib.import_module(f"{__package__}.{name}").install()
     for name in (*(f"{__package__}.{part}" for part in ("http.clients", "libc", "program", "compiler")), *PRELOADED):
         importlib.import_module(name)
@@ -75,6 +75,7 @@ def report(standard_library: list[str], pid_address: int) -> None:
     facts = {
         "archivePlace": id(ARCHIVE_PLACE) + sys.getsizeof(b"") - 1,
         "pidAddress": pid_address,
+        "timeZonePointer": importlib.import_module("_shoal").time_zone_pointer(),
         "returnArea": RETURN_AREA.buffer_info()[0],
         "builtIn": sorted({*sys.builtin_module_names, *(name for name in sys.modules if "." not in name)}),
         "standard": sorted(sys.stdlib_module_names),

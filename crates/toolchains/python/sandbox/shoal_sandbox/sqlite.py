@@ -11,11 +11,12 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 from .files.descriptors import open_descriptor
+from .files.temporary import admit_database
 from .files.tree import File, HostFile, disk, failure
 from .files.volume import host_open_descriptor
 from .patching import after_import
 
-ADVICE = "a sandbox writes databases only below /tmp and in a Volume, and reads them from `files` of the manifest"
+ADVICE = "a sandbox writes databases only in a Volume, or in /tmp/scratch if they are disposable, and reads them from `files`"
 
 # The position of `uri` among the arguments after `database`.
 URI_POSITION = 6
@@ -41,6 +42,8 @@ def open_file(path: bytes, flags: int, mode: int) -> int:
     if file and flags & os.O_WRONLY:
         # SQLite then opens the file for reading, so this is not logged as a refusal.
         raise failure(errno.EROFS, name)
+    if flags & os.O_WRONLY:
+        admit_database(name)
     # A descriptor of the sandbox would load the whole file into memory.
     return host_open_descriptor(file.path, os.O_RDONLY) if isinstance(file, HostFile) else open_descriptor(name, flags, mode)
 
@@ -63,10 +66,10 @@ def read_only_file(path: str) -> File | None:
     return node if isinstance(node, File) and not node.is_writable else None
 
 
-def immutable_uri(database: Any, is_uri: bool) -> str | None:
+def immutable_uri(database: Any) -> str | None:
     """For a read-only file, a URI that opens it without creating a WAL. Such a URI would hide the changes in an existing journal."""
     path, query = os.fsdecode(database), ""
-    if is_uri and path.startswith("file:"):
+    if path.startswith("file:"):
         parts = urlsplit(path)
         path, query = unquote(parts.path), parts.query
     journals = (read_only_file(f"{path}-{suffix}") for suffix in ("wal", "journal"))
@@ -81,7 +84,7 @@ def adapt_sqlite(api: Any) -> None:
 
     @functools.wraps(standard_connect)
     def connect(database: Any, *arguments: Any, **options: Any) -> Any:
-        if len(arguments) <= URI_POSITION and (uri := immutable_uri(database, options.get("uri", False))):
+        if len(arguments) <= URI_POSITION and (uri := immutable_uri(database)):
             database, options["uri"] = uri, True
         try:
             return standard_connect(database, *arguments, **options)

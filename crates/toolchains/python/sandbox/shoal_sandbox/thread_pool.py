@@ -1,8 +1,11 @@
 """`multiprocessing.pool.ThreadPool` on a `ThreadPoolExecutor`. The standard class needs threads to manage its queues."""
 
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Self
+
+from .futures import FinishedFuture, deadline_after, is_in_time
 
 type Work = Callable[..., Any]
 
@@ -10,14 +13,15 @@ type Work = Callable[..., Any]
 class AsyncResult:
     def __init__(self, future: Future[Any], callback: Work | None, error_callback: Work | None) -> None:
         self.future = future
-        self.failure = future.exception()
+        # The methods of the base class do not count as a wait.
+        self.failure = Future.exception(future)
         if self.failure is None and callback:
-            callback(future.result())
+            callback(Future.result(future))
         elif self.failure is not None and error_callback:
             error_callback(self.failure)
 
     def ready(self) -> bool:
-        return True
+        return self.future.done()
 
     def successful(self) -> bool:
         return self.failure is None
@@ -26,7 +30,9 @@ class AsyncResult:
         """The work has already run."""
 
     def get(self, timeout: float | None = None) -> Any:
-        return self.future.result(timeout)
+        if not is_in_time(self.future, deadline_after(timeout)):
+            raise sys.modules["multiprocessing"].TimeoutError
+        return self.future.result()
 
 
 class Results:
@@ -85,13 +91,14 @@ class ThreadPool:
         callback: Work | None = None,
         error_callback: Work | None = None,
     ) -> AsyncResult:
-        """Every item runs, also after a failure. Threads would share the time, so a timeout of the result never expires."""
+        """Every item runs, also after a failure. The result takes as long as its slowest item."""
         results = [self.apply_async(func, arguments) for arguments in iterable]
-        whole: Future[Any] = Future()
+        whole = FinishedFuture()
+        whole.ends_at = max((getattr(result.future, "ends_at", 0.0) for result in results), default=0.0)
         if failure := next((result.failure for result in results if result.failure is not None), None):
             whole.set_exception(failure)
         else:
-            whole.set_result([result.get() for result in results])
+            whole.set_result([Future.result(result.future) for result in results])
         return AsyncResult(whole, callback, error_callback)
 
     def map_async(self, func: Work, iterable: Iterable[Any], *rest: Any, **options: Any) -> AsyncResult:

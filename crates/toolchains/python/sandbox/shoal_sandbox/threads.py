@@ -20,6 +20,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
 from . import thread_pool
+from .futures import FinishedFuture, now
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
 from .refusals import UPSTREAM, refused
@@ -63,30 +64,6 @@ def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
             asyncio._enter_task(loop, task)
 
 
-class FinishedFuture(Future[Any]):
-    """Its work has already run, so a wait cannot time out. Nothing tells whether a thread would have finished before the wait."""
-
-    seconds = 0.0
-
-    def result(self, timeout: float | None = None) -> Any:
-        self.check(timeout)
-        return super().result(timeout)
-
-    def exception(self, timeout: float | None = None) -> BaseException | None:
-        self.check(timeout)
-        return super().exception(timeout)
-
-    def check(self, timeout: float | None) -> None:
-        if timeout is not None and timeout < self.seconds:
-            warn_of_timeout()
-
-
-@functools.cache
-def warn_of_timeout() -> None:
-    cause = "work in a thread pool has exceeded its timeout, which cannot expire, because the work runs when it is submitted"
-    print(f"warning: {cause}; give the call itself a timeout, or use `asyncio.wait_for`", file=sys.stderr)
-
-
 def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
     """Runs `work`, and returns a function that gives its outcome to `future`. A loop may cancel the future until then."""
     try:
@@ -99,13 +76,13 @@ def perform(future: Any, work: Callable[[], Any]) -> Callable[[], None]:
 def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     if pool._shutdown:
         raise RuntimeError("cannot schedule new futures after shutdown")
-    future, begin = FinishedFuture(), time.monotonic()
+    future, begin = FinishedFuture(), now()
     loop = asyncio._get_running_loop()
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
         perform(future, functools.partial(work, *arguments, **options))()
-    future.seconds = time.monotonic() - begin
+    future.has_run_since(begin)
     return future
 
 

@@ -1,5 +1,6 @@
 //! A program gives the answers that CPython gives, or an error that names the cause. The programs are in tests/parity/python.
 
+mod django;
 pub mod preloading;
 
 use std::{
@@ -70,7 +71,9 @@ async fn limits_are_reported_and_do_not_end_the_program() {
 #[tokio::test(flavor = "multi_thread")]
 async fn files_and_sqlite_in_a_volume_survive_their_sandbox() {
     if has_tools() {
-        volumes::check_overlay(&volumes::node_after_file_checks("python", "componentize main.py").await);
+        let node = volumes::node_after_file_checks("python", "componentize main.py").await;
+        volumes::check_overlay(&node);
+        assert!(volumes::check(&node, "mounts", "options temporary").contains("E0115: a database in /tmp is lost"));
     }
 }
 
@@ -112,7 +115,6 @@ pub async fn the_same_sources_answer_alike(node: &Node, project: &Path, interfac
         let servers = [format!("http://{peer}"), format!("http://localhost:{}", port(&node.http))];
         let compared = run(tool(project, "python").args(["compare.py", interface]).args(servers));
         assert_eq!(compared.code, 0, "{}{}{}", compared.out, compared.err, node.run("logs parity").out);
-        assert!(node.run("logs parity --tail 5000").out.contains("are in UTC, and not in Europe/Berlin"));
         let log = node.until_says("logs parity --tail 5000", "preloaded: the top level ran").await.out;
         assert!(!log.contains("could not be initialized") && !log.contains("refused a call"), "{log}");
         let connections = postgres.sql("SELECT count(*) FROM pg_stat_activity WHERE usename = 'shoal' AND query <> ''");
@@ -153,7 +155,7 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
     assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
     // `os.kill` is refused for another reason than a new process.
     assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len() + 1, "{log}");
-    assert_eq!(["'os.kill'", "has no locale"].map(|text| log.matches(text).count()), [1; 2], "{log}");
+    assert_eq!(log.matches("'os.kill'").count(), 1, "{log}");
     let [one, other] = [(); 2].map(|()| node.run("job run tasks -- draw").expect(0).out.split_once("drawn ").expect("a draw").1.to_owned());
     assert!(one.split_whitespace().zip(other.split_whitespace()).take(2).all(|(first, second)| first != second), "{one} {other}");
 }

@@ -1,17 +1,33 @@
-"""Warns about a file that stays in /tmp after a request. Its program may take it for stored."""
+"""Files in /tmp that their program may take for stored. A database is refused, and another file that outlives a request is logged."""
 
+import errno
+import os
 import re
 import sys
 from itertools import islice
 
-from .tree import Directory, disk
+from ..refusals import refused
+from .tree import Directory, disk, failure
 
 # A path with one of these words names a file that the program can do without. `tempfile` starts its names with `tmp`.
 DISPENSABLE = re.compile(r"/tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])")
 
+SCRATCH = "/tmp/scratch"
+
+LOST_DATABASE = f"E0115: a database in /tmp is lost with its sandbox; move it to a Volume, or to {SCRATCH} if it is disposable"
+
 ENTRIES_MAX = 50
 
 has_warned = False
+
+
+def admit_database(name: str) -> None:
+    """Call it before SQLite opens a file for writing."""
+    path = disk.absolute(name)
+    if path.startswith("/tmp/") and not DISPENSABLE.search(path.removeprefix("/tmp").lower()):
+        raise refused(failure(errno.EROFS, name, LOST_DATABASE))
+    if os.path.dirname(path) == SCRATCH:
+        os.makedirs(SCRATCH, exist_ok=True)
 
 
 def first_kept_file() -> str | None:

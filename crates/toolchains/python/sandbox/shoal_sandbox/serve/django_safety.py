@@ -1,0 +1,64 @@
+"""Keeps a Django project with the settings for development off public hosts. Settings often depend on the environment, so only the
+running program can judge them."""
+
+import functools
+import os
+import re
+import sys
+from typing import Any
+
+from ..patching import after_import, replace
+
+# The node sets it to a host of the component's routes that is not `localhost`.
+PUBLIC_HOST = "SHOAL_PUBLIC_HOST"
+
+# Links and triggers use the domain `internal`.
+PRIVATE_AUTHORITY = re.compile(r"(localhost|.+\.localhost|.+\.internal)\.?(:\d*)?", re.IGNORECASE)
+
+GENERATED_KEY = "django-insecure-"
+
+
+def dangers(settings: Any) -> list[str]:
+    found = []
+    if settings.DEBUG:
+        found.append("`DEBUG` shows its settings and source code: set `DEBUG = False`, and list the host in `ALLOWED_HOSTS`")
+    # `settings` itself raises an error for an empty key, which a project may never use.
+    keys = [settings._wrapped.SECRET_KEY, *getattr(settings, "SECRET_KEY_FALLBACKS", ())]
+    if any(os.fsdecode(key).startswith(GENERATED_KEY) for key in keys if isinstance(key, str | bytes)):
+        found.append(f"its `{GENERATED_KEY}` key lets anybody who has the source forge sessions: read a new `SECRET_KEY` from a Secret")
+    return found
+
+
+def refusal(host: str | None) -> str | None:
+    if not host or "django.core.handlers.base" not in sys.modules:
+        return None
+    settings = sys.modules["django.conf"].settings
+    found = dangers(settings) if settings.configured else []
+    return f"E0318: Django must not serve the public host {host!r}; {'; '.join(found)}" if found else None
+
+
+def check_start() -> None:
+    """Ends the program, which fails its deployment."""
+    if reason := refusal(os.environ.get(PUBLIC_HOST)):
+        sys.exit(reason)
+
+
+def check_request(authority: str) -> None:
+    """Settings can change after the start, and a node before 0.6 names no host."""
+    if "django.core.handlers.base" not in sys.modules:
+        return
+    if reason := refusal(os.environ.get(PUBLIC_HOST) or (None if PRIVATE_AUTHORITY.fullmatch(authority) else authority)):
+        raise RuntimeError(reason)
+
+
+@after_import("django.core.handlers.base")
+def check_each_handler(base: Any) -> None:
+    """A program may create its handler only in its first request."""
+    standard = base.BaseHandler.load_middleware
+
+    @functools.wraps(standard)
+    def load_middleware(*arguments: Any, **options: Any) -> None:
+        check_start()
+        standard(*arguments, **options)
+
+    replace(base.BaseHandler, load_middleware=load_middleware)
