@@ -74,6 +74,7 @@ const TASKS: Record<string, () => unknown> = {
     const pinning = () => https.get(url).on("socket", (socket) => socket.on("secureConnect", () => Object(socket).getPeerCertificate()));
     const attempts = [
       () => https.get(url, { minVersion: "TLSv1.3" }),
+      () => once(https.get(url, { headers: { host: "other.example" } }), "response"),
       () => https.get(url, { ciphers: "ECDHE+AES256" }),
       () => https.get(url, { agent: new https.Agent({ servername: "other.example" }) }),
       () => once(https.get(url, { agent: opening }), "response"),

@@ -11,4 +11,4 @@ database.unref();
 setInterval(() => database.write(key), 50).unref();
 
 let visits = 0;
-createServer((_, response) => response.end(`${key} ${++visits}`)).listen(3000);
+createServer((_, response) => response.writeHead(key === "x" ? 500 : 200).end(`${key} ${++visits}`)).listen(3000);

@@ -1,12 +1,20 @@
 // Reaches the limits that do not fail a request.
+import { once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
+import { text } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 
 let responses = 0;
 
 http
-  .createServer(async (request, response) => {
+  .createServer({ requestTimeout: 2000 }, async (request, response) => {
     const seen: unknown[] = [];
+    if (request.url === "/late") return void response.end(await sleep(2500).then(() => text(request).catch(() => "")));
+    if (request.url === "/transfer") {
+      await Promise.all([fetch(`${process.env.PEER}/debit`), once(response, "close")]);
+      await fetch(`${process.env.PEER}/credit`);
+    }
     if (request.url === "/large") seen.push(`${responses++}`.padEnd(4 << 20));
     if (request.url === "/scratch") fs.writeFileSync("/tmp/page.cache", "");
     if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");

@@ -1,5 +1,5 @@
 /** Joins the files of a program into the body of one function, with modules resolved as in Node.js. */
-import { existsSync, readFileSync, realpathSync } from "node:fs";
+import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { builtinModules, SourceMap } from "node:module";
 import { dirname, extname, relative, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -19,6 +19,7 @@ import { origins } from "./origins.ts";
 import { withCompiledHashing } from "./passwords.ts";
 import { inSandbox, packageOf } from "./paths.ts";
 import { withCompiledSqlite } from "./sqlite.ts";
+import { withOwnModes } from "./strictness.ts";
 import { Script } from "./syntax.ts";
 import { TABLE, Table } from "./table.ts";
 import { requireAvailable, unavailableModules } from "./unavailable.ts";
@@ -27,8 +28,6 @@ import { withoutUndiciParser } from "./undici.ts";
 export interface Bundle {
   /** It calls `require` and `__builtin` for built-in modules, and gives the exports of the entry to `__exported`. */
   code: string;
-  /** Not for a program in CommonJS, which may rely on that. */
-  isStrict: boolean;
   files: string[];
   /** For each line of the code: the index of its file, and its line there. */
   lines: Uint32Array;
@@ -59,6 +58,21 @@ const builtins: Plugin = {
     bundler.onLoad({ filter: /./, namespace: "node" }, ({ path }) => ({
       contents: `module.exports = __builtin(${JSON.stringify(`node:${path}`)});`,
     }));
+  },
+};
+
+/** esbuild prefers TypeScript for a name without an extension. In a file of JavaScript, the name means what Node.js would load. */
+const extensions: Plugin = {
+  name: "extensions",
+  setup(bundler) {
+    bundler.onResolve({ filter: /^\.\.?(\/|$)/, namespace: "file" }, ({ path, importer, kind, resolveDir }) => {
+      if (/\.[cm]?tsx?$/.test(importer) || packageOf(importer)) return undefined;
+      const isFile = (ending: string): boolean => !!statSync(resolve(resolveDir, path + ending), { throwIfNoEntry: false })?.isFile();
+      if (isFile("")) return undefined;
+      const hasRival = [".ts", ".tsx", ".jsx", ".css"].some((ending) => isFile(ending) || isFile(`/index${ending}`));
+      const ending = hasRival && [".js", ".json", ...(isFile("/package.json") ? [] : ["/index.js", "/index.json"])].find(isFile);
+      return ending ? bundler.resolve(path + ending, { kind, resolveDir, importer }) : undefined;
+    });
   },
 };
 
@@ -161,7 +175,7 @@ async function link(entry: string, table?: Table): Promise<Output> {
     write: false,
     metafile: true,
     logLevel: "silent",
-    plugins: [builtins, ...(table ? [table.plugin()] : []), unavailableModules, locations(resolve(entry))],
+    plugins: [builtins, ...(table ? [table.plugin()] : []), extensions, unavailableModules, locations(resolve(entry))],
   } satisfies BuildOptions;
   try {
     // Only the one format has `await` at the top level, and only the other the syntax of sloppy mode.
@@ -211,10 +225,11 @@ export async function bundle(given: string, include: string[]): Promise<Bundle> 
 
   const files = Object.keys(output.metafile.inputs).filter(existsSync);
   const own = files.filter((path) => !packageOf(path));
-  const code = output.script.edited();
+  const sections = output.script.editedSections();
+  const { files: sources, lines } = origins(sections.join(""), JSON.parse(output.map), ROOT);
   return {
-    code,
-    isStrict: own.some((path) => inputs[path]?.format === "esm"),
+    ...withOwnModes(sections, lines),
+    files: sources,
     ownSources: own.map((path) => readFileSync(path, "utf8")),
     data: [...discovery.data].sort(),
     omitted: discovery.omitted(output.script.facts),
@@ -223,7 +238,6 @@ export async function bundle(given: string, include: string[]): Promise<Bundle> 
       [...discovery.named.values()].map(({ specifier }) => specifier),
       Object.keys(inputs),
     ),
-    ...origins(code, JSON.parse(output.map), ROOT),
   };
 }
 

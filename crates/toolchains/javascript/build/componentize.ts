@@ -34,7 +34,7 @@ async function componentize({ entry, to, script, locales, include, preload }: Or
   warnOfUnsupported();
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
-  const { code, isStrict, files, lines, ownSources, data, omitted, additions } = await bundle(entry, include);
+  const { code, files, lines, ownSources, data, omitted, additions } = await bundle(entry, include);
   reportSubstitutions();
   if (additions.length > 0) console.error(`note: the program loads modules by computed names, so it includes ${additions.join(", ")}`);
   if (existsSync(".env") && files.some((file) => file.includes("node_modules/dotenv"))) {
@@ -42,7 +42,7 @@ async function componentize({ entry, to, script, locales, include, preload }: Or
   }
   const engine = new Engine(readFileSync(BASE_IMAGE));
   const head = `__host.entry = ${JSON.stringify(inSandbox(entry))}; __host.program = async (require, __exported) => {`;
-  const body = `${head}${isStrict ? '"use strict";' : ""} const __builtin = require; ${code}}`;
+  const body = `${head} const __builtin = require; ${code}}`;
   try {
     engine.run("program", body);
   } catch (error) {

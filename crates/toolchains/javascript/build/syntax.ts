@@ -53,9 +53,9 @@ export class Script {
     }
   }
 
-  /** The code, in which functions do not depend on a helper for their names, and each file has its own `require`. */
-  edited(): string {
-    return this.#sections.map((section) => section.edited()).join("");
+  /** The code of each file, in which functions do not depend on a helper for their names, and each file has its own `require`. */
+  editedSections(): string[] {
+    return this.#sections.map((section) => section.edited());
   }
 
   #add(file: string | undefined, section: Section, text: string): void {

@@ -1,13 +1,21 @@
 /** One request that the component answers, and one that it sends. Both kinds of HTTP API are built on these. */
 
 import { type Cause, type Handle, host, type Input, type Pairs } from "./host.ts";
-import { loop, operate, release } from "./loop.ts";
+import { addTimer, isEmpty, loop, operate, release, removeTimer, type Timer } from "./loop.ts";
 import { type Destination, Reader, type Source, Writer } from "./pipes.ts";
 import { preparation } from "./preload.ts";
 import { coded, type Failure } from "./support.ts";
 
 /** A whole body up to this length counts as sent at once, as it does in Node.js when it fits into the buffer of the socket. */
 const BUFFERED_LENGTH_MAX = 16 << 10;
+
+/** Asking the node whether the client has left costs a call, so only a request without an early response does it. */
+const WATCH_AFTER_MS = 100;
+
+/** How often a request without a client checks whether the program could still be working on it. */
+const IDLE_CHECK_MS = 1000;
+
+const SAFE_METHODS = ["GET", "HEAD", "OPTIONS"];
 
 export interface RequestHead {
   method: string;
@@ -34,6 +42,8 @@ export interface Exchange {
   readonly isOpen: boolean;
   /** Gets an error if the response could not be sent completely. */
   onClose: ((error?: Failure) => void) | undefined;
+  /** The client has left, but the request may change data, and so stays open until the program responds or aborts. */
+  onLeave?: () => void;
   /** Can be called once. */
   body(): Source;
   /** Returns a writer unless the body is given `whole`. */
@@ -46,14 +56,19 @@ export class HostExchange implements Exchange {
   readonly head: RequestHead;
   readonly cause: Cause;
   onClose: ((error?: Failure) => void) | undefined;
+  declare onLeave: (() => void) | undefined;
   #handle: Handle<"exchange">;
   #writer: Writer | undefined;
+  #timer: Timer | undefined;
+  /** The operation that waits for the client to leave. */
+  #watch: number | undefined;
   #isClosed = false;
 
   constructor(handle: Handle<"exchange">, head: RequestHead) {
     this.#handle = handle;
     this.head = head;
     this.cause = { exchange: handle, headers: head.headers };
+    if (head.method !== "SHOAL-WAKE") this.#after(WATCH_AFTER_MS, () => this.#watchClient());
   }
 
   get isOpen(): boolean {
@@ -65,6 +80,8 @@ export class HostExchange implements Exchange {
   }
 
   respond(status: number, headers: Pairs, whole: Input | undefined): Writer | undefined {
+    if (this.#isClosed) return undefined;
+    this.#stopWatching();
     // With open sockets, ending early would let the loop rest between overlapping requests, which costs more than waiting.
     const awaitsDelivery = whole === undefined || whole.length > BUFFERED_LENGTH_MAX || loop.watchers.size > 0;
     operate(
@@ -81,8 +98,40 @@ export class HostExchange implements Exchange {
     this.#close(coded("ECONNRESET", "aborted"));
   }
 
+  #after(millis: number, fire: () => void): void {
+    this.#timer = { dueAt: host.now() + millis, hasRef: () => false, fire };
+    addTimer(this.#timer);
+  }
+
+  /** WASI has no such event. The node answers this request with 410 when the client has left. */
+  #watchClient(): void {
+    const answered: HostResponded = (error, parts) => {
+      if (!error) host.closeReader(parts[2]);
+      if (this.#watch === undefined) return;
+      this.#watch = undefined;
+      if (error || parts[0] !== 410) return;
+      if (SAFE_METHODS.includes(this.head.method)) return this.abort();
+      this.#closeWhenIdle();
+      this.onLeave?.();
+    };
+    const start = (id: number): void => void host.send(id, this.#handle, "SHOAL-WATCH", "http://shoal.internal/client", [], "");
+    this.#watch = operate(start, answered, false);
+  }
+
+  /** A program that has seen its client leave may never respond. */
+  #closeWhenIdle(): void {
+    this.#after(IDLE_CHECK_MS, () => (isEmpty() ? this.abort() : this.#closeWhenIdle()));
+  }
+
+  #stopWatching(): void {
+    if (this.#timer) removeTimer(this.#timer);
+    if (this.#watch !== undefined) host.cancel(this.#watch);
+    this.#timer = this.#watch = undefined;
+  }
+
   #close(error?: Failure): void {
     if (this.#isClosed) return;
+    this.#stopWatching();
     this.#isClosed = true;
     if (error) this.#writer?.abort();
     this.cause.exchange = undefined;

@@ -230,7 +230,7 @@ async fn check_preloading(node: &Node, project: &Path) {
 async fn an_existing_project_needs_one_command_and_keeps_its_globals() {
     let server = "visits = 0; if (require.main === module) require('http').createServer((_, to) => to.end(`${++visits}`)).listen(3000);";
     let Some(project) = project_with(&[("package.json", r#"{"scripts": {"start": "node bin/www"}}"#), ("bin/www", server)]) else { return };
-    shoal(project.path(), "init --name old").expect(0);
+    shoal(project.path(), "init --stateless --name old").expect(0);
     assert!(shoal(project.path(), "init").expect(1).err.contains("app.yaml exists"));
     let node = parity::node_with_code("javascript").await;
     let manifest = project.path().join("app.yaml");
@@ -303,6 +303,33 @@ async fn modules_are_chosen_as_in_node_js() {
     assert!(ran.out.contains("sync sync+memory /app/node_modules/tool/package.json whole"), "{ran:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn each_module_keeps_its_mode_and_javascript_loads_no_typescript_by_a_short_name() {
+    let report = "console.log('modes', strict(), sloppy(), own(), price)";
+    let required = format!("const {{ strict, own }} = require('frozen'), sloppy = require('loose'), price = require('./price'); {report}");
+    let imported = format!("import {{ strict, own }} from 'frozen'; import sloppy from 'loose'; import price from './price'; {report}");
+    let assignment = "try { Object.freeze({ a: 1 }).a = 2; return 'ignored' } catch (error) { return error.name }";
+    let files = [
+        ("required.cjs", required.as_str()),
+        ("imported.mjs", &imported),
+        ("price.js", "module.exports = 'js'"),
+        ("price.ts", "export default 'ts'"),
+        ("node_modules/frozen/package.json", r#"{"type": "module"}"#),
+        ("node_modules/frozen/index.js", &format!("export function strict(_ = 1) {{ {assignment} }} export {{ own }} from './own.cjs'")),
+        ("node_modules/frozen/own.cjs", &format!("'use strict'; exports.own = () => {{ {assignment} }}")),
+        ("node_modules/loose/index.js", &format!("module.exports = () => {{ {assignment} }}")),
+    ];
+    let Some(project) = project_with(&files) else { return };
+    let node = parity::node_with_code("javascript").await;
+    for entry in ["required.cjs", "imported.mjs"] {
+        shoal(project.path(), &format!("componentize {entry}")).expect(0);
+        let spec = format!("{{source: {}, suspend: true, retries: 0}}", project.path().join("app.wasm").display());
+        node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: modes}}, spec: {spec}}}")).expect(0);
+        let ran = node.run("job run modes").expect(0);
+        assert!(ran.out.contains("modes TypeError ignored TypeError js"), "{entry}: {ran:?}");
+    }
+}
+
 #[test]
 fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
     let files = [
@@ -363,7 +390,7 @@ async fn a_customer_of_the_helpdesk_signs_up_and_opens_a_ticket_in_chromium() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sveltekit_renders_a_page_and_takes_its_form() {
     let Some((project, _turn)) = copy_of("tests/parity/sveltekit") else { return };
-    shoal(&project, "init --name guestbook").expect(0);
+    shoal(&project, "init --stateless --name guestbook").expect(0);
     let node = parity::node_with_code("javascript").await;
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.join("app.yaml"))).expect(0);
     parity::keep_code(&node, "javascript");

@@ -1,7 +1,6 @@
 /** File streams. They are functions and not classes, because packages such as graceful-fs call them with `apply`. */
 import { Readable, Writable } from "node:stream";
-import { type AnyFunction, type Callback, define } from "../../core/support.ts";
-import { ignoreOptions } from "../arguments.ts";
+import { type AnyFunction, type Callback, define, refuseOptions } from "../../core/support.ts";
 import { asBuffer } from "../buffer.ts";
 import { type Options, optionsOf } from "./calls.ts";
 import { BY_DESCRIPTOR, readBytes, writeBytes } from "./descriptors.ts";
@@ -16,7 +15,7 @@ const HIGH_WATER_BYTES = 64 << 10;
 
 function begin(stream: FileStream, base: unknown, name: unknown, options: StreamOptions & { flags: string }): void {
   const { fd = null, flags, mode, start, autoClose = true } = options;
-  ignoreOptions("a file stream", options, ["fs"], "it always uses node:fs");
+  refuseOptions("a file stream", options, ["fs"], "create the stream with that file system's own function");
   Object.assign(stream, { path: name, fd: Object(fd).fd ?? fd, flags, mode, start });
   (base as AnyFunction).call(stream, { ...options, autoDestroy: autoClose });
 }

@@ -1,4 +1,4 @@
-/** Warns about a file that stays in `/tmp` after all requests. Its program may take it for stored. */
+/** Files in `/tmp` that their program may take for stored. A database is refused, and another file that outlives all requests is logged. */
 import { loop } from "../../core/loop.ts";
 import { warnOnce } from "../../core/support.ts";
 import type { MemoryDirectory } from "./inodes.ts";
@@ -6,7 +6,19 @@ import type { MemoryDirectory } from "./inodes.ts";
 /** A name with one of these words belongs to a file that the program can do without. */
 const DISPENSABLE = /^tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])/;
 
+export const SCRATCH = "/tmp/scratch";
+
 let hasWarned = false;
+
+/** Whether SQLite may write `file`, which is absolute. A refusal is logged, because SQLite then opens an existing file for reading. */
+export function admitsDatabase(file: string): boolean {
+  const [, top, ...names] = file.toLowerCase().split("/");
+  if (top !== "tmp" || names.some((name) => DISPENSABLE.test(name))) return true;
+  warnOnce(
+    `E0115: the database ${JSON.stringify(file)} would be lost with its sandbox; move it to a Volume, or to ${SCRATCH} if it is disposable`,
+  );
+  return false;
+}
 
 function* filesBelow(directory: MemoryDirectory, path: string): Generator<string> {
   for (const [name, inode] of directory.entries) {

@@ -176,9 +176,12 @@ export class ClientRequest extends OutgoingMessage {
       throw unsupported(`a chunked body of ${this.method}`, "set Content-Length");
     if (whole?.length === 0 && /^(POST|PUT|PATCH)$/.test(this.method) && !this.hasHeader("content-length"))
       headers.push(["content-length", "0"]);
-    const { origin } = new URL(this.#origin);
-    if (URL.parse(`${this.protocol}//${this.getHeader("host")}`)?.origin !== origin)
-      warnOnce("the `Host` header of an HTTP request has no effect in Shoal: the node always sends the host of the URL");
+    const { origin, hostname } = new URL(this.#origin);
+    // The node sends the host of the URL, which may be another site of the same server.
+    if (this.hasHeader("host") && URL.parse(`http://${this.getHeader("host")}`)?.hostname !== hostname) {
+      this.destroy(unsupported("a `Host` header other than the host of the URL", "remove the header; for http-proxy, set `changeOrigin`"));
+      return undefined;
+    }
     const passed = headers.filter(([name]) => name !== "expect");
     const kept = typeof whole === "object" ? new Uint8Array(whole) : whole;
     const backlog = whole === undefined ? new Backlog() : undefined;

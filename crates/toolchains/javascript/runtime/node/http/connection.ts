@@ -73,6 +73,12 @@ export class Connection extends EventEmitter {
     return this;
   }
 
+  /** The client has left, and the request continues. Parsers skip the body of a destroyed socket, so an unread body keeps it open. */
+  leave(): void {
+    this.#carried = { abort() {} };
+    if (this._httpMessage?.req.complete) this.destroy();
+  }
+
   resetAndDestroy(): this {
     return this.destroy();
   }

@@ -19,8 +19,11 @@ export const HEADER_BYTES_MAX = 64 << 10;
 /** What a server gets if it asks for any free port. */
 const EPHEMERAL_PORT = 49_152;
 
+/** The default of Node.js. */
+const REQUEST_TIMEOUT_MS = 300_000;
+
 const OF_THE_GATEWAY = "the gateway holds the connections; set limits on the route and in `resources`";
-const CONNECTION_OPTIONS = ["connectionsCheckingInterval", "headersTimeout", "keepAliveInitialDelay", "keepAliveTimeout", "requestTimeout"];
+const CONNECTION_OPTIONS = ["connectionsCheckingInterval", "headersTimeout", "keepAliveInitialDelay", "keepAliveTimeout"];
 const LIMITS = ["maxConnections", "maxHeadersCount", "maxRequestsPerSocket"];
 
 const EXCHANGE = Symbol("exchange");
@@ -35,6 +38,7 @@ interface Options {
   joinDuplicateHeaders?: boolean;
   maxHeaderSize?: number;
   rejectNonStandardBodyWrites?: boolean;
+  requestTimeout?: number;
   uniqueHeaders?: string[];
 }
 
@@ -84,6 +88,13 @@ export class ServerResponse extends OutgoingMessage {
     throw unsupported("`assignSocket` of a response", "use the response that the server passes");
   }
 
+  /** A request that has outlived its client ends here. */
+  override end(...values: unknown[]): this {
+    super.end(...values);
+    if (this.closed) this[EXCHANGE]?.abort();
+    return this;
+  }
+
   override _implicitHeader(): void {
     this.writeHead(this.statusCode);
   }
@@ -121,7 +132,7 @@ function checkedOptions(options: Options): Options {
     ["insecureHTTPParser", "joinDuplicateHeaders", "rejectNonStandardBodyWrites", "requireHostHeader"],
     "boolean",
   );
-  requireOptionTypes(options, CONNECTION_OPTIONS, "number");
+  requireOptionTypes(options, [...CONNECTION_OPTIONS, "requestTimeout"], "number");
   ignoreOptions("an HTTP server", options, [...CONNECTION_OPTIONS, "insecureHTTPParser"], OF_THE_GATEWAY);
   if (integer("maxHeaderSize", options.maxHeaderSize ?? 0) > HEADER_BYTES_MAX)
     ignoreOptions("an HTTP server", options, ["maxHeaderSize"], "the gateway accepts at most 64 KiB");
@@ -132,6 +143,7 @@ function checkedOptions(options: Options): Options {
 export class Server extends EventEmitter {
   listening = false;
   timeout = 0;
+  requestTimeout = REQUEST_TIMEOUT_MS;
   [OPTIONS]: Options | undefined;
   [PORT] = 0;
   [TRACKS_CONNECTIONS] = false;
@@ -140,6 +152,7 @@ export class Server extends EventEmitter {
     super();
     const listener = takeCallback(values);
     if ((values[0] ?? undefined) !== undefined) this[OPTIONS] = checkedOptions(values[0] as Options);
+    this.requestTimeout = this[OPTIONS]?.requestTimeout ?? REQUEST_TIMEOUT_MS;
     if (listener) this.on("request", listener);
     this.on("newListener", noteListener);
   }
@@ -246,14 +259,19 @@ export function serveNode(server: Server, exchange: Exchange): void {
   }
   // Parsers skip a body that no header announces, and the host does not pass that one on.
   const body = exchange.body();
+  const expired = (): void => void exchange.respond(408, [], "");
+  const [arrivedAt, timer] = [host.now(), server.requestTimeout > 0 ? setTimeout(expired, server.requestTimeout).unref() : undefined];
+  exchange.onClose = () => timer?.close();
   const begin = (first?: Uint8Array): void => {
+    timer?.close();
+    if (!exchange.isOpen) return;
     if (first && !headers.some((pair) => pair[0] === "transfer-encoding")) headers.push(["transfer-encoding", "chunked"]);
-    emitRequest(server, exchange, first && body, first);
+    emitRequest(server, exchange, first && body, first, host.now() - arrivedAt);
   };
   body.next().then(begin, () => exchange.abort());
 }
 
-function emitRequest(server: Server, exchange: Exchange, body: Source | undefined, first?: Uint8Array): void {
+function emitRequest(server: Server, exchange: Exchange, body: Source | undefined, first?: Uint8Array, waitedMs = 0): void {
   const { head } = exchange;
   const options = server[OPTIONS];
   const socket = new Connection(exchange);
@@ -272,10 +290,17 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   socket.server = server;
   socket._httpMessage = response;
   if (server.timeout) socket.setTimeout(server.timeout);
+  const upload = request.complete || !(server.requestTimeout > 0) ? undefined : limitUpload(response, server.requestTimeout - waitedMs);
   const close = (): void => {
+    upload?.close();
+    if (response.closed) return;
     response.destroyed = response.closed = response._closed = true;
     socket.setTimeout(0);
     process.nextTick(() => response.emit("close"));
+  };
+  exchange.onLeave = () => {
+    socket.leave();
+    close();
   };
   exchange.onClose = (error) => {
     if (error) {
@@ -288,6 +313,24 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   };
   if (options || server[TRACKS_CONNECTIONS] || request.headers.expect) dispatch(server, request, response, head.headers);
   else server.emit("request", request, response);
+}
+
+/** `requestTimeout`: a request that has not arrived completely gets 408, and its connection is closed. */
+function limitUpload(response: ServerResponse, millis: number): NodeJS.Timeout {
+  const { req: request, socket } = response;
+  const refuse = (): void => {
+    if (request.complete || response.finished || response.closed) return;
+    const error = coded("ERR_HTTP_REQUEST_TIMEOUT", "Request timeout");
+    const exchange = response[EXCHANGE] as Exchange;
+    if (!response.headersSent) exchange.respond(408, [], "");
+    response.destroyed = true;
+    socket.server?.emit("clientError", error, socket.destroy(error));
+  };
+  return setTimeout(() => {
+    // Node.js would have received a short body before the program reads it.
+    request.read(0);
+    setTimeout(refuse, millis / 2).unref();
+  }, millis / 2).unref();
 }
 
 function customRequest({ IncomingMessage: Kind = IncomingMessage, highWaterMark }: Options, socket: Connection): IncomingMessage {

@@ -19,7 +19,8 @@ const PHASE = { call: 0, step: 1, inverse: 2, value: 3, finish: 4 };
 /** In the order of engine/src/sqlite/statement.rs. */
 const COLUMN_PROPERTIES = ["name", "column", "table", "database", "type"];
 
-const ADVICE = "a sandbox writes databases only below /tmp and in a Volume, and reads them from `files` of the manifest";
+const ADVICE =
+  "a sandbox writes databases only in a Volume, or in /tmp/scratch if they are disposable, and reads them from `files` of the manifest";
 
 export interface Settings {
   flags: number;
