@@ -29,7 +29,8 @@ func main() {
 
 func run() error {
 	buffer := libc.Scratch
-	checkFiles(buffer, "/tmp")
+	expect("a database in /tmp", int(create("/tmp/notes.db")), -libc.EROFS)
+	checkFiles(buffer, "/tmp/scratch")
 	checkFiles(buffer, "/data")
 	checkEarlierRun(buffer)
 	checkLocks(buffer)
@@ -75,7 +76,7 @@ func checkEarlierRun(buffer uintptr) {
 
 func checkLocks(buffer uintptr) {
 	const getLock, setLock, setOFDLock, exclusive, unlocked = 5, 6, 37, 1, 2
-	fd := create("/tmp/locked.db")
+	fd := create("/tmp/scratch/locked.db")
 	*at[[4]int64](buffer) = [4]int64{exclusive}
 	expect("an OFD lock", libc.Call(fcntl, fd, setOFDLock, buffer), -libc.EINVAL)
 	expect("F_SETLK", libc.Call(fcntl, fd, setLock, buffer), 0)
@@ -89,10 +90,10 @@ func checkMappings() {
 		defer libc.Call(closeFile, fd)
 		return min(libc.Call(mmap, 0, page, 3, shared, fd), 0)
 	}
-	create("/tmp/b.db-wal")
-	expect("mapping a WAL index", mapFile("/tmp/b.db-shm"), 0)
-	expect("mapping a database", mapFile("/tmp/b.db"), -libc.ENODEV)
-	expect("mapping a database with a misleading name", mapFile("/tmp/c-shm"), -libc.ENODEV)
+	create("/tmp/scratch/b.db-wal")
+	expect("mapping a WAL index", mapFile("/tmp/scratch/b.db-shm"), 0)
+	expect("mapping a database", mapFile("/tmp/scratch/b.db"), -libc.ENODEV)
+	expect("mapping a database with a misleading name", mapFile("/tmp/scratch/c-shm"), -libc.ENODEV)
 	// The sum exceeds the memory limit. The allocator unmaps parts of a mapping.
 	for range 200 {
 		start := uintptr(libc.Call(mmap, 0, 16*page, 3, anonymous))

@@ -17,6 +17,14 @@ func main() {
 			}
 		})
 	}
+	http.HandleFunc("/transfer", func(_ http.ResponseWriter, request *http.Request) {
+		for _, step := range []string{"/debit", "/credit"} {
+			call, _ := http.NewRequestWithContext(request.Context(), "GET", os.Getenv("PEER")+step, nil)
+			if response, err := http.DefaultClient.Do(call); err == nil {
+				response.Body.Close()
+			}
+		}
+	})
 	responses := 0
 	http.HandleFunc("/large", func(response http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(response, responses, strings.Repeat(" ", 4<<20))

@@ -4,7 +4,7 @@ package libc
 
 import "syscall"
 
-const ENOENT, EEXIST, ENODEV, EINVAL, ENOSYS = 2, 17, 19, 22, 38
+const ENOENT, EEXIST, ENODEV, EINVAL, EROFS, ENOSYS = 2, 17, 19, 22, 30, 38
 
 // Scratch is a page of memory.
 var Scratch uintptr

@@ -9,7 +9,10 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::guests::parity::{self, shoal};
+use crate::guests::{
+    disconnects::Peer,
+    parity::{self, shoal},
+};
 
 const HOST: &str = "limits.localhost";
 const ONE_SANDBOX: &str = "reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}";
@@ -21,9 +24,12 @@ pub async fn check_python(node: &Node) {
     ];
     let project = parity::directory_with(&files);
     shoal(project.path(), "componentize app.py").expect(0);
-    deploy(node, project.path(), &ONE_SANDBOX.replace("concurrent", "serial"));
-    assert_eq!(get(node, "/timeouts").await, r#"[[1, null], "TimeoutError"]"#);
-    node.until_says("logs limits", "warning: work in a thread pool has exceeded its timeout").await;
+    let peer = Peer::start().await;
+    deploy(node, project.path(), &format!("{}, {}", ONE_SANDBOX.replace("concurrent", "serial"), peer.settings()));
+    let waits = r#"[1, "TimeoutError", "TimeoutError", 1, null, null, [2], "TimeoutError"]"#;
+    assert_eq!(get(node, "/timeouts").await, format!(r#"[{waits}, "TimeoutError"]"#));
+    assert_eq!(get(node, "/locales").await, r#"[["C", "Error", "C"], "ValueError"]"#);
+    peer.check_transfer(node, "limits", "POST").await;
     assert_eq!(get(node, "/system").await, r#"[[[1, 2], 8, 5], "nobody", ["tax"], "distutils"]"#);
     assert!(!node.run("why limits").expect(0).out.contains("E0317"), "no request has waited for a stream");
 
@@ -70,7 +76,17 @@ pub async fn check_javascript(node: &Node) {
         assert_eq!(node.run("logs limits").out.contains("E0316: outgoing requests wait, because the sandbox has"), limit < 3);
     }
     assert_eq!(get(node, "/order").await, r#"["end","close"]"#);
-    deploy(node, project.path(), ONE_SANDBOX);
+    let peer = Peer::start().await;
+    deploy(node, project.path(), &format!("{ONE_SANDBOX}, {}", peer.settings()));
+    // The program continues only after the event `close`.
+    for method in ["POST", "GET"] {
+        peer.check_transfer(node, "limits", method).await;
+    }
+    for (declared, expected) in [(4, "HTTP/1.1 200"), (5, "HTTP/1.1 408")] {
+        let request = format!("POST /late HTTP/1.1\r\nhost: {HOST}\r\ncontent-length: {declared}\r\n\r\nfour");
+        let answer = raw::exchange(&node.http, request.as_bytes(), expected.len()).await.unwrap();
+        assert!(answer.starts_with(expected), "{answer}");
+    }
     check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
 }
@@ -79,7 +95,9 @@ pub async fn check_go(node: &Node) {
     let project =
         parity::directory_with(&[("main.go", include_str!("../../../../parity/limits/main.go")), ("go.mod", "module limits\n\ngo 1.24\n")]);
     shoal(project.path(), "componentize .").expect(0);
-    deploy(node, project.path(), ONE_SANDBOX);
+    let peer = Peer::start().await;
+    deploy(node, project.path(), &format!("{ONE_SANDBOX}, {}", peer.settings()));
+    peer.check_transfer(node, "limits", "POST").await;
     check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
 }

@@ -15,6 +15,27 @@ func ShoalWarnOfKeptFile() {
 	}
 }
 
+// ShoalAdmitDatabase returns an error, and logs it, unless SQLite may write the file with this absolute path.
+func ShoalAdmitDatabase(path string) error {
+	const scratch = "/tmp/scratch"
+	rest, isTemporary := stringslite.CutPrefix(path, "/tmp/")
+	if stringslite.HasPrefix(path, scratch+"/") {
+		// It may exist already.
+		_ = Mkdir(scratch, 0o700)
+	}
+	for name := ""; isTemporary && rest != ""; {
+		// SQLite gives this prefix to the files of a sort.
+		if name, rest, _ = stringslite.Cut(rest, "/"); shoalIsDispensable(name) || stringslite.HasPrefix(name, "etilqs_") {
+			return nil
+		}
+	}
+	if !isTemporary {
+		return nil
+	}
+	ShoalRefuse("keep the database "+path, "E0115: /tmp ends with the sandbox; move it to a Volume, or to "+scratch+" if it is disposable")
+	return EROFS
+}
+
 // keptFile returns the path of any file at or below the node that the program may need.
 func (n *shoalNode) keptFile(path string) string {
 	if n.children == nil {

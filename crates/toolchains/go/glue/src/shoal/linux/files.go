@@ -59,6 +59,11 @@ func open(path string, linuxFlags uintptr) (int, error) {
 			flags |= flag
 		}
 	}
+	if flags&syscall.O_RDWR != 0 {
+		if err := syscall.ShoalAdmitDatabase(path); err != nil {
+			return 0, err
+		}
+	}
 	fd, err := syscall.Open(path, flags, 0o600)
 	if database, isIndex := strings.CutSuffix(path, "-shm"); err == nil && isIndex {
 		// The name of a database may have the same suffix.
