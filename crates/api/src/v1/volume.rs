@@ -1,5 +1,7 @@
 //! Views and requests for Volumes.
 
+use std::collections::BTreeMap;
+
 use model::{
     id::{Index, InstanceId, Name},
     quantity::{Bytes, Millis},
@@ -39,6 +41,9 @@ pub struct VolumeView {
     pub holder: Option<HolderOfVolume>,
     /// The component and the Jobs that mount it, as `APP/COMPONENT`.
     pub mounted_by: Vec<String>,
+    /// The top-level directories that they mount, each with its path in a guest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub paths: BTreeMap<String, String>,
     /// The servers that hold the data. Missing while no majority of them answers, with a `provider`, and in watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,

@@ -52,6 +52,7 @@ fn object(volume: &VolumeView) -> Value {
         "initialized": volume.initialized,
         "holder": volume.holder,
         "mountedBy": volume.mounted_by,
+        "paths": volume.paths,
         "storage": volume.storage,
         "createdAt": volume.created_at,
         "changedAt": volume.changed_at,
@@ -70,6 +71,9 @@ pub async fn describe(name: &str, session: &Session, now: Timestamp) -> Result<S
     let _ = writeln!(text, "Size:        {}", views::usage(&volume));
     let _ = writeln!(text, "Initialized: {}", if volume.initialized { "yes" } else { "no" });
     let _ = writeln!(text, "Mounted by:  {users}");
+    for (key, path) in &volume.paths {
+        let _ = writeln!(text, "Mount:       {}", sanitize_line(&format!("{}:/{key} at {path}", volume.name)));
+    }
     let _ = writeln!(text, "Holder:      {}", views::holder(&volume));
     let _ = write!(text, "Copies:      {}", copies(volume.storage.as_ref(), volume.provider.as_ref()));
     Ok(text)

@@ -60,7 +60,13 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     run("cp files:/ LOCAL/all --stop").expect(0);
     assert!(fs::read_to_string(local.join("all/data/db")).unwrap() == large);
     assert_eq!(fs::read_dir(local.join("all")).unwrap().count(), 1);
+    check_that_only_mounted_directories_are_filled(&node);
+    let mounts = app("resources: {queue: {wait: 25s}}").replace("{data: /data}", "{data: /data, media: /media, other: /app/other}");
+    node.apply_with_permissions(&mounts).expect(0);
+    assert!(run("cp LOCAL/db files:/app/other").expect(64).err.contains("/app/other is files:/other"));
     check_that_only_named_files_are_replaced(&node, &local).await;
+    check_that_a_download_keeps_local_files(&node);
+    check_that_journals_follow_an_encrypted_database(&node);
 
     // Its bytes fit into the default of 64Mi, but its blocks do not.
     fs::File::create(local.join("huge")).unwrap().set_len(60 << 20).unwrap();
@@ -68,6 +74,58 @@ async fn copies_exports_and_imports_files(backend: &mut Backend) {
     let before = transfers();
     assert!(run("cp LOCAL/huge files:/data").expect(1).err.contains("E0432"));
     assert!(before > 1 && transfers() == before, "the app was stopped for an upload that cannot fit");
+}
+
+fn check_that_only_mounted_directories_are_filled(node: &Node) {
+    let directory = node.write("docker/_data/db", "").ancestors().nth(2).unwrap().to_owned();
+    assert!(Command::new("tar").args(["czf", "b.tgz", "_data"]).current_dir(directory).status().unwrap().success());
+    for words in ["import files docker/b.tgz", "cp docker/_data files:/"] {
+        assert!(node.run(&format!("volume {words}")).expect(64).err.contains("files:/_data: `volume.paths` mounts only `data`"), "{words}");
+    }
+}
+
+/// The Volume has `/data/travel`, `/data/travel-journal` and `/media/picture`.
+fn check_that_a_download_keeps_local_files(node: &Node) {
+    let copy = |words: &str, exit| node.run(&format!("volume cp {words}")).expect(exit).err;
+    let sources = ["project/files/models.py", "project/data/fixture", "project/picture/2026.csv"].map(|path| node.write(path, "mine"));
+    for (words, expected) in [
+        ("files:/ project", "would delete project/files/models.py"),
+        ("files:/ project --replace", "would delete project/files/models.py"),
+        ("files:/data/. project --replace", "would delete project/data/fixture and 2 other files"),
+        ("files:/data project", "add --replace, which deletes project/data/fixture"),
+        ("files:/media/picture project --replace", "project/picture is a directory, and cannot be replaced by a file"),
+        ("files:/data project/data/fixture --replace", "is a file, and cannot be replaced by a directory"),
+        ("project/data files:/data/travel --replace", "files:/data/travel is a file, and cannot be replaced by a directory"),
+    ] {
+        let said = copy(words, 9);
+        assert!(said.contains(expected), "{words}: {said}");
+    }
+    assert!(sources.iter().all(|path| path.exists()));
+    copy("project/picture files:/data/", 0);
+    let file = node.write("project/one/picture", "");
+    assert!(copy("project/one/picture files:/data --replace", 9).contains("is a directory, and cannot be replaced by a file"));
+    copy("files:/media/. project/one", 9);
+    copy("files:/media/. project/one --replace", 0);
+    assert_eq!(fs::read_to_string(file).unwrap(), "not a database");
+    copy("files:/data project --replace", 0);
+    assert!(!sources[1].exists());
+}
+
+fn check_that_journals_follow_an_encrypted_database(node: &Node) {
+    let copy = |words: &str| node.run(&format!("volume cp {words}")).expect(0);
+    let database = node.write("cipher/s.db", "a random salt");
+    let (wal, copied_wal) = (database.with_file_name("s.db-wal"), database.with_file_name("got.db-wal"));
+    fs::write(&wal, b"\x37\x7f\x06\x82 twelve rows").unwrap();
+    assert!(copy("cipher/s.db files:/data").out.starts_with("copied 2 files"));
+    copy("files:/data/s.db cipher/got.db");
+    assert_eq!(fs::read(&copied_wal).unwrap(), fs::read(&wal).unwrap());
+    fs::remove_file(wal).unwrap();
+    copy("cipher/s.db files:/data --replace");
+    copy("files:/data/s.db cipher/got.db --replace");
+    assert!(!copied_wal.exists(), "an old WAL would corrupt the new database");
+    assert!(copy("files:/data/travel cipher").err.contains("files:/data/travel-journal was not copied"));
+    node.write("cipher/plain.db", "SQLite format 3\0\x10\0\x02\x02");
+    assert!(copy("cipher/plain.db files:/data").err.contains("PRAGMA journal_mode=DELETE"));
 }
 
 async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
@@ -80,7 +138,7 @@ async fn check_that_only_named_files_are_replaced(node: &Node, local: &Path) {
     node.write("local/part/data/new", "");
     for words in ["media/. files:/data", "media/./ files:/data", "part/data/. files:/"] {
         let refused = node.run(&format!("volume cp {}/{words} --replace", local.display())).expect(9);
-        assert!(refused.err.contains("would be deleted, because the source does not have it"), "{words}");
+        assert!(refused.err.contains("which the source does not have"), "{words}");
     }
     run("cp LOCAL/media/. files:/other --replace").expect(0);
     for contents in ["not a database", ""] {

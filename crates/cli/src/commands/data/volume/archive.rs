@@ -11,7 +11,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tar::{EntryType, Header};
 use volume::{Metadata, Snapshot};
 
-use super::{SQLITE_SUFFIXES, STAGING, location, suffixes_of, with_suffix};
+use super::{
+    STAGING, location,
+    sqlite_files::{self, JOURNAL_SUFFIXES, Neighbors, with_suffix},
+};
 use crate::output::sanitize::sanitize_line;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -34,6 +37,15 @@ pub(super) struct Extent {
     pub(super) file: PathBuf,
     pub(super) offset: u64,
     pub(super) bytes: u64,
+}
+
+impl Extent {
+    /// The bytes that tell what kind of file it is.
+    pub(super) fn start(&self) -> io::Result<Vec<u8>> {
+        let mut file = File::open(&self.file)?;
+        file.seek(io::SeekFrom::Start(self.offset))?;
+        sqlite_files::start_of(file.take(self.bytes))
+    }
 }
 
 /// The checked entries of an archive.
@@ -138,14 +150,14 @@ fn entries_of(file: &Path) -> Result<Vec<Entry>> {
 }
 
 /// Like [`add_local`], with the journal and the WAL of a database. They are beside the target of a link, so `local` must be canonical.
-/// Returns the suffixes of the files that belong to `local`, whether or not they exist.
-pub(super) fn add_with_companions(local: &Path, path: &str, entries: &mut Vec<Entry>) -> Result<&'static [&'static str]> {
-    let unreadable = || format!("cannot read {}", local.display());
-    let suffixes = if local.is_file() { File::open(local).and_then(suffixes_of).with_context(unreadable)? } else { &[""] };
-    for suffix in suffixes.iter().filter(|suffix| suffix.is_empty() || with_suffix(local, suffix).is_file()) {
+/// Returns the neighbors of `local`, and whether it is a database.
+pub(super) fn add_with_companions(local: &Path, path: &str, entries: &mut Vec<Entry>) -> Result<(Neighbors, bool)> {
+    let examined = local.is_file().then(|| sqlite_files::examine_local(local)).transpose();
+    let (neighbors, is_database) = examined.with_context(|| format!("cannot read {}", local.display()))?.unwrap_or_default();
+    for suffix in [""].into_iter().chain(neighbors.suffixes().filter(|_| is_database)) {
         add_local(&with_suffix(local, suffix), format!("{path}{suffix}"), entries)?;
     }
-    Ok(suffixes)
+    Ok((neighbors, is_database))
 }
 
 /// Adds the local file or directory `local` as `path`, with everything below it.
@@ -178,9 +190,9 @@ fn add_local(local: &Path, path: String, entries: &mut Vec<Entry>) -> Result<()>
 
 /// Whether `name` is a journal or a WAL beside a link to a database. SQLite uses the files beside the target instead.
 fn is_beside_linked_database(directory: &Path, name: &str) -> bool {
-    let stems = SQLITE_SUFFIXES.iter().filter(|suffix| !suffix.is_empty()).filter_map(|suffix| name.strip_suffix(suffix));
+    let stems = JOURNAL_SUFFIXES.iter().filter_map(|suffix| name.strip_suffix(suffix));
     let mut links = stems.map(|stem| directory.join(stem)).filter(|link| link.is_symlink() && link.is_file());
-    links.any(|link| File::open(link).and_then(suffixes_of).is_ok_and(|suffixes| suffixes.len() > 1))
+    links.any(|link| link.canonicalize().and_then(|target| sqlite_files::examine_local(&target)).is_ok_and(|(_, is_database)| is_database))
 }
 
 #[cfg(test)]
@@ -247,7 +259,7 @@ mod tests {
     fn a_linked_database_brings_its_wal() {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
-        fs::write(at("real"), super::super::SQLITE_MAGIC).unwrap();
+        fs::write(at("real"), sqlite_files::DATABASE_MAGIC).unwrap();
         fs::write(at("real-wal"), "committed").unwrap();
         fs::create_dir(at("data")).unwrap();
         std::os::unix::fs::symlink("../real", at("data/db")).unwrap();

@@ -4,7 +4,7 @@ use std::{
     fs::{self, File},
     io::{self, BufWriter, IsTerminal as _, Write},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use flate2::{Compression, write::GzEncoder};
@@ -13,13 +13,31 @@ use rustix::{
     fs::{CWD, RenameFlags, renameat_with},
     io::Errno,
 };
-use volume::{Contents, Metadata, Snapshot};
+use volume::{Contents, INODES_MAX, Metadata, Snapshot};
 
-use super::{SQLITE_SUFFIXES, STAGING, archive, location::Location, suffixes_of, transfer, with_suffix};
+use super::{
+    STAGING, archive,
+    location::{self, Location},
+    replacement::{Consent, Listed, Replacement},
+    sqlite_files::{self, JOURNAL_SUFFIXES, Neighbors},
+    transfer,
+};
 use crate::{
     failure::{Exit, Failure, Outcome, io_error_text},
+    output::sanitize::sanitize_line,
     session::Session,
 };
+
+const STAGING_PREFIX: &str = ".shoal-";
+
+/// What a download does to the entries of one local directory.
+struct Download<'a> {
+    snapshot: &'a Snapshot,
+    directory: PathBuf,
+    /// Relative to `directory`. A directory precedes its entries.
+    entries: Vec<(String, Metadata)>,
+    replacement: Replacement,
+}
 
 pub(super) async fn export(location: &Location, file: &Path, replace: bool, stop: bool, session: &Session) -> Outcome {
     let is_stdout = file == Path::new("-");
@@ -53,51 +71,135 @@ pub(super) async fn export(location: &Location, file: &Path, replace: bool, stop
     Ok(Exit::Done)
 }
 
-pub(super) async fn copy(source: &Location, destination: &Path, replace: bool, stop: bool, session: &Session) -> Outcome {
+pub(super) async fn copy(source: &Location, destination: &Path, may_replace: bool, stop: bool, session: &Session) -> Outcome {
     let name = source.path.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or(source.volume.name.as_str());
     let names_directory = destination.is_dir() || destination.as_os_str().as_encoded_bytes().ends_with(b"/");
-    let destination = if names_directory { destination.join(name) } else { destination.to_owned() };
-    let check_destination =
-        |suffixes: &[&str]| suffixes.iter().filter(|_| !replace).try_for_each(|suffix| refuse_existing(&with_suffix(&destination, suffix)));
-    check_destination(&[""])?;
-    let staging = staging_beside(&destination)?;
-    let path_of = |suffix: &str| format!("{}{suffix}", source.path);
-    let paths = SQLITE_SUFFIXES.map(path_of);
+    let destination = if names_directory && !source.means_entries { destination.join(name) } else { destination.to_owned() };
+    // The name of the Volume does not stand for a local directory that happens to have it.
+    let consent = Consent { may_replace, may_delete: !source.means_entries && !source.path.is_empty() };
+    // The names allow a refusal before the app is stopped.
+    let names = transfer::snapshot(source, Contents::Paths(&[]), false, session).await?;
+    let planned = Download::new(&names, source, &destination, consent)?;
+    planned.check()?;
+    let staging = staging_beside(&planned.directory.join(name))?;
+    let paths: Vec<_> = [""].into_iter().chain(JOURNAL_SUFFIXES).map(|suffix| format!("{}{suffix}", source.path)).collect();
     let contents = if source.path.is_empty() { Contents::All } else { Contents::Paths(&paths) };
     let snapshot = transfer::snapshot(source, contents, stop, session).await?;
-    let top = snapshot.metadata(&source.path).map_err(|error| source.failure(&error))?;
-    let suffixes =
-        if top.is_directory { &[""] } else { suffixes_of(snapshot.read(top)).map_err(|error| cannot_write(&destination, &error))? };
-    let is_directory = |suffix: &str| {
-        with_suffix(&destination, suffix).is_dir() || snapshot.metadata(&path_of(suffix)).is_ok_and(|file| file.is_directory)
-    };
-    let suffixes: Vec<_> = suffixes.iter().copied().filter(|suffix| suffix.is_empty() || !is_directory(suffix)).collect();
+    let mut download = Download::new(&snapshot, source, &destination, consent)?;
+    download.add_journals(source, &destination, consent, session).map_err(|error| cannot_write(&destination, &error))?;
     // A local program may have created its database during the download.
-    check_destination(&suffixes)?;
-    let mut copied = Vec::new();
-    let mut write = || {
-        let (new, old) = (staging.path().join("new"), staging.path().join("old"));
-        for (suffix, file) in suffixes.iter().filter_map(|suffix| Some((suffix, snapshot.metadata(&path_of(suffix)).ok()?))) {
-            let below = entries_below(&snapshot, &file, &source.path);
-            write_entry(&snapshot, file, &with_suffix(&new, suffix))?;
-            below.iter().try_for_each(|(path, file)| write_entry(&snapshot, *file, &with_suffix(&new, suffix).join(path)))?;
-            keep_access(&destination, &with_suffix(&new, suffix))?;
-            below.iter().try_for_each(|(path, _)| keep_access(&destination.join(path), &new.join(path)))?;
-            copied.extend(below.into_iter().chain([(String::new(), file)]));
+    download.check()?;
+    if let Err(error) = download.write(staging.path()) {
+        if fs::read_dir(staging.path().join("old")).is_ok_and(|mut replaced| replaced.next().is_some()) {
+            session.terminal.eprint(format!("the replaced files remain in {}", staging.keep().join("old").display()));
         }
-        for (from, to) in replace.then_some((&destination, &old)).into_iter().chain([(&new, &destination)]) {
-            let moves = suffixes.iter().map(|suffix| (with_suffix(from, suffix), with_suffix(to, suffix)));
-            moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| rename_new(&from, &to))?;
-        }
-        Ok(())
-    };
-    write().map_err(|error| cannot_write(&destination, &error))?;
+        return Err(cannot_write(&destination, &error));
+    }
     let leftover = staging.path().to_owned();
     if let Err(error) = staging.close() {
         session.terminal.hint(format!("the replaced files remain in {}: {}", leftover.display(), io_error_text(&error)));
     }
-    session.terminal.hint(format!("copied {} to {}", summary(&copied), destination.display()));
+    session.terminal.hint(format!("copied {} to {}", summary(&download.entries), destination.display()));
     Ok(Exit::Done)
+}
+
+impl<'a> Download<'a> {
+    /// `source` becomes `destination`.
+    fn new(snapshot: &'a Snapshot, source: &Location, destination: &Path, consent: Consent) -> Result<Self, Failure> {
+        let top = snapshot.metadata(&source.path).map_err(|error| source.failure(&error))?;
+        if source.means_entries && !top.is_directory {
+            return Err(Failure::usage(format!("{source} is not a directory"), "leave out the final `/.`"));
+        }
+        let below = entries_below(snapshot, &top, &source.path);
+        // The directory itself stays, because it may be the working directory.
+        if source.means_entries && destination.is_dir() {
+            let mut replacement = replacement_by(&below, consent);
+            for entry in fs::read_dir(destination)
+                .and_then(Iterator::collect::<io::Result<Vec<_>>>)
+                .map_err(|error| cannot_write(destination, &error))?
+            {
+                replacement
+                    .names
+                    .extend(Some(entry.file_name().to_string_lossy().into_owned()).filter(|name| !name.starts_with(STAGING_PREFIX)));
+            }
+            return Ok(Self { snapshot, directory: destination.to_owned(), entries: below, replacement });
+        }
+        let nameless = || Failure::usage(format!("{} has no name in UTF-8", destination.display()), "name another destination");
+        let name = destination.file_name().and_then(|name| name.to_str()).ok_or_else(nameless)?;
+        let below = below.into_iter().map(|(path, file)| (location::join(name, &path), file));
+        let entries: Vec<_> = [(name.to_owned(), top)].into_iter().chain(below).collect();
+        let directory = destination.parent().unwrap_or(Path::new("")).to_owned();
+        Ok(Self { snapshot, directory, replacement: replacement_by(&entries, consent), entries })
+    }
+
+    /// A database brings its journals, and displaces the journals of the file that it replaces.
+    fn add_journals(&mut self, source: &Location, destination: &Path, consent: Consent, session: &Session) -> io::Result<()> {
+        let snapshot = self.snapshot;
+        let file_with = |suffix: &str| snapshot.metadata(&format!("{}{suffix}", source.path)).ok().filter(|file| !file.is_directory);
+        let (Some(file), Some((name, _))) = (file_with(""), self.entries.first().cloned()) else { return Ok(()) };
+        let (new, old) = (Neighbors::read(|suffix| Some(Ok(snapshot.read(file_with(suffix)?))))?, Neighbors::of_local(destination)?);
+        let is_database = new.are_journals_of(&sqlite_files::start_of(snapshot.read(file))?);
+        if is_database {
+            self.entries.extend(new.suffixes().filter_map(|suffix| Some((format!("{name}{suffix}"), file_with(suffix)?))));
+            self.replacement = replacement_by(&self.entries, consent);
+        } else {
+            new.warn_of_unrelated(&source.to_string(), "was not copied", &session.terminal);
+        }
+        if is_database || old.have_journal() {
+            self.replacement.names.extend(old.suffixes().map(|suffix| format!("{name}{suffix}")));
+        } else {
+            old.warn_of_unrelated(&destination.display().to_string(), "is kept", &session.terminal);
+        }
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        let existing = self.existing().map_err(|error| cannot_write(&self.directory.join("."), &error))?;
+        let shown = |path: &str| sanitize_line(&self.directory.join(path).display().to_string());
+        self.replacement.check(&existing, shown, "or name another destination")
+    }
+
+    /// What the download would replace. A link counts as a file, even if its target is missing.
+    fn existing(&self) -> io::Result<Vec<Listed>> {
+        let (mut found, mut files) = (Vec::new(), 0);
+        let mut pending: Vec<PathBuf> = self.replacement.names.iter().rev().map(PathBuf::from).collect();
+        // More files than a Volume can have prove that some would be deleted.
+        while let Some(path) = pending.pop().filter(|_| files <= INODES_MAX) {
+            let is_directory = match self.directory.join(&path).symlink_metadata() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?.is_dir(),
+            };
+            if is_directory {
+                for entry in fs::read_dir(self.directory.join(&path))? {
+                    pending.push(path.join(entry?.file_name()));
+                }
+            }
+            files += usize::from(!is_directory);
+            found.push((path.to_string_lossy().into_owned(), is_directory));
+        }
+        found.sort();
+        Ok(found)
+    }
+
+    fn write(&self, staging: &Path) -> io::Result<()> {
+        let (new, old) = (staging.join("new"), staging.join("old"));
+        fs::create_dir(&new).and_then(|()| fs::create_dir(&old))?;
+        self.entries.iter().try_for_each(|(path, file)| write_entry(self.snapshot, *file, &new.join(path)))?;
+        for (path, file) in &self.entries {
+            // The journals of a private database are private too.
+            let stem = JOURNAL_SUFFIXES.iter().find_map(|suffix| path.strip_suffix(suffix)).filter(|_| !file.is_directory);
+            stem.into_iter().chain([path.as_str()]).try_for_each(|model| keep_access(&self.directory.join(model), &new.join(path)))?;
+        }
+        for (from, to) in [(&self.directory, &old), (&new, &self.directory)] {
+            let moves = self.replacement.names.iter().map(|name| (from.join(name), to.join(name)));
+            moves.filter(|(from, _)| from.symlink_metadata().is_ok()).try_for_each(|(from, to)| rename_new(&from, &to))?;
+        }
+        Ok(())
+    }
+}
+
+fn replacement_by(entries: &[(String, Metadata)], consent: Consent) -> Replacement {
+    Replacement::new(entries.iter().map(|(path, file)| (path.clone(), file.is_directory)), consent)
 }
 
 /// A link counts even if its target is missing.
@@ -145,7 +247,7 @@ fn keep_access(replaced: &Path, staged: &Path) -> io::Result<()> {
 /// A temporary directory from which a rename reaches `path`.
 fn staging_beside(path: &Path) -> Result<tempfile::TempDir, Failure> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    tempfile::Builder::new().prefix(".shoal-").tempdir_in(parent).map_err(|error| cannot_write(path, &error))
+    tempfile::Builder::new().prefix(STAGING_PREFIX).tempdir_in(parent).map_err(|error| cannot_write(path, &error))
 }
 
 fn summary(entries: &[(String, Metadata)]) -> String {

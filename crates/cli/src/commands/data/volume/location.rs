@@ -23,6 +23,8 @@ pub(super) struct Location {
     pub(super) path: String,
     /// The user has written it with a final slash.
     pub(super) names_directory: bool,
+    /// The user has written it as `DIR/.`.
+    pub(super) means_entries: bool,
 }
 
 impl Location {
@@ -30,7 +32,8 @@ impl Location {
         let invalid =
             || Failure::usage(format!("the path `{}` contains `..`", sanitize_line(path)), "write it from the root of the Volume");
         let normalized = normalize(path).ok_or_else(invalid)?;
-        Ok(Self { volume: volume_objects::find(volume, session).await?, path: normalized, names_directory: path.ends_with('/') })
+        let volume = volume_objects::find(volume, session).await?;
+        Ok(Self { volume, path: normalized, names_directory: path.ends_with('/'), means_entries: means_entries(path) })
     }
 
     pub(super) fn id(&self) -> ObjectId {
@@ -60,6 +63,11 @@ impl fmt::Display for Location {
 /// The parts of `VOLUME:PATH`. `None` for a local path.
 pub(super) fn split(text: &str) -> Option<(&str, &str)> {
     text.split_once(':').filter(|(volume, _)| volume.parse::<Name>().is_ok())
+}
+
+/// Whether `path` has the form `DIR/.`, which stands for the entries of the directory.
+pub(super) fn means_entries(path: &str) -> bool {
+    path.rsplit('/').find(|part| !part.is_empty()) == Some(".")
 }
 
 /// `path` without empty elements and `.`. `None` if it has `..`.

@@ -3,13 +3,13 @@
 mod archive;
 mod download;
 mod location;
+mod mounts;
+mod replacement;
+mod sqlite_files;
 mod transfer;
 mod upload;
 
-use std::{
-    io::{self, Read},
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use api::time::Time;
 use clap::{Args, Subcommand};
@@ -30,11 +30,6 @@ use crate::{
     },
     session::Session,
 };
-
-/// The empty suffix is the database. SQLite keeps committed or half-written transactions in the other files.
-const SQLITE_SUFFIXES: [&str; 4] = ["", "-wal", "-journal", "-shm"];
-
-const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -70,9 +65,9 @@ enum VolumeCommand {
     Cp {
         /// A local path, or VOLUME:PATH.
         source: String,
-        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it. A local `DIR/.` becomes that directory, unless a file would be lost.
+        /// VOLUME:PATH, or a local path. If it is a directory, the source is copied into it. The source `DIR/.` becomes that directory, unless a file would be lost.
         destination: String,
-        /// Replace the file or the whole directory if it exists.
+        /// Replace the file or the whole directory if it exists. A file never replaces a directory, nor the reverse.
         #[arg(long)]
         replace: bool,
         /// Stop the app during a copy from its Volume, if it writes faster than the copy proceeds.
@@ -153,19 +148,6 @@ pub async fn run(args: VolumeArgs, session: &Session) -> Outcome {
             upload::import(&file, &Location::find(&volume, "", session).await?, replace, session).await
         }
     }
-}
-
-/// The suffixes of the files that travel together with `file`. SQLite ignores the journal and the WAL of an empty file.
-fn suffixes_of(file: impl Read) -> io::Result<&'static [&'static str]> {
-    let mut start = Vec::new();
-    file.take(SQLITE_MAGIC.len() as u64).read_to_end(&mut start)?;
-    Ok(if start == SQLITE_MAGIC { &SQLITE_SUFFIXES } else { &[""] })
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut text = path.as_os_str().to_owned();
-    text.push(suffix);
-    text.into()
 }
 
 async fn list_files(location: &Location, output: &ListOutputArgs, session: &Session) -> Outcome {

@@ -10,6 +10,9 @@ use super::{
     STAGING,
     archive::{self, Archive, Entry},
     location::{self, Location},
+    mounts,
+    replacement::{Consent, Listed, Replacement},
+    sqlite_files::{self, JOURNAL_SUFFIXES, Neighbors, START_BYTES},
     transfer::{self, Loan, Progress},
 };
 use crate::{
@@ -30,23 +33,38 @@ struct Upload<'a> {
     directory: String,
     /// Relative to `directory`.
     entries: &'a [Entry],
-    /// The names in `directory` that it replaces.
-    replaced: BTreeSet<String>,
-    may_replace: bool,
-    /// For `DIR/.`, with which `cp` deletes nothing: `entries` must have every file that they replace.
-    keeps_all_names: bool,
+    replacement: Replacement,
+    /// What is uploaded, unless that is a directory or an archive.
+    file: Option<SingleFile<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct SingleFile<'a> {
+    name: &'a str,
+    is_database: bool,
 }
 
 /// Replaces only the top-level directories that the archive has, so a wrong archive cannot empty the Volume.
 pub(super) async fn import(file: &Path, location: &Location, may_replace: bool, session: &Session) -> Outcome {
     let archive = Archive::read(file).with_context(|| format!("cannot import {}", file.display()))?;
     let names = transfer::snapshot(location, Contents::Paths(&[]), false, session).await?;
-    let (entries, replaced) = (&archive.entries, top_names(&archive.entries));
-    let upload = Upload { location, directory: String::new(), entries, replaced, may_replace, keeps_all_names: false };
-    upload.run(&names, session).await?;
+    let (entries, volume) = (&archive.entries, &location.volume);
+    let directories = top_names(entries);
+    // An export includes the directories that are no longer mounted, and must remain importable.
+    let has_mounted = directories.iter().any(|name| volume.paths.contains_key(name));
+    for name in &directories {
+        match mounts::check_visible(volume.name.as_str(), &volume.paths, name) {
+            Err(_) if has_mounted && names.metadata(name).is_ok() => {
+                session.terminal.eprint(format!("warning: no app mounts {}:/{}", volume.name, sanitize_line(name)));
+            }
+            checked => checked?,
+        }
+    }
+    let replacement = replacement_by(entries, Consent { may_replace, may_delete: true });
+    Upload { location, directory: String::new(), entries, replacement, file: None }.run(&names, session).await?;
     let earlier = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
-    for (name, _) in earlier.iter().filter(|(path, _)| !path.contains('/') && path != STAGING && !upload.replaces(path)) {
-        session.terminal.hint(format!("kept {}:/{}, which the archive does not have", location.volume.name, sanitize_line(name)));
+    for (name, _) in earlier.iter().filter(|(path, _)| !path.contains('/') && path != STAGING && !directories.contains(path)) {
+        session.terminal.hint(format!("kept {}:/{}, which the archive does not have", volume.name, sanitize_line(name)));
     }
     Ok(Exit::Done)
 }
@@ -61,7 +79,7 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
     let is_file = !absolute.is_dir();
     // A top-level directory exists as soon as an app has run, so the result must not depend on its existence.
     let is_into = if location.path.contains('/') { is_directory(&location.path) } else { is_file || name != location.path };
-    let means_entries = source.to_string_lossy().rsplit('/').find(|part| !part.is_empty()) == Some(".");
+    let means_entries = location::means_entries(&source.to_string_lossy());
     let is_itself = means_entries && !location.path.is_empty() && source != Path::new(".");
     let path =
         if (is_into || location.names_directory) && !is_itself { location::join(&location.path, name) } else { location.path.clone() };
@@ -73,14 +91,20 @@ pub(super) async fn copy(source: &Path, location: &Location, may_replace: bool, 
             help,
         ));
     }
+    mounts::check_visible(location.volume.name.as_str(), &location.volume.paths, &path)?;
     let mut entries = Vec::new();
-    let suffixes = archive::add_with_companions(&absolute, name, &mut entries)?;
-    let stale = suffixes.iter().filter(|suffix| !is_directory(&format!("{path}{suffix}"))).map(|suffix| format!("{name}{suffix}"));
-    let replaced = top_names(&entries).into_iter().chain(stale).collect();
-    let upload =
-        Upload { location, directory: directory.to_owned(), entries: &entries, replaced, may_replace, keeps_all_names: means_entries };
-    upload.run(&names, session).await?;
+    let (neighbors, is_database) = archive::add_with_companions(&absolute, name, &mut entries)?;
+    let replacement = replacement_by(&entries, Consent { may_replace, may_delete: !means_entries && source.file_name().is_some() });
+    let file = is_file.then_some(SingleFile { name, is_database });
+    Upload { location, directory: directory.to_owned(), entries: &entries, replacement, file }.run(&names, session).await?;
+    if !is_database {
+        neighbors.warn_of_unrelated(&absolute.display().to_string(), "was not copied", &session.terminal);
+    }
     Ok(Exit::Done)
+}
+
+fn replacement_by(entries: &[Entry], consent: Consent) -> Replacement {
+    Replacement::new(entries.iter().map(|entry| (entry.path.clone(), entry.contents.is_none())), consent)
 }
 
 fn top_names(entries: &[Entry]) -> BTreeSet<String> {
@@ -91,10 +115,11 @@ impl Upload<'_> {
     /// `names` allows a refusal before the app is stopped.
     async fn run(&self, names: &volume::Snapshot, session: &Session) -> Result<(), Failure> {
         let existing = names.metadata(&self.directory).map(|directory| names.walk(&directory)).unwrap_or_default();
-        self.check_replaceable(existing.iter().filter(|(_, file)| !file.is_directory).map(|(path, _)| path.clone()))?;
+        let existing: Vec<Listed> = existing.into_iter().map(|(path, file)| (path, file.is_directory)).collect();
+        self.check(&self.replacement, &existing)?;
         let mut before = names.metadata("").map(|root| names.walk(&root)).unwrap_or_default();
         before.retain(|(path, _)| path.split('/').next() != Some(STAGING));
-        let after = before.len() - existing.iter().filter(|(path, _)| self.replaces(path)).count() + self.entries.len();
+        let after = before.len() - existing.iter().filter(|(path, _)| self.replacement.replaces(path)).count() + self.entries.len();
         if after > INODES_MAX {
             let message = format!("{} would have {after} files and directories, and a Volume has at most {INODES_MAX}", self.location);
             return Err(Failure::new(Exit::Error, message, "keep many files in S3"));
@@ -107,10 +132,22 @@ impl Upload<'_> {
         }
         transfer::with_loan(self.location, session, async |loan| self.run_with_loan(loan, sizes().sum(), session).await).await?;
         let files = counted(Some(sizes().count() as u64), "file");
-        let place = |name: &String| format!("{}:/{}", self.location.volume.name, sanitize_line(&location::join(&self.directory, name)));
-        let places: Vec<_> = top_names(self.entries).iter().map(place).collect();
+        let places: Vec<_> = self.replacement.names.iter().map(|name| self.shown(name)).collect();
         session.terminal.print(format!("copied {files} ({}) to {}", transfer::mebibytes(sizes().sum()), places.join(", ")));
+        self.advise_on_wal(session);
         Ok(())
+    }
+
+    fn advise_on_wal(&self, session: &Session) {
+        let is_in_wal_mode = |entry: &&Entry| {
+            entry.contents.as_ref().is_some_and(|file| file.start().is_ok_and(|start| sqlite_files::is_in_wal_mode(&start)))
+        };
+        let Some(database) = self.entries.iter().find(is_in_wal_mode) else { return };
+        session.terminal.hint(format!(
+            "{} is a SQLite database in WAL mode. If the program cannot open it, as with rusqlite, run `PRAGMA journal_mode=DELETE` \
+             on the local file and upload it again, or let the program begin with `PRAGMA locking_mode=EXCLUSIVE`",
+            self.shown(&database.path)
+        ));
     }
 
     async fn run_with_loan(&self, loan: &Loan, total_bytes: u64, session: &Session) -> Result<(), Failure> {
@@ -123,11 +160,13 @@ impl Upload<'_> {
         let root = volume.root();
         // The app has run since the first check.
         let existing = below(&root, &self.directory).await.map_err(failure)?;
-        self.check_replaceable(existing.iter().filter(|(_, is_directory)| !is_directory).map(|(path, _)| path.clone()))?;
+        let mut replacement = self.replacement.clone();
+        replacement.names.extend(self.stale_journals(&root, session).await.map_err(failure)?);
+        self.check(&replacement, &existing)?;
         let result = async {
             root.remove_tree(STAGING).await.map_err(failure)?;
             self.stage(&root, total_bytes, session).await?;
-            self.publish(&root, &existing).await?;
+            self.publish(&root, &replacement, &existing).await?;
             volume.commit().await.map_err(|loss| failure(loss.into()))?;
             loan.has_published.set(true);
             Ok(())
@@ -141,23 +180,31 @@ impl Upload<'_> {
         result
     }
 
-    fn replaces(&self, path: &str) -> bool {
-        self.replaced.contains(path.split('/').next().unwrap_or_default())
+    fn shown(&self, path: &str) -> String {
+        format!("{}:/{}", self.location.volume.name, sanitize_line(&location::join(&self.directory, path)))
     }
 
-    /// `files` are the existing files below the directory.
-    fn check_replaceable(&self, files: impl Iterator<Item = String>) -> Result<(), Failure> {
+    fn check(&self, replacement: &Replacement, existing: &[Listed]) -> Result<(), Failure> {
         let volume = &self.location.volume.name;
-        let shown = |path: &str| sanitize_line(&location::join(&self.directory, path));
-        let replaced: Vec<_> = files.filter(|path| self.replaces(path)).collect();
-        let new: BTreeSet<_> = self.entries.iter().filter(|entry| entry.contents.is_some()).map(|entry| &entry.path).collect();
-        if let Some(path) = replaced.iter().find(|path| self.keeps_all_names && !new.contains(path)) {
-            let message = format!("{volume}:/{} would be deleted, because the source does not have it", shown(path));
-            return Err(Failure::new(Exit::Conflict, message, "add that file to the source, or copy the entries of the source one by one"));
+        let alternative = format!("to keep a copy first:   shoal volume export {volume} {volume}-before-import.tar");
+        replacement.check(existing, |path| self.shown(path), &alternative)
+    }
+
+    /// The names of the journals at the destination of a single file. SQLite would apply them to the new file.
+    async fn stale_journals(&self, root: &Handle, session: &Session) -> Result<Vec<String>, FileError> {
+        let Some(SingleFile { name, is_database }) = self.file else { return Ok(Vec::new()) };
+        let mut neighbors = Neighbors::default();
+        for suffix in JOURNAL_SUFFIXES {
+            let path = location::join(&self.directory, &format!("{name}{suffix}"));
+            if root.metadata_at(&path).is_ok_and(|file| !file.is_directory) {
+                neighbors.0.push((suffix, root.open(&path, OpenOptions::default()).await?.read(0, START_BYTES).await?));
+            }
         }
-        let Some(path) = replaced.first().filter(|_| !self.may_replace).map(|path| shown(path)) else { return Ok(()) };
-        let help = format!("add --replace; to keep a copy first:   shoal volume export {volume} {volume}-before-import.tar");
-        Err(Failure::new(Exit::Conflict, format!("{volume}:/{path} exists, and would be replaced"), help))
+        if is_database || neighbors.have_journal() {
+            return Ok(neighbors.suffixes().map(|suffix| format!("{name}{suffix}")).collect());
+        }
+        neighbors.warn_of_unrelated(&self.shown(name), "is kept", &session.terminal);
+        Ok(Vec::new())
     }
 
     async fn stage(&self, root: &Handle, total_bytes: u64, session: &Session) -> Result<(), Failure> {
@@ -186,10 +233,10 @@ impl Upload<'_> {
         Ok(())
     }
 
-    async fn publish(&self, root: &Handle, existing: &[(String, bool)]) -> Result<(), Failure> {
+    async fn publish(&self, root: &Handle, replacement: &Replacement, existing: &[Listed]) -> Result<(), Failure> {
         let failure = |error: FileError| self.location.failure(&error);
         let place = |name: &str| location::join(&self.directory, name);
-        let old = existing.iter().map(|(path, _)| path).filter(|path| !path.contains('/') && self.replaces(path));
+        let old = existing.iter().map(|(path, _)| path).filter(|path| !path.contains('/') && replacement.replaces(path));
         let mut moves: Vec<_> = old.map(|name| (place(name), format!("{STAGING}/old/{name}"))).collect();
         moves.extend(top_names(self.entries).iter().map(|name| (format!("{STAGING}/new/{name}"), place(name))));
         if moves.len() > MOVES_MAX {
@@ -214,7 +261,7 @@ async fn create_directories(root: &Handle, path: &str) -> Result<(), FileError> 
 }
 
 /// The paths below `directory`, each with whether it is a directory. A directory precedes its entries.
-async fn below(root: &Handle, directory: &str) -> Result<Vec<(String, bool)>, FileError> {
+async fn below(root: &Handle, directory: &str) -> Result<Vec<Listed>, FileError> {
     let mut found = Vec::new();
     let mut pending = vec![String::new()];
     while let Some(path) = pending.pop() {
