@@ -67,7 +67,7 @@ impl Cluster {
     /// Applies through the last server, because every server accepts writes. Returns the output of the command line.
     pub fn apply(&self, manifest: &Path) -> Result<String> {
         let last = self.nodes.iter().rfind(|node| !node.api.is_empty()).context("the cluster has no server")?;
-        command::output(last.shoal(&["apply", "-f"]).arg(manifest))
+        command::output(last.shoal(&["apply", "--prebuilt", "-f"]).arg(manifest))
     }
 
     /// Number of ready instances of `app` on each node.

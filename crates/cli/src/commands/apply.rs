@@ -1,5 +1,8 @@
 //! `shoal apply`: uploads the artifacts, writes the objects and waits for the rollouts.
 
+mod order;
+mod rounds;
+
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use api::{
@@ -15,6 +18,7 @@ use model::{
 };
 use tokio::time::Instant;
 
+use self::rounds::Applied;
 use super::{
     data::{announce, provider_check},
     job,
@@ -24,7 +28,12 @@ use super::{
 };
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::{desired_objects::DesiredObjects, manifests::ManifestArgs, sources},
+    input::{
+        builds::{Builds, PrebuiltArgs},
+        desired_objects::DesiredObjects,
+        manifests::ManifestArgs,
+        sources,
+    },
     output::{age::parse_span, plan_text, sanitize::sanitize_line, style::Style},
     rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal, RolloutEnd},
@@ -45,7 +54,7 @@ pub struct ApplyArgs {
     manifests: ManifestArgs,
     #[command(flatten)]
     prune: PruneArgs,
-    /// Submit the change and return without waiting for the rollout.
+    /// Submit the change and return without waiting for the rollout. Apps still wait for the Jobs of their directory.
     #[arg(long)]
     detach: bool,
     /// How long to wait until the rollout has succeeded or failed [default: 5m, plus the stages of a release; for a Job as long as a task runs].
@@ -60,15 +69,17 @@ pub struct ApplyArgs {
     /// Accept permissions that the apps gain; `plan` lists them. On a terminal the command asks instead.
     #[arg(long)]
     accept_permissions: bool,
-    /// Do not ask before a change that deletes or repeats messages, removes a host, replaces a secret or prunes; it is still reported.
+    /// Do not ask before a change that takes something away. Without a terminal, a loss of data or of a protection requires it.
     #[arg(short, long)]
     yes: bool,
     /// Apply exactly what `plan --out` wrote, and only if nothing changed since.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["files", "named", "check_index", "prune", "recursive"])]
     plan: Option<PathBuf>,
     /// Run `build` of the components first.
-    #[arg(long, conflicts_with = "plan")]
+    #[arg(long, conflicts_with_all = ["plan", "prebuilt"])]
     build: bool,
+    #[command(flatten)]
+    builds: PrebuiltArgs,
     /// Print what was written and the result of each app as JSON; other lines go to stderr.
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
     output: Option<String>,
@@ -92,7 +103,7 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
         rename_gate::check(&desired, session).await?;
     }
     prune::confirm(&leftovers, args.yes, session)?;
-    let (answer, exits) = write_and_wait(&args, &desired, session).await?;
+    let Applied { answer, exits, withheld } = write_and_wait(&args, &desired, session).await?;
     let exit = prune::carry_out(&mut leftovers, (&args.prune, &desired.documents), worst(&exits), !args.detach, session).await?;
     session.terminal.divert(false);
     if args.output.is_some() {
@@ -102,6 +113,9 @@ pub async fn run(args: ApplyArgs, session: &Session) -> Outcome {
         }
         if !leftovers.is_empty() {
             printed["pruned"] = serde_json::json!(leftovers);
+        }
+        if !withheld.is_empty() {
+            printed["notApplied"] = serde_json::json!(withheld);
         }
         printed["exitCode"] = (exit as u8).into();
         session.terminal.print(format!("{printed:#}"));
@@ -114,22 +128,43 @@ fn worst(exits: &Exits) -> Exit {
 }
 
 async fn load(args: &ApplyArgs, session: &Session) -> Result<DesiredObjects, Failure> {
+    let builds = if args.build { Builds::Run } else { args.builds.into() };
     let mut desired = match &args.plan {
         Some(path) => PlanFile::read(path)?.desired_objects(session).await?,
         None => DesiredObjects {
             expected_version: args.check_index.map(Index),
-            ..DesiredObjects::load_built(&args.manifests.files()?, args.build, session).await?
+            ..DesiredObjects::load(&args.manifests.files()?, builds, session).await?
         },
     };
-    job::applied::warn_of_order(&desired.documents, &session.terminal);
     desired.accept_permissions = args.accept_permissions;
     desired.confirm_data_changes = !args.yes;
     Ok(desired)
 }
 
-async fn write_and_wait(args: &ApplyArgs, desired: &DesiredObjects, session: &Session) -> Result<(ApplyAnswer, Exits), Failure> {
-    let mut answer = write(desired, session).await?;
-    answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
+async fn write_and_wait(args: &ApplyArgs, desired: &DesiredObjects, session: &Session) -> Result<Applied, Failure> {
+    let mut applied = rounds::write(args, desired, session).await?;
+    let (answer, terminal) = (&mut applied.answer, &session.terminal);
+    if args.detach {
+        for object in &answer.objects {
+            let kind = if object.is_job { "job" } else { "app" };
+            terminal.print(format!("{kind}/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
+        }
+        if let Some(object) = answer.objects.last().filter(|_| !applied.exits.is_empty()).or(answer.objects.first()) {
+            let command = if object.is_job { "job ls " } else { "rollout status app/" };
+            terminal.hint(format!("next: shoal {command}{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
+        }
+        return Ok(applied);
+    }
+    provider_check::warn_after_apply(&mut answer.values, &desired.canonical, session).await;
+    let mut unfinished = answer.clone();
+    unfinished.objects.retain(|object| !applied.exits.contains_key(&object.app));
+    applied.exits.extend(wait_and_hint(&unfinished, args.timeout, session).await?);
+    Ok(applied)
+}
+
+/// Writes the documents with these `numbers`, says what has changed, and starts the runs of their Jobs.
+async fn submit(args: &ApplyArgs, desired: &DesiredObjects, numbers: &[usize], session: &Session) -> Result<ApplyAnswer, Failure> {
+    let mut answer = write_documents(desired, numbers, session).await?;
     if args.no_gate {
         steer::skip_gates(&mut answer, session).await?;
     }
@@ -143,20 +178,19 @@ async fn write_and_wait(args: &ApplyArgs, desired: &DesiredObjects, session: &Se
     }
     steer::hint_ended_watches(&answer.objects, session).await;
     job::applied::start_runs(&answer, session).await?;
-    if args.detach {
-        for object in &answer.objects {
-            let kind = if object.is_job { "job" } else { "app" };
-            terminal.print(format!("{kind}/{} {} ({})", object.app, outcome_word(object.outcome), object.revision));
-        }
-        if let Some(object) = answer.objects.first() {
-            let command = if object.is_job { "job ls " } else { "rollout status app/" };
-            terminal.hint(format!("next: shoal {command}{}{}", object.app.name, session.namespace_flag(&object.app.namespace)));
-        }
-        return Ok((answer, Exits::new()));
-    }
-    provider_check::warn_after_apply(&mut answer.values, &desired.canonical, session).await;
-    let exits = wait_and_hint(&answer, args.timeout, session).await?;
-    Ok((answer, exits))
+    Ok(answer)
+}
+
+fn empty_answer() -> ApplyAnswer {
+    ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: None }
+}
+
+fn merge(answer: &mut ApplyAnswer, later: ApplyAnswer) {
+    answer.index = later.index;
+    answer.effects = later.effects.map(|effects| [answer.effects.take().unwrap_or_default(), effects].concat());
+    answer.objects.extend(later.objects);
+    answer.values.extend(later.values);
+    answer.permissions.extend(later.permissions);
 }
 
 /// Uploads missing artifacts and writes all objects, in several requests when one would be too large.
@@ -165,13 +199,18 @@ async fn write_and_wait(args: &ApplyArgs, desired: &DesiredObjects, session: &Se
 /// The problems that the server reports, located in the user's files. Nothing of the rejected request was written.
 pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyAnswer, Failure> {
     sources::upload(&desired.artifacts, session).await?;
-    let mut answer = ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: None };
+    write_documents(desired, &(0..desired.canonical.len()).collect::<Vec<_>>(), session).await
+}
+
+async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &Session) -> Result<ApplyAnswer, Failure> {
+    let documents: Vec<_> = numbers.iter().map(|number| desired.canonical[*number].clone()).collect();
+    let mut answer = empty_answer();
     let defaults = desired.defaults(session).await?;
     if !defaults.is_empty() {
         // Only a plan tells whether a default would become part of a value.
         super::plan::request_plan(desired, session).await?;
     }
-    for (first, batch) in batches(&desired.canonical) {
+    for (first, batch) in batches(&documents) {
         let mut request = ApplyRequest {
             documents: batch.to_vec(),
             expect: desired.expected_version,
@@ -199,21 +238,13 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
                 .await
                 .map_err(|error| {
                     if first > 0 {
-                        session.terminal.hint(format!("wrote the first {first} of {} documents", desired.canonical.len()));
+                        session.terminal.hint(format!("wrote the first {first} of {} documents", documents.len()));
                     }
-                    desired.failure_from(error, first)
+                    desired.failure_of(error, &numbers[first..])
                 })?;
-        answer.index = written.index;
-        answer.effects = written.effects.map(|effects| [answer.effects.take().unwrap_or_default(), effects].concat());
-        answer.objects.extend(written.objects);
-        answer.values.extend(written.values);
-        answer.permissions.extend(written.permissions);
-        if desired.canonical.len() > batch.len() {
-            session.terminal.live(&format!(
-                "wrote {} of {} documents",
-                answer.objects.len() + answer.values.len(),
-                desired.canonical.len()
-            ));
+        merge(&mut answer, written);
+        if documents.len() > batch.len() {
+            session.terminal.live(&format!("wrote {} of {} documents", answer.objects.len() + answer.values.len(), documents.len()));
         }
     }
     answer.objects.retain(|object| !desired.replaced.contains(&object.app));

@@ -5,7 +5,7 @@ use clap::Args;
 use super::{plan, prune::PruneArgs, rename_gate};
 use crate::{
     failure::{Exit, Outcome},
-    input::{desired_objects::DesiredObjects, manifests::ManifestArgs},
+    input::{builds::PrebuiltArgs, desired_objects::DesiredObjects, manifests::ManifestArgs},
     output::plan_text,
     session::Session,
 };
@@ -16,10 +16,12 @@ pub struct DiffArgs {
     manifests: ManifestArgs,
     #[command(flatten)]
     prune: PruneArgs,
+    #[command(flatten)]
+    builds: PrebuiltArgs,
 }
 
 pub async fn run(args: DiffArgs, session: &Session) -> Outcome {
-    let mut desired = DesiredObjects::load(&args.manifests.files()?, session).await?;
+    let mut desired = DesiredObjects::load(&args.manifests.files()?, args.builds.into(), session).await?;
     let leftovers = args.prune.prepare(&mut desired, session).await?;
     rename_gate::warn(&desired, session).await?;
     let answer = plan::request_plan(&desired, session).await?;

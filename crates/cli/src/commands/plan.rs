@@ -1,7 +1,7 @@
 //! `shoal plan`: shows what an apply would do, and writes plan files for `apply --plan`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
@@ -24,8 +24,10 @@ use crate::{
     globals::Globals,
     input::{
         artifact::{AddedFiles, Artifact},
+        builds::PrebuiltArgs,
         desired_objects::DesiredObjects,
         manifests::{self, ManifestArgs, shell_quoted},
+        private_files::PrivateFiles,
         remote, sources, static_site,
     },
     output::{plan_text, release},
@@ -44,6 +46,8 @@ pub struct PlanArgs {
     manifests: ManifestArgs,
     #[command(flatten)]
     prune: PruneArgs,
+    #[command(flatten)]
+    builds: PrebuiltArgs,
     /// Write the plan to a file, for `apply --plan`.
     #[arg(long, value_name = "FILE", conflicts_with = "prune")]
     out: Option<PathBuf>,
@@ -67,11 +71,17 @@ pub struct PlanFile {
     /// The `files` that were packed into each site of `sources`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     site_files: BTreeMap<Digest, AddedFiles>,
+    /// The files that were read for the plan, which no site contains.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    inputs: BTreeSet<PathBuf>,
+    /// The directory of the manifest of each App and Job.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    directories: BTreeMap<AppId, PathBuf>,
 }
 
 pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let files = args.manifests.files()?;
-    let mut desired = DesiredObjects::load(&files, session).await?;
+    let mut desired = DesiredObjects::load(&files, args.builds.into(), session).await?;
     let leftovers = args.prune.prepare(&mut desired, session).await?;
     rename_gate::warn(&desired, session).await?;
     let answer = request_plan(&desired, session).await?;
@@ -79,8 +89,6 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
     let does_something = answer.does_something() || !leftovers.is_empty();
     let wide = args.output.as_deref() == Some("wide");
     if args.output.as_deref() == Some("json") {
-        let mut answer = answer.clone();
-        answer.objects.iter_mut().for_each(|object| object.warnings.extend(desired.local_warnings(&object.app)));
         let mut printed = serde_json::json!(answer);
         if !leftovers.is_empty() {
             printed["pruned"] = serde_json::json!(leftovers);
@@ -112,7 +120,8 @@ pub async fn run(args: PlanArgs, session: &Session) -> Outcome {
             _ => String::new(),
         };
         let within = session.namespace_flag(&session.namespace()) + &cluster_flags(session);
-        terminal.hint(format!("next: shoal apply{typed}{expect}{}{}{within}", args.prune.flags(), accept_flag(&answer)));
+        let prebuilt = if args.builds.prebuilt { " --prebuilt" } else { "" };
+        terminal.hint(format!("next: shoal apply{typed}{prebuilt}{expect}{}{}{within}", args.prune.flags(), accept_flag(&answer)));
     }
     Ok(if does_something { Exit::Changes } else { Exit::Done })
 }
@@ -176,7 +185,8 @@ impl PlanFile {
         let sources = local.map(|(digest, artifact)| (*digest, absolute(artifact))).collect();
         let extended = desired.artifacts.iter().filter(|(_, artifact)| !artifact.added.is_empty());
         let site_files = extended.map(|(digest, artifact)| (*digest, artifact.added.clone())).collect();
-        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources, remote: desired.remote.clone(), site_files }
+        let (remote, inputs, directories) = (desired.remote.clone(), desired.documents.inputs.clone(), desired.directories.clone());
+        Self { version: PLAN_FILE_VERSION, index: answer.index, documents, sources, remote, site_files, inputs, directories }
     }
 
     fn write(&self, path: &Path) -> Result<(), Failure> {
@@ -202,7 +212,7 @@ impl PlanFile {
     /// # Errors
     /// E0207 for a component file that cannot be read, E0209 for one that changed and for a tag that has moved.
     pub async fn desired_objects(self, session: &Session) -> Result<DesiredObjects, Failure> {
-        let mut desired = DesiredObjects { canonical: self.documents, ..DesiredObjects::default() };
+        let mut desired = DesiredObjects { canonical: self.documents, directories: self.directories, ..DesiredObjects::default() };
         let mut add = |digest: Digest, path: PathBuf, bytes: &[u8], packed: Option<Bytes>, change: &str| {
             if Digest::of(bytes) != digest {
                 let message = format!("`{}` is not the component that was planned: it {change} since", path.display());
@@ -215,7 +225,7 @@ impl PlanFile {
         };
         for (digest, path) in self.sources {
             let added = self.site_files.get(&digest).cloned().unwrap_or_default();
-            let packed = path.is_dir().then(|| static_site::repack(&path, added).unwrap_or_default());
+            let packed = path.is_dir().then(|| static_site::repack(&path, &PrivateFiles::new(&self.inputs), added).unwrap_or_default());
             let bytes = packed.clone().map_or_else(|| std::fs::read(&path).map(Bytes::from), Ok).map_err(|error| {
                 let message = format!("cannot read `{}`, a component of the plan: {error}", path.display());
                 Failure::from_problem(Problem::new(Code::E0207, message).help("plan again"))
@@ -270,8 +280,7 @@ mod tests {
         let plan = directory.path().join("p.json");
         std::fs::write(&wasm, b"one").expect("written");
         let sources = BTreeMap::from([(Digest::of(b"one"), wasm.clone())]);
-        PlanFile { version: 1, index: Index(3), documents: Vec::new(), sources, remote: BTreeMap::new(), site_files: BTreeMap::new() }
-            .write(&plan)
+        std::fs::write(&plan, serde_json::json!({"version": 1, "index": 3, "documents": [], "sources": sources}).to_string())
             .expect("written");
         let session = Session::with_server(
             Default::default(),

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    path::PathBuf,
 };
 
 use api::{
@@ -14,14 +15,13 @@ use model::{
     app::Source,
     id::{AppId, Digest, Index, Name},
     object::Limits,
-    problem::Problem,
 };
 
 use super::{
     artifact::Artifacts,
-    builds,
+    builds::{self, Builds},
     documents::{Documents, FileArgs},
-    read_values, remote, sources, static_site,
+    read_values, remote, sources,
 };
 use crate::{
     failure::{Exit, Failure},
@@ -47,8 +47,8 @@ pub struct DesiredObjects {
     pub remote: BTreeMap<Digest, String>,
     /// Of those, where the Cluster demands any.
     pub signatures: remote::Signatures,
-    /// The warnings about components that are older than their sources; they were printed already.
-    pub outdated: Vec<(AppId, Problem)>,
+    /// The directory of the manifest of each App and Job.
+    pub directories: BTreeMap<AppId, PathBuf>,
     /// The manifests, to locate problems in them; empty when the objects did not come from YAML.
     pub documents: Documents,
     /// The app must still have this version.
@@ -74,27 +74,24 @@ impl DesiredObjects {
     ///
     /// # Errors
     /// The problems of all documents and components together.
-    pub async fn load(args: &FileArgs, session: &Session) -> Result<Self, Failure> {
-        Self::load_built(args, false, session).await
-    }
-
-    /// As [`Self::load`], after the builds of the components if `builds`.
-    pub async fn load_built(args: &FileArgs, builds: bool, session: &Session) -> Result<Self, Failure> {
+    pub async fn load(args: &FileArgs, builds: Builds, session: &Session) -> Result<Self, Failure> {
         let (terminal, namespace) = (&session.terminal, session.globals.namespace.as_ref());
-        let mut args = if builds { args.clone().buffer_pipes()? } else { args.clone() };
+        let mut args = if builds == Builds::Run { args.clone().buffer_pipes()? } else { args.clone() };
         for file in &mut args.files {
             *file = spin::registry_app::local(file.clone(), terminal).await?;
         }
-        if builds {
+        if builds == Builds::Run {
             builds::run_all(&builds::of(&Documents::load(&args, namespace)?).collect::<Vec<_>>(), terminal).await?;
         }
         // A build may make files that the patterns of a Spin app match.
         let documents = Documents::load(&args, namespace)?;
-        let outdated = if builds { Vec::new() } else { builds::outdated(&documents) };
-        for (object, warning) in documents.plaintext_secrets().into_iter().chain(outdated.clone()) {
+        if builds == Builds::RefuseOutdated {
+            builds::refuse_outdated(&documents)?;
+        }
+        for (object, warning) in documents.plaintext_secrets() {
             terminal.hint(plan_text::warning(&object, &warning, terminal.err_color));
         }
-        Ok(Self { outdated, ..Self::resolve(documents, session).await? })
+        Self::resolve(documents, session).await
     }
 
     /// Resolves the components of `documents`. Asks the server first for the limits of their namespaces, because the
@@ -107,15 +104,15 @@ impl DesiredObjects {
         read_values::read(&mut documents)?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
-        for (app, warning) in documents.written_without_effect().into_iter().chain(static_site::unused_fields(&documents)) {
+        for (app, warning) in documents.written_without_effect() {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
         older_nodes::check_server_knows_sites(&documents, session).await?;
         older_nodes::check_nodes_know_upstreams(&documents, session).await?;
-        documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
         let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
         let signatures = remote::signatures(&mut downloads, session).await?;
         let artifacts = sources::resolve(&mut documents, &downloads)?;
+        documents.notes.iter().for_each(|note| session.terminal.hint(format!("note: {note}")));
         let written =
             |from: &String| downloads.iter().find(|(_, fetched)| fetched.pinned.to_string() == *from).map(|(text, _)| text.clone());
         let components = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
@@ -133,7 +130,11 @@ impl DesiredObjects {
             artifacts,
             remote,
             signatures,
-            outdated: Vec::new(),
+            directories: documents
+                .apps
+                .iter()
+                .map(|loaded| (loaded.app.id(), loaded.directory.canonicalize().unwrap_or_default()))
+                .collect(),
             documents,
             expected_version: None,
             accept_permissions: false,
@@ -175,22 +176,17 @@ impl DesiredObjects {
         }
     }
 
-    /// The warnings about `app` that the server cannot know, for JSON output.
-    pub fn local_warnings(&self, app: &AppId) -> Vec<Problem> {
-        self.outdated.iter().filter(|(id, _)| id == app).map(|(_, warning)| warning.clone()).collect()
-    }
-
     /// Converts an error of the server into a failure that locates each problem in the user's files.
     pub fn failure(&self, error: ClientError) -> Failure {
-        self.failure_from(error, 0)
+        self.failure_of(error, &[])
     }
 
-    /// As [`Self::failure`], for a request whose first document has the number `first`.
-    pub fn failure_from(&self, error: ClientError, first: usize) -> Failure {
+    /// As [`Self::failure`], for a request that has only the documents with these `numbers`.
+    pub fn failure_of(&self, error: ClientError, numbers: &[usize]) -> Failure {
         match error {
             ClientError::Refused { error, .. } if !error.details.problems.is_empty() => {
                 let problems = error.details.problems.into_iter().map(|found| {
-                    let number = first + found.document;
+                    let number = numbers.get(found.document).copied().unwrap_or(found.document);
                     (number, self.signatures.explain(found.problem, self.canonical.get(number)))
                 });
                 self.documents.failure(problems.collect())

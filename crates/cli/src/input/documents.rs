@@ -114,6 +114,8 @@ pub struct Documents {
     pub secret_keys: Vec<api::v1::SecretKey>,
     /// Those with the default of a secret Spin variable.
     pub defaulted: Vec<(api::v1::SecretKey, Origin)>,
+    /// The absolute paths of the manifests, overlays, variable files and sources of values.
+    pub inputs: BTreeSet<PathBuf>,
 }
 
 /// A Config, a Secret or a Namespace and its source.
@@ -148,6 +150,11 @@ impl LoadedObject {
             keys.push(api::v1::SecretKey { secret: id.clone(), key: key.clone(), from });
         }
         keys
+    }
+
+    /// Whether it was made from the variables of a Spin app.
+    pub(super) fn is_of_spin(&self) -> bool {
+        self.places.file().ends_with(spin_apps::CONVERTED)
     }
 
     /// The files of its values, as the manifest names them.
@@ -225,7 +232,15 @@ impl Documents {
         let mut documents = Self::from_parsed(parsed, bases.into_iter().chain(overlays).collect(), namespace)?;
         documents.secret_keys =
             documents.objects.iter_mut().flat_map(|object| object.fill_secret(&spin, &mut documents.defaulted)).collect();
-        Ok(Self { notes: spin.notes, skipped, ..documents })
+        let inputs = documents.inputs_with(paths.iter().chain(&args.overlays).chain(&args.var_files));
+        Ok(Self { notes: spin.notes, skipped, inputs, ..documents })
+    }
+
+    fn inputs_with<'a>(&self, named: impl Iterator<Item = &'a PathBuf>) -> BTreeSet<PathBuf> {
+        let values = self.objects.iter().flat_map(|object| object.files().map(|file| object.directory.join(file)));
+        let directories: BTreeSet<_> = self.apps.iter().map(|loaded| &loaded.directory).collect();
+        let of_neighbors = directories.into_iter().flat_map(|directory| super::private_files::value_sources_in(directory));
+        named.cloned().chain(values).chain(of_neighbors).filter_map(|path| std::path::absolute(path).ok()).collect()
     }
 
     /// Parses a generated text. Its sources are relative to the current directory, and later problems have no position,
@@ -314,7 +329,7 @@ impl Documents {
     /// excluded: it may have been decrypted for this call.
     pub fn plaintext_secrets(&self) -> Vec<(AppId, Problem)> {
         let warning = |object: &LoadedObject| match &object.document {
-            Document::Secret(secret) if object.places.file() != "-" && !object.places.file().ends_with(spin_apps::CONVERTED) => {
+            Document::Secret(secret) if object.places.file() != "-" && !object.is_of_spin() => {
                 let Metadata { namespace, name, .. } = &secret.metadata;
                 Some((AppId { namespace: namespace.clone(), name: name.clone() }, manifest::open_secret(secret)?))
             }

@@ -1,12 +1,15 @@
 //! What users give to a command: manifests, the files that they name, object names and answers to prompts.
 
 pub mod artifact;
+mod build_record;
 pub mod builds;
 pub mod confirm;
 pub mod desired_objects;
 pub mod documents;
 mod files;
+mod foreign_settings;
 pub mod manifests;
+pub mod private_files;
 pub mod prompt_secret;
 mod read_values;
 pub mod remote;

@@ -3,6 +3,7 @@
 
 use model::{
     Code,
+    id::Name,
     kinds::Kind,
     limits::{CONFIG_VALUE_BYTES_MAX, SECRET_BYTES_MAX},
     manifest::Document,
@@ -17,9 +18,9 @@ use super::{
 use crate::failure::Failure;
 
 /// # Errors
-/// E0207 for each value that cannot be read, located in the manifest.
+/// E0207 for each value that cannot be read, and for each value of a Secret that is empty by accident, located in the manifest.
 pub fn read(documents: &mut Documents) -> Result<(), Failure> {
-    let mut problems = Vec::new();
+    let mut problems = empty_secret_variables(documents);
     for (number, object) in documents.objects.iter_mut().enumerate() {
         let LoadedObject { document, directory, .. } = object;
         let drops_line_end = matches!(document, Document::Secret(secret) if secret.spec.kind != SecretType::Tls);
@@ -52,6 +53,7 @@ pub fn read(documents: &mut Documents) -> Result<(), Failure> {
                 ValueSource::Env { from_env } => read_env(from_env),
             };
             match read {
+                Ok(text) if text.is_empty() && kind == Kind::Secret => problems.push((number, empty_secret(&name, key, "its source"))),
                 Ok(text) => *given = ValueSource::Text(text),
                 Err((why, help)) => {
                     let problem = Problem::new(Code::E0207, format!("the value `{key}` of the {kind} `{name}`: {why}"));
@@ -61,6 +63,29 @@ pub fn read(documents: &mut Documents) -> Result<(), Failure> {
         }
     }
     if problems.is_empty() { Ok(()) } else { Err(documents.failure(problems)) }
+}
+
+/// The secret variables of Spin apps that were given an empty value. A default is written in the manifest, so it may be empty.
+fn empty_secret_variables(documents: &Documents) -> Vec<(usize, Problem)> {
+    let mut problems = Vec::new();
+    for (number, object) in documents.objects.iter().enumerate().filter(|(_, object)| object.is_of_spin()) {
+        let Document::Secret(secret) = &object.document else { continue };
+        let is_default = |key: &String| documents.defaulted.iter().any(|(other, _)| other.secret == secret.id() && other.key == *key);
+        let empty =
+            secret.spec.data.iter().filter(|(key, given)| matches!(given, ValueSource::Text(text) if text.is_empty()) && !is_default(key));
+        let help = "give the variable a value; if it is meant to be empty, declare it with   default = \"\"   and do not pass it";
+        problems.extend(empty.map(|(key, _)| (number, empty_secret(&secret.metadata.name, key, "its variable").help(help))));
+    }
+    problems
+}
+
+/// A pipeline that lacks a secret usually gets an empty text instead of an error.
+fn empty_secret(secret: &Name, key: &str, source: &str) -> Problem {
+    let problem = Problem::new(Code::E0207, format!("the value `{key}` of the {} `{secret}`: {source} is empty", Kind::Secret));
+    problem
+        .at(format!("spec.data.{key}"))
+        .label("empty")
+        .help(format!("provide the value; if it is meant to be empty, write   {key}: \"\""))
 }
 
 /// Strips the line end that editors and `echo` append to a password, as `shoal secret set` does. PEM files keep theirs.
@@ -126,6 +151,33 @@ mod tests {
             std::fs::write(directory.path().join("value"), text).expect("written");
             read(&mut documents).expect("readable");
             assert_eq!(documents.canonical()[0]["spec"]["data"][key], expected, "{text:?} of {manifest}");
+        }
+    }
+
+    #[test]
+    fn an_empty_secret_must_be_written_out() {
+        let (of_file, config) = (SECRET.replace("FILE", "./empty"), SECRET.replace("FILE", "./empty").replace("Secret", "Config"));
+        for (manifest, is_refused) in [(of_file, true), (config, false), (SECRET.replace("{fromFile: FILE}", "''"), false)] {
+            let (directory, mut documents) = load(&manifest);
+            std::fs::write(directory.path().join("empty"), "\n").expect("written");
+            let refusal = read(&mut documents).err().map(|failure| failure.render(false).contains("is empty"));
+            assert_eq!(refusal, is_refused.then_some(true), "{manifest}");
+        }
+    }
+
+    #[test]
+    fn a_secret_variable_of_spin_is_empty_only_by_its_default() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("spin.toml");
+        let manifest = r#"spin_manifest_version = 2
+            application.name = "shop"
+            variables.token = { default = "", secret = true }
+            trigger.http = [{ route = "/...", component = "web" }]
+            component.web = { source = "a.wasm", variables = { key = "{{ token }}" } }"#;
+        std::fs::write(&path, manifest).expect("written");
+        for (vars, is_refused) in [(vec![], false), (vec!["token=a".to_owned()], false), (vec!["token=".to_owned()], true)] {
+            let mut documents = Documents::load(&FileArgs { vars, ..FileArgs::single(path.clone()) }, None).expect("a valid app");
+            assert_eq!(read(&mut documents).is_err(), is_refused);
         }
     }
 

@@ -18,14 +18,17 @@ use super::{
     artifact::{AddedFiles, Artifact, Artifacts},
     documents::Documents,
     files,
+    private_files::PrivateFiles,
     remote::Downloads,
     static_site,
 };
 use crate::{
     failure::{Failure, io_error_text},
-    output::views,
+    output::{sanitize::sanitize_line, views},
     session::Session,
 };
+
+const OMITTED_SHOWN_MAX: usize = 10;
 
 /// Reads all sources and files, replaces them by their digests and checks the imports. A remote source that is not among `downloads`
 /// stays as it is.
@@ -35,13 +38,15 @@ use crate::{
 pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
+    let private = PrivateFiles::new(&documents.inputs);
     for index in 0..documents.apps.len() {
         let number = documents.objects.len() + index;
         let loaded = &mut documents.apps[index];
         let (is_job, first) = (loaded.app.spec.job.is_some(), problems.len());
         for (name, component) in &mut loaded.app.spec.components {
             let expanded = match static_site::directory_of(component, &loaded.directory) {
-                Some(_) => static_site::expand(component, name, &loaded.directory, &mut artifacts),
+                Some(_) => static_site::expand(component, name, &loaded.directory, &private, &mut artifacts)
+                    .map(|omitted| documents.notes.extend(omission_note(name, &omitted))),
                 None => files::expand(component, name, &loaded.directory, &mut artifacts),
             };
             problems.extend(expanded.err().into_iter().flatten().map(|problem| (number, problem)));
@@ -77,17 +82,21 @@ pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artif
     if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
 }
 
+fn omission_note(component: &Name, omitted: &[String]) -> Option<String> {
+    let (shown, others) = omitted.split_at(omitted.len().min(OMITTED_SHOWN_MAX));
+    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let files = sanitize_line(&shown.join(", "));
+    let remedy = "manifests, their inputs and private keys are published only if `files` names them";
+    (!omitted.is_empty()).then(|| format!("the site of component `{component}` leaves out {files}{others}: {remedy}"))
+}
+
 /// Warnings about the resolved sources of `documents`.
 pub fn warnings(documents: &Documents, artifacts: &Artifacts) -> Vec<(AppId, Problem)> {
     let components =
         documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.iter().map(|component| (loaded.app.id(), component)));
     let mut warnings = Vec::new();
     for (app, (name, component)) in components {
-        let own = static_site::missing_fallback(component, name, artifacts)
-            .into_iter()
-            .chain(static_site::foreign_settings(component, name, artifacts))
-            .chain(static_site::withheld_fallback(component, name, artifacts));
-        warnings.extend(own.map(|warning| (app.clone(), warning)));
+        warnings.extend(static_site::withheld_fallback(component, name, artifacts).into_iter().map(|warning| (app.clone(), warning)));
     }
     warnings
 }

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use model::{
     Code,
     app::{Component, Source},
-    id::{AppId, Digest, Name},
+    id::{Digest, Name},
     problem::Problem,
 };
 
@@ -25,6 +25,8 @@ use super::{
     artifact::{AddedFiles, Artifact, Artifacts},
     documents::Documents,
     files::{self, FileError, unreadable},
+    foreign_settings,
+    private_files::PrivateFiles,
     site_directory, temporary_app,
 };
 use crate::{failure::Failure, older_nodes::gateways::open_alias};
@@ -35,12 +37,19 @@ pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> 
     Some(directory.join(from).components().collect::<PathBuf>()).filter(|path| path.is_dir())
 }
 
-/// Replaces a directory as the source of `component` by a site, which includes the local `files` below `/www`.
+/// Replaces a directory as the source of `component` by a site, which includes the local `files` below `/www`. Returns the paths of the
+/// `private` files that it has left out.
 ///
 /// # Errors
-/// E0212 for a directory that cannot be served, E0213 for a page that would be served without its `auth`.
-pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<(), Vec<Problem>> {
-    let (Some(path), Source::File(from)) = (directory_of(component, directory), component.source.clone()) else { return Ok(()) };
+/// E0212 for a directory that cannot be served, E0213 for a setting without effect and for a page that would be served without its `auth`.
+pub fn expand(
+    component: &mut Component,
+    name: &Name,
+    directory: &Path,
+    private: &PrivateFiles,
+    artifacts: &mut Artifacts,
+) -> Result<Vec<String>, Vec<Problem>> {
+    let (Some(path), Source::File(from)) = (directory_of(component, directory), component.source.clone()) else { return Ok(Vec::new()) };
     let refusal = |FileError { message, help }| {
         let problem =
             Problem::new(Code::E0212, format!("cannot serve the directory `{from}`, the source of component `{name}`: {message}"));
@@ -50,20 +59,22 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     component.source = Source::Digest { digest: Digest::of(&[]), from: from.clone() };
     let root = fs::canonicalize(directory).map_err(|error| refusal(unreadable(directory, &error)))?;
     let mut files = site_directory::list(&path, &root).map_err(refusal)?;
+    let mut problems = settings_without_effect(component, name, &path, &files);
+    let mut omitted = private.remove_from(&mut files);
     if files.is_empty() {
         let help = "name the directory that contains the site's index.html";
         return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
     }
     let has_file = |path: &str| files.iter().any(|(name, _)| path.strip_prefix('/') == Some(name));
-    let leaks: Vec<Problem> = (0..component.routes.len()).filter_map(|index| open_alias(component, name, index, has_file)).collect();
-    if !leaks.is_empty() {
-        return Err(leaks);
+    problems.extend((0..component.routes.len()).filter_map(|index| open_alias(component, name, index, has_file)));
+    if !problems.is_empty() {
+        return Err(problems);
     }
-    // Release 0.3 read this secret only in a site with `files`. Without `files`, the warning of `unused_fields` is enough.
-    if let Some(problem) = secret_fallback(component, name).filter(|_| !component.files.is_empty()) {
-        return Err(vec![problem]);
-    }
-    let added = take_local_files(component, name, directory)?;
+    let (mut added, of_directories) = take_local_files(component, name, directory)?;
+    let mut of_directories = of_directories.into_iter().collect();
+    omitted.extend(private.remove_from(&mut of_directories));
+    added.extend(of_directories);
+    omitted.retain(|path| !added.contains_key(path));
     let stored = component.files.iter().filter_map(|file| file.to.strip_prefix(WEB_ROOT));
     files.extend(added.clone());
     if let Some(taken) = first_conflict(files.iter().map(|(path, _)| path.as_str()).chain(stored)) {
@@ -75,25 +86,29 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed), site::has_index(&packed)));
     component.source = Source::Digest { digest: facts.digest, from };
     artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed), added });
-    Ok(())
+    missing_fallback(component, name, artifacts).map_or(Ok(omitted), |problem| Err(vec![problem]))
 }
 
-/// Returns the local `files` below `/www`, and leaves only those in `component` that the cluster stores already: the API does not
-/// return their content, so nodes add them to the site. Files outside `/www` are private, and are neither packed nor uploaded.
-fn take_local_files(component: &mut Component, name: &Name, directory: &Path) -> Result<AddedFiles, Vec<Problem>> {
-    let mut local = Artifacts::new();
-    files::expand(component, name, directory, &mut local)?;
-    let mut added = AddedFiles::new();
-    for file in std::mem::take(&mut component.files) {
-        let Some(path) = file.to.strip_prefix(WEB_ROOT) else { continue };
-        if let Some(artifact) = file.source.digest().and_then(|digest| local.get(&digest)) {
-            // Absolute, because a plan may be applied from another directory.
-            added.insert(path.to_owned(), std::path::absolute(&artifact.path).unwrap_or_else(|_| artifact.path.clone()));
+/// Returns the local `files`: those that an entry names, and those in the directories that entries name. Leaves only those in `component`
+/// that the cluster stores already: the API does not return their content, so nodes add them to the site.
+fn take_local_files(component: &mut Component, name: &Name, directory: &Path) -> Result<(AddedFiles, AddedFiles), Vec<Problem>> {
+    let local = component.files.iter().filter(|file| file.source.digest().is_none());
+    let named: BTreeSet<PathBuf> = local.map(|file| directory.join(file.source.written()).components().collect()).collect();
+    let stored: BTreeSet<String> =
+        component.files.iter().filter(|file| file.source.digest().is_some()).map(|file| file.to.clone()).collect();
+    files::expand(component, name, directory, &mut Artifacts::new())?;
+    let (mut added, mut of_directories) = (AddedFiles::new(), AddedFiles::new());
+    for file in component.files.extract_if(.., |file| !stored.contains(&file.to)) {
+        let (Some(path), Source::Digest { from, .. }) = (file.to.strip_prefix(WEB_ROOT), &file.source) else { continue };
+        // Absolute, because a plan may be applied from another directory.
+        let absolute = std::path::absolute(from).unwrap_or_else(|_| from.into());
+        if named.contains(Path::new(from)) {
+            added.insert(path.to_owned(), absolute);
         } else {
-            component.files.push(file);
+            of_directories.insert(path.to_owned(), absolute);
         }
     }
-    Ok(added)
+    Ok((added, of_directories))
 }
 
 /// A path that occurs twice, or is both a file and a directory.
@@ -104,32 +119,26 @@ fn first_conflict<'a>(mut paths: impl Iterator<Item = &'a str>) -> Option<&'a st
     repeated.or_else(|| directories.find(|directory| seen.contains(directory)))
 }
 
-/// Gateways must know the fallback page to apply its `auth`, and they do not receive the secrets of components.
-fn secret_fallback(component: &Component, name: &Name) -> Option<Problem> {
-    component.secrets.contains_key(FALLBACK).then(|| {
-        let problem = Problem::new(Code::E0213, format!("component `{name}` is a site, which does not support `{FALLBACK}` in `secrets`"));
-        problem.at(format!("spec.components.{name}.secrets.{FALLBACK}")).help("move it to `env`")
-    })
-}
-
-/// The warnings about fields that a site does not use. Call it before [`expand`], which removes such `files`.
-pub fn unused_fields(documents: &Documents) -> Vec<(AppId, Problem)> {
-    let mut warnings = Vec::new();
-    for loaded in &documents.apps {
-        for (name, component) in
-            loaded.app.spec.components.iter().filter(|(_, component)| directory_of(component, &loaded.directory).is_some())
-        {
-            let outside = component.files.iter().enumerate().filter(|(_, file)| !format!("{}/", file.to).starts_with(WEB_ROOT));
-            let problems = outside.map(|(index, _)| {
-                let message = format!("`files[{index}]` of component `{name}` has no effect outside /www, because the component is a site");
-                let help = "remove it, or publish it with a `to` below /www";
-                Problem::new(Code::E0213, message).at(format!("spec.components.{name}.files[{index}].to")).help(help)
-            });
-            let secret = secret_fallback(component, name).filter(|_| component.files.is_empty());
-            warnings.extend(problems.chain(secret).map(|problem| (loaded.app.id(), problem)));
-        }
-    }
-    warnings
+/// What `component` and its directory `site`, which has `files`, ask for, and a site does not do.
+fn settings_without_effect(component: &Component, name: &Name, site: &Path, files: &[(String, PathBuf)]) -> Vec<Problem> {
+    let problem = |message: String, field: String, help: &str| {
+        Problem::new(Code::E0213, message).at(format!("spec.components.{name}.{field}")).help(help)
+    };
+    let outside =
+        component.files.iter().enumerate().filter(|(_, file)| !format!("{}/", file.to).starts_with(WEB_ROOT)).map(|(index, _)| {
+            let message = format!("`files[{index}]` of component `{name}` has no effect outside /www, because the component is a site");
+            problem(message, format!("files[{index}].to"), "remove it, or publish it with a `to` below /www")
+        });
+    // Gateways must know the fallback page to apply its `auth`, and they do not receive the secrets of components.
+    let secret = component.secrets.contains_key(FALLBACK).then(|| {
+        let message = format!("component `{name}` is a site, which does not support `{FALLBACK}` in `secrets`");
+        problem(message, format!("secrets.{FALLBACK}"), "move it to `env`")
+    });
+    let foreign = foreign_settings::find(site, files).into_iter().map(|(file, fields)| {
+        let message = format!("`{file}` in the site of component `{name}` has no effect, because it configures another web server");
+        problem(message, "source".to_owned(), &format!("remove it, and write {fields}"))
+    });
+    outside.chain(secret).chain(foreign).collect()
 }
 
 /// The warnings about routes of the site `component` that do not get its fallback page.
@@ -137,26 +146,14 @@ pub fn withheld_fallback(component: &Component, name: &Name, artifacts: &Artifac
     opened(component, artifacts).map(|site| site.withheld_fallback_warnings(name)).unwrap_or_default()
 }
 
-/// The warning about a `FALLBACK` that names no file of the site `component`.
-pub fn missing_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Option<Problem> {
+/// A `FALLBACK` that names no file of the site `component`.
+fn missing_fallback(component: &Component, name: &Name, artifacts: &Artifacts) -> Option<Problem> {
     let named = component.env.get(FALLBACK)?;
     let site = opened(component, artifacts)?;
     let problem = || Problem::new(Code::E0213, format!("`{FALLBACK}` of component `{name}` is `{named}`, and its site has no such file"));
-    let help = "name the app's entry page, such as index.html: until then its deep links answer 404";
+    let help = "name the app's entry page, such as index.html";
     (!site.has_file(&site::Server::fallback_path(Some(named))))
         .then(|| problem().at(format!("spec.components.{name}.env.{FALLBACK}")).help(help))
-}
-
-/// The warnings about files of the site `component` with which other hosts are configured.
-pub fn foreign_settings(component: &Component, name: &Name, artifacts: &Artifacts) -> Vec<Problem> {
-    let Some(site) = opened(component, artifacts) else { return Vec::new() };
-    let warning = |(file, fields)| {
-        let problem =
-            Problem::new(Code::E0213, format!("`{file}` in the site of component `{name}` has no effect, and is served as a file"));
-        problem.at(format!("spec.components.{name}.source")).help(format!("remove it, and write {fields}"))
-    };
-    let known = [("_redirects", "`redirect` in routes, or `FALLBACK` in `env`"), ("_headers", "`responseHeaders` in routes")];
-    known.into_iter().filter(|(file, _)| site.has_file(file)).map(warning).collect()
 }
 
 fn opened<'a>(component: &'a Component, artifacts: &Artifacts) -> Option<SiteIndex<'a>> {
@@ -212,9 +209,10 @@ fn temporary_file(bytes: &[u8]) -> std::io::Result<ReadableFile> {
 }
 
 /// Packs the directory `site` of a plan and the `added` files as they are now.
-pub fn repack(site: &Path, added: AddedFiles) -> Option<Bytes> {
+pub fn repack(site: &Path, private: &PrivateFiles, added: AddedFiles) -> Option<Bytes> {
     // The plan has checked where links lead, and the digest shows any change.
     let mut files = site_directory::list(site, Path::new("/")).ok()?;
+    private.remove_from(&mut files);
     files.extend(added);
     site::pack(&site_directory::read(files).ok()?).ok().map(Bytes::from)
 }
@@ -248,6 +246,10 @@ mod tests {
         let mut documents = parse(&text, "app.yaml", &BTreeMap::new()).expect("a valid manifest");
         let Some(Document::App(app)) = documents.pop() else { panic!("an app was read") };
         app.spec.components.into_iter().next().expect("one component")
+    }
+
+    fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<Vec<String>, Vec<Problem>> {
+        super::expand(component, name, directory, &PrivateFiles::default(), artifacts)
     }
 
     fn tree(files: &[&str]) -> tempfile::TempDir {
@@ -285,7 +287,6 @@ mod tests {
         for (fallback, routes, expected) in [
             ("app/index.html", &[("/", ""), ("/app", "staff")][..], &[0][..]),
             ("index.html", &[("/", ""), ("/app", "staff")], &[]),
-            ("missing.html", &[("/", "staff"), ("/app", "root")], &[]),
             ("index.html", &[("/", "staff"), ("/app", "root"), ("/reports", "root")], &[1]),
             ("index.html", &[("/", "staff"), ("/app", "root"), ("/index.html", "")], &[]),
             ("index.html", &[("/", "staff"), ("/app", "staff")], &[]),
@@ -296,7 +297,7 @@ mod tests {
             for (path, secret) in routes {
                 let auth = (!secret.is_empty())
                     .then(|| serde_json::from_value(serde_json::json!({"apiKeys": {"secret": secret}})).expect("an auth"));
-                component.routes.push(Route { path: (*path).to_owned(), auth, ..template.clone() });
+                component.routes.push(Route { path: (*path).to_owned(), auth: auth.unwrap_or_default(), ..template.clone() });
             }
             component.env.insert(FALLBACK.to_owned(), fallback.to_owned());
             let mut artifacts = Artifacts::new();
@@ -313,13 +314,13 @@ mod tests {
 
     #[test]
     fn packs_only_the_local_files_below_the_web_root() {
-        let root = tree(&["site/index.html", "site/.env", "site/.git/config", "css/main.css", "a.txt", "password"]);
+        let root = tree(&["site/index.html", "site/.env", "site/.git/config", "css/main.css", "css/tls.key", "a.txt"]);
         let (name, mut component) = component("./site");
         let stored =
             FileMount { source: Source::Digest { digest: Digest::of(b"stored"), from: String::new() }, to: "/www/b.txt".to_owned() };
-        component.files = vec![mount("css", "/www/css"), mount("a.txt", "/www/"), mount("password", "/www-private"), stored.clone()];
+        component.files = vec![mount("css", "/www/css"), mount("a.txt", "/www/"), stored.clone()];
         let mut artifacts = Artifacts::new();
-        expand(&mut component, &name, root.path(), &mut artifacts).expect("it can be served");
+        assert_eq!(expand(&mut component, &name, root.path(), &mut artifacts).expect("it can be served"), ["css/tls.key"]);
         assert_eq!(component.files, [stored]);
         assert_eq!(artifacts.len(), 1);
         let files = [("index.html", "site/index.html"), ("css/main.css", "css/main.css"), ("a.txt", "a.txt")];
@@ -337,6 +338,7 @@ mod tests {
             ("/www/css/main.css", "KEY", "/www/css/main.css is both"),
             ("/www/css", "KEY", "/www/css is both"),
             ("/www/css/main.css/a", "KEY", "/www/css/main.css is both"),
+            ("/www-private", "KEY", "has no effect outside /www"),
             ("/www/a.txt", FALLBACK, "`FALLBACK` in `secrets`"),
         ] {
             let (name, mut component) = component("./site");

@@ -42,7 +42,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let app = root.join("sample-apps").join(APP);
     let (manifest, overlay) = (app.join("app.yaml"), app.join("broken-api.yaml"));
     print!("{}", cluster.apply(&manifest)?);
-    let broken_release = ["apply", "-f", &manifest.to_string_lossy(), "--overlay", &overlay.to_string_lossy()];
+    let broken_release = ["apply", "--prebuilt", "-f", &manifest.to_string_lossy(), "--overlay", &overlay.to_string_lossy()];
     cluster.wait_for_storage_votes("fleet")?;
     let gateways: Vec<String> = cluster.nodes.iter().map(|node| node.http.clone()).collect();
     let options = Options::new(root, &gateways)?;

@@ -96,7 +96,7 @@ async fn the_nightly_report_sums_up_the_fleet() {
     }
     until_received(&node, "one", 2).await;
     until_received(&node, "weak", 1).await;
-    node.shoal(&["apply", "-f", directory().join("report.yaml").to_str().expect("the path is text")]).expect(0);
+    node.shoal(&["apply", "--prebuilt", "-f", directory().join("report.yaml").to_str().expect("the path is text")]).expect(0);
     let run = node.shoal(&["job", "run", "drones-report"]).expect(0);
     assert!(run.out.contains("drones: 2, reports received: 3, missing: 3"), "{}", run.out);
     let reports = body(&raw::get(&node.http, HOST, "/v1/reports").await.expect("the reports"));

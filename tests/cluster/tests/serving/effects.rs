@@ -19,15 +19,16 @@ const CHOICES: [&[&str]; 8] = [
     &["one", "two"],
 ];
 
-fn manifest([args, suspend, timeout, schedule, label, left, right, password]: [&str; 8]) -> String {
+/// The Job has its own directory, because the apps would otherwise stay as they are when it fails.
+fn write_manifests(node: &Node, [args, suspend, timeout, schedule, label, left, right, password]: [&str; 8]) {
     let job = job("report", "task", &format!("retries: 0, args: {args}, suspend: {suspend}, timeout: {timeout}{schedule}"));
     let app = |name: &str, host: &str| {
         let web = format!("{{source: {}, scale: {{replicas: 0}}, routes: [{{host: {host}, path: /{name}}}]}}", guest("lean").display());
         format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{web: {web}}}}}\n")
     };
     let secret = format!("apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {{name: db}}\nspec: {{data: {{password: {password}}}}}\n");
-    [job.replace("name: report", &format!("name: report, labels: {{team: {label}}}")), app("left", left), app("right", right), secret]
-        .join("---\n")
+    node.write("jobs/report.yaml", &job.replace("name: report", &format!("name: report, labels: {{team: {label}}}")));
+    node.write("app.yaml", &[app("left", left), app("right", right), secret].join("---\n"));
 }
 
 /// The newest run, the hosts with a route, and the Secret with its version.
@@ -40,7 +41,8 @@ fn observe(node: &Node) -> (u64, BTreeSet<String>, Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn random_edits_do_what_their_plan_says() {
     let (node, mut random, mut fields) = (Node::start().await, Seeded::from_env(), CHOICES.map(|choices| choices[0]));
-    node.apply(&manifest(fields)).expect(0);
+    write_manifests(&node, fields);
+    node.run("apply jobs app.yaml").expect(0);
     let (mut before, mut kinds) = (observe(&node), BTreeSet::new());
     for edit in 0..25 {
         // Otherwise the Job could be suspended or scheduled all the time.
@@ -51,9 +53,9 @@ async fn random_edits_do_what_their_plan_says() {
             let field = random.below(CHOICES.len());
             fields[field] = CHOICES[field][random.below(CHOICES[field].len())];
         }
-        node.write("app.yaml", &manifest(fields));
-        let planned = node.json("plan")["effects"].as_array().cloned().unwrap_or_default();
-        assert_eq!(node.json("apply --accept-permissions --no-gate")["effects"], json!(planned), "{fields:?}");
+        write_manifests(&node, fields);
+        let planned = node.json("plan jobs app.yaml")["effects"].as_array().cloned().unwrap_or_default();
+        assert_eq!(node.json("apply jobs app.yaml --accept-permissions --no-gate")["effects"], json!(planned), "{fields:?}");
         let after = observe(&node);
         let named = |field: &str| planned.iter().filter_map(|effect| effect[field].as_str().map(str::to_owned)).collect::<BTreeSet<_>>();
         assert_eq!(after.0 - before.0, named("job").len() as u64, "{fields:?} {planned:?}");

@@ -59,6 +59,40 @@ async fn apply_and_run_end_with_the_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_app_waits_for_the_jobs_of_its_directory() {
+    let node = Node::start().await;
+    let app = |name: &str, version: u32| {
+        let web = format!("{{source: \"{}\", env: {{VERSION: '{version}'}}}}", guest("lean").display());
+        format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec: {{components: {{web: {web}}}}}\n")
+    };
+    let release = |version, arguments: &str, flags: &str| {
+        let migration = job("migrate", "task", &format!("args: [{arguments}], retries: 0"));
+        node.write("shop/app.yaml", &format!("{}---\n{migration}", app("shop", version)));
+        node.write("blog/app.yaml", &app("blog", version));
+        node.run(&format!("apply -f shop -f blog --no-gate {flags}"))
+    };
+    let wanted = || ["shop", "blog"].map(|name| node.json(&format!("get app {name}"))["status"]["wanted"].as_u64());
+    release(1, "print, one", "").expect(0);
+    for flags in ["", "--detach"] {
+        says(&release(2, "exit, 1", flags).expect(8).err, "app/shop was not applied: it waits for the success of job/migrate");
+        assert_eq!(wanted(), [Some(1), Some(2)]);
+    }
+    // The second apply starts no run, and finds the run of the first.
+    for _ in 0..2 {
+        let printed: Value = serde_json::from_str(&release(2, "sleep, 600000", "--timeout 1s -o json").expect(4).out).expect("JSON");
+        assert_eq!(printed["notApplied"], serde_json::json!(["shop"]));
+    }
+    node.run("job cancel migrate").expect(0);
+    release(2, "print, two", "").expect(0);
+    assert_eq!(wanted(), [Some(2), Some(2)]);
+
+    let with_egress = app("shop", 3).replace("env:", "egress: {allow: ['https://a.example']}, env:");
+    let refused = node.apply(&format!("{with_egress}---\n{}", job("unwritten", "task", "args: [print, three]"))).expect(7);
+    says(&refused.err, "add --accept-permissions");
+    node.run("get job unwritten").expect(6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failures_and_waits_name_their_cause() {
     let node = Node::start().await;
     let slow = job("slow", "task", "args: [sleep, 600000], timeout: 100ms, retries: 0");

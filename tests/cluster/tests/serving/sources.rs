@@ -93,20 +93,22 @@ fn layer(media_type: &str, bytes: &[u8]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_builds_or_warns_and_prints_json() {
+async fn apply_builds_and_prints_json() {
     let user = User::with_logins(Path::new("none")).await;
     let build = format!("build: {{command: \"echo building; cp {} web.wasm\", watch: [main.rs]}}", guest("hello").display());
     user.node.write("app.yaml", &app("./web.wasm", &build));
-    let source = user.node.write("main.rs", "");
+    user.node.write("main.rs", "");
     let printed: Value = serde_json::from_str(&user.run("apply --build -o json").expect(0).out).expect("JSON alone");
     assert_eq!(json!([printed["exitCode"], printed["objects"][0]["outcome"], printed["objects"][0]["exitCode"]]), json!([0, "created", 0]));
 
-    let age =
-        |path: &Path, seconds| fs::File::open(path).and_then(|file| file.set_modified(SystemTime::now() - Duration::from_secs(seconds)));
-    age(&user.path("web.wasm"), 120).and_then(|()| age(&source, 60)).expect("aged");
-    says(&user.run("apply").expect(0).err, "`main.rs` is newer than `./web.wasm`");
+    user.node.write("main.rs", "edited");
+    says(&user.run("apply -q").expect(1).err, "`main.rs` has changed since the build of `web.wasm`");
+    user.run("plan").expect(1);
+    user.run("apply --prebuilt").expect(0);
     user.run("build").expect(0);
-    assert!(!user.run("apply").expect(0).err.contains("E0216"));
+    let later = SystemTime::now() + Duration::from_secs(60);
+    fs::File::open(user.path("main.rs")).and_then(|file| file.set_modified(later)).expect("touched, as by a checkout");
+    user.run("apply").expect(0);
     says(&user.run("build -c api").expect(6).err, "name one of web");
 
     fs::create_dir(user.path("site")).and_then(|()| fs::write(user.path("site/index.html"), "page")).expect("written");
@@ -336,25 +338,6 @@ async fn push_notices_a_damaged_blob() {
     fs::remove_file(stored).expect("removed");
     user.push("lean", &tag);
     user.apply(&tag).expect(0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_removed_source_file_is_a_warning_in_json() {
-    let user = User::with_logins(Path::new("none")).await;
-    user.node.write("app.yaml", &app("./web.wasm", "build: {command: \"true\", watch: [src]}"));
-    fs::create_dir(user.path("src")).and_then(|()| fs::copy(guest("lean"), user.path("web.wasm"))).expect("written");
-    let removed = user.node.write("src/util.js", "");
-    for name in ["src/util.js", "src", "web.wasm"] {
-        fs::File::open(user.path(name)).and_then(|file| file.set_modified(SystemTime::now() - Duration::from_secs(60))).expect("aged");
-    }
-    assert!(!user.run("plan").expect(2).err.contains("E0216"));
-    fs::remove_file(removed).expect("removed");
-    for (command, exit) in [("plan -o json", 2), ("apply -o json", 0)] {
-        let output = user.run(command).expect(exit);
-        let printed: Value = serde_json::from_str(&output.out).expect("JSON alone");
-        says(&printed["objects"][0]["warnings"].to_string(), "a file in `src` was removed");
-        assert_eq!(output.err.matches("E0216").count(), 1, "{}", output.err);
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

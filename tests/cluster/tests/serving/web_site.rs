@@ -108,7 +108,7 @@ async fn serves_a_directory_over_both_versions_of_http() {
     }
 
     // A single-page app draws unknown paths itself; a missing style sheet is still 404.
-    let applied = node.apply(&manifest(&["env: {FALLBACK: index.htm}"])).expect(0);
+    let applied = node.apply(&manifest(&["env: {FALLBACK: index.htm}"])).expect(1);
     assert!(applied.err.contains("E0213") && applied.err.contains("no such file"), "{applied:?}");
     node.apply(&manifest(&["env: {FALLBACK: index.html}"])).expect(0);
     check(&node, &[("/orders/7", 200, "home"), ("/missing.css", 404, "lost")]).await;
@@ -181,20 +181,40 @@ async fn a_site_idles_is_refused_when_damaged_keeps_guarded_files_and_takes_furt
     node.write("app.yaml", MANIFEST);
     let plan = node.shoal(&["plan", "-f", "app.yaml"]).expect(2).out;
     assert!(plan.contains("files of web: /") && !plan.contains("compile"), "{plan}");
-    node.shoal(&["apply", "-f", "app.yaml", "--no-gate"]).expect(0);
+    node.shoal(&["apply", "-f", "app.yaml", "--no-gate", "--yes"]).expect(0);
     until_home(&node, "home").await;
     assert_eq!(ask(&node, "GET", "/admin-a0b12cfe.js", ("accept", "*/*")).await.status, 404);
 
     let stored = upload(&node, b"stored".to_vec()).await;
-    node.write("private.txt", "private");
-    let local = "{from: ./extra.txt, to: /www/extra.txt}, {from: ./private.txt, to: /private.txt}";
+    let local = "{from: ./extra.txt, to: /www/extra.txt}";
     node.write("app.yaml", &manifest(&[&format!("files: [{local}, {{from: \"{stored}\", to: /www/stored.txt}}]")]));
-    let warnings = node.run("plan -f app.yaml --out plan.json").expect(2).err;
-    assert!(warnings.contains("`files[1]` of component `web` has no effect") && !warnings.contains("files[0]"), "{warnings}");
+    node.run("plan -f app.yaml --out plan.json").expect(2);
     node.run("apply --plan plan.json").expect(0);
     check(&node, &[("/", 200, "home"), ("/extra.txt", 200, "extra"), ("/stored.txt", 200, "stored")]).await;
-    assert_eq!(ask(&node, "GET", "/private.txt", ("accept", "*/*")).await.status, 404);
     assert_eq!(node.stop().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_site_beside_its_manifest_publishes_no_input_and_no_key() {
+    let node = Node::start().await;
+    let secret = "apiVersion: shoal.dev/v1\nkind: Secret\nmetadata: {name: db}\nspec: {data: {password: {fromFile: ./password}}}\n";
+    let site = manifest(&["files: [{from: ./example.yaml, to: /www/example.yaml}]"]).replace("./site", ".");
+    let private =
+        [("app.yaml", &*site), ("secret.yaml", secret), ("password", "a"), ("vars", "A=1"), ("id", "-----BEGIN PRIVATE KEY-----")];
+    let project = node.data().with_file_name("project");
+    write(&project, &private);
+    write(&project, &[("index.html", "home"), ("example.yaml", MANIFEST)]);
+    let planned = node.run("plan -f project/app.yaml --var-file project/vars --out project/plan.json").expect(2).err;
+    assert!(planned.contains("leaves out app.yaml, id, password, secret.yaml, vars:"), "{planned}");
+    for command in ["apply --plan project/plan.json", "apply -f project/app.yaml -f project/secret.yaml --var-file project/vars"] {
+        node.run(command).expect(0);
+        check(&node, &[("/", 200, "home"), ("/example.yaml", 200, MANIFEST)]).await;
+        for name in private.iter().map(|(name, _)| *name).chain(["plan.json"]) {
+            assert_eq!(ask(&node, "GET", &format!("/{name}"), ("accept", "*/*")).await.status, 404, "{name}");
+        }
+    }
+    write(&project, &[("_headers", "/*\n  X-Frame-Options: DENY")]);
+    assert!(node.run("apply -f project/app.yaml").expect(1).err.contains("`responseHeaders` in routes"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -283,8 +303,8 @@ async fn the_scripts_of_an_aborted_revision_stay_unless_it_was_a_preview() {
         node.apply(&format!("{MANIFEST}  rollout: {{{rollout}}}\n")).expect(0).err
     };
     deploy(&[("index.html", "one"), ("404.html", "lost")], "");
-    let warned = deploy(&[("browser/index.html", "two"), ("_redirects", ""), ("a-DRn5ISkt.js", "hidden")], "strategy: blueGreen");
-    assert!(warned.contains("loses its index.html") && warned.contains("`_redirects` in the site"), "{warned}");
+    let warned = deploy(&[("browser/index.html", "two"), ("a-DRn5ISkt.js", "hidden")], "strategy: blueGreen");
+    assert!(warned.contains("loses its index.html"), "{warned}");
     node.run("rollout abort site").expect(0);
     assert!(!deploy(&[("index.html", "three"), ("a-CZyOD9hy.js", "seen"), ("plain.js", "")], "watch: 1h").contains("E0213"));
     node.run("rollout abort site").expect(0);

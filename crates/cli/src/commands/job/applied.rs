@@ -3,33 +3,16 @@
 use std::time::Duration;
 
 use api::v1::{AppView, ApplyAnswer, Effect, ObjectAnswer, Outcome as Written, RunRequest};
-use model::job::JobSpec;
 use tokio::time::Instant;
 
 use crate::{
-    commands::route_handover::volumes_of,
     failure::{Exit, Failure, Outcome},
-    input::documents::Documents,
     older_nodes, rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     run_watch::{self, RunChoice},
     session::Session,
-    terminal::Terminal,
     verdict::Verdict,
 };
-
-/// Says that an app does not wait for a Job of the same apply, unless both mount the same Volume.
-pub(crate) fn warn_of_order(documents: &Documents, terminal: &Terminal) {
-    let all = documents.apps.iter().map(|loaded| &loaded.app);
-    let jobs = all.clone().filter(|app| app.spec.job.as_ref().is_some_and(JobSpec::runs_on_apply));
-    let mut pairs = jobs.flat_map(|job| all.clone().filter(|app| app.spec.job.is_none()).map(move |app| (job, app)));
-    if let Some((job, app)) = pairs.find(|(job, app)| !volumes_of(job).iter().any(|volume| volumes_of(app).contains(volume))) {
-        let (job, app) = (job.id(), app.id());
-        terminal.eprint(format!(
-            "warning: app/{app} is deployed regardless of the result of job/{job}; for a migration, apply the Job alone first"
-        ));
-    }
-}
 
 /// Names the runs of an apply, and starts those that repeat a failed one, as an apply retries a failed rollout.
 pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
@@ -41,6 +24,11 @@ pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Resul
         }
     }
     Ok(())
+}
+
+/// Whether the Job runs on an apply, and no run of its work has succeeded yet.
+pub(crate) fn is_unfinished(app: &AppView) -> bool {
+    runs_on_apply(app) && app.status.job.as_ref().is_some_and(|job| !job.is_done)
 }
 
 fn runs_on_apply(app: &AppView) -> bool {
