@@ -41,6 +41,11 @@ impl TestDirectory {
         Self { directory }
     }
 
+    /// The text of a file; empty if there is none.
+    pub fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
+    }
+
     /// Adds a file.
     pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.directory.path().join(name), text).expect("the directory is writable");

@@ -69,6 +69,30 @@ fn init_offers_an_upstream_to_a_project_that_cannot_run() {
 }
 
 #[test]
+fn init_writes_one_process_unless_the_program_is_declared_stateless() {
+    let init = |server: &str, flags: &[&str]| {
+        let directory = TestDirectory::new();
+        directory.write("package.json", r#"{"scripts": {"start": "node server.js"}}"#);
+        directory.write("server.js", server);
+        let output = directory.shoal(&[&["init", "--name", "shop"], flags].concat());
+        (output, directory.read("app.yaml"))
+    };
+    let (output, manifest) = init("const state = { cart: [] };", &[]);
+    assert!(
+        output.err.contains("gives up scaling") && manifest.contains("keepRunning: true}") && !manifest.contains("rollout:"),
+        "{manifest}"
+    );
+    let (output, manifest) = init("", &["--stateless"]);
+    assert!(output.err.contains("several sandboxes") && manifest.contains("sandboxes: 2") && manifest.contains("--preload"), "{manifest}");
+
+    let with_database = |path: &str| format!("new (require('node:sqlite').DatabaseSync)('{path}');");
+    let (output, manifest) = init(&with_database("/tmp/notes.db"), &[]);
+    assert!(output.code == 1 && output.err.contains("change the path to /data/notes.db") && manifest.is_empty(), "{output:?}");
+    assert!(init(&with_database("/data/notes.db"), &[]).1.contains(r#""data": "/data""#));
+    assert_eq!(init(&with_database("/data/notes.db"), &["--stateless"]).0.code, 64);
+}
+
+#[test]
 fn prints_completions_for_every_shell() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let output = TestDirectory::new().shoal(&["completions", shell]);

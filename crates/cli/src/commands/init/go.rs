@@ -8,8 +8,8 @@ use toolchains::Language;
 
 use super::{
     dockerfile,
+    form::Form,
     project::{names_in, shell_word},
-    single_process,
 };
 use crate::failure::Failure;
 
@@ -22,7 +22,7 @@ const OUTPUTS: [&str; 4] = ["bin", "dist", "node_modules", "tmp"];
 /// Which of several programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
     let is_source = |name: &String| {
         let is_code = directory.join(name).is_dir() || name.ends_with(".go") || name == "go.mod";
@@ -40,8 +40,8 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     Ok(format!(
         include_str!("../../../templates/go/existing.yaml"),
         name = name,
-        rollout = single_process::rollout(evidence),
-        reuse = single_process::settings(Language::Go, evidence),
+        rollout = form.rollout(),
+        reuse = form.settings(Language::Go),
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
         watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),

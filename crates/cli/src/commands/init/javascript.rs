@@ -9,9 +9,9 @@ use toolchains::Language;
 
 use super::{
     dockerfile,
+    form::Form,
     frameworks::{self, Framework},
     project::{self, shell_word},
-    single_process,
 };
 use crate::failure::Failure;
 
@@ -25,7 +25,7 @@ const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migra
 /// What builds and tests write.
 const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
     let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
     let framework = frameworks::of(&package);
@@ -42,7 +42,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     let included =
         starter.filter(|starter| !starter.include.is_empty()).map_or_else(|| named.collect(), |starter| starter.include.to_vec());
     let include: String = included.iter().map(|path| format!(" --include {}", shell_word(path))).collect();
-    let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), single_process::preload_flag(evidence));
+    let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), form.preload_flag());
     let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).chain(outputs.iter().copied()).collect();
     // The build of a framework copies the other usual directories.
     let with_migrations = |framework: &Framework| {
@@ -56,8 +56,8 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     Ok(format!(
         include_str!("../../../templates/javascript/existing.yaml"),
         name = name,
-        rollout = single_process::rollout(evidence),
-        reuse = single_process::settings(Language::Javascript, evidence),
+        rollout = form.rollout(),
+        reuse = form.settings(Language::Javascript),
         command = json!(command),
         watch = json!(sources(directory, &files).context("listing the project")?),
         files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
@@ -194,10 +194,10 @@ mod tests {
             fs::write(path, text).unwrap();
         }
         let path = project.path().join("app.yaml");
-        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None, None).ok()?).unwrap();
+        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).ok()?).unwrap();
         let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
         let build = documents.apps[0].app.spec.components.values().next()?.build.as_ref()?;
-        Some(build.command.strip_prefix("shoal componentize ")?.strip_suffix(" --preload")?.to_owned())
+        Some(build.command.strip_prefix("shoal componentize ")?.to_owned())
     }
 
     #[test]

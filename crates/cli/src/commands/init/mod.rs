@@ -1,13 +1,14 @@
 //! `shoal init`: writes the app.yaml for the project of Node.js, Python or Go in this directory. Never overwrites a file.
 
 mod dependencies;
+mod django;
 mod dockerfile;
+mod form;
 mod frameworks;
 mod go;
 mod javascript;
 mod project;
 mod python;
-mod single_process;
 mod stored_files;
 mod verdict;
 
@@ -19,6 +20,7 @@ use model::{id::Name, upstream::UpstreamTarget};
 use toolchains::Language;
 
 use self::{
+    form::Form,
     stored_files::{Scope, StoredFiles},
     verdict::Verdict,
 };
@@ -41,8 +43,11 @@ pub struct InitArgs {
     /// Keep the SQLite database and the uploads in a Volume, even if the project can also use a database server or S3.
     #[arg(long)]
     volume: bool,
+    /// The program keeps no state in memory and runs no timers, so it gets several sandboxes and scales. By default it is one long-lived process.
+    #[arg(long, conflicts_with = "volume")]
+    stateless: bool,
     /// Write the manifest for a server that you run yourself at this URL, such as `http://127.0.0.1:3000`. Shoal proxies requests to it.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["entry", "volume"])]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["entry", "volume", "stateless"])]
     upstream: Option<UpstreamTarget>,
 }
 
@@ -78,6 +83,7 @@ pub fn run(args: &InitArgs, session: &Session) -> Outcome {
         .terminal
         .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
     warn();
+    django::development_settings(&directory).iter().for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
     if verdict.blockers.is_empty() {
         session.terminal.hint("no dependency is known to prevent this project from running in a sandbox");
         session.terminal.hint("next: shoal dev");
@@ -119,7 +125,9 @@ fn name_of(directory: &Path, args: &InitArgs) -> Result<Name, Failure> {
 
 fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Session) -> Result<String, Failure> {
     let name = name_of(directory, args)?;
-    let stored = StoredFiles::find(directory, language, if args.volume { Scope::All } else { Scope::WithoutFallbacks });
+    let scope = if args.volume { Scope::All } else { Scope::WithoutFallbacks };
+    stored_files::refuse_temporary_database(directory, language, scope)?;
+    let stored = StoredFiles::find(directory, language, scope);
     match StoredFiles::find(directory, language, Scope::All) {
         None if args.volume => {
             let help = "leave out --volume, and add the Volume to the manifest; `shoal explain volume` shows its fields";
@@ -131,15 +139,21 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
         )),
         _ => {}
     }
-    let evidence = stored.as_ref().map(|stored| stored.evidence.clone()).or_else(|| single_process::evidence(directory, language));
+    let form = match &stored {
+        Some(stored) if args.stateless => {
+            let help = "leave out --stateless, so that the files get a Volume; or first move them to a database server or S3";
+            return Err(Failure::usage(format!("{}, which several sandboxes cannot share", stored.evidence), help));
+        }
+        Some(stored) => Form::WithVolume(stored.evidence.clone()),
+        None if args.stateless => Form::Stateless("it is declared stateless".to_owned()),
+        None => Form::of_project(directory, language),
+    };
     let text = match language {
-        Language::Go => go::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
-        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
-        Language::Python => python::manifest(directory, &name, args.entry.clone(), evidence.as_deref()),
+        Language::Go => go::manifest(directory, &name, args.entry.clone(), &form),
+        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone(), &form),
+        Language::Python => python::manifest(directory, &name, args.entry.clone(), &form),
     }?;
-    if let Some(evidence) = evidence {
-        session.terminal.hint(format!("{evidence}, so the program gets one long-lived sandbox; {MANIFEST} explains how to scale out"));
-    }
+    session.terminal.hint(form.summary(language));
     let omitted = dockerfile::environment(directory).omitted.join(", ");
     if !omitted.is_empty() {
         session.terminal.hint(format!(

@@ -9,14 +9,15 @@ use toolchains::Language;
 
 use super::{
     dependencies, dockerfile,
+    form::Form,
     project::{self, shell_word},
-    single_process, verdict,
+    verdict,
 };
 use crate::failure::Failure;
 
 /// Files that have the command of a server.
 const COMMAND_FILES: [&str; 2] = ["Procfile", "Dockerfile"];
-const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
+pub const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
 
 /// Packages whose module has the same name.
 const FRAMEWORKS: [&str; 4] = ["django", "flask", "fastapi", "sqlmodel"];
@@ -36,7 +37,7 @@ struct Start {
     settings: BTreeMap<String, String>,
 }
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: Option<&str>) -> Result<String, Failure> {
+pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let Start { application, settings } =
         COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
     let settings: BTreeMap<_, _> =
@@ -48,14 +49,9 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, evidence: 
     Ok(format!(
         include_str!("../../../templates/python/existing.yaml"),
         name = name,
-        rollout = single_process::rollout(evidence),
-        reuse = single_process::settings(Language::Python, evidence),
-        command = json!(format!(
-            "shoal componentize {}{}{}",
-            shell_word(&entry),
-            unlisted_packages(directory),
-            single_process::preload_flag(evidence)
-        )),
+        rollout = form.rollout(),
+        reuse = form.settings(Language::Python),
+        command = json!(format!("shoal componentize {}{}{}", shell_word(&entry), unlisted_packages(directory), form.preload_flag())),
         watch = json!(sources(directory).context("listing the project")?),
         memory = memory_limits(directory),
         env = json!(settings),
@@ -171,7 +167,10 @@ mod tests {
         for (hasher, limit) in [("PBKDF2PasswordHasher", "{memory: 192Mi,"), ("Argon2PasswordHasher", "{memory: 320Mi,")] {
             let project = tempfile::tempdir().unwrap();
             fs::write(project.path().join("app.py"), format!("PASSWORD_HASHERS = ['{hasher}']")).unwrap();
-            assert!(manifest(project.path(), &"shop".parse().unwrap(), None, None).is_ok_and(|text| text.contains(limit)), "{hasher}");
+            assert!(
+                manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).is_ok_and(|text| text.contains(limit)),
+                "{hasher}"
+            );
         }
     }
 
@@ -191,16 +190,13 @@ mod tests {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, manage).unwrap();
             }
-            let build = manifest(project.path(), &"shop".parse().unwrap(), None, None).ok().and_then(|text| {
+            let build = manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).ok().and_then(|text| {
                 let path = project.path().join("app.yaml");
                 fs::write(&path, text).unwrap();
                 let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
                 documents.apps[0].app.spec.components.values().next()?.build.clone()
             });
-            assert_eq!(
-                build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")?.strip_suffix(" --preload")),
-                expected
-            );
+            assert_eq!(build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")), expected);
             assert!(build.is_none_or(|build| !build.watch.is_empty() && !format!("{:?}", build.watch).contains("venv")));
         }
     }

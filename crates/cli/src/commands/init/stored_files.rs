@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use model::id::Name;
+use model::{Code, id::Name, manifest::keeps_data_in_tmp, problem::Problem};
 use toolchains::Language;
 
 use super::project::{Source, code_lines, names_in, shell_word, sources};
+use crate::failure::Failure;
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
 const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
@@ -39,14 +40,11 @@ impl StoredFiles {
     }
 
     fn of_sources(sources: &[Source], scope: Scope) -> Option<Self> {
-        let code: Vec<_> = sources.iter().flat_map(|source| code_lines(&source.text)).map(|(line, _)| line.to_lowercase()).collect();
-        let mentions = |words: &[&str]| code.iter().any(|line| words.iter().any(|word| line.contains(word)));
-        let is_fallback = |others: &[&str]| scope == Scope::WithoutFallbacks && mentions(others);
-        let (has_sqlite, has_local_uploads) = (mentions(&["sqlite"]) && !is_fallback(&OTHER_DATABASES), !is_fallback(&OBJECT_STORES));
+        let (has_sqlite, has_local_uploads) = (has_sqlite(sources, scope), scope == Scope::All || !mentions(sources, &OBJECT_STORES));
         let (mut evidence, mut paths, mut has_django_database) = (None, Vec::new(), false);
         for Source { path, text } in sources {
             for (line, number) in code_lines(text) {
-                let literals = || line.split(['"', '\'', '`']).skip(1).step_by(2).map(path_of_literal);
+                let literals = || paths_in(line);
                 let is_temporary = literals().any(|literal| literal.starts_with("/tmp"));
                 let is_django = has_sqlite && line.contains(DJANGO_SQLITE);
                 let database = literals().find(|literal| has_sqlite && is_database(literal));
@@ -138,6 +136,41 @@ impl StoredFiles {
     }
 }
 
+/// A Volume cannot be mounted in `/tmp`, so only a change of the program can keep a database that is there.
+pub fn refuse_temporary_database(directory: &Path, language: Language, scope: Scope) -> Result<(), Failure> {
+    let Some((place, path)) = temporary_database(&sources(directory, language), scope) else { return Ok(()) };
+    let (path, name) = (path.escape_debug(), path.rsplit('/').next().unwrap_or_default().escape_debug());
+    let message = format!("{place} keeps the SQLite database {path} in `/tmp`, whose files are lost whenever a sandbox ends");
+    let help = format!(
+        "change the path to /data/{name}, which gets a Volume, or to /tmp/scratch/{name} if it is disposable; then run `shoal init` again"
+    );
+    Err(Failure::from_problem(Problem::new(Code::E0115, message).help(help)))
+}
+
+/// `FILE:LINE` and the path.
+fn temporary_database(sources: &[Source], scope: Scope) -> Option<(String, String)> {
+    let mut lines = sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
+    let found = lines.find_map(|(file, number, line)| {
+        let path = paths_in(line).find(|path| is_database(path) && keeps_data_in_tmp("", path))?;
+        Some((format!("{}:{number}", file.escape_debug()), path.to_owned()))
+    });
+    found.filter(|_| has_sqlite(sources, scope))
+}
+
+fn has_sqlite(sources: &[Source], scope: Scope) -> bool {
+    mentions(sources, &["sqlite"]) && (scope == Scope::All || !mentions(sources, &OTHER_DATABASES))
+}
+
+fn mentions(sources: &[Source], words: &[&str]) -> bool {
+    let mut lines = sources.iter().flat_map(|source| code_lines(&source.text)).map(|(line, _)| line.to_lowercase());
+    lines.any(|line| words.iter().any(|word| line.contains(word)))
+}
+
+/// The text literals of `line`, each as a path.
+fn paths_in(line: &str) -> impl Iterator<Item = &str> {
+    line.split(['"', '\'', '`']).skip(1).step_by(2).map(path_of_literal)
+}
+
 /// Where the project has data for `path`. The sources often name only the file, and compute its directory.
 fn existing_data(project: &Path, path: &str) -> Vec<String> {
     let path = path.trim_start_matches("./");
@@ -180,7 +213,9 @@ mod tests {
             fs::write(project.path().join(file), text).unwrap();
         }
         let stored = StoredFiles::find(project.path(), Language::Python, Scope::WithoutFallbacks).unwrap();
-        let app = super::super::python::manifest(project.path(), &name, None, Some(&stored.evidence)).ok().unwrap();
+        let app = super::super::python::manifest(project.path(), &name, None, &super::super::Form::WithVolume(stored.evidence.clone()))
+            .ok()
+            .unwrap();
         let (text, hints) = stored.add_to(&app, project.path(), &name);
         fs::write(project.path().join("app.yaml"), &text).unwrap();
         let documents = Documents::load(&FileArgs::single(project.path().join("app.yaml")), None).expect("a valid manifest");
@@ -206,6 +241,20 @@ mod tests {
         };
         assert_eq!(commands(Scope::WithoutFallbacks), "media/. shop:/project/media/ --replace");
         assert_eq!(commands(Scope::All), "instance/app.db shop:/project/instance/app.db --replace, media/. shop:/project/media/ --replace");
+    }
+
+    #[test]
+    fn a_database_in_tmp_is_refused_unless_it_is_disposable() {
+        for (path, is_refused) in
+            [("/tmp/notes.db", true), ("sqlite:////tmp/notes.db", true), ("/tmp/scratch/notes.db", false), ("/data/notes.db", false)]
+        {
+            let sources = [Source { path: "app".to_owned(), text: format!("require('node:sqlite');\nnew DatabaseSync(\"{path}\")") }];
+            assert_eq!(
+                temporary_database(&sources, Scope::WithoutFallbacks).map(|(place, _)| place),
+                is_refused.then(|| "app:2".to_owned()),
+                "{path}"
+            );
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The measured programs, and their deployment with the manifest of `shoal init`.
+//! The measured programs, and their deployment with the manifest of `shoal init --stateless`.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -101,13 +101,13 @@ impl App {
                 process::output(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(&directory))?;
             }
         }
-        process::output(bench.command(server).args(["init", "--name", &self.name()]).current_dir(&directory))?;
+        process::output(bench.command(server).args(["init", "--stateless", "--name", &self.name()]).current_dir(&directory))?;
         let manifest = directory.join("app.yaml");
         if self.is_plain {
             fs::write(&manifest, fs::read_to_string(&manifest)?.replace(" --preload", ""))?;
         }
         let apply = ["apply", "-f", "app.yaml", "--accept-permissions"];
-        process::output(bench.command(server).args(apply).args(is_new.then_some("--build")).current_dir(&directory))?;
+        process::output(bench.command(server).args(apply).arg(if is_new { "--build" } else { "--prebuilt" }).current_dir(&directory))?;
         fs::remove_file(manifest)?;
         http::body(&server.http, &self.host(), "/").map(drop)
     }

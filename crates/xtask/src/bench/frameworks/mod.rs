@@ -93,8 +93,8 @@ pub fn measure(bench: &Bench, rounds: usize, seconds: u64, only: &[String]) -> R
     let mut section = Section::new(
         "Programs on frameworks",
         &format!(
-            "Small programs on one node, with the manifests of `shoal init`. First requests and bursts of eight clients follow two idle \
-             minutes, and the other figures are medians of {rounds} rounds. A plain start is a first request without `--preload`. \
+            "Small programs on one node, with the manifests of `shoal init --stateless`. First requests and bursts of eight clients follow \
+             two idle minutes, and the other figures are medians of {rounds} rounds. A plain start is a first request without `--preload`. \
              Memory is the image plus the anonymous memory that the burst adds, beside gunicorn's proportional set size"
         ),
         &["work", "Shoal", "baseline", "ratio", "goal"],

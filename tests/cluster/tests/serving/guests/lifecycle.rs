@@ -1,5 +1,6 @@
 //! A program that cannot start fails its deploy, and timers run between requests only in the serving revision.
-//! The programs are in tests/parity. Each connects to a database when it starts, and sends it `KEY` at every tick.
+//! The programs are in tests/parity. Each connects to a database when it starts, and sends it `KEY` at every tick. The
+//! key `x` fails every request.
 
 use std::{fs, path::Path};
 
@@ -24,7 +25,7 @@ const TICKS: usize = 20;
 
 /// Deploys the project with the manifest of `shoal init`.
 pub async fn check(node: &Node, project: &Path) {
-    assert!(shoal(project, "init --name ticker").expect(0).err.contains("one long-lived sandbox"));
+    assert!(shoal(project, "init --name ticker").expect(0).err.contains("one long-lived process"));
     // Bound, but not listening yet.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -57,6 +58,13 @@ pub async fn check(node: &Node, project: &Path) {
     timeout(DEADLINE, first.read_to_end(&mut Vec::new())).await.expect("the standby stops ticking").unwrap();
     assert_eq!(visit().await, "b 1");
     assert!(!node.run("logs ticker").out.contains("are suspended"));
+
+    apply("x", "--timeout=2m").expect(0);
+    let mut failing = ticking(&database, b'x').await;
+    let first_good = eventually("the rollback", || async { Some(visit().await).filter(|body| body.starts_with("b ")) }).await;
+    assert_eq!(first_good, "b 1", "the old revision has started again");
+    timeout(DEADLINE, failing.read_to_end(&mut Vec::new())).await.expect("the failed revision stops ticking").unwrap();
+    assert_eq!(visit().await, "b 2");
 }
 
 /// The database of the project is gone, so its component has never started when another component of the app changes.
