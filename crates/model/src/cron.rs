@@ -87,18 +87,25 @@ impl CronTrigger {
         let periods = [(60, "hour"), (24, "day"), (31, "month"), (12, "year"), (7, "week")];
         for (field, (values, period)) in fields.into_iter().zip(periods) {
             if field.split(',').filter_map(|part| part.split_once('/')?.1.parse::<u32>().ok()).any(|step| step > values) {
-                return Some((format!("`{field}` restarts every {period}, so it runs only once in that period"), "list the times instead"));
+                return Some((
+                    format!("`{field}` restarts every {period}, so it would run only once in that period"),
+                    "list the times instead",
+                ));
             }
         }
         if [day, weekday].iter().all(|field| !["*", "?"].contains(field)) && [day, weekday].iter().any(|field| field.starts_with("*/")) {
-            let what = format!("it runs on the days `{day}` and also on the weekdays `{weekday}`; in crontab both would have to match");
+            let what =
+                format!("it would run on the days `{day}` and also on the weekdays `{weekday}`; in crontab both would have to match");
             return Some((what, "leave one of the two at `*`, and let the program check the other"));
         }
         let is_fixed_in_crontab =
             [minute, hour].iter().all(|field| !field.starts_with('*')) && [minute, hour].iter().any(|field| field.contains('/'));
         let changes = || Some(self.parse().ok()?.zone.following(jiff::Timestamp::from_second(CLOCK_CHANGES_AFTER).ok()?).next().is_some());
         (is_fixed_in_crontab && changes() == Some(true)).then(|| {
-            ("with a step, a time is skipped or repeated when clocks change".to_owned(), "list the times, like 2,6,10: each then runs once")
+            (
+                "with a step, a time would be skipped or repeated when clocks change".to_owned(),
+                "list the times, like 2,6,10: each then runs once",
+            )
         })
     }
 }
@@ -158,6 +165,20 @@ mod tests {
             let trigger = CronTrigger { schedule: schedule.into(), time_zone: zone.into(), path: "/".into(), retries: 0 };
             assert_eq!(trigger.surprise().is_some(), is_surprise, "{trigger}");
         }
+    }
+
+    #[test]
+    fn a_misleading_schedule_is_refused_in_a_manifest_and_keeps_its_times_where_it_is_stored() {
+        for (kind, spec) in [
+            ("App", "{components: {web: {source: a.wasm, triggers: {cron: {schedule: '0 0 */2 * MON'}}}}}"),
+            ("Job", "{source: a.wasm, schedule: {cron: '0 0 */2 * MON'}}"),
+        ] {
+            let text = format!("{{apiVersion: shoal.dev/v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}");
+            let problems = crate::manifest::parse(&text, "", &Default::default()).expect_err(kind);
+            assert!(problems.iter().all(|problem| problem.code == crate::Code::E0114), "{problems:?}");
+        }
+        // 3 January 1970 was a Saturday.
+        assert_eq!(parse("0 0 */2 * MON", "UTC").expect("valid").next_after(Timestamp(0)), Some(Timestamp(2 * 86_400_000)));
     }
 
     #[test]

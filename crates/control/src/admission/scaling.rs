@@ -33,9 +33,14 @@ pub fn requested_scale(state: &State, app: &App, components: &BTreeMap<Name, Sca
         };
         component.scale = scale.clone();
     }
-    let canonical = serde_json::to_value(&scaled).expect("an app has string keys only");
-    manifest::from_canonical(canonical)
-        .map_err(|wrong| ErrorDetail::problems(wrong.0.into_iter().map(|problem| (0, problem)).collect()))?;
+    let problems_of =
+        |app: &App| manifest::from_canonical(serde_json::to_value(app).expect("an app has string keys only")).err().unwrap_or_default().0;
+    // A stored revision may break rules that are newer than it is, and must remain scalable.
+    let stored = problems_of(app);
+    let caused: Vec<_> = problems_of(&scaled).into_iter().filter(|problem| !stored.contains(problem)).map(|problem| (0, problem)).collect();
+    if !caused.is_empty() {
+        return Err(ErrorDetail::problems(caused));
+    }
     let mut scale = frozen::scales(&scaled);
     scale.retain(|name, _| components.contains_key(name));
     match unsupported_scale(state, &scale) {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     Code,
-    app::Component,
+    app::{App, Component},
     cron::{CronTrigger, ScheduleError},
     limits::{MESSAGE_RETRIES_MAX, PATH_BYTES_MAX, SCHEDULES_MAX},
     problem::Problem,
@@ -36,6 +36,19 @@ impl Check {
             self.outside(at("retries"), retries.to_string(), retries <= MESSAGE_RETRIES_MAX, format!("0 to {MESSAGE_RETRIES_MAX}"));
         }
     }
+}
+
+/// The schedules that would run at other times than they say. A stored revision may have them, and keeps its times.
+pub(super) fn misleading(app: &App) -> Vec<Problem> {
+    let of_job = app.spec.job.iter().filter_map(|job| Some((job.schedule.as_ref()?.trigger(), "spec.schedule.cron".to_owned())));
+    let of_components = app.spec.components.iter().flat_map(|(name, component)| {
+        component.cron_triggers().iter().map(|trigger| (trigger.clone(), component_path(name.as_str(), "triggers.cron")))
+    });
+    let problems = of_job.chain(of_components).filter_map(|(trigger, path)| {
+        let (what, help) = trigger.surprise()?;
+        Some(Problem::new(Code::E0114, format!("the schedule `{}`: {what}", trigger.schedule)).at(path).help(help))
+    });
+    problems.collect()
 }
 
 /// The field, what is wrong with it, and the remedy.

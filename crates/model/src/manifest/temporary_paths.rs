@@ -1,6 +1,5 @@
-//! Warns about settings that point a program's data at `/tmp`. Without a Volume no other directory is writable,
-//! so it is the obvious way to make a
-//! program start that expects a disk, and the program then loses its files without an error.
+//! Refuses settings that point a program's data at `/tmp`. Without a Volume no other directory is writable, so it is the obvious way to
+//! make a program start that expects a disk, and the program would then lose its files without an error.
 
 use super::field_path::component_path;
 use crate::{Code, app::App, problem::Problem};
@@ -8,28 +7,30 @@ use crate::{Code, app::App, problem::Problem};
 /// A setting with one of these words in its name or path holds files that the program can do without.
 const DISPENSABLE: [&str; 8] = ["tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"];
 
-pub(super) fn warnings(app: &App) -> Vec<Problem> {
-    let mut warnings = Vec::new();
-    for (name, component) in &app.spec.components {
-        let mut warn = |field: String| {
+/// A stored revision may have such settings. A Job is exempt: its files last for its whole task.
+pub(super) fn lost_data(app: &App) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, component) in app.spec.components.iter().filter(|_| app.spec.job.is_none()) {
+        let mut refuse = |field: String| {
             let message = format!("`{field}` of component `{name}` points to `/tmp`, whose files are lost whenever a sandbox ends");
-            let help = "keep data in a Volume, a database, a Store or S3, or run the program behind an `upstream`";
-            warnings.push(Problem::new(Code::E0115, message).at(component_path(name.as_str(), &field)).help(help));
+            let help = "point it to a Volume; if the files are disposable, point it to /tmp/scratch";
+            problems.push(Problem::new(Code::E0115, message).at(component_path(name.as_str(), &field)).help(help));
         };
-        component.env.iter().filter(|(key, value)| keeps_data_in_tmp(key, value)).for_each(|(key, _)| warn(format!("env.{key}")));
+        component.env.iter().filter(|(key, value)| keeps_data_in_tmp(key, value)).for_each(|(key, _)| refuse(format!("env.{key}")));
         let mut flag = "";
         for (index, argument) in component.args.iter().enumerate() {
             if keeps_data_in_tmp(flag, argument) {
-                warn(format!("args[{index}]"));
+                refuse(format!("args[{index}]"));
             }
             flag = if argument.starts_with('-') && !argument.contains('=') { argument } else { "" };
         }
     }
-    warnings
+    problems
 }
 
-/// `value` may be a path, a flag such as `--dir=PATH`, or a URL such as `sqlite:///PATH`.
-fn keeps_data_in_tmp(name: &str, value: &str) -> bool {
+/// Whether the setting `name` points to files in `/tmp` that are not declared disposable. `value` may be a path, a flag
+/// such as `--dir=PATH`, or a URL such as `sqlite:///PATH`.
+pub fn keeps_data_in_tmp(name: &str, value: &str) -> bool {
     let Some((before, after)) = value.split_once("/tmp") else { return false };
     let start = before.trim_end_matches('/');
     // In `https://tmp/` the name is a host.
@@ -46,10 +47,10 @@ fn is_dispensable(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::manifest::{Document, parse, warnings};
+    use crate::manifest::parse;
 
     #[test]
-    fn only_data_in_tmp_gets_a_warning() {
+    fn only_data_in_tmp_is_refused() {
         for (fields, expected) in [
             ("env: {MEMOS_DATA: /tmp}", "env.MEMOS_DATA"),
             ("env: {BLOG_DIR: /tmp/templates/}", "env.BLOG_DIR"),
@@ -59,13 +60,17 @@ mod tests {
             ("args: [--cache, /tmp/a, --data, /tmp/b]", "args[3]"),
             ("args: [--log=off, /tmp/data]", "args[1]"),
             ("env: {TMPDIR: /tmp, XDG_CACHE_HOME: /tmp/a, FILE: /tmp/app.log}", ""),
-            ("args: [--pid-file=/tmp/a]", ""),
+            ("args: [--pid-file=/tmp/a, --data, /tmp/scratch/app.db]", ""),
             ("env: {A: /app/tmp, B: /tmpl, C: 'https://a.test/tmp/a', D: 'http://tmp/a', E: ./tmp}", ""),
         ] {
             let web = format!("{{source: a.wasm, {fields}}}");
             let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {{components: {{web: {web}}}}}}}");
-            let Some(Document::App(app)) = parse(&text, "", &Default::default()).expect(fields).pop() else { panic!("an App") };
-            let found: Vec<_> = warnings(&app, &[]).into_iter().map(|problem| problem.path.replace("spec.components.web.", "")).collect();
+            let found: Vec<_> = parse(&text, "", &Default::default())
+                .err()
+                .into_iter()
+                .flatten()
+                .map(|problem| problem.path.replace("spec.components.web.", ""))
+                .collect();
             assert_eq!(found.join(" "), expected, "{fields}");
         }
     }
