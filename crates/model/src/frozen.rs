@@ -1,6 +1,8 @@
 //! What of an app enters the replicated log: the canonical JSON, opaque to `apply`, and a frozen spec with only what `apply` and the scheduler read.
 //! Owns the frozen shapes, which are bincode-encoded and so only ever grow new versions; must never parse text inside `apply`.
 
+mod derived;
+mod known_fields;
 mod outline;
 
 use std::{
@@ -9,9 +11,9 @@ use std::{
     sync::OnceLock,
 };
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use self::outline::Outline;
+use self::{derived::Derived, known_fields::KnownFields, outline::Outline};
 use crate::{
     app::{App, Component, Resources, Route, Source},
     booking::BookingRange,
@@ -23,7 +25,6 @@ use crate::{
     limits::CPU_UNBOOKED_MAX,
     links::LinkTarget,
     placement::Constraints,
-    policy::{KeySource, Url},
     quantity::Millis,
     rollout::RolloutSpec,
     scale::{AutoScale, Concurrency, Scale},
@@ -39,32 +40,6 @@ pub struct Frozen {
     pub spec: AppSpecV1,
     #[serde(skip)]
     derived: OnceLock<Box<Derived>>,
-}
-
-/// What decisions read beyond the frozen spec. Parsed from the canonical JSON on first use, and never stored.
-#[derive(Debug, Clone, Default)]
-struct Derived {
-    has_links: bool,
-    has_triggers: bool,
-    cron: Vec<(Name, CronTrigger)>,
-    has_auth: bool,
-    reserves: BTreeMap<Name, Option<u64>>,
-    redirect_hosts: BTreeSet<String>,
-    issuers: BTreeSet<KeySource>,
-    job: Option<JobSpec>,
-    work: Option<Digest>,
-    acme_hosts: BTreeSet<String>,
-    api_keys: BTreeSet<Name>,
-    placements: BTreeMap<Name, Constraints>,
-    with_data: BTreeSet<Name>,
-    with_hash_by: BTreeSet<Name>,
-    kept_running: BTreeSet<Name>,
-    /// The Volume of each component that has one.
-    volumes: BTreeMap<Name, Name>,
-    /// The Store of each link that may write, by component and link.
-    written_stores: BTreeMap<(Name, Name), Name>,
-    /// None for the usual one.
-    rollout: Option<RolloutSpec>,
 }
 
 /// A link that may write, and that leads to another Store than before.
@@ -90,7 +65,7 @@ impl Frozen {
     pub fn artifacts(&self) -> BTreeSet<Digest> {
         // The spec is readable also when the JSON is of a newer release.
         let mut digests: BTreeSet<Digest> = self.spec.components.iter().map(|component| component.digest).collect();
-        if let Ok(outline) = serde_json::from_str::<Outline>(&self.canonical) {
+        if let Some(outline) = self.read::<Outline>() {
             let components = outline.spec.components.into_values();
             let sources = components.flat_map(|one| std::iter::once(one.source).chain(one.files.into_iter().map(|file| file.source)));
             digests.extend(sources.filter_map(|source| source.digest()));
@@ -137,6 +112,16 @@ impl Frozen {
         self.derived().kept_running.contains(component)
     }
 
+    /// Whether no other revision may get requests beside this one, because a component keeps its state and its timers in one process.
+    pub fn serves_alone(&self) -> bool {
+        !self.derived().kept_running.is_empty()
+    }
+
+    /// Whether the old revision gets the requests that this one fails during its release.
+    pub fn falls_back(&self) -> bool {
+        self.rollout().auto_rollback && !self.serves_alone()
+    }
+
     /// Whether `component` calls a Store, a Queue or another host, which may be far from a region that it would move to; also through
     /// a component of its app that stays with those.
     pub fn has_data(&self, component: &Name) -> bool {
@@ -180,8 +165,8 @@ impl Frozen {
 
     /// Whether going from this revision to `other` would serve requests without the `auth` that they need now.
     pub fn loses_auth_in(&self, other: &Self) -> bool {
-        let app = |frozen: &Self| serde_json::from_str::<App>(&frozen.canonical).ok();
-        self.derived().has_auth && app(self).zip(app(other)).is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
+        let both = || self.app().zip(other.app());
+        self.has_auth() && both().is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
     /// Whether the revision `other` may serve the files that `component` has in this one: none of them is easier to get there.
@@ -192,12 +177,12 @@ impl Frozen {
         let routes = |frozen: &Self| Some(frozen.parsed_component(component)?.routes);
         let Some((own, others)) = routes(self).zip(routes(other)) else { return false };
         let access = |route: &Route| {
-            let Route { host, path, exact, parameters, methods, headers, rewrite, auth, .. } = route.clone();
-            (host, path, exact, parameters, methods, headers, rewrite, auth)
+            let Route { host, path, exact, parameters, methods, headers, rewrite, .. } = route.clone();
+            (host, path, exact, parameters, methods, headers, rewrite, route.auth().cloned())
         };
         let is_known =
             |route: &Route| route.redirect.is_some() || own.iter().any(|known| known.redirect.is_none() && access(known) == access(route));
-        !self.loses_auth_in(other) && (own.iter().all(|route| route.auth.is_none()) || others.iter().all(is_known))
+        !self.loses_auth_in(other) && (own.iter().all(|route| route.auth().is_none()) || others.iter().all(is_known))
     }
 
     /// The `resources` of `component`.
@@ -206,7 +191,7 @@ impl Frozen {
     }
 
     fn parsed_component(&self, name: &Name) -> Option<Component> {
-        serde_json::from_str::<App>(&self.canonical).ok()?.spec.components.remove(name)
+        self.app()?.spec.components.remove(name)
     }
 
     /// Whether one of its routes has `auth`.
@@ -249,84 +234,18 @@ impl Frozen {
     }
 
     fn derived(&self) -> &Derived {
-        self.derived.get_or_init(|| {
-            let app = serde_json::from_str::<App>(&self.canonical).ok();
-            let components = || app.iter().flat_map(|app| app.spec.components.values());
-            let named = || app.iter().flat_map(|app| &app.spec.components);
-            // From the outline, which also reads an app of a newer release.
-            let mut outline = serde_json::from_str::<Outline>(&self.canonical).ok();
-            let rollout = outline.as_mut().and_then(|outline| outline.spec.rollout.take());
-            let outlined = outline.iter().flat_map(|outline| &outline.spec.components);
-            let reserves = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.resources.as_ref()?.reserve))).collect();
-            let kept = outlined.clone().filter(|(_, one)| one.reuse.as_ref().is_some_and(|reuse| reuse.keep_running == Some(true)));
-            let kept_running = kept.map(|(name, _)| name.clone()).collect();
-            let volumes = outlined.clone().filter_map(|(name, one)| Some((name.clone(), one.volume.as_ref()?.to.clone()))).collect();
-            let links = outlined.flat_map(|(name, one)| one.links.store.iter().map(move |link| (name, link)));
-            let written_stores = (links.filter(|(_, (_, link))| link.access == "write"))
-                .map(|(component, (name, link))| ((component.clone(), name.clone()), link.to.clone()))
-                .collect();
-            let placements = outline.into_iter().flat_map(|outline| outline.spec.components).map(|(name, one)| (name, one.placement));
-            let routes = || components().flat_map(|component| &component.routes);
-            Box::new(Derived {
-                has_auth: routes().any(|route| route.auth.is_some()),
-                issuers: routes().filter_map(|route| Some(route.auth.as_ref()?.jwt.as_ref()?.key_source())).collect(),
-                redirect_hosts: routes().filter_map(|route| Some(Url::parse(route.redirect.as_ref()?)?.host.to_lowercase())).collect(),
-                acme_hosts: routes().filter(|route| route.orders_certificate()).map(|route| route.host.clone()).collect(),
-                api_keys: routes().filter_map(|route| route.api_keys().cloned()).collect(),
-                job: app.as_ref().and_then(|app| app.spec.job.clone()),
-                work: app.as_ref().and_then(work_of),
-                has_links: components().any(|component| !component.links.is_empty()),
-                has_triggers: components().any(|component| component.message_trigger().is_some()),
-                cron: named()
-                    .flat_map(|(name, component)| component.cron_triggers().iter().map(|trigger| (name.clone(), trigger.clone())))
-                    .collect(),
-                placements: placements.filter(|(_, placement)| !placement.is_empty()).collect(),
-                with_data: app.as_ref().map(components_with_data).unwrap_or_default(),
-                with_hash_by: named().filter(|(_, one)| has_hash_by(one)).map(|(name, _)| name.clone()).collect(),
-                kept_running,
-                volumes,
-                reserves,
-                written_stores,
-                rollout,
-            })
-        })
+        self.derived.get_or_init(|| Box::new(Derived::of(self.read(), self.read())))
     }
-}
 
-fn components_with_data(app: &App) -> BTreeSet<Name> {
-    let (components, mut found) = (&app.spec.components, BTreeSet::new());
-    loop {
-        let stays = |to: &LinkTarget| {
-            let is_own = to.app.as_ref().is_none_or(|name| *name == app.metadata.name);
-            is_own && found.contains(&to.component) && components.get(&to.component).is_some_and(|one| one.placement.regions.is_none())
-        };
-        let has_data = |one: &Component| {
-            let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
-            has_own
-                || one.volume.is_some()
-                || !one.effective_egress().allow.is_empty()
-                || one.links.http.values().any(|link| stays(&link.to))
-        };
-        let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
-        if next == found {
-            return found;
-        }
-        found = next;
+    /// The app, without the fields that this release does not know.
+    pub fn app(&self) -> Option<App> {
+        self.read()
     }
-}
 
-fn has_hash_by(component: &Component) -> bool {
-    component.routes.iter().any(|route| route.hash_by.is_some())
-}
-
-/// The program of a Job and its inputs: not when, where and within which limits it runs, nor what it is called. Never stored, so that a release
-/// with more defaults sees no change.
-fn work_of(app: &App) -> Option<Digest> {
-    let (job, task) = (app.spec.job.as_ref()?, app.spec.components.values().next()?);
-    let files: BTreeMap<_, _> = task.files.iter().map(|file| (&file.to, file.source.digest())).collect();
-    let work =
-        (task.source.digest(), &task.args, &task.env, &task.config, &task.config_from, &task.secrets, files, &task.links, job.completions);
-    serde_json::to_vec(&(work, &task.volume)).ok().map(|bytes| Digest::of(&bytes))
+    /// The canonical JSON without the fields that this release does not know. A server reports a revision that it cannot read whole.
+    fn read<T: DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(KnownFields(&serde_json::from_str(&self.canonical).ok()?)).ok()
+    }
 }
 
 impl PartialEq for Frozen {

@@ -1,10 +1,10 @@
-//! The parts of an app's canonical JSON that decisions read. Unknown fields are ignored, so an app of a newer release can be read too.
+//! The parts of an app's canonical JSON that `apply` reads, and that keep a stored app safe. They do not depend on the rest of the format.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::{app::Source, id::Name, placement::Constraints, rollout::RolloutSpec};
+use crate::{app::Source, cron::CronTrigger, id::Name, job::JobSpec, placement::Constraints, policy::Auth, rollout::RolloutSpec};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Outline {
@@ -16,6 +16,7 @@ pub(super) struct OutlineSpec {
     pub(super) components: BTreeMap<Name, OutlineComponent>,
     #[serde(default)]
     pub(super) rollout: Option<RolloutSpec>,
+    pub(super) job: Option<JobSpec>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -31,6 +32,21 @@ pub(super) struct OutlineComponent {
     pub(super) resources: Option<OutlineResources>,
     pub(super) reuse: Option<OutlineReuse>,
     pub(super) volume: Option<OutlineVolume>,
+    #[serde(default)]
+    pub(super) routes: Vec<OutlineRoute>,
+    pub(super) triggers: Option<OutlineTriggers>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineRoute {
+    pub(super) auth: Option<Auth>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct OutlineTriggers {
+    #[serde(default)]
+    pub(super) cron: Vec<CronTrigger>,
+    pub(super) messages: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]

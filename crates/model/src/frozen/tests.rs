@@ -107,7 +107,7 @@ fn a_link_to_a_component_that_stays_with_its_data_counts_as_data() {
     let components = components.map(|(name, fields)| format!("{name}: {{source: \"{DIGEST}\", {fields}}}")).join(", ");
     let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{{components}}}}}}}");
     let Some(Document::App(app)) = parse(&text, "app.yaml", &Default::default()).expect("a manifest").pop() else { panic!("no app") };
-    assert_eq!(components_with_data(&app).iter().map(Name::as_str).collect::<Vec<_>>(), ["api", "db", "near", "web"]);
+    assert_eq!(derived::components_with_data(&app).iter().map(Name::as_str).collect::<Vec<_>>(), ["api", "db", "near", "web"]);
 }
 
 #[test]
@@ -143,4 +143,25 @@ fn compares_the_resources_of_a_component() {
     for same in ["", "memory: 8Mi", "memory: 128Mi", "timeout: 10s"] {
         assert!(!resources(same).has_less_room_than(&resources("")), "{same}");
     }
+}
+
+#[test]
+fn a_field_that_this_release_lacks_hides_nothing_else() {
+    let read = |kind: &str, spec: &str, objects: &[&str]| {
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}").replace("DIGEST", DIGEST);
+        let Some(Document::App(app)) = parse(&text, "", &BTreeMap::new()).expect(spec).pop() else { panic!("an App") };
+        let frozen = freeze(&app).unwrap();
+        let mut json: serde_json::Value = serde_json::from_str(&frozen.canonical).unwrap();
+        objects.iter().for_each(|path| json.pointer_mut(path).expect(path)["removed"] = true.into());
+        (Frozen::new(json.to_string(), frozen.spec.clone()), frozen)
+    };
+    let (job, original) = read("Job", "{source: 'DIGEST'}", &["/spec", "/spec/job", "/spec/components/task/resources"]);
+    assert!(job.job().is_some() && job.has_work_of(&original));
+
+    let web = "{source: 'DIGEST', triggers: {cron: {schedule: '@daily'}}, placement: {priority: 3}, \
+               routes: [{host: a.test, tls: auto, auth: {apiKeys: {secret: keys}}}]}";
+    let objects = ["", "/triggers/cron/0", "/placement", "/routes/0", "/routes/0/auth"].map(|path| format!("/spec/components/web{path}"));
+    let (service, original) = read("App", &format!("{{components: {{web: {web}}}}}"), &objects.each_ref().map(String::as_str));
+    assert_eq!(format!("{:?}", service.derived()), format!("{:?}", original.derived()));
+    assert!(service.has_auth() && service.cron().len() == 1 && !service.loses_auth_in(&original));
 }

@@ -92,6 +92,9 @@ fn define_partial(record: &Record, definitions: &mut BTreeMap<String, Value>) {
 
 fn property(field: &Field) -> Value {
     let mut schema = shape(field.shape);
+    if field.removable {
+        schema = json!({"anyOf": [schema, {"const": crate::omitted::UNRESTRICTED}]});
+    }
     let mut description = field.text();
     if field.retired {
         description = format!("Retired; {}", field.instead);

@@ -4,6 +4,9 @@ use crate::kinds::shape::{Field, Shape};
 
 /// What `field` holds, with lists and maps of records named by the record.
 pub(super) fn type_of(field: &Field) -> String {
+    if field.removable {
+        return format!("{}, or {}", type_of(&Field { removable: false, ..*field }), crate::omitted::UNRESTRICTED);
+    }
     match (field.shape, field.shape.record()) {
         (Shape::List(_), Some(inner)) => format!("list of {}", inner.name),
         (Shape::OneOrList(_), Some(inner)) => format!("{}, or a list of them", inner.name),
