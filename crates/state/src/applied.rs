@@ -153,6 +153,7 @@ pub enum Applied {
     TransferChanged {
         transfer: Index,
     },
+    VotersChosen,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,6 +168,8 @@ pub enum DeployOutcome {
     Retried,
     /// The app was deployed like this already.
     Unchanged,
+    /// The same revision, which is no longer exempt. From schema 19 on.
+    Readmitted,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

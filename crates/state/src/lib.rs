@@ -7,6 +7,7 @@
 pub mod command;
 pub mod event;
 pub mod limits;
+pub mod named;
 pub mod namespace_policy;
 pub mod older_nodes;
 pub mod record;

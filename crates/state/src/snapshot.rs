@@ -11,11 +11,12 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use sha2::{Digest as _, Sha256};
 
-use self::record::{Header, Record, RecordV1};
+use self::record::{Header, NamedRecord, Record, RecordV1};
 pub use self::restore::RestoreError;
 use crate::{
     command::Availability,
     event::Event,
+    named::Named,
     record::{AuditEntry, AuditOutcome, Authorities, IdempotencyRecord},
     set_hash::SetMember,
     state::State,
@@ -117,6 +118,18 @@ impl State {
             .chain(started.map(|row| RecordV1::Started(row.app.clone(), row.number, row.started.clone())))
             .chain(self.volumes.values().map(|row| RecordV1::Volume(Cow::Borrowed(row))))
             .chain(self.placements.values().filter_map(|row| Some(RecordV1::Grant(row.id, row.grant?))))
+            .chain(self.named_records().map(|record| RecordV1::Named(Named(record))))
+    }
+
+    fn named_records(&self) -> impl Iterator<Item = NamedRecord> + Send {
+        let exempt = self.revisions.values().filter(|row| row.is_exempt);
+        let runs = self.jobs.iter().flat_map(|(id, job)| job.runs.iter().map(move |run| (id, run)));
+        let postponed =
+            runs.filter_map(|(id, run)| Some(NamedRecord::PostponedRun { job: id.clone(), run: run.number, until: run.postponed_until? }));
+        exempt
+            .map(|row| NamedRecord::ExemptRevision { app: row.app.clone(), revision: row.number })
+            .chain(self.chosen_voters.map(|count| NamedRecord::ChosenVoters { count }))
+            .chain(postponed)
     }
 
     fn typed_causes(&self) -> impl Iterator<Item = RecordV1<'_>> + Send {

@@ -91,14 +91,14 @@ impl State {
         let rescaled = after.differs_from(record);
         let wanted = record.wanted;
         let protection = record.protected != deploy.protected;
-        let outcome = match (failed, rescaled || protection) {
-            (true, _) => DeployOutcome::Retried,
-            (false, true) => DeployOutcome::Adjusted,
-            (false, false) => DeployOutcome::Unchanged,
+        let version = record.version;
+        let was_exempt = self.end_exemption(app, wanted);
+        let outcome = match () {
+            () if failed => DeployOutcome::Retried,
+            () if rescaled || protection => DeployOutcome::Adjusted,
+            () if was_exempt => DeployOutcome::Readmitted,
+            () => return Applied::Deployed { app: app.clone(), revision: wanted, version, outcome: DeployOutcome::Unchanged },
         };
-        if outcome == DeployOutcome::Unchanged {
-            return Applied::Deployed { app: app.clone(), revision: wanted, version: record.version, outcome };
-        }
         self.update_app_spec(user.at, app, |record| {
             after.clone().write_to(record);
             record.protected = deploy.protected;
@@ -339,6 +339,7 @@ impl State {
             unserved: None,
             bookings: Default::default(),
             started: Default::default(),
+            is_exempt: false,
         }
     }
 

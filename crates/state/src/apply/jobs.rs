@@ -107,7 +107,7 @@ impl State {
             for run in job.runs.iter_mut().filter(|run| run.ended_at.is_none()) {
                 run.slots.clear();
                 run.outcome = Some(RunOutcome::Failed("the cluster was recovered or restored; more of its tasks may have run".to_owned()));
-                run.ended_at = Some(at);
+                (run.ended_at, run.postponed_until) = (Some(at), None);
             }
             self.jobs.insert_mut(id.clone(), job);
         }
@@ -164,6 +164,7 @@ fn advance(job: &mut JobRecord, step: &JobStep, at: Timestamp, index: Index) -> 
             output.is_attached &= !detaches;
             output.missing = Some(truncated(&output.missing.iter().chain([what]).cloned().collect::<Vec<_>>().join("; ")));
         }
+        JobStep::Postpone { run, until } => find_open(job, *run)?.postponed_until = *until,
         JobStep::Fire { .. } | JobStep::Skip { .. } | JobStep::RunRevision { .. } | JobStep::Bind { .. } => return None,
     }
     Some(())
@@ -190,6 +191,7 @@ fn open_run(job: &mut JobRecord, shape: RunShape, cause: RunCause, at: Timestamp
         outcome: None,
         ended_at: None,
         output: Default::default(),
+        postponed_until: None,
     });
     job.runs.last_mut()
 }
@@ -211,7 +213,7 @@ fn end_if_over(run: &mut Run, at: Timestamp) -> Option<(EventKind, String)> {
     if run.ended_at.is_some() || run.bindings().next().is_some() || run.waiting_slots().next().is_some() {
         return None;
     }
-    (run.ended_at, run.slots) = (Some(at), Vec::new());
+    (run.ended_at, run.slots, run.postponed_until) = (Some(at), Vec::new(), None);
     match run.outcome.get_or_insert(RunOutcome::Succeeded) {
         RunOutcome::Succeeded => None,
         RunOutcome::Failed(why) => Some((EventKind::RunFailed, format!("run {} failed: {why}", run.number))),

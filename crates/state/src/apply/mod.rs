@@ -6,6 +6,7 @@ mod bookings;
 mod clock;
 mod cluster;
 mod cron;
+mod exemptions;
 mod jobs;
 mod ledger;
 mod logins;
@@ -30,9 +31,10 @@ use model::id::{AppId, Index, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{Command, CommandV1, PlacementPhase, ReportStateHash},
+    command::{Command, CommandV1, NamedCommand, PlacementPhase, ReportStateHash},
     event::{Event, EventKind},
     limits::CHECKPOINT_EVERY,
+    named::Named,
     record::{AppRecord, NodeRecord, Placement, Rollout},
     refused::Refused,
     state::State,
@@ -83,10 +85,13 @@ impl State {
                 self.audit_recovery(recover, "recover", &applied);
                 applied
             }
-            CommandV1::Restore(restore) => {
-                let applied = self.restore_cluster(restore);
-                self.audit_recovery(&restore.recover, "restore", &applied);
-                applied
+            CommandV1::Restore(restore) => self.apply_restore(restore, None),
+            CommandV1::Named(Named(NamedCommand::RestoreAndRevoke { restore, revocation })) => {
+                self.apply_restore(restore, Some(revocation))
+            }
+            CommandV1::Named(Named(NamedCommand::ChooseVoters { count })) => {
+                self.chosen_voters = Some(*count);
+                Ok(Applied::VotersChosen)
             }
             CommandV1::ConfirmAuthority(confirm) => Ok(self.confirm_authority(confirm)),
             CommandV1::AdvanceTimer(advance) => Ok(self.advance_timer(advance)),

@@ -5,7 +5,9 @@ use model::id::{NodeId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{Availability, FoundCluster, Join, NodeFacts, STARTS_SCHEMA, SetAvailability, UpdateNode, UserCommand},
+    command::{
+        Availability, FoundCluster, Join, NodeFacts, PRIVATE_BY_DEFAULT_SCHEMA, STARTS_SCHEMA, SetAvailability, UpdateNode, UserCommand,
+    },
     event::EventKind,
     limits::{AUTHORITY_BYTES_MAX, EARLIER_NODES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, NODES_MAX, TEXT_BYTES_MAX, truncated},
     record::{ClusterRecord, FOUNDER, NodeRecord},
@@ -185,6 +187,9 @@ impl State {
         }
         if least >= STARTS_SCHEMA && !self.has_schema(STARTS_SCHEMA) {
             self.record_inferred_starts();
+        }
+        if least >= PRIVATE_BY_DEFAULT_SCHEMA && !self.has_schema(PRIVATE_BY_DEFAULT_SCHEMA) {
+            self.exempt_stored_revisions();
         }
         if let Some(cluster) = self.cluster.get_mut(&()) {
             cluster.schema = least;

@@ -61,6 +61,8 @@ pub enum JobStep {
     KeepLines { run: u64, lines: String },
     /// The reader of the run lacks some output, and with `detaches` all that follows.
     LoseOutput { run: u64, what: String, detaches: bool },
+    /// The run needs no instance until this time; `None` ends that wait. Written from schema 19 on.
+    Postpone { run: u64, until: Option<Timestamp> },
 }
 
 /// Variants are only appended.

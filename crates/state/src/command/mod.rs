@@ -12,6 +12,7 @@ mod cron;
 mod intent;
 mod jobs;
 mod ledger;
+mod named;
 mod nodes;
 mod pending_kind;
 mod plan;
@@ -41,6 +42,7 @@ pub use self::{
     intent::{ExternalAction, RecordIntent},
     jobs::{AdvanceJobs, CancelRun, JobStep, RunOutcome, RunShape, StartRun},
     ledger::{AdoptPart, Claim, DataEvent, DataEventKind, DiscardData, Place, UpdateLedger},
+    named::{NAMED_SCHEMA, NamedCommand, Revocation},
     nodes::{
         Availability, FoundCluster, Join, JoinTokenProof, Locality, NodeAddresses, NodeFacts, NodeKeys, NodeRole, Recover, RemoveNode,
         Restore, SealedBytes, SetAvailability, UpdateNode,
@@ -55,10 +57,14 @@ pub use self::{
     values::{DeleteNamespace, DeleteObject, NamespacePolicy, ObjectMetadata, PutConfig, PutLimits, PutNamespace, PutSecret, SecretKind},
     volumes::{PutVolume, TransferAction, VolumeStep},
 };
+use crate::named::Named;
 
 /// The newest schema that this program reads. Nodes report it when they join; the cluster writes the lowest one of all
 /// servers.
-pub const SCHEMA: u32 = 18;
+pub const SCHEMA: u32 = 19;
+
+/// The schema of release 0.5, the oldest program that may be a node of this cluster.
+pub const OLDEST_PEER_SCHEMA: u32 = 18;
 
 /// The first command schema with [`PutLimits`].
 pub const LIMITS_SCHEMA: u32 = 2;
@@ -182,6 +188,15 @@ pub const STORAGE_LIMIT_SCHEMA: u32 = 18;
 /// The schema of the nodes that know `egress.maxInFlight`.
 pub const EGRESS_LIMIT_SCHEMA: u32 = 18;
 
+/// The first schema in which gateways keep private what a revision has not made public. Earlier revisions are exempt.
+pub const PRIVATE_BY_DEFAULT_SCHEMA: u32 = 19;
+
+/// The first schema whose nodes roll back a program that keeps running, without sending requests to two revisions.
+pub const LONE_ROLLBACK_SCHEMA: u32 = 19;
+
+/// The first schema in which a run can wait for a retry without an instance.
+pub const POSTPONE_SCHEMA: u32 = 19;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -236,6 +251,8 @@ pub enum CommandV1 {
     OnTimeline(TimelineId, Box<CommandV1>),
     /// Written by the leader from schema 17 on.
     ClockStep(ClockStep),
+    /// Every command that is new since schema 19.
+    Named(Named<NamedCommand>),
 }
 
 /// A request of a user.

@@ -1,4 +1,4 @@
-//! The schema that a node needs for a component. Admission, joining and placement all ask [`requirements`].
+//! The schema that a node needs for a component. Admission and placement both ask [`requirements`].
 
 use std::borrow::Cow;
 
@@ -25,8 +25,6 @@ pub enum Enforcement {
     Admission,
     /// An older node that joins later, or is downgraded, gets no instance.
     Placement,
-    /// An older node cannot join, because its gateway would mishandle the requests.
-    Joining,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,8 +48,8 @@ type StoredFeature = (&'static str, u32, Enforcement, fn(&Frozen, &ComponentSpec
 type SubmittedFeature = (&'static str, u32, fn(&Submitted<'_>) -> bool);
 
 const STORED: [StoredFeature; 4] = [
-    ("volume", VOLUME_SCHEMA, Enforcement::Joining, |frozen, spec| frozen.volume(&spec.name).is_some()),
-    ("upstream", UPSTREAM_SCHEMA, Enforcement::Joining, |_, spec| spec.is_upstream()),
+    ("volume", VOLUME_SCHEMA, Enforcement::Placement, |frozen, spec| frozen.volume(&spec.name).is_some()),
+    ("upstream", UPSTREAM_SCHEMA, Enforcement::Placement, |_, spec| spec.is_upstream()),
     ("reuse.keepRunning", KEEP_RUNNING_SCHEMA, Enforcement::Placement, |frozen, spec| frozen.keeps_running(&spec.name)),
     ("files", SITE_FILES_SCHEMA, Enforcement::Placement, |_, spec| spec.has_site_files()),
 ];

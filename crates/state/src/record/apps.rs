@@ -194,6 +194,10 @@ pub struct Revision {
     /// snapshots.
     #[serde(skip)]
     pub started: BTreeSet<Name>,
+    /// It has routes, was stored before schema 19, and has not been applied again; read it with `State::is_exempt`. An undo copies it.
+    /// A separate record in snapshots.
+    #[serde(skip)]
+    pub is_exempt: bool,
 }
 
 /// Why a revision never had the traffic with a ready instance.

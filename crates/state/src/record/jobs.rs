@@ -49,6 +49,9 @@ pub struct Run {
     /// A separate record in snapshots.
     #[serde(skip)]
     pub output: OutputRecord,
+    /// It waits for a retry without an instance, so that an app can use its Volume. A separate record in snapshots.
+    #[serde(skip)]
+    pub postponed_until: Option<Timestamp>,
 }
 
 /// What became of the output of a run.

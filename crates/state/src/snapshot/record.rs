@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     command::{AcmeAccount, AcmeFailureCause, Availability, PendingKind, StopCause},
     event::Event,
+    named::Named,
     record::{
         AcmeFailure, ApiTokenRecord, AppRecord, AuditEntry, Authorities, ClusterRecord, ClusterSettings, ConfigRecord, IdempotencyRecord,
         JobRecord, JoinTokenRecord, Ledger, LoginRecord, NamespaceRecord, NodeRecord, OutputRecord, Placement, ProviderRecord, QueueRecord,
@@ -97,6 +98,20 @@ pub(super) enum RecordV1<'a> {
     Volume(Cow<'a, VolumeRecord>),
     /// Only of placements with a grant.
     Grant(PlacementId, u64),
+    /// Every record that is new since schema 19.
+    Named(Named<NamedRecord>),
+}
+
+/// The records with field names. See [`crate::named`] for their rules.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) enum NamedRecord {
+    /// See [`Revision::is_exempt`].
+    ExemptRevision { app: AppId, revision: RevisionNumber },
+    /// See [`crate::record::Run::postponed_until`].
+    PostponedRun { job: AppId, run: u64, until: Timestamp },
+    /// See [`crate::State::chosen_voters`].
+    ChosenVoters { count: u32 },
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -153,6 +168,7 @@ pub(super) fn rank(record: &RecordV1<'_>) -> u8 {
         RecordV1::Started(..) => 41,
         RecordV1::Volume(_) => 42,
         RecordV1::Grant(..) => 43,
+        RecordV1::Named(_) => 44,
         RecordV1::End(_) => u8::MAX,
     }
 }

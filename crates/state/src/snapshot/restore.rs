@@ -9,10 +9,11 @@ use std::{
 
 use model::id::{AppId, Index, InstanceId, PlacementId, RevisionNumber};
 
-use super::record::{Header, Record, RecordV1, rank};
+use super::record::{Header, NamedRecord, Record, RecordV1, rank};
 use crate::{
     command::{AcmeFailureCause, Availability, PendingKind},
     limits::{AUDIT_MAX, EVENTS_MAX},
+    named::Named,
     record::{AppRecord, Authorities, NamespaceRecord, NodeRecord, OutputRecord, Placement, QueueRecord, Revision, StoreRecord},
     ring_buffer::RingBuffer,
     state::State,
@@ -144,6 +145,7 @@ impl SnapshotRestore {
             RecordV1::AcmeFailureCause(host, cause) => self.merge_acme_cause(&host, cause)?,
             RecordV1::Login(id_token, login) => state.load_login(id_token, login.into_owned()),
             RecordV1::RecoveredAt(at) => state.recovered_at.replace(at).is_some(),
+            RecordV1::Named(Named(record)) => self.merge_named(record)?,
             RecordV1::End(count) => {
                 self.ended = true;
                 count != self.records - 1
@@ -247,6 +249,24 @@ impl SnapshotRestore {
         let twice = !row.bookings.is_empty();
         self.state.revisions.load(Revision { bookings, ..row });
         Ok(twice)
+    }
+
+    fn merge_named(&mut self, record: NamedRecord) -> Result<bool, RestoreError> {
+        match record {
+            NamedRecord::ChosenVoters { count } => Ok(self.state.chosen_voters.replace(count).is_some()),
+            NamedRecord::PostponedRun { job, run, until } => {
+                let run = self.state.jobs.get_mut(&job).and_then(|job| job.runs.iter_mut().find(|one| one.number == run));
+                let twice = run.map(|run| run.postponed_until.replace(until).is_some());
+                twice.ok_or_else(|| self.misplaced("belongs to a run that does not exist"))
+            }
+            NamedRecord::ExemptRevision { app, revision } => {
+                let row = self.state.revisions.get(&(app, revision)).cloned();
+                let row = row.ok_or_else(|| self.misplaced("belongs to a revision that does not exist"))?;
+                let twice = row.is_exempt;
+                self.state.revisions.load(Revision { is_exempt: true, ..row });
+                Ok(twice)
+            }
+        }
     }
 
     fn merge_started(&mut self, key: &(AppId, RevisionNumber), started: BTreeSet<model::id::Name>) -> Result<bool, RestoreError> {

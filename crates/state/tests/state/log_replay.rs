@@ -6,8 +6,8 @@ use proptest::test_runner::TestRunner;
 use state::{
     Applied, Command, State,
     command::{
-        AcmeStep, Change, CommandV1, JobStep, NodeFacts, PlanStep, ReleaseStep, SCHEMA, SteerAction, StorageGroupStep, TimerStep,
-        TransferAction, VolumeStep,
+        AcmeStep, Change, CommandV1, JobStep, NamedCommand, NodeFacts, PlanStep, ReleaseStep, SCHEMA, SteerAction, StorageGroupStep,
+        TimerStep, TransferAction, VolumeStep,
     },
 };
 use test_support::{
@@ -18,7 +18,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["CommandV1::Named", "JobStep::Postpone"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -73,7 +73,7 @@ fn had_effect(applied: &Applied) -> bool {
 
 fn count(coverage: &mut Coverage, command: &CommandV1) {
     cover!(coverage, command, CommandV1: FoundCluster Join Replace UpdateNode User ApplyPlan UpdateStatus RecordEvents ReportStateHash
-        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses UpdateLedger DataEvent OnTimeline ClockStep);
+        Recover ConfirmAuthority StorageGroup Restore Acme AdvanceTimer AdvanceJobs UpdateStatuses UpdateLedger DataEvent OnTimeline ClockStep Named);
     match command {
         CommandV1::User(user) => {
             cover!(coverage, user.change, Change: Deploy Undo DeleteApp CreateJoinToken RevokeJoinToken CreateApiToken RevokeApiToken
@@ -102,9 +102,10 @@ fn count(coverage: &mut Coverage, command: &CommandV1) {
         }
         CommandV1::AdvanceJobs(advance) => {
             for (_, step) in &advance.steps {
-                cover!(coverage, step, JobStep: Arm Fire Skip RunRevision Bind Progress Release Stop PassRevision KeepLines LoseOutput);
+                cover!(coverage, step, JobStep: Arm Fire Skip RunRevision Bind Progress Release Stop PassRevision KeepLines LoseOutput Postpone);
             }
         }
+        CommandV1::Named(named) => cover!(coverage, named.0, NamedCommand: RestoreAndRevoke ChooseVoters),
         CommandV1::AdvanceTimer(advance) => cover!(coverage, advance.step, TimerStep: Arm Fire Skip Begin End Forget),
         CommandV1::StorageGroup(step) => cover!(coverage, step, StorageGroupStep: Found Establish),
         CommandV1::Acme(step) => cover!(coverage, step, AcmeStep: Account Failed Settled FailedFor),

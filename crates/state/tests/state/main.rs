@@ -4,6 +4,7 @@ mod app_commands;
 mod authority_rotation;
 mod cluster_settings;
 mod debug_redaction;
+mod exemptions;
 mod golden;
 mod host_ownership;
 mod idempotency_and_audit;

@@ -10,7 +10,7 @@ use model::{
     job::TaskFailure,
 };
 use proptest::{prelude::*, strategy::ValueTree, test_runner::TestRunner};
-use state::{AppRecord, NodeRecord, State, command::*};
+use state::{AppRecord, NodeRecord, State, command::*, named::Named};
 
 use crate::{
     random_commands,
@@ -178,6 +178,7 @@ impl Generator<'_> {
             20 => JobStep::PassRevision { revision: shape.revision, is_done: self.sample(any::<bool>()) },
             21 => JobStep::KeepLines { run: run?, lines: "a\nb".into() },
             22 => JobStep::LoseOutput { run: run?, what: "w".into(), detaches: self.sample(any::<bool>()) },
+            23 => JobStep::Postpone { run: run?, until: self.maybe(at) },
             _ => JobStep::Release { run: run?, slot, binding: binding?, lost: self.maybe("lost".into()) },
         };
         Some(CommandV1::AdvanceJobs(AdvanceJobs { at, steps: vec![(job, step)] }))
@@ -284,19 +285,25 @@ impl Generator<'_> {
         let facts = NodeFacts { keys: known.keys, schema: SCHEMA, cpu_millis: self.pick([2_000, 4_000])?, ..support::facts(&known.name) };
         let fresh = Recover { at, node: NodeId(self.state.index().0), facts: new.clone() };
         let recover = self.pick([Recover { at, node: known.id, facts: facts.clone() }, fresh])?;
-        Some(match self.sample(0..10) {
+        Some(match self.sample(0..12) {
             0..4 => CommandV1::Join(support::joining(new, "nodes")),
             4..6 => CommandV1::Replace(support::joining(new, "nodes")),
             6..8 => CommandV1::UpdateNode(UpdateNode { at, node: known.id, facts }),
             8 => CommandV1::Recover(recover),
-            _ => CommandV1::Restore(Restore {
-                recover,
-                cluster: [self.sample(7..10u8); 16],
-                ca_certificate: vec![5],
-                ca_key: SealedBytes(vec![6]),
-                is_drill: self.sample(any::<bool>()),
-            }),
+            9 => CommandV1::Named(Named(NamedCommand::ChooseVoters { count: self.sample(3..6u32) })),
+            _ => self.restore(recover),
         })
+    }
+
+    fn restore(&mut self, recover: Recover) -> CommandV1 {
+        let (cluster, is_drill) = ([self.sample(7..10u8); 16], self.sample(any::<bool>()));
+        let restore = Restore { recover, cluster, ca_certificate: vec![5], ca_key: SealedBytes(vec![6]), is_drill };
+        if self.sample(any::<bool>()) {
+            return CommandV1::Restore(restore);
+        }
+        let api_keys = self.state.secrets().take(1).map(|secret| (secret.id.clone(), SealedBytes(vec![7]))).collect();
+        let revocation = Revocation { api_keys, cluster_spec: Some("{}".to_owned()) };
+        CommandV1::Named(Named(NamedCommand::RestoreAndRevoke { restore: Box::new(restore), revocation }))
     }
 
     fn leader_command(&mut self) -> Option<CommandV1> {
