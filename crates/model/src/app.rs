@@ -21,7 +21,7 @@ use crate::{
     quantity::{Bytes, CpuMillis, Millis},
     queue::{MessageTrigger, Triggers},
     rollout::RolloutSpec,
-    routing::route_overlap,
+    routing::{protection::Protection, route_overlap},
     scale::Scale,
     upstream::{UPSTREAM_DIGEST, Upstream},
     volume::VolumeMount,
@@ -29,7 +29,7 @@ use crate::{
 pub use crate::{
     kinds::{Build, Metadata, SecretReference},
     reuse::{Reuse, ReuseMode},
-    routing::route::{Https, Route, RouteTls},
+    routing::route::{Https, Route, RouteAuth, RouteTls},
 };
 
 /// An app: a named set of components, the unit of plan, rollout and rollback.
@@ -68,8 +68,14 @@ impl App {
 
     /// The routes without `auth` that get requests which need it in `other`, another revision.
     pub fn routes_opened_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
-        let guarded = other.routes().map(|(.., route)| route).filter(|route| route.auth.is_some());
-        self.routes().filter(move |(.., route)| route.is_open() && guarded.clone().any(|guarded| self.takes_over(route, other, guarded)))
+        self.routes_without(Protection::Auth, other)
+    }
+
+    /// The routes that lack `protection`, and get requests which have it in `other`, another revision.
+    pub fn routes_without<'a>(&'a self, protection: Protection, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
+        let protected = other.routes().map(|(.., route)| route).filter(move |route| protection.is_set(route));
+        let unprotected = self.routes().filter(move |(.., route)| protection.is_missing(route));
+        unprotected.filter(move |(.., route)| protected.clone().any(|earlier| self.takes_over(route, other, earlier)))
     }
 
     /// `App` or `Job`.

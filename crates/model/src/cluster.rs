@@ -31,10 +31,13 @@ pub struct Cluster {
     pub metadata: Metadata,
     /// The settings.
     pub spec: ClusterSpec,
+    /// The settings that keep their stored values.
+    #[serde(skip)]
+    pub omitted: crate::omitted::Omitted,
 }
 
 record! {
-    /// Cluster-wide settings. An omitted field is reset to its default.
+    /// Cluster-wide settings. An omitted field keeps its stored value, and `[]` or `{}` resets it. Stored `logins` must be repeated.
     #[derive(Default)]
     pub CLUSTER "ClusterSpec" as ClusterSpec {
         /// The issuer of certificates for `tls: auto`.

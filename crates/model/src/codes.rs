@@ -90,6 +90,7 @@ codes! {
     E0315 "node memory full"
     E0316 "outgoing requests wait"
     E0317 "event streams occupy every sandbox"
+    E0318 "Django has development settings on a public host"
     E0401 "routes collide"
     E0402 "not found"
     E0403 "changed in the meantime"
@@ -118,7 +119,6 @@ codes! {
     E0431 "outcome unknown"
     E0432 "bucket or topic full"
     E0433 "a change affects stored data, hosts or runs"
-    E0434 "cycle of dead-letter topics"
     E0435 "the release failed its gate"
     E0436 "the release was aborted"
     E0437 "release is not in the required stage"
@@ -175,6 +175,7 @@ codes! {
     E0620 "peers disagree"
     E0621 "cluster exists already"
     E0622 "cluster not formed yet"
+    E0623 "the snapshot cannot restore the cluster"
 }
 
 impl Code {

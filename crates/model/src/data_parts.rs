@@ -31,6 +31,9 @@ pub enum DataKind {
 /// Ends the stored name of a Volume. No bucket or topic can have this name.
 pub const VOLUME_SUFFIX: &str = "/@volume";
 
+/// The label of an E0433 that a script must confirm too.
+pub const LOSES_DATA: &str = "loses data";
+
 /// A bucket of a Store, a topic of a Queue, or a Volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Part {
@@ -110,8 +113,8 @@ pub fn used_parts(component: &Component, namespace: &Name) -> Vec<(Part, [String
     if let Some(trigger) = component.message_trigger() {
         add(DataKind::Queue, &trigger.from, &trigger.topic, "triggers.messages", ["from", "topic"]);
         trigger
-            .dead_letter
-            .iter()
+            .dead_letter_topic()
+            .into_iter()
             .for_each(|topic| add(DataKind::Queue, &trigger.from, topic, "triggers.messages", ["from", "deadLetter"]));
     }
     if let Some(mount) = &component.volume {
@@ -159,7 +162,7 @@ pub fn dropped_backlog(topic: &TopicId, consumer: &str, count: Option<u64>) -> P
         "a rollback does not restore them; to keep them, wait until its lag is 0:   shoal queue ls{}",
         topic.queue.namespace.within()
     );
-    Problem::new(Code::E0433, message).at("spec.components").help(help)
+    Problem::new(Code::E0433, message).label(LOSES_DATA).at("spec.components").help(help)
 }
 
 /// `1 message`, `5 messages`, or `an unknown number of messages`.

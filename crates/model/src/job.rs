@@ -1,5 +1,7 @@
 //! `kind: Job`: its fields, and how the tasks of a run are divided. A Job is stored as an app with one component and a [`JobSpec`].
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -40,7 +42,7 @@ record! {
         "args": Shape::List(&Shape::Raw),
         /// Read-only files for the guest.
         "files": Shape::List(&Shape::Record(&FILE)),
-        /// Persistent files for the guest. A run borrows the Volume, and the component that uses it is stopped until the run ends.
+        /// Persistent files for the guest. A run borrows the Volume, and the component that uses it is stopped while the run has it.
         "volume": record_of!(VOLUME_MOUNT),
         /// Resource limits of one task.
         "resources": record_of!(TASK_RESOURCES),
@@ -187,6 +189,11 @@ pub struct TaskFailure {
 /// The request id of the log lines of one attempt: `RUN.INDEX.ATTEMPT`.
 pub fn attempt_id(run: u64, index: u32, attempt: u32) -> String {
     format!("{run}.{index}.{attempt}")
+}
+
+/// The delay before the next attempt of a task: from 1 s, doubling up to 5 minutes.
+pub fn retry_pause(failures: u32) -> Duration {
+    failures.checked_sub(1).map_or(Duration::ZERO, |doublings| Duration::from_secs((1_u64 << doublings.min(20)).min(300)))
 }
 
 #[cfg(test)]

@@ -141,6 +141,9 @@ pub struct Namespace {
     pub metadata: Metadata,
     /// What holds there.
     pub spec: NamespaceSpec,
+    /// The settings that keep their stored values.
+    #[serde(skip)]
+    pub omitted: crate::omitted::Omitted,
 }
 
 /// What holds in a namespace. What is absent is no ceiling; an empty list allows nothing.

@@ -7,7 +7,7 @@ use crate::{policy::Jwt, provider::DatabaseUrl, routing::route::Route};
 impl Route {
     /// The first field that release 0.2 does not know.
     pub fn newer_field(&self) -> Option<String> {
-        let of_jwt = || Some(format!("auth.jwt.{}", self.auth.as_ref()?.jwt.as_ref()?.newer_field()?));
+        let of_jwt = || Some(format!("auth.jwt.{}", self.auth()?.jwt.as_ref()?.newer_field()?));
         self.parameters.then(|| "parameters".to_owned()).or_else(of_jwt)
     }
 }

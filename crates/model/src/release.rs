@@ -26,6 +26,9 @@ pub struct ReleaseRule {
     pub gate: Gate,
     /// Whether failed requests are sent to the old revision, and all requests once the gate has failed.
     pub falls_back: bool,
+    /// Whether the old revision gets no further request after the switch, not even for a file that only it has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub serves_alone: bool,
     /// The token that selects the new revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preview: Option<String>,

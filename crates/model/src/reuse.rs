@@ -22,7 +22,7 @@ record! {
         /// Age at which a sandbox is replaced.
         "maxAge": Shape::Duration => optional max_age: Option<Millis>,
         /// Each instance of the serving revision keeps its sandbox, whose timers and goroutines also run between requests.
-        /// Requires `sandboxes: 1`, `maxRequests: 0`, a `scale` without `min: 0`, `rollout.autoRollback: false`, and a component
+        /// Requires `sandboxes: 1`, `maxRequests: 0`, a `scale` without `min: 0`, no canary, and a component
         /// built by `shoal componentize`.
         "keepRunning": Shape::Boolean => optional keep_running: Option<bool>,
     }

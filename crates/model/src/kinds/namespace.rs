@@ -6,18 +6,18 @@ use super::{
 };
 
 record! {
-    /// Quota, default limits and allowlists of a namespace.
+    /// Quota, default limits and allowlists of a namespace. An omitted quota or allowlist keeps its stored value, and `unrestricted` removes it.
     pub NAMESPACE "NamespaceSpec" {
         /// Limits on the total resources of its apps.
-        "quota": record_of!(QUOTA),
+        "quota": record_of!(QUOTA); removable(),
         /// Default `resources`, for fields that neither a component nor `defaults` of its app sets.
         "limits": record_of!(RESOURCES),
         /// Hosts its routes may use, including hosts of other namespaces: `shop.example`, or `*.shop.example` for all its subdomains.
-        "hosts": Shape::List(&Shape::Text),
+        "hosts": Shape::List(&Shape::Text); removable(),
         /// An allowlist that restricts `egress.allow`.
-        "egress": record_of!(ALLOWED_EGRESS),
+        "egress": record_of!(ALLOWED_EGRESS); removable(),
         /// An allowlist of imported interfaces: `wasi:keyvalue/store`, or `wasi:keyvalue` for all of a package.
-        "interfaces": record_of!(ALLOWED),
+        "interfaces": record_of!(ALLOWED); removable(),
         /// Registries its sources may come from: none so far, because sources are files and digests.
         "registries": Shape::List(&Shape::Text); retired("remove it: sources are files and digests, and come from no registry"),
     }
@@ -27,13 +27,13 @@ record! {
     /// Limits on the total resources of all apps in a namespace.
     pub QUOTA "Quota" {
         /// Memory: every instance counts with its `instanceMemory`, regardless of usage.
-        "memory": Shape::Size,
+        "memory": Shape::Size; removable(),
         /// CPU: every instance counts with its `resources.cpu`, regardless of usage.
-        "cpu": Shape::Cpu,
+        "cpu": Shape::Cpu; removable(),
         /// Instances.
-        "instances": Shape::Integer { min: 0, max: 1_000_000 },
+        "instances": Shape::Integer { min: 0, max: 1_000_000 }; removable(),
         /// Apps.
-        "apps": Shape::Integer { min: 0, max: 1_000_000 },
+        "apps": Shape::Integer { min: 0, max: 1_000_000 }; removable(),
     }
 }
 

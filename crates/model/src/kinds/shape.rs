@@ -100,6 +100,8 @@ pub struct Field {
     pub printed: bool,
     /// Whether the canonical form leaves it out where it holds its default.
     pub omit_default: bool,
+    /// Whether it also takes [`crate::omitted::UNRESTRICTED`].
+    pub removable: bool,
 }
 
 /// A value of a field that will not be built.
@@ -143,6 +145,7 @@ impl Field {
             retired_word: None,
             printed: false,
             omit_default: false,
+            removable: false,
         }
     }
 
@@ -161,6 +164,12 @@ impl Field {
     /// The canonical form leaves its default out, as it did before the field was in effect.
     pub const fn omit_default(mut self) -> Self {
         self.omit_default = true;
+        self
+    }
+
+    /// It also takes [`crate::omitted::UNRESTRICTED`].
+    pub const fn removable(mut self) -> Self {
+        self.removable = true;
         self
     }
 

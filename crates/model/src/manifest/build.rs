@@ -24,11 +24,12 @@ use crate::{
         shape::{Record, Shape},
     },
     object::{Config, ConfigSpec, Limits, Namespace, NamespaceSpec, Secret, SecretSpec, ValueSource},
+    omitted::Omitted,
     quantity::Millis,
     queue::{QUEUE_SPEC, Queue},
     reuse::{REUSE, Reuse},
     rollout::{ROLLOUT, RolloutSpec, Strategy},
-    routing::route::Route,
+    routing::route::{Route, RouteAuth},
     scale::{AutoScale, Concurrency, Scale},
     store::{STORE, Store},
     volume::{VOLUME, Volume},
@@ -44,7 +45,9 @@ pub(super) fn app(values: &Json) -> App {
     if written.get("autoRollback").is_none() && components.values().any(|component| component.volume.is_some()) {
         rollout.auto_rollback = false;
     }
-    App { metadata: metadata(values), spec: AppSpec { components, rollout, job: None } }
+    let mut app = App { metadata: metadata(values), spec: AppSpec { components, rollout, job: None } };
+    super::plain_http::fill_in(&mut app, &values["spec"]["components"]);
+    app
 }
 
 /// The app that stores the Job whose document holds `values`.
@@ -98,7 +101,12 @@ fn component(values: &Json) -> Component {
     if let (Scale::Auto(auto), Some(_), None) = (&mut component.scale, &component.volume, values["scale"].get("max")) {
         auto.max = auto.min.max(1);
     }
-    component.routes.iter_mut().for_each(normalize);
+    for (index, route) in component.routes.iter_mut().enumerate() {
+        normalize(route);
+        if values["routes"][index]["auth"] == "none" {
+            route.auth = RouteAuth::Public;
+        }
+    }
     component.egress.allow = rules(component.egress.allow);
     component.reuse = component.reuse.filter(|reuse| *reuse != Reuse::default());
     component
@@ -237,7 +245,7 @@ pub(super) fn volume(values: &Json) -> Volume {
 
 /// The Cluster whose document holds `values`.
 pub(super) fn cluster(values: &Json) -> Cluster {
-    Cluster { metadata: metadata(values), spec: read(&CLUSTER, &values["spec"]) }
+    Cluster { metadata: metadata(values), spec: read(&CLUSTER, &values["spec"]), omitted: Omitted::of_cluster(&values["spec"]) }
 }
 
 /// The Namespace whose document holds `values`.
@@ -248,7 +256,7 @@ pub(super) fn namespace(values: &Json) -> Namespace {
     let egress = texts(&spec["egress"]["allowed"]).map(|list| rules(list.iter().filter_map(|rule| rule.parse().ok()).collect()));
     let interfaces = texts(&spec["interfaces"]["allowed"]);
     let spec = NamespaceSpec { quota: read(&QUOTA, &spec["quota"]), limits: limits(&spec["limits"]), hosts, egress, interfaces };
-    Namespace { metadata: metadata(values), spec }
+    Namespace { metadata: metadata(values), spec, omitted: Omitted::of_namespace(&values["spec"]) }
 }
 
 fn given(values: &Json) -> impl Iterator<Item = (String, ValueSource)> {

@@ -63,6 +63,11 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     check.neighbors(app);
     check.collisions(app);
     check.allowed_headers(app);
+    // The review assumes that each route is valid.
+    if check.findings.is_empty() {
+        let harmful = [super::route_review::harmful_routes(app), super::schedules::misleading(app), super::temporary_paths::lost_data(app)];
+        harmful.into_iter().flatten().for_each(|problem| check.add(problem.clone(), problem.path));
+    }
     check.findings
 }
 
@@ -254,9 +259,9 @@ impl Check {
             ),
             (may_be_idle, "requires a `scale` without `min: 0`", "add `scale: {replicas: 1}`; each instance runs its own timers"),
             (
-                app.spec.rollout.auto_rollback || app.spec.rollout.effective_steps().iter().any(|step| step.weight > 0),
+                app.spec.rollout.effective_steps().iter().any(|step| step.weight > 0),
                 "conflicts with a release that sends requests to two revisions, because both would run their timers",
-                "write `rollout: {autoRollback: false}` in `spec` and use no canary, or move the component to its own app",
+                "use no canary, or move the component to its own app",
             ),
         ];
         for (_, reason, help) in conflicts.into_iter().filter(|(applies, ..)| *applies) {
@@ -435,8 +440,8 @@ impl Check {
         for (name, component) in &app.spec.components {
             for (index, route) in component.routes.iter().enumerate() {
                 // A route with a word in the place of the parameter would win, and so would any wider one on an older node.
-                let admits_others = |other: &Route| other.redirect.is_none() && other.auth != route.auth;
-                if route.parameters && route.auth.is_some() && component.routes.iter().any(admits_others) {
+                let admits_others = |other: &Route| other.redirect.is_none() && other.auth() != route.auth();
+                if route.parameters && route.auth().is_some() && component.routes.iter().any(admits_others) {
                     let message =
                         format!("`{}` of component `{name}` has `auth` and `parameters` while another route lacks that `auth`", route.path);
                     let problem = Problem::new(Code::E0106, message).help("put `auth` on the path before the first parameter");

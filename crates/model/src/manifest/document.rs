@@ -109,6 +109,11 @@ impl Document {
             Self::Cluster(cluster) => serde_json::to_value(cluster),
         };
         let mut value = form.expect("a canonical form has string keys only");
+        match self {
+            Self::Namespace(namespace) => namespace.omitted.write_removals(&mut value["spec"]),
+            Self::Cluster(cluster) => cluster.omitted.write_removals(&mut value["spec"]),
+            _ => {}
+        }
         if self.kind() != Kind::App {
             value["kind"] = self.kind().name().into();
         }
@@ -164,6 +169,14 @@ pub(super) fn read(document: &mut Node, given: &BTreeMap<String, String>, proble
     let asked = asked.filter(|_| found.is_empty());
     problems.append(&mut found);
     Outcome { asked, vars: substituted.declared }
+}
+
+/// What is right in `document`, as an App. Overlays may still complete it.
+pub(super) fn draft_app(document: &mut Node, given: &BTreeMap<String, String>) -> App {
+    let mut ignored = Vec::new();
+    vars::substitute(document, given, &mut ignored);
+    merge_defaults(document, &mut ignored);
+    build::app(&walk(document, Kind::App, Kind::App.spec().expect("an App is writable"), &mut ignored))
 }
 
 fn kind(document: &Node) -> Result<Kind, Box<Problem>> {

@@ -15,11 +15,12 @@ mod objects;
 mod operation;
 mod overlay;
 mod places;
+mod plain_http;
 mod policies;
 mod print;
 mod resources;
 mod rollout;
-mod route_warnings;
+mod route_review;
 mod schedules;
 mod secret_keys;
 mod temporary_paths;
@@ -42,12 +43,14 @@ pub use objects::{
     store_from_canonical, volume_from_canonical,
 };
 pub use places::Places;
+pub use plain_http::plain_routes_of_secured_hosts;
 pub use print::{
     cluster_to_value, config_to_value, config_to_yaml, namespace_to_value, namespace_to_yaml, queue_to_value, store_to_value, to_value,
     to_yaml, volume_to_value,
 };
 pub use resources::complete;
-pub use route_warnings::open_below_other_app;
+pub use route_review::{harmful_routes, open_below_guards_of};
+pub use temporary_paths::keeps_data_in_tmp;
 pub use warnings::{open_secret, warnings, written_without_effect};
 pub use wording::near;
 
@@ -56,7 +59,7 @@ use crate::{
     app::App,
     limits,
     problem::{Problem, Problems},
-    syntax::{tree::Node, yaml},
+    syntax::yaml,
 };
 
 /// A manifest file as the caller has it.
@@ -137,6 +140,7 @@ pub fn merge_with_file_vars(
         problems.extend(read.problems);
     }
     let whole = problems.is_empty();
+    let mut trees: Vec<_> = trees.into_iter().map(overlay::Layered::new).collect();
     for file in overlays {
         let over = yaml::read(file.text, file.name);
         problems.extend(over.problems);
@@ -156,7 +160,7 @@ pub(crate) fn has_default(field: &'static crate::kinds::shape::Field) -> bool {
 }
 
 fn finish(
-    trees: Vec<Node>,
+    trees: Vec<overlay::Layered>,
     files: &[&str],
     vars: &BTreeMap<String, String>,
     own: &FileVars,
@@ -164,8 +168,9 @@ fn finish(
 ) -> Result<Parsed, Problems> {
     let mut parsed = Parsed { documents: Vec::new(), places: Vec::new(), vars: BTreeSet::new() };
     let mut names = BTreeMap::new();
-    for mut tree in trees {
+    for overlay::Layered { mut tree, replacements } in trees {
         let vars = if own.is_empty() { vars } else { own.get(Places::of(&tree).file()).unwrap_or(vars) };
+        problems.extend(replacements.into_iter().flat_map(|replacement| replacement.dropped_protections(vars)));
         let outcome = document::read(&mut tree, vars, &mut problems);
         parsed.vars.extend(outcome.vars);
         if let Some(document) = outcome.asked {

@@ -14,6 +14,7 @@ use crate::{
     kinds::Kind,
     limits,
     object::{Config, Namespace, Secret, SecretType, TLS_CERTIFICATE, TLS_KEY, ValueSource},
+    omitted::Omitted,
     policy::Url,
     problem::{Problem, Problems},
     quantity::Bytes,
@@ -99,7 +100,7 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
     check.outside("spec.storage.maxBytes".to_owned(), storage.to_string(), (least..=most).contains(&storage), format!("{least} to {most}"));
     let mut wrong =
         |path: String, message: String, help: &str| check.add(Problem::new(Code::E0106, message).label("invalid").help(help), path);
-    let Cluster { metadata, spec } = cluster;
+    let Cluster { metadata, spec, .. } = cluster;
     if metadata.name.as_str() != CLUSTER_NAME {
         wrong(
             "metadata.name".to_owned(),
@@ -151,7 +152,7 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
 /// # Errors
 /// Everything that is wrong with it.
 pub fn cluster_from_canonical(value: serde_json::Value) -> Result<Cluster, Problems> {
-    let read: Cluster = canonical(Kind::Cluster, value)?;
+    let read = Cluster { omitted: Omitted::of_cluster(&value["spec"]), ..canonical(Kind::Cluster, value)? };
     Problems(cluster(&read).into_iter().map(|finding| finding.problem).collect()).into_result(read)
 }
 
@@ -207,7 +208,7 @@ pub fn queue_from_canonical(value: serde_json::Value) -> Result<Queue, Problems>
 /// # Errors
 /// Everything that is wrong with it.
 pub fn namespace_from_canonical(value: serde_json::Value) -> Result<Namespace, Problems> {
-    let read: Namespace = canonical(Kind::Namespace, value)?;
+    let read = Namespace { omitted: Omitted::of_namespace(&value["spec"]), ..canonical(Kind::Namespace, value)? };
     let mut problems: Vec<Problem> = namespace(&read).into_iter().map(|finding| finding.problem).collect();
     if read.spec.egress.as_ref().is_some_and(|rules| !rules.is_sorted_by(|one, other| one < other)) {
         let problem = Problem::new(Code::E0106, format!("`egress` of the Namespace `{}` is not in canonical form", read.metadata.name));

@@ -1,18 +1,96 @@
-//! One manifest laid over another. Owns which document an overlay's document goes to; must never know a field below `metadata`.
+//! One manifest laid over another. Owns which document an overlay's document goes to, and that replaced routes keep their protections.
 
-use super::wording::near;
+use std::collections::BTreeMap;
+
+use super::{document, field_path::component_path, places::Places, wording::near};
 use crate::{
     Code,
+    app::{App, Route},
+    id::Name,
     problem::Problem,
+    routing::{protection::Protection, route_overlap::shared_requests},
     syntax::tree::{self, Node},
 };
 
+/// A document with its overlays.
+pub(super) struct Layered {
+    pub tree: Node,
+    pub replacements: Vec<Replacement>,
+}
+
+/// A document before and after an overlay that replaces the routes of `components`.
+pub(super) struct Replacement {
+    before: Node,
+    after: Node,
+    components: Vec<Name>,
+}
+
+impl Layered {
+    pub(super) fn new(tree: Node) -> Self {
+        Self { tree, replacements: Vec::new() }
+    }
+
+    fn lay_over(&mut self, over: Node) {
+        let listed = over.get("spec").and_then(|spec| spec.get("components")).map_or(&[][..], Node::entries);
+        let rerouted = listed.iter().filter(|component| component.node.get("routes").is_some_and(|routes| !routes.is_null()));
+        let components: Vec<Name> = rerouted.filter_map(|component| component.key.parse().ok()).collect();
+        let before = (!components.is_empty()).then(|| self.tree.clone());
+        tree::merge(&mut self.tree, over);
+        self.replacements.extend(before.map(|before| Replacement { before, after: self.tree.clone(), components }));
+    }
+}
+
+impl Replacement {
+    /// A list replaces the whole list, so a new route must repeat each protection of the routes that it replaces, or remove it by name.
+    pub(super) fn dropped_protections(mut self, vars: &BTreeMap<String, String>) -> Vec<Problem> {
+        let (before, after) = (document::draft_app(&mut self.before, vars), document::draft_app(&mut self.after, vars));
+        let (places, mut problems) = (Places::of(&self.after), Vec::new());
+        for (name, index, route) in after.routes().filter(|(name, ..)| self.components.contains(name)) {
+            let path = component_path(name.as_str(), &format!("routes[{index}]"));
+            let is_written = |field: &str| places.is_written(&format!("{path}.{field}"));
+            let is_decided =
+                |protection: &Protection| is_written(protection.field()) || *protection == Protection::Tls && is_written("https");
+            for protection in Protection::ALL.into_iter().filter(|one| one.is_missing(route) && !is_decided(one)) {
+                let Some(earlier) = replaced_routes(&before, &after, name, route).into_iter().find(|one| protection.is_set(one)) else {
+                    continue;
+                };
+                let (field, removal) = (protection.field(), protection.removal());
+                let message = format!(
+                    "`{}{}` of component `{name}` has no `{field}`, and the overlay puts it in place of `{}{}`, which has",
+                    route.host, route.path, earlier.host, earlier.path
+                );
+                let help =
+                    format!("an overlay replaces all routes: repeat `{field}` for `{}`, or write   {field}: {removal}", earlier.path);
+                problems.push(places.locate(Problem::new(Code::E0438, message).at(&path).help(help)));
+            }
+        }
+        problems
+    }
+}
+
+/// The routes of `component` in `before` whose requests `route` gets in `after`. A new host stands for every host that is gone, and a
+/// route that shares no request stands for all routes.
+fn replaced_routes<'a>(before: &'a App, after: &App, component: &Name, route: &Route) -> Vec<&'a Route> {
+    let all = before.spec.components.get(component).map_or(&[][..], |one| &one.routes);
+    let of_hosts = |is_wanted: &dyn Fn(&str) -> bool| Some(all.iter().filter(|one| is_wanted(&one.host)).collect::<Vec<_>>());
+    let candidates = (of_hosts(&|host| host == route.host).filter(|routes| !routes.is_empty()))
+        .or_else(|| of_hosts(&|host| after.routes().all(|(.., kept)| kept.host != host)).filter(|routes| !routes.is_empty()))
+        .unwrap_or_else(|| all.iter().collect());
+    let is_taken_over = |earlier: &&Route| {
+        shared_requests(&Route { host: earlier.host.clone(), ..route.clone() }, earlier).into_iter().any(|probe| {
+            before.route_for(&probe) == Some(*earlier) && after.route_for(&Route { host: route.host.clone(), ..probe }) == Some(route)
+        })
+    };
+    let taken_over: Vec<&Route> = candidates.iter().copied().filter(is_taken_over).collect();
+    if taken_over.is_empty() { candidates } else { taken_over }
+}
+
 /// Lays the documents of `over` on those of `base`.
-pub(super) fn merge(base: &mut [Node], over: Vec<Node>, problems: &mut Vec<Problem>) {
+pub(super) fn merge(base: &mut [Layered], over: Vec<Node>, problems: &mut Vec<Problem>) {
     for document in over {
-        let fitting: Vec<usize> = (0..base.len()).filter(|&index| fits(&base[index], &document)).collect();
+        let fitting: Vec<usize> = (0..base.len()).filter(|&index| fits(&base[index].tree, &document)).collect();
         match fitting.as_slice() {
-            [index] => tree::merge(&mut base[*index], document),
+            [index] => base[*index].lay_over(document),
             [] => problems.push(unmatched(base, &document)),
             [_, ..] => {
                 let problem = Problem::new(Code::E0105, "the overlay's document matches several base documents");
@@ -34,9 +112,9 @@ fn fits(base: &Node, over: &Node) -> bool {
         && same(of(base, "namespace").as_ref(), of(over, "namespace").as_ref())
 }
 
-fn unmatched(base: &[Node], over: &Node) -> Problem {
+fn unmatched(base: &[Layered], over: &Node) -> Problem {
     let name = |node: &Node| node.get("metadata").and_then(|metadata| metadata.get("name")).and_then(Node::text).unwrap_or("").to_owned();
-    let names: Vec<String> = base.iter().map(name).collect();
+    let names: Vec<String> = base.iter().map(|one| name(&one.tree)).collect();
     let place = over.get("metadata").and_then(|metadata| metadata.get("name")).map_or(&over.place, |name| &name.place);
     let help = match near(&name(over), names.iter().map(String::as_str)) {
         Some(near) => format!("did you mean `{near}`?"),
@@ -44,4 +122,44 @@ fn unmatched(base: &[Node], over: &Node) -> Problem {
     };
     let problem = Problem::new(Code::E0106, format!("the overlay's document `{}` matches no base document", name(over)));
     problem.at("metadata.name").label("no matching base document").help(help).span(Some(place.span()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::manifest::{File, merge_overlay};
+
+    /// The messages of the problems. `layers` are the routes of the base and of each overlay.
+    fn problems(layers: &[&str]) -> Vec<String> {
+        let head = "apiVersion: shoal.dev/v1, kind: App, metadata: {name: shop}";
+        let text = |routes: &&str| format!("{{{head}, spec: {{components: {{web: {{source: a.wasm, routes: [{routes}]}}}}}}}}");
+        let texts: Vec<String> = layers.iter().map(text).map(|text| text.replace("AUTH", "auth: {apiKeys: {secret: staff}}")).collect();
+        let files: Vec<File<'_>> = texts.iter().map(|text| File { name: "app.yaml", text }).collect();
+        let found = merge_overlay(files[0], &files[1..], &Default::default()).err();
+        found.into_iter().flat_map(|problems| problems.0).map(|problem| problem.message).collect()
+    }
+
+    #[test]
+    fn an_overlay_drops_no_protection_by_omission() {
+        let admin = "{host: a.localhost}, {host: a.localhost, path: /admin, AUTH}";
+        for (layers, dropped) in [
+            (&["{host: a.localhost, AUTH}", "{host: a.test}"][..], Some("`auth`")),
+            (&["{host: a.localhost, AUTH}", "{host: a.test, auth: }"], Some("`auth`")),
+            (&["{host: a.localhost, AUTH}", "{host: a.localhost, AUTH}, {host: a.test}"], Some("`auth`")),
+            (&["{host: a.test, path: /v1, AUTH}", "{host: a.test, path: /v2}"], Some("`auth`")),
+            (&[admin, "{host: a.test}"], Some("`auth`")),
+            (&["{host: a.localhost}", "{host: a.test, AUTH}", "{host: b.test}"], Some("`auth`")),
+            (&["{host: a.test, tls: auto}", "{host: b.test}"], Some("`tls`")),
+            (&["{host: a.test, rateLimit: {requests: 5}}", "{host: b.test}"], Some("`rateLimit`")),
+            (&["{host: a.localhost}", "{host: a.test}"], None),
+            (&["{host: a.localhost, AUTH}", "{host: a.test, AUTH}, {host: www.a.test, redirect: 'https://a.test'}"], None),
+            (&["{host: a.localhost, AUTH}", "{host: a.test, auth: none}", "{host: b.test}"], None),
+            (&[admin, "{host: a.test}, {host: a.test, path: /admin, AUTH}"], None),
+            (&["{host: a.test}, {host: b.test, AUTH}", "{host: a.test, timeout: 1m}, {host: b.test, AUTH}"], None),
+            (&["{host: a.test, tls: auto, rateLimit: {requests: 5}}", "{host: b.test, tls: off, rateLimit: none}"], None),
+        ] {
+            let found = problems(layers);
+            assert_eq!(found.len(), usize::from(dropped.is_some()), "{layers:?}: {found:?}");
+            assert!(dropped.is_none_or(|field| found[0].contains(&format!("has no {field}"))), "{found:?}");
+        }
+    }
 }

@@ -26,7 +26,7 @@ impl Check {
     pub(super) fn policies(&mut self, component: &str, path: &str, route: &Route) {
         let headers = route.response_headers.iter().filter_map(|(name, value)| response_header(name, value));
         let faults = (automatic_tls(route).into_iter())
-            .chain(route.auth.as_ref().and_then(auth))
+            .chain(route.auth().and_then(auth))
             .chain(route.rate_limit.iter().flat_map(|limit| rate_limit(route, limit)))
             .chain(route.cors.iter().flat_map(cors))
             .chain(headers)
@@ -38,7 +38,7 @@ impl Check {
     }
 
     pub(super) fn allowed_headers(&mut self, app: &App) {
-        let restricted = app.routes().filter(|(.., route)| route.auth.is_some() || route.rate_limit.is_some());
+        let restricted = app.routes().filter(|(.., route)| route.auth().is_some() || route.rate_limit.is_some());
         let restricted: Vec<&Route> = restricted.map(|(.., route)| route).collect();
         for (component, index, route) in app.routes() {
             let listed = 0..route.allow_headers.len().min(limits::ALLOWED_HEADERS_MAX + 1);
@@ -69,7 +69,7 @@ fn allowed_header(route: &Route, index: usize, restricted: &[&Route]) -> Option<
         ("has no effect".to_owned(), "remove it: names with only letters, digits and `-` always pass")
     } else {
         // A route with `auth` sees the name that it matches.
-        let matched = restricted.iter().flat_map(|other| other.headers.keys().filter(move |own| other.auth.is_none() || *own != name));
+        let matched = restricted.iter().flat_map(|other| other.headers.keys().filter(move |own| other.auth().is_none() || *own != name));
         let checked = keys.iter().chain(matched).find(|checked| header_name::evades(name, checked))?;
         let help = "remove it: `headers`, `rateLimit.by` and `hashBy` would not see the value that the component receives";
         (format!("bypasses the check of the header `{}`", clip(checked)), help)
@@ -135,7 +135,7 @@ fn rate_limit(route: &Route, limit: &RateLimit) -> Vec<Fault> {
 
 fn request_value(route: &Route, field: &str, text: &str) -> Option<Fault> {
     match text.parse() {
-        Ok(RequestValue::Caller) if route.auth.is_none() => {
+        Ok(RequestValue::Caller) if route.auth().is_none() => {
             Some(fault(field, format!("`{field}: caller` needs `auth`"), "add `auth` to the route, or write ip"))
         }
         Ok(_) => None,

@@ -41,6 +41,7 @@ pub fn to_value(app: &App, limits: &Limits) -> Json {
         return document(Kind::Job, &app.metadata, printed_spec(task.clone(), printed(&JOB, &json!(job)), job));
     }
     let mut spec = json!({"components": components});
+    super::plain_http::write_exceptions(app, &mut spec["components"]);
     if !app.spec.rollout.is_usual() {
         spec["rollout"] = Json::Object(printed(&ROLLOUT, &json!(app.spec.rollout)));
     }
@@ -177,6 +178,7 @@ fn printed_value(field: &'static Field, value: &Json) -> Option<Json> {
 fn shown(shape: Shape, value: &Json) -> Json {
     match (shape, value) {
         (Shape::Record(record) | Shape::WordOr(_, record), Json::Object(_)) => Json::Object(printed(record, value)),
+        (Shape::WordOr([none, ..], _), Json::Null) => json!(none),
         (Shape::List(inner) | Shape::OneOrList(inner), Json::Array(items)) => items.iter().map(|item| shown(*inner, item)).collect(),
         (Shape::Map(inner) | Shape::Names(inner), Json::Object(entries)) => {
             Json::Object(entries.iter().map(|(key, value)| (key.clone(), shown(*inner, value))).collect())

@@ -19,6 +19,7 @@ use crate::{
         shape::{Field, Record, RetiredWord, Shape},
     },
     links::LinkTarget,
+    omitted::UNRESTRICTED,
     problem::Problem,
     quantity::{Bytes, CpuMillis, Millis},
     remote,
@@ -77,8 +78,9 @@ impl Walk {
             if self.retired(field, entry, &path) {
                 continue;
             }
-            let Some(value) = self.entry(field.shape, entry, &path) else { continue };
-            values.insert(entry.key.clone(), value);
+            let is_removed = field.removable && entry.node.text() == Some(UNRESTRICTED);
+            let value = if is_removed { Some(Json::Null) } else { self.entry(field.shape, entry, &path) };
+            values.extend(value.map(|value| (entry.key.clone(), value)));
         }
         if complete {
             for field in record.fields.iter().filter(|field| is_missing(record, field, node)) {

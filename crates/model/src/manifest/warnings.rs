@@ -1,7 +1,5 @@
 //! What a manifest may say and better would not: what does nothing, and secrets in it. Owns the words of these warnings; must never refuse anything.
 
-use std::collections::BTreeSet;
-
 use super::{
     field_path::{component_path, join},
     places::Places,
@@ -9,9 +7,8 @@ use super::{
 };
 use crate::{
     Code,
-    app::{App, Https, Route},
+    app::App,
     egress::NoEffect,
-    id::Name,
     kinds::{COMPONENT, Record, Shape},
     limits::TIMEOUT_DEFAULT,
     object::Secret,
@@ -20,10 +17,7 @@ use crate::{
     scale::{AutoScale, Scale},
 };
 
-/// Issuers of certificates ask below it, over plain HTTP.
-const ACME_CHALLENGE_PATH: &str = "/.well-known/acme-challenge";
-
-/// Rules of `app` without effect, and routes that lack the TLS of their host. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
+/// Rules of `app` without effect, and routes that are stricter than they seem. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
 pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
@@ -45,47 +39,8 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
             warnings.push(Problem::new(code, message).at(component_path(name.as_str(), field)).help(help));
         }
     }
-    warnings.extend(plain_routes_of_secured_hosts(app));
-    warnings.extend(super::route_warnings::of(app));
-    warnings.extend(surprising_schedules(app));
-    warnings.extend(super::temporary_paths::warnings(app));
+    warnings.extend(super::route_review::warnings(app));
     warnings
-}
-
-fn surprising_schedules(app: &App) -> Vec<Problem> {
-    let of_job = app.spec.job.iter().filter_map(|job| Some((job.schedule.as_ref()?.trigger(), "spec.schedule.cron".to_owned())));
-    let of_components = app.spec.components.iter().flat_map(|(name, component)| {
-        component.cron_triggers().iter().map(|trigger| (trigger.clone(), component_path(name.as_str(), "triggers.cron")))
-    });
-    let warnings = of_job.chain(of_components).filter_map(|(trigger, path)| {
-        let (what, help) = trigger.surprise()?;
-        Some(Problem::new(Code::E0114, format!("the schedule `{}`: {what}", trigger.schedule)).at(path).help(help))
-    });
-    warnings.collect()
-}
-
-/// `tls` is set per route, so the other routes of its host still answer plain HTTP.
-fn plain_routes_of_secured_hosts(app: &App) -> Vec<Problem> {
-    let secured: BTreeSet<&str> = app
-        .routes()
-        .filter(|(.., route)| route.tls.is_some() && route.https() == Https::Redirect)
-        .map(|(.., route)| route.host.as_str())
-        .collect();
-    let plain = app.routes().filter(|(.., route)| {
-        route.tls.is_none()
-            && route.https.is_none()
-            && !route.path.starts_with(ACME_CHALLENGE_PATH)
-            && secured.contains(route.host.as_str())
-    });
-    let warning = |(name, index, route): (&Name, usize, &Route)| {
-        let message = format!(
-            "`{}{}` of component `{name}` answers plain HTTP, while another route of this host redirects to HTTPS",
-            route.host, route.path
-        );
-        let help = "add   https: redirect   to this route";
-        Problem::new(Code::E0513, message).at(component_path(name.as_str(), &format!("routes[{index}]"))).help(help)
-    };
-    plain.map(warning).collect()
 }
 
 /// Timeouts that are written in the manifest with `places`, while another one counts, and written defaults of retired fields that promise

@@ -83,6 +83,20 @@ fn dot_element(path: &str) -> bool {
     separated.split('/').any(|element| element == "." || element == "..")
 }
 
+/// What follows `prefix` in `path`, if `path` starts with its whole elements.
+pub(crate) fn below<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {
+    path.strip_prefix(prefix.trim_end_matches('/')).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// `path` with `to` in the place of its beginning `from`.
+pub(crate) fn replaced(path: &str, from: &str, to: &str, is_exact: bool) -> Option<String> {
+    if path == from {
+        return Some(if to.is_empty() { "/" } else { to }.to_owned());
+    }
+    let rest = below(path, from).filter(|rest| !is_exact && !rest.is_empty())?;
+    Some(format!("{}{rest}", to.trim_end_matches('/')))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

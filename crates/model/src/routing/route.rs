@@ -38,10 +38,10 @@ record! {
         /// When a request is tried again.
         "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")
             misleading("the gateway retries by fixed rules, with a different number of attempts and no retry budget"),
-        /// Who may call it. The component gets the caller in `x-shoal-caller`.
-        "auth": record_of!(AUTH) => optional auth: Option<Auth>,
+        /// Who may call it. The component gets the caller in `x-shoal-caller`. `none` makes it public where another route has `auth`.
+        "auth": Shape::WordOr(&["none"], &AUTH) => optional auth: RouteAuth,
         /// How many requests a client may make, at all gateways together.
-        "rateLimit": record_of!(RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
+        "rateLimit": Shape::WordOr(&["none"], &RATE_LIMIT) => optional rate_limit: Option<RateLimit>,
         /// Which other sites may call it from a browser. The gateway answers preflights.
         "cors": record_of!(CORS) => optional cors: Option<Cors>,
         /// Request headers that the component receives although their names have an underscore or other punctuation, such as `user_id`.
@@ -62,7 +62,7 @@ record! {
         "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") retired("remove it: the most specific route answers; narrow one with `path`, `exact`, `methods` or `headers`"),
         /// Its certificate: `auto` gets and renews one by ACME.
         "tls": Shape::WordOr(&["off", "auto"], &TLS); default("off") => optional tls: Option<RouteTls>,
-        /// How plain HTTP is handled: `redirect` answers 308 with the same URL under `https://`, and `both` serves the request. Defaults to `redirect` if `tls` is set; with `auto`, once the first certificate is issued.
+        /// How plain HTTP is handled: `redirect` answers 308 with the same URL under `https://`, and `both` serves the request. Defaults to `redirect` if this route or another route of the app for its host has `tls`.
         "https": Shape::Word(&["redirect", "both"]) => optional https: Option<Https>,
     }
 }
@@ -86,6 +86,31 @@ record! {
         "secret": Shape::Name => secret: Name,
         /// The issuer in the Cluster that gets it.
         "acme": Shape::Name; retired("write   tls: auto   and name the issuer in `acme` of the Cluster"),
+    }
+}
+
+/// `auth` of a route. The canonical form has `null` for [`Self::Public`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(from = "Option<Auth>", into = "Option<Auth>")]
+pub enum RouteAuth {
+    /// Anybody may call the route. It is refused if it would take requests from a route with `auth`.
+    #[default]
+    Omitted,
+    /// `auth: none`.
+    Public,
+    /// Only these callers.
+    Required(Auth),
+}
+
+impl From<Option<Auth>> for RouteAuth {
+    fn from(auth: Option<Auth>) -> Self {
+        auth.map_or(Self::Public, Self::Required)
+    }
+}
+
+impl From<RouteAuth> for Option<Auth> {
+    fn from(auth: RouteAuth) -> Self {
+        if let RouteAuth::Required(auth) = auth { Some(auth) } else { None }
     }
 }
 
@@ -126,12 +151,12 @@ pub struct WithheldFallback {
 }
 
 impl Route {
-    /// What a request without TLS gets once the route has its certificate.
+    /// What a request without TLS gets.
     pub fn https(&self) -> Https {
         self.https.unwrap_or(if self.tls.is_some() { Https::Redirect } else { Https::Both })
     }
 
-    /// Whether `https` holds what follows from `tls` anyway. With `auto`, a written `redirect` does not wait for the certificate.
+    /// Whether `https` holds what follows from `tls` anyway. With `auto`, a written `redirect` also applies to a local host.
     pub(crate) fn has_needless_https(&self) -> bool {
         matches!((&self.tls, self.https), (None, Some(Https::Both)) | (Some(RouteTls::Secret(_)), Some(Https::Redirect)))
     }
@@ -158,9 +183,29 @@ impl Route {
         self.methods.iter().any(|own| own == method || own == "GET" && method == "HEAD")
     }
 
+    /// Who may call it, if not everybody.
+    pub fn auth(&self) -> Option<&Auth> {
+        if let RouteAuth::Required(auth) = &self.auth { Some(auth) } else { None }
+    }
+
     /// Whether anybody reaches its component through it.
     pub fn is_open(&self) -> bool {
-        self.auth.is_none() && self.redirect.is_none()
+        self.auth().is_none() && self.redirect.is_none()
+    }
+
+    /// Whether it is open, and its manifest does not say so.
+    pub fn is_open_by_omission(&self) -> bool {
+        self.is_open() && self.auth == RouteAuth::Omitted
+    }
+
+    /// Whether its host is `localhost`, or a name below it.
+    pub fn is_local(&self) -> bool {
+        self.host.rsplit('.').next() == Some("localhost")
+    }
+
+    /// Whether no plain request may reach its component. `tls: auto` gets no certificate for a local host.
+    pub fn is_tls_only(&self) -> bool {
+        self.https() == Https::Redirect && !(self.tls == Some(RouteTls::Auto) && self.https.is_none() && self.is_local())
     }
 
     /// The Secret that `tls` names.
@@ -173,18 +218,18 @@ impl Route {
 
     /// Whether the cluster orders a certificate for its host. No issuer can reach `localhost`.
     pub fn orders_certificate(&self) -> bool {
-        self.tls == Some(RouteTls::Auto) && self.host.rsplit('.').next() != Some("localhost")
+        self.tls == Some(RouteTls::Auto) && !self.is_local()
     }
 
     /// The Secret with its API keys.
     pub fn api_keys(&self) -> Option<&Name> {
-        Some(&self.auth.as_ref()?.api_keys.as_ref()?.secret)
+        Some(&self.auth()?.api_keys.as_ref()?.secret)
     }
 
     /// What the gateway does beside routing.
     pub fn policy(&self) -> RoutePolicy {
         RoutePolicy {
-            auth: self.auth.clone(),
+            auth: self.auth().cloned(),
             rate_limit: self.rate_limit.clone(),
             cors: self.cors.clone(),
             allow_headers: self.allow_headers.clone(),

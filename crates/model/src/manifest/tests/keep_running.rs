@@ -17,7 +17,7 @@ fn settings_that_would_stop_or_duplicate_the_program_are_refused() {
         (valid.replace("replicas: 1", "min: 0, max: 1"), Some("requires a `scale`")),
         (valid.replace(", scale: {replicas: 1}", ""), Some("requires a `scale`")),
         (valid.replace("false", "false, strategy: canary"), Some("two revisions")),
-        (valid.replace("false", "true"), Some("two revisions")),
+        (valid.replace("false", "true"), None),
     ] {
         let output = outcome(&manifest, None, &[]);
         assert_eq!(output.matches("error[").count(), usize::from(error.is_some()), "{output}");

@@ -102,8 +102,10 @@ fn refuses_policies_that_cannot_work() {
 #[test]
 fn finds_routes_that_lose_their_auth() {
     let routes = |list: &str| app(&format!("[{}]", list.replace("KEY", "auth: {apiKeys: {secret: a}}").replace("HOST", "host: a.example")));
+    let public = |route: &str| if route.contains("KEY") { route.to_owned() } else { route.replacen('{', "{auth: none, ", 1) };
+    let written_out = |list: &str| routes(&list.split_inclusive("}, ").map(public).collect::<String>());
     let check = |before: &str, after: &str, expected: &[&str]| {
-        let (before_app, after_app) = (routes(before), routes(after));
+        let (before_app, after_app) = (written_out(before), written_out(after));
         let opened: Vec<&str> = after_app.routes_opened_since(&before_app).map(|(.., route)| route.path.as_str()).collect();
         assert_eq!(opened, expected, "{before} -> {after}");
     };
@@ -122,11 +124,31 @@ fn finds_routes_that_lose_their_auth() {
     check("{HOST, KEY, methods: [GET, POST]}", "{HOST, KEY, methods: [GET, POST]}, {HOST, path: /a, methods: [GET, PUT]}", &["/a"]);
     check("{HOST, KEY, path: '/:id/keys', parameters: true}", "{HOST, path: /ada}", &["/ada"]);
     check("{HOST, KEY, path: /a/, exact: true}", "{HOST, path: /a}", &["/a"]);
-    let beside = |own| crate::manifest::open_below_other_app(&routes(own), &routes("{HOST, path: /admin, KEY}")).len();
-    assert_eq!(["{HOST}", "{HOST, path: /admin/api}"].map(beside), [0, 1]);
-    assert_eq!(crate::manifest::open_below_other_app(&routes("{HOST, KEY}"), &routes("{HOST, path: /api}")).len(), 1);
-    let with_alias = |own| crate::manifest::warnings(&routes(&format!("{own}, {{host: www.a.example}}")), &[]).len();
-    assert_eq!(["{HOST, KEY}", "{HOST, path: /admin, KEY}"].map(with_alias), [0, 1]);
+    let beside = |own| crate::manifest::open_below_guards_of(&routes(own), &routes("{HOST, path: /admin, KEY}")).len();
+    assert_eq!(["{HOST}", "{HOST, path: /admin/api}", "{HOST, path: /admin/api, auth: none}"].map(beside), [0, 1, 0]);
+    let with_alias =
+        |path: &str| routed(&format!("[{{host: a.example, path: {path}, auth: {{apiKeys: {{secret: a}}}}}}, {{host: www.a.example}}]"));
+    routes("{HOST, KEY}, {host: www.a.example}");
+    assert_eq!(refused_fields(&with_alias("/admin"), "spec.components.web."), ["routes[1]"]);
+}
+
+/// Release 0.5 reads `null` as a route without `auth`, so a mixed cluster accepts it.
+#[test]
+fn auth_none_is_null_in_the_canonical_form_and_survives_printing() {
+    let public = app("[{host: a.example, auth: {apiKeys: {secret: a}}}, {host: a.example, path: /health, auth: none}]");
+    let canonical = serde_json::json!(public);
+    assert_eq!(canonical["spec"]["components"]["web"]["routes"][1].get("auth"), Some(&serde_json::Value::Null));
+    assert_eq!(serde_json::from_value::<crate::app::App>(canonical).unwrap(), public);
+    assert!(crate::manifest::to_yaml(&public).contains("auth: none"));
+}
+
+#[test]
+fn the_other_routes_of_a_host_with_tls_redirect_unless_they_say_otherwise() {
+    let others = "{host: a.example, path: /login}, {host: a.example, path: /old, https: both}, {host: a.example, path: /off, tls: off}";
+    let secured = app(&format!("[{{host: a.example, tls: auto}}, {others}, {{host: b.example}}]"));
+    assert_eq!(secured.routes().map(|(.., route)| route.is_tls_only()).collect::<Vec<_>>(), [true, true, false, false, false]);
+    assert_eq!(crate::manifest::to_yaml(&secured).matches("https: both").count(), 2);
+    assert!(app("[{host: a.localhost, tls: auto}, {host: a.localhost, path: /b}]").routes().all(|(.., route)| !route.is_tls_only()));
 }
 
 #[test]

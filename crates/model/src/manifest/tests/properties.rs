@@ -76,7 +76,7 @@ fn route(index: usize) -> impl Strategy<Value = Route> {
             rewrite,
             timeout: Millis(timeout),
             tls: tls.then(|| RouteTls::Secret(crate::routing::route::TlsSecret { secret: "web".parse().expect("a name") })),
-            auth: None,
+            auth: Default::default(),
             rate_limit: None,
             cors: None,
             response_headers: BTreeMap::new(),

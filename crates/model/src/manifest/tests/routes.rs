@@ -1,6 +1,7 @@
 //! Routes that cannot be.
 
 use super::*;
+use crate::app::Https;
 
 #[test]
 fn validates_routes() {
@@ -211,17 +212,17 @@ fn rejects_colliding_routes() {
 }
 
 #[test]
-fn warns_about_a_plain_route_of_a_host_with_tls() {
-    let check = |second: &str, expected: &[&str]| {
+fn the_other_routes_of_a_host_with_tls_redirect_too() {
+    let check = |second: &str, expected: Https| {
         let text = hello(&format!("{{source: ./hello.wasm, routes: [{{host: a.test, tls: {{secret: a}}}}, {{{second}}}]}}"));
         let documents = parse(&text, "app.yaml", &vars(&[])).expect("nothing is refused");
         let [Document::App(app)] = documents.as_slice() else { panic!("{text} is one app") };
-        let found: Vec<_> = warnings(app, &[]).into_iter().map(|one| format!("{} {}", one.code, one.path)).collect();
-        assert_eq!(found, expected, "{second}");
+        assert_eq!(app.routes().last().map(|(.., route)| route.https()), Some(expected), "{second}");
     };
-    check("host: a.test, path: /api", &["E0513 spec.components.web.routes[1]"]);
-    check("host: a.test, path: /api, https: redirect", &[]);
-    check("host: a.test, path: /.well-known/acme-challenge", &[]);
-    check("host: a.test, path: /api, tls: {secret: a}", &[]);
-    check("host: b.test", &[]);
+    check("host: a.test, path: /api", Https::Redirect);
+    check("host: a.test, path: /api, tls: {secret: a}", Https::Redirect);
+    check("host: a.test, path: /api, https: both", Https::Both);
+    check("host: a.test, path: /api, tls: off", Https::Both);
+    check("host: a.test, path: /.well-known/acme-challenge", Https::Both);
+    check("host: b.test", Https::Both);
 }

@@ -1,0 +1,47 @@
+//! The settings of a route that keep requests out. None of them ends because a manifest leaves it out.
+
+use crate::routing::route::{Https, Route};
+
+/// A setting of a route that keeps requests out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    /// `auth`.
+    Auth,
+    /// The redirect to HTTPS.
+    Tls,
+    /// `rateLimit`.
+    RateLimit,
+}
+
+impl Protection {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Auth, Self::Tls, Self::RateLimit];
+
+    /// The field that sets it.
+    pub fn field(self) -> &'static str {
+        match self {
+            Self::Auth => "auth",
+            Self::Tls => "tls",
+            Self::RateLimit => "rateLimit",
+        }
+    }
+
+    /// The value of its field that removes it.
+    pub fn removal(self) -> &'static str {
+        if self == Self::Tls { "off" } else { "none" }
+    }
+
+    /// Whether `route` has it.
+    pub fn is_set(self, route: &Route) -> bool {
+        match self {
+            Self::Auth => route.auth().is_some(),
+            Self::Tls => route.https() == Https::Redirect,
+            Self::RateLimit => route.rate_limit.is_some(),
+        }
+    }
+
+    /// Whether requests reach the component of `route` without it.
+    pub fn is_missing(self, route: &Route) -> bool {
+        route.redirect.is_none() && !self.is_set(route)
+    }
+}

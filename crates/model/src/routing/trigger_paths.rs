@@ -1,0 +1,86 @@
+//! The paths of triggers. A client reaches such a path only through a route that names it.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    app::{App, Component, Route, RouteAuth},
+    id::Name,
+    routing::path::{below, replaced},
+};
+
+/// The paths that `route` of `component` must not pass on, as the component receives them. For `/`, this concerns only POST.
+pub fn hidden(app: &App, component: &Component, route: &Route) -> Vec<String> {
+    // One program often runs twice: with the routes, and with the triggers.
+    let is_same_program = |other: &&Component| match (component.source.digest(), other.source.digest()) {
+        (Some(own), Some(other)) => own == other,
+        _ => std::ptr::eq(*other, component) || component.upstream.is_none() && component.source == other.source,
+    };
+    let paths =
+        app.spec.components.values().filter(is_same_program).flat_map(|one| {
+            one.cron_triggers().iter().map(|trigger| &trigger.path).chain(one.message_trigger().map(|trigger| &trigger.path))
+        });
+    let paths: BTreeSet<&str> = paths.map(|path| path.split('?').next().unwrap_or_default()).collect();
+    paths.into_iter().filter(|path| route.redirect.is_none() && !names(route, path)).map(str::to_owned).collect()
+}
+
+/// The URLs without a scheme that would lead a POST to a [`hidden`] path, each with the component of its route.
+pub fn hidden_urls(app: &App) -> Vec<(&Name, String)> {
+    let of_route = |(name, _, route): (_, usize, &Route)| {
+        let requests = hidden(app, &app.spec.components[name], route).into_iter().filter_map(|path| outer_path(route, &path));
+        let probes = requests.map(|path| Route { path, exact: true, methods: vec!["POST".to_owned()], ..route.clone() });
+        let reached = probes.filter(|probe| app.route_for(probe) == Some(route));
+        reached.map(|probe| (name, format!("{}{}", probe.host, probe.path))).collect::<Vec<_>>()
+    };
+    app.routes().flat_map(of_route).collect()
+}
+
+/// A route without a `path` has `/` too, so it needs `exact` or a written `auth` to name that path.
+fn names(route: &Route, path: &str) -> bool {
+    let own = route.rewrite.as_ref().unwrap_or(&route.path);
+    below(path, own).is_some_and(|rest| rest.len() <= 1) && (path != "/" || route.exact || route.auth != RouteAuth::Omitted)
+}
+
+/// What a client asks `route` for, so that its component sees `path`.
+pub(crate) fn outer_path(route: &Route, path: &str) -> Option<String> {
+    route.rewrite.as_ref().map_or_else(|| Some(path.to_owned()), |rewrite| replaced(path, rewrite, &route.path, route.exact))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::{Document, parse};
+
+    #[test]
+    fn a_path_is_hidden_unless_a_route_names_it() {
+        for (path, routes, expected) in [
+            ("/tick", "", &["a.test/tick"][..]),
+            ("/tick?all", "auth: none", &["a.test/tick"]),
+            ("/tick", "AUTH", &["a.test/tick"]),
+            ("/tick", "path: /api, rewrite: /", &["a.test/api/tick"]),
+            ("/jobs/tick", "path: /jobs", &["a.test/jobs/tick"]),
+            ("/tick", "path: /api", &[]),
+            ("/tick", "methods: [GET]", &[]),
+            ("/tick", "|path: /tick", &[]),
+            ("/tick/", "|AUTH, path: /tick", &[]),
+            ("/tick", "path: /run, rewrite: /tick", &[]),
+            ("/", "", &["a.test/"]),
+            ("/", "auth: none", &[]),
+            ("/", "AUTH", &[]),
+            ("/", "|exact: true", &[]),
+        ] {
+            let listed = routes.replace("AUTH", "auth: {apiKeys: {secret: keys}}").replace('|', "}, {host: a.test, ");
+            let (routed, triggers) =
+                (format!("routes: [{{host: a.test, {listed}}}]"), format!("triggers: {{cron: {{schedule: '@daily', path: '{path}'}}}}"));
+            for (components, expected) in [
+                (format!("web: {{source: a.wasm, {routed}, {triggers}}}"), expected),
+                (format!("web: {{source: a.wasm, {routed}}}, jobs: {{source: a.wasm, {triggers}}}"), expected),
+                (format!("web: {{source: a.wasm, {routed}}}, jobs: {{source: b.wasm, {triggers}}}"), &[]),
+            ] {
+                let text =
+                    format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: a}}, spec: {{components: {{{components}}}}}}}");
+                let Some(Document::App(app)) = parse(&text, "", &Default::default()).expect(&text).pop() else { panic!("an App") };
+                assert_eq!(hidden_urls(&app).into_iter().map(|(_, url)| url).collect::<Vec<_>>(), expected, "{components}");
+            }
+        }
+    }
+}
