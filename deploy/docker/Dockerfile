@@ -10,6 +10,8 @@ RUN useradd --system --create-home --home-dir /var/lib/shoal shoal
 # No USER: the entry point changes to `shoal`, and the worker to a user that cannot read the keys of the cluster.
 COPY entrypoint.sh /usr/local/bin/shoal-entrypoint
 VOLUME /var/lib/shoal
+# Behind a port mapping, even the clients on the host do not come from loopback.
+ENV SHOAL_PUBLIC_LOCALHOST=true
 EXPOSE 8080 8443
 STOPSIGNAL SIGTERM
 # The API stays inside the container, where root needs no token: `docker exec shoal shoal get apps`.

@@ -151,10 +151,7 @@ impl Handle {
     pub fn publish_with_rooms(&self, table: Arc<RoutingTable>, room_of: impl Fn(&Target) -> Option<Box<dyn Room>>) {
         let requires_tls = self.shared.publisher.publish(table, &room_of);
         if requires_tls && self.shared.ports.is_none() && !self.shared.warned_no_tls.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                help = "start the node with --https",
-                "routes redirect to HTTPS, but this node has no TLS listener: it serves them over HTTP"
-            );
+            tracing::warn!(help = "start the node with --https", "routes redirect to HTTPS, but this node has no TLS listener");
         }
     }
 
@@ -258,8 +255,7 @@ impl Handle {
     pub fn why(&self, method: &Method, url: &str) -> WhyAnswer {
         let certificates = self.shared.certificates.as_ref().map(|certificates| certificates.borrow().clone());
         let is_proxied = !self.shared.trusted_proxies.load().is_empty();
-        let tls =
-            self.shared.ports.zip(certificates.as_deref()).map(|(ports, certificates)| why::TlsInfo { ports, certificates, is_proxied });
+        let tls = why::TlsInfo { listener: self.shared.ports.zip(certificates.as_deref()), is_proxied };
         why::why(&self.shared.publisher.live(), tls, method, url)
     }
 

@@ -33,6 +33,7 @@ mod normalize;
 mod pending_secrets;
 mod policy;
 mod preflight;
+mod privacy;
 mod protocol;
 mod publisher;
 mod random;
@@ -50,6 +51,7 @@ mod state;
 pub mod table;
 mod target;
 mod telemetry;
+mod unattended;
 mod websocket;
 pub mod why;
 
@@ -89,6 +91,7 @@ pub use telemetry::{
     request_id::RequestId,
     trace::{RequestTrace, Sampling, TraceContext},
 };
+pub use unattended::Attendance;
 pub use websocket::{
     channels::{Broadcast, encode_broadcasts, is_channel},
     outbox::Payload,

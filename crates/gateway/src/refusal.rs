@@ -35,6 +35,8 @@ pub(crate) enum Refusal {
     Upgrade,
     #[error("this address is served over HTTPS only")]
     HttpsOnly { location: HeaderValue },
+    #[error("this address is served over HTTPS only, and this node has no HTTPS port")]
+    NoHttps,
     #[error("the request body is larger than {max_bytes} bytes")]
     BodyTooLarge { max_bytes: u64 },
     #[error("no request body data received for {after:?}")]
@@ -232,7 +234,7 @@ impl Refusal {
             Self::BodyIdle { .. } | Self::HeadTimeout => Code::E0511,
             Self::CutOff { .. } => Code::E0515,
             Self::Draining => Code::E0512,
-            Self::HttpsOnly { .. } => Code::E0514,
+            Self::HttpsOnly { .. } | Self::NoHttps => Code::E0514,
             Self::Unauthorized(_) => Code::E0517,
             Self::RateLimited { .. } => Code::E0518,
             Self::NoKeys => Code::E0519,
@@ -271,7 +273,7 @@ impl Refusal {
             // Keeps method and body, which 301 does not.
             Self::HttpsOnly { .. } => StatusCode::PERMANENT_REDIRECT,
             Self::Upgrade => StatusCode::NOT_IMPLEMENTED,
-            Self::Unauthorized(Unauthorized::Origin) => StatusCode::FORBIDDEN,
+            Self::NoHttps | Self::Unauthorized(Unauthorized::Origin) => StatusCode::FORBIDDEN,
             Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
             Self::RateLimited { .. } => StatusCode::TOO_MANY_REQUESTS,
             Self::NoKeys | Self::Socket(SocketRefusal::Full) => StatusCode::SERVICE_UNAVAILABLE,

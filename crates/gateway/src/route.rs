@@ -10,8 +10,8 @@ use std::{
 };
 
 use futures_util::future::{Either, Ready, ready};
-use http::{HeaderMap, Request, header};
-use model::{app::Https, id::AppId, rollout::Split};
+use http::Request;
+use model::{id::AppId, rollout::Split};
 use tower::Service;
 
 use crate::{
@@ -19,11 +19,9 @@ use crate::{
     exchange::Exchange,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize, preflight,
-    protocol::forwarded_headers,
-    readiness,
-    refusal::{BadRequest, Refusal},
-    release::choice,
+    normalize, preflight, privacy, readiness,
+    refusal::Refusal,
+    release::choice::{self, Chosen},
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
     table::{Route, RouteMatch, RoutingTable},
 };
@@ -61,6 +59,7 @@ where
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
             None => choice::choose(&live, &address, &request, exchange.client, find_route(&live, &address, &request)),
         };
+        let found = found.and_then(|found| keep_private(found, &address, &request, &exchange));
         if let Ok((destination, _)) = &found
             && let Some(vary) = live.table.vary(&destination.route, address.query(&request))
             && request.extensions().get::<Link>().is_none()
@@ -93,7 +92,7 @@ where
                 normalize::check_upgrade(&request)
             }
         };
-        if let Err(refusal) = require_https(&route, &request, &exchange).and_then(|()| upgrade()) {
+        if let Err(refusal) = privacy::require_https(&route, &request, &exchange).and_then(|()| upgrade()) {
             return Either::Left(ready(Err(refusal)));
         }
         let deadline = exchange.started + route.rule.timeout;
@@ -112,6 +111,15 @@ where
             choice,
         }))
     }
+}
+
+/// A request reaches neither revision of a release through a route that is hidden from it.
+fn keep_private<B>(mut found: Chosen, address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> Result<Chosen, Refusal> {
+    let is_hidden = |destination: &Destination| privacy::hides(&destination.route, address, request, exchange);
+    if let Some(choice) = &mut found.1 {
+        choice.other.take_if(|other| is_hidden(other) || privacy::require_https(&other.route, request, exchange).is_err());
+    }
+    if is_hidden(&found.0) { Err(Refusal::NoRoute) } else { Ok(found) }
 }
 
 fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Request<B>) -> Option<Refusal> {
@@ -173,23 +181,4 @@ fn no_route(address: &HostAndPath, exchange: &Exchange) -> Refusal {
     let hosts = live.table.host_patterns().into_iter().filter(|host| host.ends_with(".localhost"));
     let hosts: Vec<String> = hosts.take(LOCAL_HOSTS_NAMED_MAX).map(str::to_owned).collect();
     if hosts.is_empty() { Refusal::NoRoute } else { Refusal::NoLocalRoute(hosts) }
-}
-
-/// Refuses a plain HTTP `request` with a redirect when `route` requires HTTPS. A node without TLS serves it, because it
-/// has no URL to redirect to.
-fn require_https<B>(route: &Route, request: &Request<B>, exchange: &Exchange) -> Result<(), Refusal> {
-    let Some(ports) = exchange.connection.gateway.ports else { return Ok(()) };
-    if route.rule.https == Https::Both || is_secure(request.headers(), exchange) {
-        return Ok(());
-    }
-    let authority = request.headers().get(header::HOST).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
-    let location = ports.redirect_location(authority, target).ok_or(BadRequest::NoHost)?;
-    Err(Refusal::HttpsOnly { location })
-}
-
-/// Whether the client used TLS: to this gateway, or to the first of the trusted proxies.
-fn is_secure(headers: &HeaderMap, exchange: &Exchange) -> bool {
-    let connection = &exchange.connection;
-    connection.tls.is_some() || (connection.peer_trusted && forwarded_headers::is_https(headers))
 }

@@ -24,6 +24,7 @@ use model::{
     routing::{
         header_name::{collides, is_ambiguous, is_hidden_from_routes, is_hop_by_hop},
         path_pattern as pattern,
+        privacy::Privacy,
         route::SiteFacts,
     },
 };
@@ -69,6 +70,8 @@ pub struct RouteRule {
     pub max_body_bytes: u64,
     /// Whether requests without TLS are redirected.
     pub https: Https,
+    /// The requests that it does not pass on.
+    pub privacy: Privacy,
     /// What the gateway does beside routing.
     pub policy: Option<Arc<Policy>>,
     /// Set if the component may be a site, and its app has `auth`.

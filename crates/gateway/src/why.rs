@@ -24,6 +24,7 @@ use crate::{
     limits::KNOWN_ROUTES_LISTED_MAX,
     live_table::{Backend, LiveTable},
     policy::{Policy, auth::Auth, guard},
+    privacy,
     refusal::RefusalReason,
     table::{Route, RouteMatch, RouteQuery},
     target::EndpointLocation,
@@ -66,14 +67,14 @@ pub struct WhyStep {
 /// The TLS state of a gateway.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TlsInfo<'a> {
-    pub(crate) ports: Ports,
-    pub(crate) certificates: &'a CertificateSet,
+    /// None without an HTTPS port.
+    pub(crate) listener: Option<(Ports, &'a CertificateSet)>,
     /// Clients may connect through a proxy that terminates TLS.
     pub(crate) is_proxied: bool,
 }
 
 /// Explains the routing of `method url` in `live`.
-pub(crate) fn why(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str) -> WhyAnswer {
+pub(crate) fn why(live: &LiveTable, tls: TlsInfo<'_>, method: &Method, url: &str) -> WhyAnswer {
     let mut answer = WhyAnswer { steps: Vec::new(), ok: false, code: None, component: None, revision: None, withheld_fallback: None };
     match walk(live, tls, method, url, &mut answer) {
         Ok(()) => answer.ok = true,
@@ -82,7 +83,7 @@ pub(crate) fn why(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, u
     answer
 }
 
-fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, answer: &mut WhyAnswer) -> Result<(), Code> {
+fn walk(live: &LiveTable, tls: TlsInfo<'_>, method: &Method, url: &str, answer: &mut WhyAnswer) -> Result<(), Code> {
     let ParsedUrl { uri, host, path } = answer.step("request", Code::E0507, parse_url(url))?;
     let is_https = uri.scheme() == Some(&Scheme::HTTPS);
     if is_https {
@@ -108,6 +109,7 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
         }
     };
     let route = answer.step("route", Code::E0501, found)?;
+    check_privacy(route, (method, &uri), tls, answer)?;
     if !is_https && route.rule.https == Https::Redirect {
         check_tls(tls, (&uri, &host), answer)?;
     }
@@ -135,6 +137,18 @@ fn walk(live: &LiveTable, tls: Option<TlsInfo<'_>>, method: &Method, url: &str, 
     }
     let full = answer.step("endpoints", Code::E0503, endpoints(backend))?;
     answer.step("queue", Code::E0504, queue(backend, full))
+}
+
+fn check_privacy(route: &Route, (method, uri): (&Method, &Uri), tls: TlsInfo<'_>, answer: &mut WhyAnswer) -> Result<(), Code> {
+    if privacy::is_for_trigger(route, method, uri.path()) {
+        let hidden = "this is the path of a trigger, so clients get 404; a route with this `path` and `exact: true` makes it public";
+        return answer.step("route", Code::E0501, Err(hidden.to_owned()));
+    }
+    if route.rule.privacy.is_tls_only && tls.listener.is_none() && uri.scheme() != Some(&Scheme::HTTPS) {
+        let refused = "the route takes no plain HTTP, and this node has no TLS listener; start it with --https, or write `https: both`";
+        return answer.step("https", Code::E0514, Err(refused.to_owned()));
+    }
+    Ok(())
 }
 
 fn check_auth(live: &LiveTable, route: &Route, access: guard::Access<'_>, answer: &mut WhyAnswer) -> Result<(), Code> {
@@ -226,12 +240,16 @@ struct ParsedUrl {
 }
 
 /// Whether a certificate matches a request that uses TLS or is redirected to it.
-fn check_tls(tls: Option<TlsInfo<'_>>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer) -> Result<(), Code> {
+fn check_tls(tls: TlsInfo<'_>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer) -> Result<(), Code> {
     let is_https = uri.scheme() == Some(&Scheme::HTTPS);
-    let Some(TlsInfo { ports, certificates, is_proxied }) = tls else {
-        let none = "this node has no TLS listener; start it with --https".to_owned();
-        let over_http = "the route redirects to HTTPS, but this node has no TLS listener: the request is served over HTTP".to_owned();
-        return answer.step("https", Code::E0513, if is_https { Err(none) } else { Ok((over_http, ())) });
+    let TlsInfo { listener, is_proxied } = tls;
+    let Some((ports, certificates)) = listener else {
+        let found = match (is_https, is_proxied) {
+            (true, true) => Ok("this node has no TLS listener: a trusted proxy must terminate TLS"),
+            (true, false) => Err("this node has no TLS listener; start it with --https"),
+            (false, _) => Ok("the route redirects to HTTPS, but this node has no TLS listener: the request is served over HTTP"),
+        };
+        return answer.step("https", Code::E0513, found.map(|text| (text.to_owned(), ())).map_err(str::to_owned));
     };
     if !is_https {
         let authority = uri.authority().map_or("", |authority| authority.as_str());
@@ -286,6 +304,9 @@ fn describe(route: &Route) -> String {
     let mut text = format!("{kind} `{}{}` of `{}`", rule.host, rule.path, rule.component);
     if !rule.methods.is_empty() {
         text.push_str(&format!(", {}", rule.methods.join(" ")));
+    }
+    if rule.privacy.is_local {
+        text.push_str(", for clients on the node's own machine");
     }
     if let Some(rewrite) = &rule.rewrite {
         text.push_str(&format!(", rewritten to `{rewrite}`"));

@@ -132,6 +132,9 @@ pub struct CommonNodeArgs {
     /// NAME/tls.key. Changes are reloaded.
     #[arg(long, env = "SHOAL_CERT_DIR", value_name = "DIR")]
     cert_dir: Option<PathBuf>,
+    /// Let `localhost` routes answer clients on other machines, as behind the port mapping of a container.
+    #[arg(long, env = "SHOAL_PUBLIC_LOCALHOST", value_parser = clap::builder::BoolishValueParser::new())]
+    public_localhost: bool,
     /// The address for Prometheus metrics [default: none].
     #[arg(long, env = "SHOAL_METRICS", value_name = "ADDRESS", value_parser = parse_listen_address)]
     metrics: Option<SocketAddr>,
@@ -307,7 +310,8 @@ impl CommonNodeArgs {
     fn options(self, part: NodeKind, join: Option<String>, token: Option<String>, data_directory: PathBuf) -> ServerOptions {
         let upkeep = RetentionOptions::default();
         ServerOptions {
-            orders_certificates: true,
+            is_development: false,
+            public_localhost: self.public_localhost,
             kind: part,
             join: join.map(|address| JoinOptions { address, token: token.clone(), replaces: None }),
             form: None,

@@ -31,8 +31,10 @@ impl ControlPlaneConfig {
             data: Node::child_data_directory().to_owned(),
             gateway_port: node.sockets.gateway_port().or(node.options.http.map(|http| http.port())).unwrap_or_default(),
             https_port: node.sockets.https_port().map(|port| node.options.advertise_https.unwrap_or(port)),
+            has_remote_clients: !node.options.public_localhost
+                && node.options.http.iter().chain(&node.options.https).any(|address| !address.ip().is_loopback()),
             allowed_hosts: Vec::new(),
-            orders_certificates: node.options.orders_certificates,
+            orders_certificates: !node.options.is_development,
             artifact_bytes_max: node.options.retention.artifact_bytes_max,
             supervisor_pid: std::process::id(),
         };

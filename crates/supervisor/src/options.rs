@@ -83,8 +83,10 @@ pub struct NodeAttributes {
 pub struct ServerOptions {
     /// Its processes.
     pub kind: NodeKind,
-    /// Whether it orders the certificates of `tls: auto` while it leads.
-    pub orders_certificates: bool,
+    /// For `shoal dev`, which orders no certificates, and serves routes with `tls` over plain HTTP if it must.
+    pub is_development: bool,
+    /// Whether `localhost` routes answer other machines.
+    pub public_localhost: bool,
     /// The cluster that it joins; without one it founds its own.
     pub join: Option<JoinOptions>,
     /// The nodes with which it forms a cluster, in place of joining or founding one.

@@ -35,6 +35,10 @@ impl WorkerConfig {
             cluster_sockets: node.sockets.gateway_addresses(),
             closed_ports: node.sockets.closed_ports(),
             closed: closed(node),
+            privacy_exceptions: worker::PrivacyExceptions {
+                public_localhost: node.options.public_localhost,
+                plain_http: node.options.is_development,
+            },
             advertise_https: node.options.advertise_https,
             guest_log: node.options.guest_log,
             otlp: node.options.otlp.clone(),

@@ -87,6 +87,7 @@ fn any_app(number: usize) -> impl Strategy<Value = AssignedApp> {
                 split,
                 gate,
                 falls_back: true,
+                serves_alone: false,
                 preview,
                 same_triggers: Vec::new(),
                 same_volumes: Vec::new(),
@@ -161,6 +162,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         health: None,
         idle_health: None,
         health_host: None,
+        public_host: None,
         earlier: Vec::new(),
         volume: None,
         placements: vec![AssignedPlacement {
@@ -191,6 +193,7 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         max_body: Bytes(10 << 20),
         certificate: None,
         https: Https::Both,
+        privacy: Default::default(),
         acme: false,
         policy: Default::default(),
         api_keys: None,

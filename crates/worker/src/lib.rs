@@ -60,7 +60,7 @@ pub use assignment::secret_handoff;
 pub use directories::Directories;
 pub use logs::LogRate;
 pub use run_error::RunError;
-pub use settings::{Config, Settings};
+pub use settings::{Config, PrivacyExceptions, Settings};
 pub use telemetry::otlp::settings::{Collector, CollectorHeaders, InvalidCollector, LogExportSettings, OtlpSettings, Ratio, TraceSettings};
 
 use agent::{
@@ -386,7 +386,7 @@ impl<E: Engine> Worker<E> {
         let engine = self.engine.clone();
         let filter = move |socket| if engine.is_blocked(socket) { Err("a socket of the cluster itself") } else { Ok(()) };
         let issuers = Issuers::new(self.directories.issuers(), Arc::new(filter));
-        GatewayFeed::new(issuers, !self.settings.trusted_proxies.is_empty())
+        GatewayFeed::new(issuers, !self.settings.trusted_proxies.is_empty(), self.settings.privacy_exceptions)
     }
 
     /// Starts the agent and the tasks around it.

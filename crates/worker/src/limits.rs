@@ -419,9 +419,6 @@ pub const TASK_ANSWER_WAIT: Duration = Duration::from_millis(500);
 /// For how long after the last order tasks start. Longer than an election, and half the time until the leader gives the slots to others.
 pub const TASK_LEASE: Duration = Duration::from_secs(5);
 
-/// The pause after the first failed attempt of a task, and the longest: those of messages.
-pub const TASK_RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
-
 /// Until a task that found no free sandbox is tried again, which costs no retry.
 pub const TASK_ROOM_PAUSE: Duration = Duration::from_millis(100);
 

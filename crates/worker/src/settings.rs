@@ -13,6 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{assignment::secret_handoff::SecretHandoff, telemetry::otlp::settings::OtlpSettings};
 
+/// What a gateway passes on although a route keeps it private.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PrivacyExceptions {
+    /// Requests of other machines for `localhost` routes.
+    pub public_localhost: bool,
+    /// Plain HTTP for routes with `tls`, while there is no certificate or no HTTPS port.
+    pub plain_http: bool,
+}
+
 /// Settings of a worker as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -29,6 +39,8 @@ pub struct Settings {
     pub data: PathBuf,
     /// Networks whose forwarding headers are trusted.
     pub trusted_proxies: Vec<String>,
+    /// What this gateway passes on although a route keeps it private.
+    pub privacy_exceptions: PrivacyExceptions,
     /// Sockets of the gateway: guests reach them only by an egress rule that names the address. An unspecified address
     /// stands for all addresses of this machine.
     #[serde(default)]

@@ -327,6 +327,7 @@ impl WorkerFixture {
             trusted_proxies: Vec::new(),
             cluster_sockets: Vec::new(),
             advertise_https: None,
+            privacy_exceptions: Default::default(),
             closed_ports: Vec::new(),
             closed: vec!["own.test:7071".into()],
             guest_log: LogRate::standard(),

@@ -75,6 +75,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         idle_timeout: QUEUE_WAIT,
         max_body_bytes: 0,
         https: Https::Both,
+        privacy: Default::default(),
         policy: None,
         site: None,
         is_upstream: false,

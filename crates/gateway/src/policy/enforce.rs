@@ -27,6 +27,7 @@ use crate::{
         form::FormScanner,
         guard, jwt, overrides,
     },
+    privacy,
     refusal::{BadRequest, Refusal, Unauthorized},
     request::{Destination, Link, RoutedRequest, TunnelRequest},
     route,
@@ -257,7 +258,7 @@ fn guard_form<B>(
 pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Route) -> Result<(), Refusal> {
     let rule = &routed.route.rule;
     let takes_sockets = rule.component.app == before.rule.component.app && routed.route.takes_sockets();
-    if routed.address.is_socket && !takes_sockets {
+    if routed.address.is_socket && !takes_sockets || privacy::hides(&routed.route, &routed.address, &routed.request, &routed.exchange) {
         return Err(Refusal::NoRoute);
     }
     if routed.request.extensions().get::<TunnelRequest>().is_some() && !rule.is_upstream {

@@ -15,7 +15,7 @@ mod json_form;
 pub(crate) mod jwt;
 mod overrides;
 pub(crate) mod rate_limit;
-mod readings;
+pub(crate) mod readings;
 
 use std::{net::IpAddr, sync::Arc};
 

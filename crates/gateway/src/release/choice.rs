@@ -25,7 +25,7 @@ use crate::{
     table::{RouteMatch, RouteQuery, TableRelease},
 };
 
-type Chosen = (Destination, Option<Box<Choice>>);
+pub(crate) type Chosen = (Destination, Option<Box<Choice>>);
 
 /// A request, and where each revision of its app would serve it.
 struct Candidates<'a> {
@@ -123,7 +123,8 @@ impl Candidates<'_> {
         let is_foreign = attempt.is_some() && !self.rule.same_triggers.contains(&component.component);
         let (is_safe, is_watched) = (self.is_safe(), self.rule.split == Split::Watch);
         let is_new_ready = self.is_ready(&self.new) && (is_watched || !counter.lacks_keys());
-        let is_old_ready = !is_foreign && self.is_ready(&self.old);
+        let is_old_retired = is_watched && self.rule.serves_alone && pinned != Some(self.rule.old);
+        let is_old_ready = !is_foreign && !is_old_retired && self.is_ready(&self.old);
         let is_hidden = self.rule.split == Split::Weight(0);
         let mut choice = Choice { is_safe, has_counterpart: self.old.is_some() && !is_foreign, ..Choice::default() };
         // Only one revision holds a Volume, and the calls of all components go to that revision.

@@ -111,6 +111,7 @@ impl TableBuilder {
             idle_timeout: Duration::MAX,
             max_body_bytes: u64::MAX,
             https: Https::Both,
+            privacy: Default::default(),
             policy: None,
             site: None,
             is_upstream,

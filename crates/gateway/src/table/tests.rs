@@ -11,6 +11,7 @@ pub(crate) fn rule(component: &str, route: &str) -> RouteRule {
     let (host, path) = words.next().and_then(|target| target.split_once('/')).expect("a test route starts with host/path");
     let mut rule = RouteRule {
         https: model::app::Https::Both,
+        privacy: Default::default(),
         policy: None,
         site: None,
         is_upstream: false,

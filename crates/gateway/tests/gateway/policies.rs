@@ -98,7 +98,18 @@ pub fn release_table(split: Split, rules: [RouteRule; 2]) -> Arc<RoutingTable> {
     let mut builder = TableBuilder::new();
     builder.release(
         &"hello".parse().expect("an app"),
-        ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview, same_triggers: Vec::new(), same_volumes: Vec::new() },
+        ReleaseRule {
+            id: Index(1),
+            new,
+            old,
+            split,
+            gate,
+            falls_back: true,
+            serves_alone: false,
+            preview,
+            same_triggers: Vec::new(),
+            same_volumes: Vec::new(),
+        },
     );
     for (revision, rule) in [old, new].into_iter().zip(rules) {
         let rule = RouteRule { revision, ..rule };

@@ -128,6 +128,7 @@ async fn a_canary_that_is_cut_off_gets_no_request() {
             split,
             gate,
             falls_back: false,
+            serves_alone: false,
             preview: None,
             same_triggers: Vec::new(),
             same_volumes: Vec::new(),

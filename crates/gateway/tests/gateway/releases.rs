@@ -45,6 +45,7 @@ impl Release {
             split,
             gate,
             falls_back: true,
+            serves_alone: false,
             preview,
             same_triggers: Vec::new(),
             same_volumes: Vec::new(),
@@ -240,6 +241,15 @@ async fn without_auto_rollback_the_gateway_only_counts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revision_that_serves_alone_borrows_no_file_from_its_standby() {
+    let release = Release::start(Split::Watch, ["/who", "/404"]);
+    release.publish(Split::Watch, |rule| rule.falls_back = false);
+    release.check("GET /\nSec-Fetch-Dest: script", 1, "{r1: 1}").await;
+    release.publish(Split::Watch, |rule| (rule.falls_back, rule.serves_alone) = (false, true));
+    release.check("GET /\nSec-Fetch-Dest: script", 1, "{404: 1}").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn weights_split_requests_and_browsers_keep_their_number() {
     let release = Release::start(Split::Weight(30), ["/who", "/who"]);
     assert!((200..400).contains(&release.count("GET /", 1_000).await["r2"]));
@@ -275,7 +285,18 @@ async fn a_hidden_revision_waits_for_its_own_callee() {
         let same_triggers = Vec::new();
         builder.release(
             &callee.app,
-            ReleaseRule { id: Index(1), new, old, split, gate, falls_back: true, preview: None, same_triggers, same_volumes: Vec::new() },
+            ReleaseRule {
+                id: Index(1),
+                new,
+                old,
+                split,
+                gate,
+                falls_back: true,
+                serves_alone: false,
+                preview: None,
+                same_triggers,
+                same_volumes: Vec::new(),
+            },
         );
         for revision in [old, new] {
             let endpoints = if revision == old || is_new_ready { one_endpoint(1) } else { Vec::new() };

@@ -65,6 +65,8 @@ pub struct Stub {
     pub frames: Mutex<Option<mpsc::Receiver<Bytes>>>,
     /// Bytes of complete bodies that `/later` has read.
     pub read_later: AtomicUsize,
+    /// The steps that `/commit` has finished.
+    pub commits: Mutex<Vec<String>>,
     /// The other nodes.
     pub nodes: FakeNodes,
 }
@@ -130,6 +132,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             dropped.0 = None;
             Response::new(text("waited"))
         }
+        "/commit" => commit(stub, parts.extensions.get(), body).await,
         "/stream" | "/stream.txt" => {
             let mut frames = stub.frames.lock().expect("the lock is not poisoned").take().expect("the test gave frames");
             tokio::spawn(body.collect());
@@ -164,6 +167,19 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         _ => Response::new(text("hello\n")),
     };
     Ok(reply)
+}
+
+/// A guest that has started, reads its request after the gate, and works on while its response is read.
+async fn commit(stub: Arc<Stub>, attendance: Option<&gateway::Attendance>, body: gateway::RequestBody) -> Response<StubBody> {
+    attendance.inspect(|attendance| *attendance.started.get_or_init(|| ()));
+    stub.gate.as_ref().expect("the test gave a gate").acquire().await.expect("gates are not closed").forget();
+    let record = move |step| stub.commits.lock().expect("the lock is not poisoned").push(step);
+    record(body.collect().await.map_or_else(|_| "read error".to_owned(), |whole| format!("read {}", whole.to_bytes().len())));
+    let rest = text("done").map_frame(move |frame| {
+        record("sent".to_owned());
+        frame
+    });
+    Response::new(rest.boxed_unsync())
 }
 
 fn who(target: &gateway::Target) -> String {
@@ -356,6 +372,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         idle_timeout: DEADLINE,
         max_body_bytes: 1024 * 1024,
         https: Https::Both,
+        privacy: Default::default(),
         policy: None,
         site: None,
         is_upstream: false,

@@ -64,6 +64,9 @@ pub struct DevArgs {
     /// NAME-key.pem as mkcert writes them.
     #[arg(long, env = "SHOAL_CERT_DIR", value_name = "DIR")]
     cert_dir: Option<PathBuf>,
+    /// Let `localhost` routes answer clients on other machines, as behind the port mapping of a container.
+    #[arg(long, env = "SHOAL_PUBLIC_LOCALHOST", value_parser = clap::builder::BoolishValueParser::new())]
+    public_localhost: bool,
     /// The address for Prometheus metrics [default: none].
     #[arg(long, env = "SHOAL_METRICS", value_name = "ADDRESS", value_parser = server::parse_listen_address)]
     metrics: Option<SocketAddr>,
@@ -264,7 +267,8 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
     let log = args.log.clone().or_else(|| std::env::var("SHOAL_LOG").ok()).unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned());
     ServerOptions {
         kind: NodeKind::Both,
-        orders_certificates: false,
+        is_development: true,
+        public_localhost: args.public_localhost,
         join: None,
         form: None,
         peer: None,

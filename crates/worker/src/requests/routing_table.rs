@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use api::node::{AssignedProgram, AssignedRoute};
 use gateway::{Credentials, Endpoint, Instances, Policy, RouteRule, RoutingTable, TableBuilder};
 use model::{
+    app::Https,
     id::{AppId, ComponentId},
     policy::KeySource,
 };
@@ -18,6 +19,7 @@ use crate::{
         state::{AppAssignment, AssignmentState, ProgramKey},
     },
     requests::issuers::Issuers,
+    settings::PrivacyExceptions,
 };
 
 /// Makes each table from the one before.
@@ -25,6 +27,7 @@ pub struct GatewayFeed {
     issuers: Issuers,
     /// `--trusted-proxies` replaces the list of the Cluster.
     has_own_proxies: bool,
+    exceptions: PrivacyExceptions,
     table: Arc<RoutingTable>,
     /// What `table` was made of.
     state: AssignmentState,
@@ -34,10 +37,11 @@ pub struct GatewayFeed {
 }
 
 impl GatewayFeed {
-    pub fn new(issuers: Issuers, has_own_proxies: bool) -> Self {
+    pub fn new(issuers: Issuers, has_own_proxies: bool, exceptions: PrivacyExceptions) -> Self {
         Self {
             issuers,
             has_own_proxies,
+            exceptions,
             table: Arc::default(),
             state: AssignmentState::default(),
             key_sources: Counts::default(),
@@ -88,7 +92,7 @@ impl GatewayFeed {
             (None, keys) => secrets.api_keys(app, keys.as_ref()?).map(Credentials::ApiKeys),
         };
         for route in part.all_routes() {
-            if let Err(error) = builder.route(rule(route, |route| credentials(route).unwrap_or_default())) {
+            if let Err(error) = builder.route(rule(route, self.exceptions, |route| credentials(route).unwrap_or_default())) {
                 tracing::error!(error = %error, "cannot publish a route");
             }
             if route.acme {
@@ -139,7 +143,10 @@ fn instances(state: &AssignmentState, program: &AssignedProgram) -> Instances {
     }
 }
 
-fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentials) -> RouteRule {
+fn rule(route: &AssignedRoute, exceptions: PrivacyExceptions, credentials: impl Fn(&AssignedRoute) -> Credentials) -> RouteRule {
+    let mut privacy = route.privacy.clone();
+    privacy.is_local &= !exceptions.public_localhost;
+    privacy.is_tls_only &= !exceptions.plain_http;
     let policy = || {
         let name = serde_json::json!([route.component.app, route.host, route.path, route.exact, route.methods, route.headers]);
         Policy::new(&route.policy, &name.to_string(), credentials(route))
@@ -157,7 +164,8 @@ fn rule(route: &AssignedRoute, credentials: impl Fn(&AssignedRoute) -> Credentia
         timeout: route.timeout.duration(),
         idle_timeout: route.idle_timeout.duration(),
         max_body_bytes: route.max_body.0,
-        https: route.https,
+        https: if privacy.is_tls_only { Https::Redirect } else { route.https },
+        privacy,
         policy: if route.policy.is_empty() { None } else { policy() },
         site: route.site.clone(),
         is_upstream: route.upstream,
@@ -174,7 +182,7 @@ mod tests {
     use crate::fixtures::{assignment, history, place, route};
 
     fn feed() -> GatewayFeed {
-        GatewayFeed::new(Issuers::new("no issuers".into(), Arc::new(|_| Ok(()))), false)
+        GatewayFeed::new(Issuers::new("no issuers".into(), Arc::new(|_| Ok(()))), false, PrivacyExceptions::default())
     }
 
     fn whole_table(state: &AssignmentState) -> Arc<RoutingTable> {

@@ -33,6 +33,7 @@ fn table(routes: &[&str]) -> Arc<RoutingTable> {
                         split,
                         gate,
                         falls_back: true,
+                        serves_alone: false,
                         preview: None,
                         same_triggers: Vec::new(),
                         same_volumes: Vec::new(),

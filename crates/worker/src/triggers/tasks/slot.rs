@@ -8,7 +8,7 @@ use api::{
 };
 use model::{
     id::PlacementId,
-    job::{TaskFailure, attempt_id},
+    job::{TaskFailure, attempt_id, retry_pause},
 };
 use runtime::Task;
 use tokio::{
@@ -23,7 +23,7 @@ use crate::{
         next_step::PlacementState,
         state::{AgentStatus, ProgramKey},
     },
-    limits::{TASK_EXCUSES_MAX, TASK_LEASE, TASK_RETRY_PAUSES, TASK_ROOM_PAUSE},
+    limits::{TASK_EXCUSES_MAX, TASK_LEASE, TASK_ROOM_PAUSE},
     programs::engine::TaskOutcome,
 };
 
@@ -151,9 +151,4 @@ fn task(order: &SlotOrder, ordinal: u32, index: u32, attempt: u32) -> Task {
     ];
     let env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     Task { ordinal, id: attempt_id(order.run, index, attempt), env, args: order.args.clone(), output: None }
-}
-
-fn retry_pause(failures: u32) -> Duration {
-    let (first, longest) = TASK_RETRY_PAUSES;
-    failures.checked_sub(1).map_or(Duration::ZERO, |doublings| (first * (1 << doublings.min(20))).min(longest))
 }

@@ -7,6 +7,7 @@ pub(crate) mod exchanges;
 pub(crate) mod https;
 pub(crate) mod moved_routes;
 pub(crate) mod policies;
+pub(crate) mod privacy;
 pub(crate) mod proxies;
 pub(crate) mod tunnels;
 pub(crate) mod upstream_proxy;

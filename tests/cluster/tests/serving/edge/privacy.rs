@@ -1,0 +1,140 @@
+//! Only what a manifest makes public is public, and no protection ends because a manifest leaves it out.
+
+use cluster_tests::{
+    eventually, guest,
+    node::{CommandOutput, Node},
+    raw,
+    tls::Authority,
+};
+use http::Request;
+use http_body_util::Full;
+use serde_json::json;
+
+const STAFF: &str =
+    "{apiVersion: shoal.dev/v1, kind: Secret, metadata: {name: staff}, spec: {type: apiKeys, data: {ann: 0123456789abcdef0123}}}";
+const AUTH: &str = "auth: {apiKeys: {secret: staff}}";
+const REMOTE: (&str, &str) = ("x-forwarded-for", "203.0.113.7");
+
+fn app(name: &str, fields: &str) -> String {
+    let web = format!("{{source: {}, {fields}}}", guest("hello").display());
+    format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {name}}}, spec: {{components: {{web: {web}}}}}}}\n")
+}
+
+async fn start(flags: &[&str]) -> Node {
+    Node::start_in(tempfile::tempdir().unwrap(), flags).await
+}
+
+fn apply(node: &Node, manifest: &str, flags: &str) -> CommandOutput {
+    node.run(&format!("apply -f {} {flags}", node.write("app.yaml", manifest).display()))
+}
+
+#[track_caller]
+fn assert_refused(output: CommandOutput, parts: &[&str]) {
+    assert!(output.code != 0 && parts.iter().all(|part| output.err.contains(part)), "{output:?}");
+}
+
+/// `request` is a method, and a URL without its scheme.
+async fn status(node: &Node, request: &str, headers: &[(&str, &str)]) -> u16 {
+    let (method, url) = request.split_once(' ').unwrap();
+    let (host, path) = url.split_at(url.find('/').unwrap());
+    let head = Request::builder().method(method).uri(path).header("host", host);
+    let head = headers.iter().fold(head, |head, (name, value)| head.header(*name, *value));
+    raw::send(&node.http, head.body(Full::default()).unwrap()).await.expect("the gateway answers").status
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_path_of_a_trigger_is_public_only_if_a_route_names_it() {
+    let node = Node::start().await;
+    let trigger = "triggers: {cron: {schedule: '0 3 1 1 *', path: /cleanup}}";
+    let applied = node.apply(&app("shop", &format!("routes: [{{host: shop.test}}], {trigger}"))).expect(0);
+    assert!(applied.err.contains("POST shop.test/cleanup is the request of a trigger"), "{applied:?}");
+    for (request, expected) in [("POST shop.test/cleanup", 404), ("GET shop.test/Cleanup/", 404), ("POST shop.test/", 200)] {
+        assert_eq!(status(&node, request, &[]).await, expected, "{request}");
+    }
+    assert!(node.run("why http://shop.test/cleanup").out.contains("the path of a trigger"));
+    node.run("trigger shop/web").expect(0);
+
+    node.apply(&app("shop", &format!("routes: [{{host: shop.test}}, {{host: shop.test, path: /cleanup, exact: true}}], {trigger}")))
+        .expect(0);
+    eventually("the named path", || async { (status(&node, "POST shop.test/cleanup", &[]).await == 200).then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_localhost_route_answers_only_local_clients() {
+    for (flag, remote) in [(None, 404), (Some("--public-localhost"), 200)] {
+        let node = start(&["--trusted-proxies", "127.0.0.1/32"].into_iter().chain(flag).collect::<Vec<_>>()).await;
+        node.apply(&app("admin", "routes: [{host: admin.localhost}, {host: admin.test}]")).expect(0);
+        assert_eq!(status(&node, "GET admin.localhost/", &[]).await, 200);
+        assert_eq!(status(&node, "GET admin.localhost/", &[REMOTE]).await, remote);
+        assert_eq!(status(&node, "GET admin.test/", &[REMOTE]).await, 200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_route_with_tls_passes_on_no_plain_request() {
+    let node = Node::start().await;
+    let (chain, key) = Authority::new().issue(&["shop.test"], 2100);
+    let data = json!({"tls.crt": chain, "tls.key": key});
+    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Secret, metadata: {{name: shop}}, spec: {{type: tls, data: {data}}}}}"))
+        .expect(0);
+    let shop = app("shop", "routes: [{host: shop.test, tls: {secret: shop}}, {host: shop.test, path: /login}]");
+    assert_refused(node.apply(&shop), &["E0513", "no node has an HTTPS port", "https: both"]);
+
+    let proxies =
+        |list: &str| format!("{{apiVersion: shoal.dev/v1, kind: Cluster, metadata: {{name: cluster}}, spec: {{trustedProxies: {list}}}}}");
+    node.apply(&format!("{}\n---\n{shop}", proxies("[127.0.0.1]"))).expect(0);
+    for request in ["POST shop.test/", "POST shop.test/login"] {
+        assert_eq!(status(&node, request, &[("x-forwarded-proto", "https")]).await, 200);
+        assert_eq!(status(&node, request, &[("x-forwarded-proto", "http")]).await, 308);
+    }
+    node.apply(&proxies("[]")).expect(0);
+    let is_refused = || async { (status(&node, "POST shop.test/", &[("x-forwarded-proto", "https")]).await == 403).then_some(()) };
+    eventually("the refusal of plain HTTP", is_refused).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn auth_ends_only_where_that_is_written_and_confirmed() {
+    let node = Node::start().await;
+    let admin = format!("{{host: shop.test, path: /admin, {AUTH}}}");
+    node.apply(&format!("{STAFF}\n---\n{}", app("shop", &format!("routes: [{admin}]")))).expect(0);
+
+    let export = |fields: &str| format!("{{host: shop.test, path: /admin/export, {fields}}}");
+    assert_refused(node.apply(&app("shop", &format!("routes: [{admin}, {}]", export("timeout: 2m")))), &["E0438", "auth: none"]);
+    assert_refused(node.apply(&app("export", &format!("routes: [{}]", export("")))), &["E0438", "in app `shop`"]);
+    node.apply(&app("export", &format!("routes: [{}]", export("auth: none")))).expect(0);
+    node.apply(&app("shop", &format!("routes: [{admin}], env: {{A: b}}"))).expect(0);
+    assert_eq!([status(&node, "GET shop.test/admin", &[]).await, status(&node, "GET shop.test/admin/export", &[]).await], [401, 200]);
+
+    let open = app("shop", "routes: [{host: shop.test, path: /admin}]");
+    assert_refused(node.apply(&open), &["shop.test/admin loses the protection of `auth`", "--yes"]);
+    apply(&node, &open, "--yes --no-gate").expect(0);
+    eventually("the open route", || async { (status(&node, "GET shop.test/admin", &[]).await == 200).then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_short_cluster_or_namespace_keeps_its_restrictions() {
+    let node = Node::start().await;
+    let object = |kind: &str, name: &str, spec: &str| {
+        format!("{{apiVersion: shoal.dev/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}")
+    };
+    let team = |spec| object("Namespace", "team", spec);
+    node.apply(&team("{hosts: [team.test]}")).expect(0);
+    let applied = node.apply(&team("{quota: {apps: 3}}")).expect(0);
+    assert!(applied.err.contains("keeps `hosts`"), "{applied:?}");
+    let spec = || node.json("get namespace team")["spec"].take();
+    assert_eq!(spec(), json!({"quota": {"apps": 3}, "hosts": ["team.test"]}));
+    assert_refused(node.apply(&team("{hosts: unrestricted}")), &["loses the protection of `hosts`", "--yes"]);
+    apply(&node, &team("{hosts: unrestricted}"), "--yes").expect(0);
+    assert_eq!(spec(), json!({"quota": {"apps": 3}}));
+
+    let key = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEKEY\n-----END PUBLIC KEY-----";
+    let key = json!(key.replace("AEKEY", &format!("AE{}==", "A".repeat(86))));
+    node.apply(&object("Cluster", "cluster", &format!("{{signatures: [{{key: {key}}}]}}"))).expect(0);
+    node.apply(&object("Cluster", "cluster", "{trustedProxies: [10.0.0.0/8]}")).expect(0);
+    let unsigned = app("hello", "routes: [{host: hello.test}]");
+    assert_refused(node.apply(&unsigned), &["E0440"]);
+    assert_refused(node.apply(&object("Cluster", "cluster", "{signatures: []}")), &["`signatures`", "--yes"]);
+    apply(&node, &object("Cluster", "cluster", "{signatures: []}"), "--yes").expect(0);
+    node.apply(&unsigned).expect(0);
+    assert_eq!(node.json("get cluster")["spec"], json!({"trustedProxies": ["10.0.0.0/8"]}));
+}
