@@ -42,6 +42,8 @@ pub(crate) struct ReleasePlanner<'a> {
     app: &'a AppRecord,
     now: Timestamp,
     spec: &'a RolloutSpec,
+    /// Whether the old revision can get requests beside the new one, and so show that it does better.
+    falls_back: bool,
     evidence: &'a BTreeMap<Name, Evidence>,
 }
 
@@ -123,8 +125,9 @@ fn worst(evidence: &BTreeMap<Name, Evidence>) -> Option<(&Name, &Evidence)> {
 impl<'a> ReleasePlanner<'a> {
     pub(crate) fn new(state: &'a State, observed: &'a ObservedState, app: &'a AppRecord, now: Timestamp) -> Self {
         static NONE: BTreeMap<Name, Evidence> = BTreeMap::new();
-        let spec = state.revision(&app.id, app.wanted).map_or(RolloutSpec::usual(), |revision| revision.frozen.rollout());
-        Self { state, observed, app, now, spec, evidence: observed.releases.evidence.get(&app.id).unwrap_or(&NONE) }
+        let wanted = state.revision(&app.id, app.wanted).map(|revision| &revision.frozen);
+        let (spec, falls_back) = wanted.map_or((RolloutSpec::usual(), true), |frozen| (frozen.rollout(), frozen.falls_back()));
+        Self { state, observed, app, now, spec, falls_back, evidence: observed.releases.evidence.get(&app.id).unwrap_or(&NONE) }
     }
 
     /// `is_ready` says whether the wanted revision has its instances.
@@ -144,7 +147,7 @@ impl<'a> ReleasePlanner<'a> {
             let elapsed = self.now.millis_since(release.since);
             let is_overdue = duration_millis(self.spec, &release.stage).is_some_and(|millis| elapsed >= millis + SUSPICION_MILLIS);
             // Without a fallback the standby gets no request that could decide a suspicion.
-            let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.spec.auto_rollback;
+            let is_decided = is_over && (is_overdue || release.is_promoted) || is_watched && !self.falls_back;
             match worst(self.evidence) {
                 Some((_, one)) if one.verdict == Verdict::Suspect && one.is_untested && is_decided && self.can_wait() => {}
                 Some((name, one))
@@ -180,7 +183,7 @@ impl<'a> ReleasePlanner<'a> {
 
     /// Whether a standby can take a path in doubt until its requests decide.
     fn can_wait(&self) -> bool {
-        self.spec.auto_rollback && self.spec.watch.0 > 0
+        self.falls_back && self.spec.watch.0 > 0
     }
 
     fn needs_standby(&self) -> bool {
@@ -237,12 +240,16 @@ impl<'a> ReleasePlanner<'a> {
         frozen(self.app.wanted).zip(self.app.serving.and_then(frozen)).is_some_and(|(wanted, serving)| wanted.has_new_issuer_since(serving))
     }
 
-    /// The components of the wanted revision that had requests lately.
+    /// The components of the wanted revision that had requests lately. A component with a new name has had none, and counts if any
+    /// component of the serving revision has.
     fn busy_components(&self) -> impl Iterator<Item = &'a Name> {
-        let components = self.state.revision(&self.app.id, self.app.wanted).into_iter().flat_map(|wanted| &wanted.frozen.spec.components);
-        components
-            .map(|component| &component.name)
-            .filter(|name| self.observed.releases.busy.contains(&self.app.id.component((*name).clone())))
+        let names = |number: Option<RevisionNumber>| {
+            let revision = number.and_then(|number| self.state.revision(&self.app.id, number));
+            revision.into_iter().flat_map(|revision| &revision.frozen.spec.components).map(|component| &component.name)
+        };
+        let is_busy = |name: &Name| self.observed.releases.busy.contains(&self.app.id.component(name.clone()));
+        let is_successor = move |name: &Name| names(self.app.serving).all(|old| old != name) && names(self.app.serving).any(is_busy);
+        names(Some(self.app.wanted)).filter(move |name| is_busy(name) || is_successor(name))
     }
 
     /// What follows `stage`, or the preparation.
@@ -257,7 +264,7 @@ impl<'a> ReleasePlanner<'a> {
         // A revision without a ready instance is nothing to fall back to, nor is one that writes to another Store.
         let can_fall_back = self.app.serving.is_some_and(|serving| self.placements(serving).any(|placement| self.is_ready(placement)))
             && cutover::moved_links(self.state, self.app).next().is_none();
-        let is_tried = self.spec.auto_rollback
+        let is_tried = self.falls_back
             && can_fall_back
             && (self.busy_components().next().is_some() || self.has_new_issuer() || self.awaited_host().is_some());
         let wanted = self.app.wanted;
@@ -305,7 +312,9 @@ impl<'a> ReleasePlanner<'a> {
                     && self.observed.keeps_scaled(placement.node)
                     && crate::faults::affecting(self.observed, placement).is_none()
             };
-            of(self.app.wanted).all(is_broken) && of(standby).any(|placement| self.is_ready(placement))
+            let is_renamed = self.state.revision(&self.app.id, standby).is_some_and(|old| old.component(name.as_str()).is_none());
+            let mut fallbacks = self.placements(standby).filter(|placement| is_renamed || placement.instance.component.component == **name);
+            of(self.app.wanted).all(is_broken) && fallbacks.any(|placement| self.is_ready(placement))
         })
     }
 

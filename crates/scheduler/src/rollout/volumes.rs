@@ -7,7 +7,7 @@ use model::{
     Code,
     id::{ComponentId, Name, RevisionNumber, Timestamp},
 };
-use state::{AppRecord, Placement, Revision, Rollout, State, command::PlacementPhase};
+use state::{AppRecord, Placement, Revision, Rollout, State, command::PlacementPhase, record::Run};
 
 use super::AppPlanner;
 use crate::{
@@ -33,7 +33,8 @@ pub(crate) fn claim(state: &State, observed: &ObservedState, placement: &Placeme
     let Some(app) = state.app(&placement.instance.component.app).filter(|app| !app.is_deleting) else { return Claim::None };
     let is_serving = app.serving == Some(placement.revision);
     if state.is_job(app) {
-        let has_run = state.job(&app.id).is_some_and(|job| job.open_runs().any(|run| run.revision == placement.revision));
+        let needs_volume = |run: &Run| run.revision == placement.revision && (run.postponed_until.is_none() || run.bindings().count() > 0);
+        let has_run = state.job(&app.id).is_some_and(|job| job.open_runs().any(needs_volume));
         return if is_serving && has_run && !placement.is_parked() { Claim::Run } else { Claim::None };
     }
     let is_paused = app.release.as_ref().is_some_and(|release| release.is_paused);

@@ -248,3 +248,22 @@ async fn after_a_rollback_a_component_that_the_failed_revision_lacks_scales() {
     node.run("scale shop/api=3").expect(0);
     until_status(&node, "the new size", |status| status["instances"].as_array().is_some_and(|all| all.len() == 5)).await;
 }
+
+/// The app `shop` with the one component `name`.
+fn single(name: &str, fields: &str) -> String {
+    let component = format!("{{source: {}, routes: [{{host: {HOST}}}], scale: {{replicas: 1}}, {fields}}}", guest("versioned").display());
+    format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{{name}: {component}}}}}}}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_component_is_tested_before_it_gets_the_traffic() {
+    let node = Node::start().await;
+    node.apply(&single("web", "env: {VERSION: good}")).expect(0);
+    let load = load(&node);
+    load.answered(300).await;
+    begin(&node, &single("front", "env: {VERSION: bad, FAULT: always}"));
+    until_stage(&node, "rolledBack").await;
+    load.finish().await;
+    let events = node.run("events").expect(0).out;
+    assert!(events.contains("r2 is being tested") && !events.contains("r2 had it"), "{events}");
+}

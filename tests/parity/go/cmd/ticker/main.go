@@ -33,6 +33,9 @@ func main() {
 	go http.ListenAndServe("localhost:6060", nil)
 	http.ListenAndServe(":3000", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		visits++
+		if key == "x" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		fmt.Fprint(w, key, " ", visits)
 	}))
 }
