@@ -15,7 +15,7 @@ use model::{
 use scheduler::job_work::{self, Work};
 use state::{
     AppFeature, AppRecord, Placement, Rollout, State,
-    command::{JOB_SCHEMA, JobStep, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
+    command::{JOB_SCHEMA, JobStep, POSTPONE_SCHEMA, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
@@ -33,6 +33,9 @@ const MASS_SILENCE_MILLIS: u64 = 60_000;
 
 /// How long the task of a preempted instance may go on before it is cut, and starts again elsewhere.
 const PREEMPTION_GRACE_MILLIS: u64 = 30_000;
+
+/// In less time the app would start only to be stopped again, without answering the requests that have waited for it.
+const POSTPONE_MILLIS_MIN: u64 = 5_000;
 
 /// What the leader has heard from the workers that it asks.
 #[derive(Debug, Clone, Default)]
@@ -86,7 +89,8 @@ fn shape(revision: RevisionNumber, job: &JobSpec) -> RunShape {
 /// The instances that the runs of the serving revision could use.
 pub fn wanted_size(state: &State, app: &AppRecord) -> u32 {
     let runs = state.job(&app.id).into_iter().flat_map(JobRecord::open_runs).filter(|run| app.serving == Some(run.revision));
-    let slots: usize = runs.map(|run| run.bindings().count() + run.waiting_slots().count()).sum();
+    let waiting = |run: &Run| if run.postponed_until.is_some() { 0 } else { run.waiting_slots().count() };
+    let slots: usize = runs.map(|run| run.bindings().count() + waiting(run)).sum();
     let serving = app.serving.and_then(|serving| state.revision(&app.id, serving));
     let has_volume = serving.is_some_and(|serving| !serving.frozen.volumes().is_empty());
     u32::try_from(slots).unwrap_or(u32::MAX).min(if has_volume { 1 } else { REPLICAS_MAX })
@@ -121,7 +125,8 @@ impl Planner {
             let mut steps = Vec::new();
             let mut free = free_instances(state, app, job, workers);
             for run in job.open_runs() {
-                RunPlanner { state, workers, app, run, steps: &mut steps }.plan(&mut free);
+                RunPlanner { state, workers, app, run, now, steps: &mut steps }.plan(&mut free);
+                decision.next = decision.next.into_iter().chain(run.postponed_until.filter(|until| *until > now)).min();
             }
             if !app.is_deleting && !state.is_drill() {
                 let next = self.start_runs(state, app, job, now, &mut steps);
@@ -214,6 +219,7 @@ struct RunPlanner<'a> {
     workers: &'a Workers,
     app: &'a AppRecord,
     run: &'a Run,
+    now: Timestamp,
     steps: &'a mut Vec<JobStep>,
 }
 
@@ -225,8 +231,11 @@ impl RunPlanner<'_> {
         for (tasks, slot) in run.slots() {
             slot.binding.iter().for_each(|binding| self.follow(tasks, slot, binding));
         }
-        let stops = self.steps[before..].iter().any(|step| matches!(step, JobStep::Stop { .. }));
-        if !stops && self.app.serving == Some(run.revision) {
+        let stops = self.steps[before..].iter().any(|step| matches!(step, JobStep::Stop { .. } | JobStep::Postpone { .. }));
+        if !stops && run.postponed_until.is_some_and(|until| until <= self.now) {
+            self.steps.push(JobStep::Postpone { run: run.number, until: None });
+        }
+        if !stops && run.postponed_until.is_none() && self.app.serving == Some(run.revision) {
             for (tasks, (placement, process)) in run.waiting_slots().zip(std::iter::from_fn(|| free.pop())) {
                 self.steps.push(JobStep::Bind {
                     run: run.number,
@@ -267,6 +276,15 @@ impl RunPlanner<'_> {
         })
     }
 
+    /// A scheduled Job returns its Volume to the app until its next attempt. A migration keeps the Volume, because it may be half done.
+    fn postponement(&self, failures: u32) -> Option<JobStep> {
+        let frozen = &self.state.revision(&self.app.id, self.run.revision)?.frozen;
+        let is_retried = frozen.job().is_some_and(|job| job.schedule.is_some() && (1..=job.retries).contains(&failures));
+        let pause = (model::job::retry_pause(failures).as_millis() as u64).max(POSTPONE_MILLIS_MIN);
+        let step = JobStep::Postpone { run: self.run.number, until: Some(Timestamp(self.now.0 + pause)) };
+        (is_retried && !frozen.volumes().is_empty() && self.state.has_schema(POSTPONE_SCHEMA)).then_some(step)
+    }
+
     /// Such a run must not hold back the revision that corrects its placement.
     fn has_never_had_room(&self) -> bool {
         let (app, run) = (self.app, self.run);
@@ -288,6 +306,7 @@ impl RunPlanner<'_> {
         if progress > known {
             let SlotProgress { done, failures } = progress;
             self.steps.push(JobStep::Progress { run, slot: number, binding: binding.id, done, failures, failure: failure.clone() });
+            self.steps.extend(self.postponement(failures));
         }
         let dropped = own.and_then(|own| own.lost_output.clone()).filter(|_| self.run.output.is_attached);
         let dropped = dropped.map(|what| JobStep::LoseOutput { run, what, detaches: true }).filter(|step| !self.steps.contains(step));
@@ -385,7 +404,9 @@ fn mode(state: &State, run: &Run, binding: &Binding, now: Timestamp) -> SlotMode
         |placement: &&Placement| spec(state, &placement.instance.component.app, run.revision).is_some_and(|job| job.retries > 0);
     match () {
         () if is_cancelled(run) || placement.filter(may_start_again).is_some_and(|placement| is_overdue(placement, now)) => SlotMode::Cut,
-        () if run.outcome.is_some() || placement.is_none_or(|placement| !placement.should_run()) => SlotMode::Finish,
+        () if run.outcome.is_some() || run.postponed_until.is_some() || placement.is_none_or(|placement| !placement.should_run()) => {
+            SlotMode::Finish
+        }
         () => SlotMode::Run,
     }
 }

@@ -88,6 +88,9 @@ fn wait(state: &State, app: &AppRecord, job: &JobRecord, run: &Run, waits: &[Wai
     let size = app.scaled_replicas(TASK_COMPONENT).unwrap_or_default();
     match (earlier, waits.iter().min_by_key(is_preparing)) {
         _ if run.waiting_slots().next().is_none() => (String::new(), None),
+        _ if let Some(until) = run.postponed_until => {
+            (format!("the next attempt starts at {}; the app has its Volume until then", api::time::Time::from(until)), None)
+        }
         (Some(earlier), _) => (format!("{} takes over when run {} of {} has ended", run.revision, earlier.number, earlier.revision), None),
         (_, Some(wait)) => (wait.sentence(), wait.cause),
         _ if size < jobs::wanted_size(state, app) && !state.may_resize(&app.id.component(model::job::task_component()), size + 1) => {

@@ -53,6 +53,22 @@ async fn keeps_files_through_releases_a_job_and_a_restart(backend: &mut Backend)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_app_serves_while_a_scheduled_job_waits_for_its_retry() {
+    let node = Node::start().await;
+    let nightly = job("exit, '1'").replace("spec: {", "spec: {schedule: {cron: '0 3 1 1 *'}, retries: 20, ");
+    node.apply(&format!("{}---\n{}---\n{nightly}", volume(""), app(PATIENT))).expect(0);
+    node.run("job run migrate --detach").expect(0);
+    let run = || node.json("get job migrate")["status"]["job"]["runs"][0].take();
+    for attempt in [1, 2] {
+        eventually("a failed attempt", || std::future::ready((run()["failure"]["attempt"].as_u64() >= Some(attempt)).then_some(()))).await;
+        assert_eq!(request(&node.http, "PUT", "/between", "attempts").await.unwrap().status, 200);
+    }
+    assert!(["waiting", "running"].contains(&run()["state"].as_str().unwrap()), "{}", run());
+    node.run("job cancel migrate").expect(0);
+    assert_eq!(read(&node.http, "/between").await, "attempts");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_code_starts_only_after_its_migration_has_succeeded() {
     let node = Node::start().await;
     // The old code has a further, empty custom section, and mounts another directory than the new code and the Job.
@@ -78,6 +94,17 @@ async fn new_code_starts_only_after_its_migration_has_succeeded() {
 
     release("append, /mnt/migrated, once").expect(0);
     assert_eq!(read(&node.http, "/migrated").await, "once");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_deleting_a_mounted_volume_leads_to_its_deletion() {
+    let node = Node::start().await;
+    node.apply(&format!("{}---\n{}", volume(""), app(""))).expect(0);
+    assert_eq!(request(&node.http, "PUT", "/note", "kept").await.unwrap().status, 200);
+    let refused = node.run("delete volume files --with-data --yes").expect(7).err;
+    let advice = refused.split("   shoal ").nth(1).and_then(|rest| rest.lines().next()).unwrap_or_else(|| panic!("{refused}"));
+    node.run(&format!("{advice} --yes")).expect(0);
+    node.run("delete volume files --with-data --yes").expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
