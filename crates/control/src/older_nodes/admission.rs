@@ -16,8 +16,8 @@ use model::{
 };
 use state::{
     NodeRecord, State,
-    command::{EDGE_SCHEMA, NodeFacts, SCHEMA},
-    older_nodes::requirements::{Enforcement, Submitted, requirements},
+    command::{EDGE_SCHEMA, OLDEST_PEER_SCHEMA, SCHEMA},
+    older_nodes::requirements::{Submitted, requirements},
 };
 
 use super::gates::{self, VersionGate};
@@ -34,6 +34,10 @@ pub fn unsupported_app(state: &State, checked: &ValidatedApp, freeze: impl FnOnc
         return Some(problem.at("spec.rollout"));
     }
     let frozen = freeze();
+    let rolls_back_alone = frozen.serves_alone() && frozen.rollout().auto_rollback;
+    if let Some(problem) = older_node(state, "`reuse.keepRunning` with `autoRollback`", gates::LONE_ROLLBACK).filter(|_| rolls_back_alone) {
+        return Some(problem.at("spec.rollout"));
+    }
     frozen.spec.components.iter().find_map(|spec| {
         let facts = checked.inspections.iter().find(|(name, _)| *name == spec.name).and_then(|(_, facts)| facts.as_deref()?.as_ref().ok());
         let submitted = Submitted {
@@ -47,16 +51,13 @@ pub fn unsupported_app(state: &State, checked: &ValidatedApp, freeze: impl FnOnc
     })
 }
 
-/// E0414 for a node that wants to join, and whose gateway would mishandle the requests of an app.
-pub fn unsupported_newcomer(state: &State, node: &NodeFacts) -> Option<Problem> {
-    let apps = state.apps().take_while(|_| node.schema < SCHEMA);
-    let mut revisions = apps.flat_map(|app| app.reachable_revisions().filter_map(|number| state.revision(&app.id, number)));
-    let message = revisions.find_map(|revision| {
-        let mut all = revision.frozen.spec.components.iter().flat_map(|spec| requirements(&revision.frozen, spec, None));
-        let field = all.find(|one| one.enforcement == Enforcement::Joining && one.schema > node.schema)?.field;
-        Some(format!("{} runs shoal {}, which cannot serve the `{field}` of app `{}`", node.name, node.release, revision.app))
-    })?;
-    Some(Problem::new(Code::E0414, message).help(concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on this machine, then join again")))
+/// E0414 for a node that is older than the previous release. It would ignore `auth` or a Volume, so it may not join, and gets no
+/// assignment.
+pub fn unsupported_node(name: &str, release: &str, schema: u32) -> Option<Problem> {
+    (schema < OLDEST_PEER_SCHEMA).then(|| {
+        let problem = Problem::new(Code::E0414, format!("{name} runs shoal {release}, and this cluster needs 0.5 or later on every node"));
+        problem.help(concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on that machine, and start it again"))
+    })
 }
 
 /// E0414 while a node cannot forward requests.
@@ -66,7 +67,7 @@ pub fn unsupported_scale(state: &State, scale: &BTreeMap<Name, ScaleV1>) -> Opti
 
 /// A gateway of 0.2 checks `auth`, and leaves the answer to any cache.
 pub fn older_gateway_warning(state: &State, app: &App) -> Option<Problem> {
-    let (name, index, _) = app.routes().find(|(.., route)| route.auth.is_some())?;
+    let (name, index, _) = app.routes().find(|(.., route)| route.auth().is_some())?;
     let node = state.nodes().find(|node| node.is_worker() && node.schema < state::command::ROUTE_OPTIONS_SCHEMA)?;
     let message = format!("{} runs shoal {} and lets shared caches store responses that require `auth`", node.name, node.release);
     let problem = Problem::new(Code::E0438, message).help("upgrade it, then empty any cache in front of it");
@@ -176,7 +177,7 @@ pub fn unsupported_demotion(state: &State) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use state::command::{
-        BOOKING_SCHEMA, CRON_SCHEMA, Change, Deploy, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
+        BOOKING_SCHEMA, CRON_SCHEMA, Change, EDGE_SCHEMA, LINKS_SCHEMA, PLACEMENT_SCHEMA, PROVIDER_SCHEMA, REBALANCE_SCHEMA,
         SCHEDULING_SCHEMA, SITE_FILES_SCHEMA, STORE_SCHEMA, UPSTREAM_SCHEMA,
     };
 
@@ -205,18 +206,6 @@ mod tests {
         let app = app("shop", "web: {upstream: {targets: ['http://old.example']}}");
         let code = |schema| unsupported_field(&cluster(schema), &app).map(|problem| problem.code);
         assert_eq!([code(UPSTREAM_SCHEMA - 1), code(UPSTREAM_SCHEMA)], [Some(Code::E0414.into()), None]);
-    }
-
-    #[test]
-    fn refuses_an_old_newcomer_only_beside_an_upstream() {
-        let mut state = fixture::founded_with(UPSTREAM_SCHEMA);
-        let is_refused = |state: &State| {
-            [UPSTREAM_SCHEMA - 1, UPSTREAM_SCHEMA].map(|schema| unsupported_newcomer(state, &fixture::worker("two", 3, schema)).is_some())
-        };
-        assert_eq!(is_refused(&state), [false, false]);
-        let deploy = Deploy::of(&app("shop", "web: {upstream: {targets: ['http://old.example']}}")).expect("it needs no digest");
-        fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy)));
-        assert_eq!(is_refused(&state), [true, false]);
     }
 
     #[test]

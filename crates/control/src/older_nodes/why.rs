@@ -35,7 +35,7 @@ pub fn add_older_nodes(answer: &mut WhyAnswer, view: &StateView, app: &AppId) {
                 return answer.steps.extend(warning.map(step));
             }
         },
-        routes if routes.clone().any(|route| route.auth.is_some()) => "answers 404 for this app, because it cannot check `auth`",
+        routes if routes.clone().any(|route| route.auth().is_some()) => "answers 404 for this app, because it cannot check `auth`",
         routes if routes.clone().any(|route| !route.policy().is_empty()) || routes.clone().any(|route| route.orders_certificate()) => {
             "ignores the policies of this app's routes and the challenges of its issuer"
         }

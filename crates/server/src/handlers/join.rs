@@ -49,7 +49,7 @@ pub(crate) async fn join(
         None => CommandV1::Join(join.clone()),
     });
     reject_before_writing(&context, &command).await?;
-    if let Some(problem) = older_nodes::unsupported_newcomer(&context.state(), &join.node) {
+    if let Some(problem) = older_nodes::unsupported_node(&join.node.name, &join.node.release, join.node.schema) {
         count_rejected_join(&context, &problem.message);
         return Err(ApiError::of_problem(problem));
     }

@@ -26,6 +26,7 @@ use model::{
     history::LogPosition,
     id::{Digest, Index, NodeId},
     node_fault::FaultKind,
+    problem::Problem,
 };
 use scheduler::ObservedState;
 use state::{NodeRecord, Placement};
@@ -117,7 +118,7 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
     }
     quorum_contact::require_contact(context)?;
     match context.state().node(node) {
-        Some(_) => Ok(()),
+        Some(record) => unsupported_worker(record).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem))),
         None => {
             let help = "if the servers were started from data older than this node, join it again with a token and an empty data directory";
             Err(ApiError::new(NO_LEADER, format!("the server that was asked does not know {node}"), help)
@@ -126,12 +127,20 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
     }
 }
 
-/// Ends the stream for a remote worker once this server loses contact with the cluster.
+/// A worker reports its release only once it has an assignment, so the record of its node decides. Reports are always accepted, and
+/// they record an upgrade or a downgrade.
+fn unsupported_worker(record: &NodeRecord) -> Option<Problem> {
+    control::older_nodes::admission::unsupported_node(&record.name, &record.release, record.schema)
+}
+
+/// Ends the stream for a remote worker once this server loses contact with the cluster, or the worker turns out to be too old.
 fn while_in_contact(context: Arc<ServerContext>, node: NodeId, response: Response) -> Response {
     if node == context.replica.node {
         return response;
     }
-    response.map(|body| Body::from_stream(body.into_data_stream().take_until(quorum_contact::contact_lost(context))))
+    let lost = quorum_contact::contact_lost(context.clone());
+    let is_supported = move |_: &_| std::future::ready(context.state().node(node).and_then(unsupported_worker).is_none());
+    response.map(|body| Body::from_stream(body.into_data_stream().take_while(is_supported).take_until(lost)))
 }
 
 pub(crate) async fn load(

@@ -275,6 +275,7 @@ pub(super) fn settings(data: &Path) -> Settings {
         data: data.to_owned(),
         gateway_port: 8080,
         https_port: None,
+        has_remote_clients: false,
         allowed_hosts: Vec::new(),
         artifact_bytes_max: 1 << 30,
         orders_certificates: false,

@@ -8,6 +8,7 @@ mod history;
 mod idempotency;
 mod listeners;
 mod members;
+mod old_workers;
 mod permissions;
 mod restart;
 mod rollout;
