@@ -29,6 +29,11 @@ impl Client {
         self.get("/v1/capacity?autoscaler=true").await
     }
 
+    /// The exposed and unreadable revisions, and the nodes that are too old.
+    pub async fn findings(&self) -> Result<crate::v1::List<crate::v1::Finding>, ClientError> {
+        self.get("/v1/findings").await
+    }
+
     /// For a client of the `mesh.sock` of a worker.
     pub async fn worker_status(&self) -> Result<crate::mesh::WorkerStatus, ClientError> {
         self.get(crate::mesh::STATUS_PATH).await

@@ -18,7 +18,7 @@ use model::{
     release::ReleaseRule,
     reuse::Reuse,
     rollout::Split,
-    routing::route::SiteFacts,
+    routing::{privacy::Privacy, route::SiteFacts},
 };
 use scheduler::{spares::Spares, start_retries};
 use state::{
@@ -163,7 +163,8 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         old,
         split,
         gate: spec.gate,
-        falls_back: spec.auto_rollback,
+        falls_back: new.frozen.falls_back(),
+        serves_alone: new.frozen.serves_alone(),
         preview: release.map(|release| release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
         same_volumes: new.frozen.volumes().iter().filter(has_same_volume).map(|(name, _)| name.clone()).collect(),
@@ -198,6 +199,10 @@ pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
 fn health_host(component: &Component) -> Option<String> {
     component.upstream.as_ref().filter(|upstream| upstream.host_header == model::upstream::HostHeader::Client)?;
     component.routes.iter().find(|route| !route.host.contains('*') && route.policy().redirect.is_none()).map(|route| route.host.clone())
+}
+
+fn public_host(component: &Component) -> Option<String> {
+    component.routes.iter().find(|route| !route.is_local() && route.policy().redirect.is_none()).map(|route| route.host.clone())
 }
 
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
@@ -380,6 +385,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         health: spec.health.clone(),
         idle_health: None,
         health_host: health_host(spec),
+        public_host: public_host(spec),
         earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
     })
@@ -484,6 +490,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     // The guards of a release apply to the other revision too.
     let mut revisions = [Some(number), Some(record.wanted), record.serving, record.fallback()].into_iter().flatten();
     let has_auth = revisions.any(|number| state.revision(&record.id, number).is_some_and(|revision| revision.frozen.has_auth()));
+    let app = &*app;
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
         let site = has_auth.then(|| site_facts(state, &record.id, component, sources)).flatten();
@@ -495,6 +502,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
             https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },
             api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),
             timeout: component.effective_route_timeout(from),
+            privacy: if state.is_exempt(revision) { Privacy::default() } else { Privacy::of(app, component, from) },
             ..AssignedRoute::of(&id, revision.number, from)
         })
     });

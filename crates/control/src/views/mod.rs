@@ -9,6 +9,7 @@ pub mod capacity;
 mod change_order;
 pub mod endpoints;
 mod failed_auth;
+pub mod findings;
 pub mod gauges;
 pub mod history;
 pub mod jobs;

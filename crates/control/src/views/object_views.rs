@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use api::v1::{
-    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, HolderOfVolume, NamespaceView, ProviderError, ProviderView,
-    QueueView, SecretVersionView, SecretView, StorageStatus, StoreView, TopicView, VolumeView,
+    About, AuditView, BucketView, CertificateView, ConfigView, ConsumerView, FailedView, HolderOfVolume, NamespaceView, ProviderError,
+    ProviderView, QueueView, SecretVersionView, SecretView, StorageStatus, StoreView, TopicView, VolumeView,
 };
 use model::id::{NodeId, Timestamp};
 use state::{
@@ -78,12 +78,21 @@ pub fn volume(state: &State, record: &VolumeRecord, stored: Stored<'_>) -> Volum
         initialized: record.is_initialized,
         holder: instance.or_else(|| record.granted_transfer().map(|transfer| HolderOfVolume::Transfer { by: transfer.by.clone() })),
         mounted_by: state.volume_users(&record.id).map(|(app, component)| format!("{}/{component}", app.id.name)).collect(),
+        paths: mounted_paths(state, record),
         storage: stored.group.cloned(),
         provider: provider(record.provider.as_ref(), stored),
         version: record.version,
         created_at: record.created_at.into(),
         changed_at: record.changed_at.into(),
     }
+}
+
+fn mounted_paths(state: &State, record: &VolumeRecord) -> BTreeMap<String, String> {
+    let users = state.volume_users(&record.id);
+    let revisions = users.flat_map(|(app, _)| app.reachable_revisions().filter_map(move |number| state.revision(&app.id, number)));
+    let apps = revisions.filter_map(|revision| serde_json::from_str::<model::app::App>(&revision.frozen.canonical).ok());
+    let mounts = apps.flat_map(|app| app.spec.components.into_values()).filter_map(|component| component.volume);
+    mounts.filter(|mount| mount.to == record.id.name).flat_map(|mount| mount.paths).map(|(key, path)| (key.to_string(), path)).collect()
 }
 
 pub fn queue(record: &QueueRecord, stored: Stored<'_>) -> QueueView {
@@ -98,6 +107,9 @@ pub fn queue(record: &QueueRecord, stored: Stored<'_>) -> QueueView {
             max_bytes: spec.max_bytes,
             messages: stats.as_ref().map(|stats| stats.messages),
             bytes: stats.as_ref().map(|stats| stats.bytes),
+            failed: stored.contents.map(|storage| storage.failed_stats(topic.id)).and_then(|failed| {
+                Some(FailedView { messages: failed.messages, bytes: failed.bytes, next_expiry_at: failed.next_expiry()?.into() })
+            }),
             totals: totals.map(|(name, count)| (name.to_owned(), count)).collect(),
             consumers: consumers
                 .map(|(name, stats)| ConsumerView { component: name.clone(), lag: stats.lag, delayed: stats.delayed })

@@ -227,8 +227,8 @@ impl StateView {
     /// The URLs of `app`, its primary one first.
     fn urls(&self, app: &App) -> Vec<String> {
         let url = |route: &Route| {
-            // Without TLS the gateway answers plain HTTP, even for a route with a redirect.
-            let redirects = route.https() == Https::Redirect && !crate::acme::serves_plain(&self.state, &app.id(), route);
+            let redirects =
+                route.is_tls_only() || route.https() == Https::Redirect && !crate::acme::serves_plain(&self.state, &app.id(), route);
             let (scheme, usual, port) = match self.https_port.filter(|_| redirects) {
                 Some(port) => ("https", 443, port),
                 None => ("http", 80, self.gateway_port),

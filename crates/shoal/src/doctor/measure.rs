@@ -114,6 +114,16 @@ pub async fn nodes(resolved: &ResolvedCluster) -> Vec<api::v1::NodeView> {
     Vec::new()
 }
 
+/// Empty when no server answers or the caller is not an admin.
+pub async fn findings(resolved: &ResolvedCluster) -> Vec<api::v1::Finding> {
+    for server in &resolved.addresses {
+        if let Ok(findings) = client(resolved, server).allow_stale(|_| {}).findings().await {
+            return findings.items;
+        }
+    }
+    Vec::new()
+}
+
 /// `None` when no server responds, the caller is not an admin, or the servers run 0.3.
 pub async fn key_status(resolved: &ResolvedCluster) -> Option<api::key_export::KeyStatus> {
     for server in &resolved.addresses {

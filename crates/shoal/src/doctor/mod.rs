@@ -5,7 +5,7 @@ mod measure;
 
 use std::path::PathBuf;
 
-use api::v1::ClusterView;
+use api::v1::{ClusterView, Finding};
 use clap::Args;
 use cli::{
     discovery::SYSTEM_DATA_DIRECTORY,
@@ -59,6 +59,9 @@ pub async fn run(args: DoctorArgs, session: &Session) -> Outcome {
     lines.extend(cluster.filter(|_| leads).and_then(|(cluster, _)| check_tolerance(&cluster)));
     if measured.servers.iter().any(|server| server.answer.is_ok()) {
         lines.extend(measure::key_status(&resolved).await.as_ref().map(check_key_export));
+        let broken =
+            |Finding { subject, message, help }| CheckResult { status: Status::Broken, check: subject, found: message, remedy: help };
+        lines.extend(measure::findings(&resolved).await.into_iter().map(broken));
     }
     let terminal = &session.terminal;
     if args.output.is_some() {

@@ -152,6 +152,23 @@ async fn check_cluster(node: &Node) {
     check_release(node).await;
     check_timer(node).await;
     check_job(node).await;
+    check_exposed_timer(node).await;
+}
+
+/// Every revision is readable. The path of the timer stays public until its app is applied again.
+async fn check_exposed_timer(node: &Node) {
+    let findings = || async { raw::get(&node.api, &node.api, "/v1/findings").await.expect("an answer").body };
+    let status = || async { raw::get(&node.http, "settings.localhost", "/cleanup").await.expect("an answer").status };
+    let found = findings().await;
+    assert!(found.contains("POST settings.localhost/cleanup") && !found.contains("cannot read"), "{found}");
+    let doctor = node.shoal(&["doctor", "--data-dir", node.data().to_str().expect("a path")]).expect(1).out;
+    assert!(doctor.contains("is exposed"), "{doctor}");
+    assert_eq!(status().await, 200);
+
+    node.write("settings.yaml", &shoal(node, "get app settings -o yaml").await);
+    shoal(node, "apply -f settings.yaml --yes --detach").await;
+    eventually("the end of the exposure", || async { (status().await == 404).then_some(()) }).await;
+    assert!(!findings().await.contains("settings"));
 }
 
 async fn check_site_and_api_keys(node: &Node) {
@@ -274,7 +291,7 @@ fn restore(backup: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let mut packed = flate2::read::GzDecoder::new(fs::File::open(fixture(backup)).expect("a backup"));
     std::io::copy(&mut packed, &mut fs::File::create(directory.path().join("backup")).expect("a file")).expect("it is unpacked");
-    let arguments = ["snapshot", "restore", "backup", "--data-dir", "data", "--with-artifacts"];
+    let arguments = ["snapshot", "restore", "backup", "--data-dir", "data", "--with-artifacts", "--credentials", "keep"];
     let output = Command::new(binary()).args(arguments).env("XDG_CONFIG_HOME", directory.path()).current_dir(&directory).output();
     CommandOutput::from(output.expect("shoal runs")).expect(0);
     directory
