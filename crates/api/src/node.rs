@@ -17,6 +17,7 @@ use model::{
     policy::RoutePolicy,
     quantity::{Bytes, Millis},
     release::ReleaseRule,
+    routing::privacy::Privacy,
 };
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -363,6 +364,9 @@ pub struct AssignedProgram {
     /// The `Host` of the health checks of an upstream, whose servers may accept only the hosts that clients use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_host: Option<String>,
+    /// A host of its routes that is not `localhost`. A language runtime refuses settings for development there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public_host: Option<String>,
     /// The artifacts of the component in the last revisions before this one. A site still serves their fingerprinted files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Digest>,
@@ -501,6 +505,9 @@ pub struct AssignedRoute {
     /// The targets of that upstream. A gateway closes the tunnels to a target that was removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
+    /// The requests that it does not pass on. Empty for a revision that is exempt.
+    #[serde(default, skip_serializing_if = "Privacy::is_empty")]
+    pub privacy: Privacy,
 }
 
 /// Stands before the name of an API key in an [`AssignedSecret`], whose value is then the key's [`Digest`]. No key of a Secret has a colon.
@@ -530,6 +537,7 @@ impl AssignedRoute {
             site: None,
             upstream: false,
             targets: Vec::new(),
+            privacy: Privacy::default(),
         }
     }
 }

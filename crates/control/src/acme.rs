@@ -87,7 +87,8 @@ pub fn serving_secret(state: &State, app: &AppId, host: &str) -> Option<ObjectId
     candidates(state, app, host).find(|id| state.secret(id).is_some_and(|record| record.kind == SecretKind::Tls))
 }
 
-/// Whether `route` answers plain HTTP because its first certificate has not arrived.
+/// Whether `route` has no certificate to redirect to. It then answers plain HTTP in `shoal dev`, for a local host, and if its revision is
+/// exempt.
 pub fn serves_plain(state: &State, app: &AppId, route: &Route) -> bool {
     route.tls == Some(RouteTls::Auto) && route.https.is_none() && serving_secret(state, app, &route.host).is_none()
 }

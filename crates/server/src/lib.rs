@@ -25,6 +25,7 @@ mod error;
 mod extract;
 mod forward;
 mod handlers;
+mod https_support;
 mod issuer_keys;
 mod jobs;
 mod leader;
@@ -374,7 +375,10 @@ async fn write_first_entry(context: &ServerContext) -> Result<(), RunError> {
         group: context.settings.group,
         data: &context.settings.data,
     };
-    first_entry::write_recovery(&context.replica.consensus, &first).await?;
+    first_entry::write_recovery(&context.replica.consensus, &first, |saved| {
+        control::admission::revocation::of(saved, &context.cluster_key)
+    })
+    .await?;
     let Some(founding) = founding else { return Ok(()) };
     if context.replica.node == FOUNDER {
         first_entry::write_founding(&context.replica.consensus, &first, &founding).await?;

@@ -146,6 +146,9 @@ pub const GATEWAY_STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
 /// Hosts that are checked at a gateway for the warnings of one request. Later requests check the others.
 pub const HOSTS_CHECKED_MAX: usize = 16;
 
+/// Gateways that are asked for their HTTPS port at once. In a larger cluster, the others are assumed to have it.
+pub(crate) const HTTPS_PROBES_MAX: usize = 16;
+
 /// How long a request waits for these warnings: a working gateway answers at once, and a broken one must not slow down every apply.
 pub const WARNINGS_MAX: Duration = Duration::from_secs(1);
 
@@ -413,6 +416,9 @@ pub const CONSUMER_SCAN_PAUSE_FACTOR: u32 = 10;
 
 /// How often a stream looks again at something that announces no change to it.
 pub const STREAM_RECHECK_EVERY: Duration = Duration::from_millis(20);
+
+/// How often an event about the failed messages of a topic is repeated: newer events displace it, and the messages stay for 14 days.
+pub const FAILED_MESSAGES_EVENT_EVERY: Duration = Duration::from_secs(86_400);
 
 /// How often each server reads the sums of the buckets and topics in a database, and the leader looks there for expired data.
 pub const DATABASE_SURVEY_EVERY: Duration = Duration::from_millis(500);

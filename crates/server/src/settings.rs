@@ -40,6 +40,8 @@ pub struct Settings {
     /// The HTTPS port of the gateway, if it serves TLS.
     #[serde(default)]
     pub https_port: Option<u16>,
+    /// Whether other machines reach the gateway, and it refuses them its `localhost` routes.
+    pub has_remote_clients: bool,
     /// Further host names under which the API is served, besides loopback and its own address.
     #[serde(default)]
     pub allowed_hosts: Vec<String>,

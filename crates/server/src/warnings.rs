@@ -8,14 +8,13 @@ use api::{
     v1::{WhyAnswer, WhyState},
 };
 use control::admission::{
-    dead_letter_rings,
     documents::ValidatedApp,
     links, route_policies,
     warnings::{self, ClusterFacts},
 };
 use control::views::app_cache::AppCache;
 use model::{app::App, id::AppId, problem::Problem};
-use state::{AppFeature, State};
+use state::State;
 use tokio::time::timeout;
 
 use crate::{
@@ -36,40 +35,21 @@ pub(crate) async fn warnings_by_app(
     let hosts_without_certificate =
         hosts_without_certificate(worker_client, after, &warnings::hosts_needing_gateway_certificate(apps)).await;
     let known = ClusterFacts { server_sockets: server_sockets(after), hosts_without_certificate };
-    let orders = apps.iter().any(|one| one.app.routes().any(|(.., route)| route.orders_certificate()));
-    let without_https = if orders { node_without_https(worker_client, after).await } else { None };
     let removed = links::removed_components(before, apps);
-    let may_form_ring = apps.iter().any(|one| dead_letter_rings::has_dead_letters(&one.app));
-    let consuming = if may_form_ring { dead_letter_rings::consuming_apps(after, &|revision| cache.get(revision)) } else { Vec::new() };
     let about = |one: &ValidatedApp| {
         let id = one.app.id();
         let broken = links::broken_link_warnings(after, &|revision| cache.get(revision), &id, &removed);
-        let rings = model::dead_letter_rings::warnings(&one.app, consuming.iter().map(AsRef::as_ref));
-        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken).chain(rings);
-        let orders = route_policies::order_warnings(after, &one.app, without_https.as_deref());
+        let warnings = warnings::of(&one.app, &known).into_iter().chain(warnings::of_artifacts(one)).chain(broken);
+        let orders = route_policies::order_warnings(after, &one.app);
         (id, warnings.chain(orders).chain(warnings::of_placement(after, &one.app)).chain(changed_auth(cache, before, &one.app)).collect())
     };
     let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
     for one in apps {
         let lost = lost_indexes(artifacts, before, one).await;
-        let opened =
-            open_beside(cache, after, &one.app).into_iter().chain(control::older_nodes::admission::older_gateway_warning(after, &one.app));
-        all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(opened));
+        let outdated = control::older_nodes::admission::older_gateway_warning(after, &one.app);
+        all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(outdated));
     }
     all
-}
-
-/// Only within the namespace of `app`: the caller may have no right to read another.
-fn open_beside(cache: &AppCache, state: &State, app: &App) -> Vec<Problem> {
-    let (id, has_auth) = (app.id(), app.routes().any(|(.., route)| route.auth.is_some()));
-    let may_share = |host: &String| app.routes().any(|(.., own)| own.host == *host || own.host.starts_with('*') || host.starts_with('*'));
-    let others: Vec<_> = if has_auth { state.apps().collect() } else { state.apps_with(AppFeature::Auth).collect() };
-    let neighbors = others.into_iter().filter(|other| other.id.namespace == id.namespace && other.id != id && !other.is_deleting);
-    let revisions = neighbors.filter_map(|other| state.revision(&other.id, other.wanted)).filter(|revision| {
-        let mut routes = revision.frozen.spec.components.iter().flat_map(|component| &component.routes);
-        routes.any(|route| may_share(&route.host)) && (has_auth || revision.frozen.has_auth())
-    });
-    revisions.filter_map(|revision| cache.get(revision)).flat_map(|other| model::manifest::open_below_other_app(app, &other)).collect()
 }
 
 /// The sites of `checked` that lack the `index.html` of the serving revision.
@@ -92,14 +72,6 @@ async fn lost_indexes(artifacts: &ArtifactStore, before: &State, checked: &Valid
 pub(crate) fn changed_auth(cache: &AppCache, before: &State, app: &App) -> Vec<Problem> {
     let serving = before.app(&app.id()).and_then(|record| cache.get(before.revision(&record.id, record.routed_revision()?)?));
     serving.map(|serving| route_policies::auth_warnings(&serving, app)).unwrap_or_default()
-}
-
-/// The name of the nearest node, if its gateway has no TLS listener.
-async fn node_without_https(worker_client: &WorkerClient, state: &State) -> Option<String> {
-    let worker = worker_client.nearest(state)?;
-    let answer = timeout(WARNINGS_MAX, worker_client.read(&worker, WHY_PATH, "url=https://localhost/")).await.ok()?.ok()?;
-    let why: WhyAnswer = serde_json::from_slice(&answer).ok()?;
-    why.steps.iter().any(|step| step.name == "https" && step.state == WhyState::Blocks).then(|| worker.name.clone())
 }
 
 /// `HOST:PORT` of every listener of the servers; apps cannot reach them.

@@ -58,7 +58,7 @@ pub struct DataCheck {
     /// Reject the change with E0433 if it deletes or repeats messages, or if a new `ttl` misses keys. Otherwise these are warnings.
     #[serde(default)]
     pub refuse_data_changes: bool,
-    /// Reject the change with E0433 if a host or a value of a Secret would be removed, or an undo would run a Job; `details.effects` lists them.
+    /// Reject the change with E0433 if a host, a protection or a value of a Secret would be removed, or an undo would run a Job; `details.effects` lists them.
     #[serde(default)]
     pub refuse_effects: bool,
 }

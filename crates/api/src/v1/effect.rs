@@ -77,6 +77,33 @@ pub enum Effect {
         #[schema(value_type = String)]
         component: ComponentId,
     },
+    /// A setting that keeps requests, components or deletions out is removed.
+    ProtectionRemoved {
+        /// What has it now, such as `the route shop.example/admin`.
+        object: String,
+        /// The field of the manifest.
+        field: String,
+    },
+    /// A setting of the Cluster or of a Namespace stays, because the request omits it.
+    SettingKept {
+        /// What has it.
+        object: String,
+        /// The field below `spec`.
+        field: String,
+        /// The value that removes it.
+        removal: String,
+    },
+    /// Clients cannot reach the path of a trigger, because no route names it.
+    #[serde(rename_all = "camelCase")]
+    TriggerPathHidden {
+        /// The component whose route covers the path.
+        #[schema(value_type = String)]
+        component: ComponentId,
+        /// The host and the path.
+        url: String,
+        /// Clients reach it now.
+        was_public: bool,
+    },
     /// An effect that this version does not know.
     #[serde(other)]
     Unknown,
@@ -105,7 +132,12 @@ impl Effect {
                 | Self::SecretRemoved(_)
                 | Self::CertificatesReplaced { .. }
                 | Self::LoginsRevoked { .. }
-        )
+        ) || self.needs_confirmation()
+    }
+
+    /// Whether it is no routine change, so that a script must confirm it too.
+    pub fn needs_confirmation(&self) -> bool {
+        matches!(self, Self::SecretRemoved(_) | Self::ProtectionRemoved { .. } | Self::TriggerPathHidden { was_public: true, .. })
     }
 
     /// The Job that gets a run.
@@ -151,8 +183,18 @@ impl fmt::Display for Effect {
             ),
             Self::VolumeBorrowed { job, volume, component } => write!(
                 out,
-                "each run of job {job} borrows the volume {volume}: {component} is stopped until the run ends, and a failed run does not \
+                "each run of job {job} borrows the volume {volume}: {component} is stopped while the run has it, and a failed run does not \
                  revert its changes to the files"
+            ),
+            Self::ProtectionRemoved { object, field } => write!(out, "{object} loses the protection of `{field}`"),
+            Self::SettingKept { object, field, removal } => {
+                write!(out, "{object} keeps `{field}`, which the manifest omits; the value `{removal}` removes it")
+            }
+            Self::TriggerPathHidden { component, url, was_public } => write!(
+                out,
+                "POST {url} is the request of a trigger, so clients {} 404; to let them call it, give {component} a route with that \
+                 `path` and `exact: true`",
+                if *was_public { "that call it now will get" } else { "get" }
             ),
             Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
         }

@@ -9,6 +9,7 @@ mod cluster;
 mod coverage;
 mod effect;
 mod error;
+mod finding;
 mod job;
 mod log;
 mod login;
@@ -43,6 +44,7 @@ pub use cluster::{
 pub use coverage::Coverage;
 pub use effect::{Effect, SecretKey};
 pub use error::{Details, DocumentProblem, ErrorBody, ErrorDetail};
+pub use finding::Finding;
 pub use job::{CancelRequest, JobStatus, RunRequest, RunState, RunView, TaskFailureView};
 pub use log::{AccessLine, HEALTH_CHECK_REQUEST_ID, LogEntry, LogLine, LogQuery, LogStream, OTHER_NODES};
 pub use login::{LOGIN_PATH, LoginAnswer, LoginProvider, LoginRequest};
@@ -57,8 +59,8 @@ pub use objects::{
 pub use page::{InstanceQuery, NodeQuery, Page};
 pub use plan::{ArtifactFacts, CompileNeed, ConnectionBound, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
 pub use queue::{
-    ConsumerView, DeadLetterView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest, QueueView,
-    RetryRequest, TopicView,
+    ConsumerView, DeadLetterView, FailedView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest,
+    QueueView, RetryRequest, TopicView,
 };
 pub use release::{FailedRequestView, ReleaseCounts, ReleaseStage, ReleaseView, RolloutAction, SteerRequest, Steered};
 pub use run_output::{OutputChunk, OutputPosition, OutputRequest, RunOutput, RunQuery};

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use model::{data_parts::mistyped_links, dead_letter_rings, manifest};
+use model::{data_parts::mistyped_links, manifest};
 
 use crate::{
     failure::{Exit, Outcome},
     input::{
         documents::Documents,
         manifests::{self, ManifestArgs},
-        sources, static_site,
+        sources,
     },
     output::plan_text,
     session::Session,
@@ -27,7 +27,6 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let mut documents = Documents::load(&files, session.globals.namespace.as_ref())?;
     documents.warn_of_skipped(&session.terminal);
     documents.apply_limits(BTreeMap::new())?;
-    let unused = static_site::unused_fields(&documents);
     let artifacts = sources::resolve(&mut documents, &BTreeMap::new())?;
     let sources = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
     if sources.into_iter().any(|component| component.digest().is_none()) {
@@ -41,12 +40,10 @@ pub fn run(args: &LintArgs, session: &Session) -> Outcome {
     let apps = format!("{apps}{objects}");
     let mut warnings = documents.plaintext_secrets();
     warnings.extend(documents.written_without_effect());
-    warnings.extend(unused);
     warnings.extend(sources::warnings(&documents, &artifacts));
     for app in documents.apps.iter().map(|loaded| &loaded.app) {
         let mistyped = mistyped_links(app, documents.objects.iter().map(|object| &object.document));
-        let rings = dead_letter_rings::warnings(app, documents.apps.iter().map(|loaded| &loaded.app));
-        warnings.extend(manifest::warnings(app, &[]).into_iter().chain(mistyped).chain(rings).map(|warning| (app.id(), warning)));
+        warnings.extend(manifest::warnings(app, &[]).into_iter().chain(mistyped).map(|warning| (app.id(), warning)));
     }
     for (object, warning) in &warnings {
         session.terminal.hint(plan_text::warning(object, warning, session.terminal.err_color));

@@ -105,7 +105,6 @@ impl PruneArgs {
                 } else if leftover.drops_nothing(session).await? {
                     if confirmed.is_none() {
                         route_handover::refuse_shared_volume(&app, documents)?;
-                        route_handover::warn_of_removed_auth(&app, documents, &session.terminal);
                     }
                     leftovers.push(leftover);
                     continue;

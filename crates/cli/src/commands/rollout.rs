@@ -111,7 +111,7 @@ enum RolloutCommand {
         /// Submit the change and return without waiting for the rollout.
         #[arg(long)]
         detach: bool,
-        /// Do not ask before a change that deletes or repeats messages; it is still reported.
+        /// Do not ask before a change that takes something away. Without a terminal, a loss of data or of a protection requires it.
         #[arg(short, long)]
         yes: bool,
         /// How long to wait until it has succeeded or failed.

@@ -16,7 +16,7 @@ use model::{
 };
 use serde::Deserialize as _;
 
-use crate::{failure::Failure, input::documents::Documents, output::plan_text, terminal::Terminal};
+use crate::{failure::Failure, input::documents::Documents};
 
 /// The last revision of `old`, or `None` if `documents` need none of its routes.
 pub(super) fn last_revision(old: &AppView, documents: &Documents) -> Option<App> {
@@ -56,18 +56,6 @@ pub(super) fn volumes_of(app: &App) -> Vec<ObjectId> {
 /// Whether `app` still serves the routes that it is handing over.
 pub(super) fn is_pending(app: &AppView) -> bool {
     app.metadata.annotations.contains_key(HANDOVER_ANNOTATION) && app.status.serving.is_some_and(|serving| serving != app.status.wanted)
-}
-
-/// The server compares a revision only with earlier revisions of the same app, so it misses what changes along with the name.
-pub(super) fn warn_of_removed_auth(old: &AppView, documents: &Documents, terminal: &Terminal) {
-    let Some(old) = wanted_revision(old) else { return };
-    for new in documents.apps.iter().map(|loaded| &loaded.app).filter(|new| have_colliding_routes(&old, new)) {
-        for (name, _, route) in new.routes_opened_since(&old) {
-            let message = format!("`{}{}` of component `{name}` will answer requests that need `auth` now", route.host, route.path);
-            let problem = Problem::new(Code::E0438, message).help("add `auth` to it, unless anybody may call it");
-            terminal.eprint(plan_text::warning(&new.id(), &problem, terminal.err_color));
-        }
-    }
 }
 
 pub(super) fn wanted_revision(app: &AppView) -> Option<App> {

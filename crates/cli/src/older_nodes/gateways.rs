@@ -5,7 +5,7 @@ use model::{Code, app::Component, id::Name, problem::Problem, routing::route::Ro
 /// A page has two paths, with and without `.html`. Refuses the route `index` if it has `auth` for only one of them: a gateway
 /// of release 0.3 would serve the other path to anybody.
 pub(crate) fn open_alias(component: &Component, name: &Name, index: usize, has_file: impl Fn(&str) -> bool) -> Option<Problem> {
-    let route = Some(&component.routes[index]).filter(|route| route.auth.is_some())?;
+    let route = Some(&component.routes[index]).filter(|route| route.auth().is_some())?;
     let alias = match route.path.strip_suffix(".html") {
         Some(stem) => stem.strip_suffix("/index").map_or_else(|| stem.to_owned(), |directory| format!("{directory}/")),
         None => Some(format!("{}.html", route.path.trim_end_matches('/'))).filter(|page| has_file(page))?,

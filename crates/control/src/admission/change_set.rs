@@ -26,7 +26,7 @@ use transport::ClusterKey;
 
 use crate::admission::{
     documents::{ValidatedApp, ValidatedRequest},
-    jobs, links, objects, principal, providers, route_policies, scaling,
+    jobs, links, objects, principal, protections, providers, route_policies, scaling,
     secret_values::{self, SecretValues},
     stores,
 };
@@ -134,6 +134,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(unresolved_links(state, request));
     problems.extend(providers::problems(state, request));
     problems.extend(route_policies::problems(state, request));
+    problems.extend(protections::open_below_other_apps(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
 }
@@ -238,7 +239,7 @@ fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Ch
     let before = known.map_or(Value::Null, |_| manifest::cluster_to_value(&cluster_of(state)));
     let changes = differences(before, manifest::cluster_to_value(cluster));
     let version = known.map(|known| known.version).unwrap_or_default();
-    let Cluster { metadata, spec } = cluster;
+    let Cluster { metadata, spec, .. } = cluster;
     let put = PutCluster { metadata: objects::described(metadata), spec: spec.to_text(), expected_version: metadata.resource_version };
     let rules = spec.logins.iter().map(|rule| rule.digest()).collect();
     let change = if spec.logins.is_empty() { Change::PutCluster(put) } else { Change::PutClusterWithLogins(put, rules) };
@@ -249,7 +250,7 @@ fn put_cluster(state: &State, cluster: &Cluster) -> (ObjectDifference, Option<Ch
 pub fn cluster_of(state: &State) -> Cluster {
     let id = ObjectId { namespace: Name::default_namespace(), name: CLUSTER_NAME.parse().expect("it is a name") };
     let (described, version) = state.settings().map(|known| (known.metadata.clone(), known.version)).unwrap_or_default();
-    Cluster { metadata: metadata(&id, &described, version), spec: state.cluster_spec() }
+    Cluster { metadata: metadata(&id, &described, version), spec: state.cluster_spec(), omitted: Default::default() }
 }
 
 fn put_namespace(state: &State, namespace: &Namespace) -> (ObjectDifference, Option<Change>) {
@@ -344,7 +345,7 @@ fn config_of(record: &ConfigRecord) -> Config {
 
 fn namespace_of(record: &NamespaceRecord) -> Namespace {
     let id = ObjectId { namespace: Name::default_namespace(), name: record.name.clone() };
-    Namespace { metadata: metadata(&id, &record.metadata, record.version), spec: record.spec() }
+    Namespace { metadata: metadata(&id, &record.metadata, record.version), spec: record.spec(), omitted: Default::default() }
 }
 
 fn metadata(id: &ObjectId, described: &ObjectMetadata, version: Index) -> Metadata {

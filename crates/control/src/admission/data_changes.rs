@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Code,
-    data_parts::{DataKind, counted, dropped_backlog},
+    data_parts::{DataKind, LOSES_DATA, counted, dropped_backlog},
     frozen::MovedLink,
     id::{AppId, ObjectId, RevisionNumber, Timestamp},
     problem::Problem,
@@ -102,7 +102,7 @@ pub fn moved_link_warnings(after: &State, id: &AppId) -> Vec<(Cause, Problem)> {
             "to lose no write, stop it and copy the keys first:   shoal scale {writer}=0{within}; shoal store copy {from} {to}{within}"
         );
         let problem = Problem::new(Code::E0433, message).at(format!("spec.components.{component}.links.store.{link}.to")).help(help);
-        (Cause::App(id.clone()), problem)
+        (Cause::App(id.clone()), problem.label(LOSES_DATA))
     };
     cutover::moved_links(after, app).filter(|link| cutover::is_running(after, app, link.component)).map(warning).collect()
 }
@@ -149,7 +149,10 @@ impl DataChange {
                 let message = format!("`retention: {retention}` deletes {} of the topic `{topic}`", counted(count, "message"));
                 let help = "they are older than that, or delayed beyond it; to keep them, let the consumers handle them first";
                 let problem = Problem::new(Code::E0433, message).at(format!("spec.topics.{}.retention", topic.topic)).help(help);
-                (count != Some(0)).then(|| (Cause::Object(DataKind::Queue, topic.queue.clone()), problem)).into_iter().collect()
+                (count != Some(0))
+                    .then(|| (Cause::Object(DataKind::Queue, topic.queue.clone()), problem.label(LOSES_DATA)))
+                    .into_iter()
+                    .collect()
             }
             Effect::OtherTtl(bucket, ttl) => {
                 let count = storage.map(|storage| storage.usage(self.id).keys);
@@ -191,6 +194,7 @@ impl ConsumerChange {
             let mut problem = dropped_backlog(topic, consumer, count);
             if let Some(successor) = self.added.keys().next() {
                 problem.message += &format!("; the new consumer `{successor}` gets them");
+                problem.label.clear();
                 problem.help = "retry its dead letters first: they go back only to a consumer of the same name".to_owned();
             }
             warnings.extend((count != Some(0)).then(|| (Cause::App(app.clone()), problem)));

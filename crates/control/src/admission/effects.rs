@@ -16,13 +16,15 @@ use transport::ClusterKey;
 
 use crate::{
     acme,
-    admission::{documents::ValidatedRequest, secret_values, volumes},
+    admission::{documents::ValidatedRequest, protections, secret_values, volumes},
     jobs,
 };
 
 pub fn of_request(key: &ClusterKey, before: &State, after: &State, request: &ValidatedRequest) -> Vec<Effect> {
     let mut effects = Vec::from_iter(of_issuer(before, after));
     effects.extend(of_logins(before, after));
+    effects.extend(protections::of_objects(before, request));
+    effects.extend(protections::of_routes(before, after, &request.apps.iter().map(|one| one.app.id()).collect::<Vec<_>>()));
     for (_, document) in &request.values {
         if let Document::Secret(secret) = document {
             effects.extend(of_secret(key, before, after, &secret.id()));
@@ -37,6 +39,10 @@ pub fn of_request(key: &ClusterKey, before: &State, after: &State, request: &Val
         effects.extend(stopped.map(|name| Effect::StaysStopped { component: app.id().component(name.clone()) }));
     }
     effects
+}
+
+pub fn of_undo(before: &State, after: &State, id: &AppId) -> Vec<Effect> {
+    [of_app(before, after, id), protections::of_routes(before, after, std::slice::from_ref(id))].concat()
 }
 
 pub fn of_app(before: &State, after: &State, id: &AppId) -> Vec<Effect> {

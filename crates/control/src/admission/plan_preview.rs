@@ -48,7 +48,7 @@ fn outcome_of(outcome: DeployOutcome) -> Outcome {
         DeployOutcome::Created => Outcome::Created,
         DeployOutcome::Revised | DeployOutcome::Retried => Outcome::Changed,
         DeployOutcome::Adjusted => Outcome::Scaled,
-        DeployOutcome::Unchanged => Outcome::Unchanged,
+        DeployOutcome::Unchanged | DeployOutcome::Readmitted => Outcome::Unchanged,
     }
 }
 

@@ -124,7 +124,7 @@ pub fn warnings(state: &State, request: &ValidatedRequest) -> Vec<(Cause, Proble
         let (after, before, [kind, _, content]) = (after.ok()?, before.ok()?, one.kind.words());
         let message = format!("the {content} of the {kind} `{}` are not copied from {before} to {after}", one.id.name);
         let help = "that database must have the schema `shoal` of the previous database; otherwise the data is inaccessible until the URL is changed back";
-        let problem = Problem::new(Code::E0433, message).at("spec.provider.url").help(help);
+        let problem = Problem::new(Code::E0433, message).label(model::data_parts::LOSES_DATA).at("spec.provider.url").help(help);
         (!after.overlaps(&before)).then_some((Cause::Object(one.kind, one.id), problem))
     };
     requested(state, request).into_iter().filter_map(warning).collect()

@@ -62,7 +62,7 @@ pub(super) fn egress_ceiling<'a>(state: &'a State, request: &'a ValidatedRequest
 
 /// Workers fetch the keys of an issuer for the app, so its namespace must allow that destination.
 fn issuer_above_ceiling(state: &State, request: &ValidatedRequest, app: &App, route: &Route) -> Option<Problem> {
-    let (jwt, namespace) = (route.auth.as_ref()?.jwt.as_ref()?, &app.metadata.namespace);
+    let (jwt, namespace) = (route.auth()?.jwt.as_ref()?, &app.metadata.namespace);
     let ceiling = egress_ceiling(state, request, namespace)?;
     let rule = jwt.egress();
     if rule.as_ref().is_some_and(|rule| ceiling.iter().any(|wider| rule.is_covered_by(wider))) {
@@ -105,17 +105,15 @@ pub fn check_unused(state: &State, id: &ObjectId) -> Result<(), ErrorDetail> {
         apps.flat_map(|app| app.active_revisions().chain(app.standby()).filter_map(|number| state.revision(&app.id, number)));
     let Some(revision) = revisions.find(|revision| revision.frozen.api_keys().contains(&id.name)) else { return Ok(()) };
     let message = format!("the Secret `{id}` has the API keys of {} of app `{}`", revision.number, revision.app);
-    Err(ErrorDetail::new(Code::E0417, message, "change the app first; to lock callers out, revoke their keys with   shoal secret unset"))
+    Err(ErrorDetail::new(
+        Code::E0417,
+        message,
+        "deploy the app without it, and wait until that release has ended; to lock callers out, revoke their keys with   shoal secret unset",
+    ))
 }
 
-/// The routes of `app` that lose, gain or change the `auth` of `before`.
+/// The routes of `app` that gain or change the `auth` of `before`.
 pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
-    let warning = |(name, index, route): (&Name, usize, &Route)| {
-        let message = format!("`{}{}` of component `{name}` will answer requests that need `auth` now", route.host, route.path);
-        Problem::new(Code::E0438, message)
-            .at(format!("spec.components.{name}.routes[{index}]"))
-            .help("add `auth` to it, unless anybody may call it")
-    };
     let changed = app.routes().filter_map(|(name, index, route)| {
         let problem =
             Problem::new(Code::E0438, format!("`{}{}` of component `{name}` {}", route.host, route.path, auth_change(before, app, route)?));
@@ -125,21 +123,21 @@ pub fn auth_warnings(before: &App, app: &App) -> Vec<Problem> {
                 .help("check that its callers can authenticate: a 401 does not trigger a rollback"),
         )
     });
-    app.routes_opened_since(before).map(warning).chain(changed).collect()
+    changed.collect()
 }
 
 /// How the `auth` of `route` differs from that of the routes of `before` whose requests it takes.
 fn auth_change(before: &App, app: &App, route: &Route) -> Option<&'static str> {
-    let differs = |earlier: &&Route| route.auth.is_some() && earlier.redirect.is_none() && earlier.auth != route.auth;
+    let differs = |earlier: &&Route| route.auth().is_some() && earlier.redirect.is_none() && earlier.auth() != route.auth();
     let mut others = before.routes().map(|(.., earlier)| earlier).filter(differs);
-    Some(match others.find(|earlier| app.takes_over(route, before, earlier))?.auth {
+    Some(match others.find(|earlier| app.takes_over(route, before, earlier))?.auth() {
         None => "gets `auth`: all its requests need it from the start of the release, also at a weight of 0",
         Some(_) => "changes its `auth`, and so who may call it",
     })
 }
 
-/// What happens for the hosts of `app` that have no certificate yet. `without_https` is a node that has no TLS listener.
-pub fn order_warnings(state: &State, app: &App, without_https: Option<&str>) -> Vec<Problem> {
+/// What happens for the hosts of `app` that have no certificate yet.
+pub fn order_warnings(state: &State, app: &App) -> Vec<Problem> {
     let mut ordering = app.routes().filter(|(.., route)| route.orders_certificate());
     let Some((name, index, route)) =
         ordering.find(|(.., route)| state.secret(&acme::secret_id(&app.metadata.namespace, &route.host)).is_none())
@@ -156,9 +154,5 @@ pub fn order_warnings(state: &State, app: &App, without_https: Option<&str>) -> 
         let help = format!("the host must point to port 80 of the nodes; follow the order with   shoal why https://{}", route.host);
         Problem::new(Code::E0516, format!("the certificate for `{}` will be ordered from {issuer}", route.host)).help(help)
     });
-    let closed = without_https.map(|node| {
-        let message = format!("`tls: auto` of `{}` has no effect on node {node}, which has no TLS listener", route.host);
-        Problem::new(Code::E0513, message).help("start every node with   --https 0.0.0.0:443")
-    });
-    order.into_iter().chain(closed).map(|problem| problem.at(format!("spec.components.{name}.routes[{index}].tls"))).collect()
+    order.into_iter().map(|problem| problem.at(format!("spec.components.{name}.routes[{index}].tls"))).collect()
 }

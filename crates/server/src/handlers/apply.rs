@@ -23,7 +23,7 @@ use control::admission::{
     effects, permissions,
     plan_preview::{self, PlanContext},
     proposal::{self, ChangeRequest},
-    providers,
+    protections, providers,
     route_certificates::CertificateChecker,
     signatures,
 };
@@ -42,6 +42,7 @@ use crate::{
     clock,
     context::ServerContext,
     extract::{self, Json, JsonResponse, Query},
+    https_support,
     limits::{LARGE_PLANS_MAX, PLAN_BYTES_SMALL, READ_BARRIER_MAX},
     warnings,
 };
@@ -88,14 +89,16 @@ async fn write_documents(
     check: DataCheck,
 ) -> Result<ApplyAnswer, ApiError> {
     context.artifacts.replicate(&validated.apps).await?;
-    if validated.has_secrets() {
-        // Unchanged secrets are not written. A replaced leader could compare with an outdated version.
+    if validated.has_secrets() || validated.values.iter().any(|(_, document)| matches!(document.kind(), Kind::Cluster | Kind::Namespace)) {
+        // Unchanged secrets are not written, and omitted settings are kept. A replaced leader could compare with an outdated version.
         context.replica.consensus.read_barrier(READ_BARRIER_MAX).await.map_err(|error| ApiError::no_leader(&chain(&error)))?;
     }
     let state = context.state();
     let now = clock::now();
     let mut effects = effects::keep_stored(&context.cluster_key, &state, validated, defaults);
+    effects.extend(protections::keep_omitted(&state, validated)?);
     let validated = &*validated;
+    https_support::check(context, &state, validated).await?;
     providers::authorize(&caller.principal, &state, validated)?;
     let change_set = change_set::build(&context.cluster_key, &state, validated)?;
     super::stores::check_reduced_parts(context, &state, validated).await?;
@@ -171,7 +174,9 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     signatures::check(&before, &validated, &request.signatures)?;
     providers::authorize(&caller.principal, &before, &validated)?;
     let observed = context.observed();
-    let kept = effects::keep_stored(&context.cluster_key, &before, &mut validated, &request.defaults);
+    let mut kept = effects::keep_stored(&context.cluster_key, &before, &mut validated, &request.defaults);
+    kept.extend(protections::keep_omitted(&before, &mut validated)?);
+    https_support::check(&context, &before, &validated).await?;
     let change_set = change_set::build(&context.cluster_key, &before, &validated)?;
     super::stores::check_reduced_parts(&context, &before, &validated).await?;
     let parsed = |revision: &_| context.apps.get(revision);

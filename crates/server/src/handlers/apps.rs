@@ -189,7 +189,8 @@ pub(crate) async fn undo(
     check_references_for_undo(&context, &app, &change_request, now)?;
     let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
     let before = context.state();
-    let effects = proposal::prepare(&before, &change_request).map(|after| control::admission::effects::of_app(&before, &after.state, &app));
+    let effects =
+        proposal::prepare(&before, &change_request).map(|after| control::admission::effects::of_undo(&before, &after.state, &app));
     data.refuse_if(check, None, effects.unwrap_or_default())?;
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();

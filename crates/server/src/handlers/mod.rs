@@ -8,6 +8,7 @@ pub(crate) mod capacity;
 pub(crate) mod cluster;
 mod data_warnings;
 pub(crate) mod events;
+pub(crate) mod findings;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod jobs;

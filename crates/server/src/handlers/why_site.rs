@@ -38,7 +38,7 @@ pub(super) async fn add_for_app(context: &ServerContext, view: &StateView, answe
     let Some(app) = revision.and_then(|revision| view.apps.get(revision)) else { return };
     let mut warnings: Vec<Problem> = Vec::new();
     for (name, component) in &app.spec.components {
-        if subject.component.as_ref().is_none_or(|asked| asked == name) && component.routes.iter().any(|route| route.auth.is_some()) {
+        if subject.component.as_ref().is_none_or(|asked| asked == name) && component.routes.iter().any(|route| route.auth().is_some()) {
             let name = name.clone();
             warnings.extend(examine(context, component, move |site| site.withheld_fallback_warnings(&name)).await.unwrap_or_default());
         }

@@ -22,8 +22,8 @@ use crate::{
     context::ServerContext,
     extract::JsonResponse,
     handlers::{
-        apply, apps, artifacts, authority, capacity, cluster, events, health, jobs, login, logs, members, nodes, queues, snapshot, stores,
-        tokens, top, traffic, triggers, unknown_data, values, volume_data, volumes, votes, watch, why,
+        apply, apps, artifacts, authority, capacity, cluster, events, findings, health, jobs, login, logs, members, nodes, queues,
+        snapshot, stores, tokens, top, traffic, triggers, unknown_data, values, volume_data, volumes, votes, watch, why,
     },
 };
 
@@ -170,6 +170,9 @@ fn cluster_endpoints() -> Vec<Endpoint> {
             .summary("How many nodes are missing, and which ones are not needed")
             .query(shape::<capacity::Reader>())
             .response(Json(shape::<v1::CapacityView>())),
+        endpoint(Method::GET, "/v1/findings", ADMIN, Read, State, findings::list)
+            .summary("Exposed and unreadable revisions, and nodes that are too old")
+            .response(List(shape::<v1::Finding>())),
         endpoint(Method::GET, "/v1/events", VIEWER, Read, State, events::events)
             .summary("List events; with `watch` a stream of lines, one EventView each")
             .query(shape::<v1::EventQuery>())
@@ -446,6 +449,7 @@ fn unknown_data_endpoints() -> Vec<Endpoint> {
 fn queue_endpoints() -> Vec<Endpoint> {
     const QUEUE: &str = "/v1/namespaces/{namespace}/queues/{name}";
     const MESSAGES: &str = "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages";
+    const FAILED: &str = "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/failed";
     const RETRY: &str = "/v1/namespaces/{namespace}/queues/{name}/topics/{topic}/messages/retry";
     vec![
         endpoint(Method::GET, "/v1/queues", VIEWER, Read, Live, queues::list)
@@ -468,8 +472,11 @@ fn queue_endpoints() -> Vec<Endpoint> {
         endpoint(Method::DELETE, MESSAGES, DEPLOYER, LocalWrite, Stored, queues::purge)
             .summary("Delete all messages of a topic")
             .response(Json(shape::<v1::MessageCount>())),
+        endpoint(Method::DELETE, FAILED, DEPLOYER, LocalWrite, Stored, queues::purge_failed)
+            .summary("Delete the failed messages of a topic")
+            .response(Json(shape::<v1::MessageCount>())),
         endpoint(Method::POST, RETRY, DEPLOYER, LocalWrite, Stored, queues::retry)
-            .summary("Redeliver dead letters to the consumers that failed on them")
+            .summary("Redeliver failed messages or dead letters to the consumers that failed on them")
             .request(Json(shape::<v1::RetryRequest>()))
             .response(Json(shape::<v1::MessageCount>())),
     ]

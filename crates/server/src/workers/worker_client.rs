@@ -78,11 +78,18 @@ impl WorkerClient {
     /// The first of [`Self::workers`] that has ingress and is not silent. If all are silent, the first: its error says more than a guess.
     pub(crate) fn nearest(&self, state: &State) -> Option<WorkerNode> {
         let (reports, now) = (self.live.reports(), clock::now());
-        let has_ingress = |worker: &WorkerNode| {
-            state.node(worker.id).is_some_and(|node| node.labels.get(INGRESS_LABEL).is_none_or(|value| value != "false"))
-        };
-        let gateways = || self.reachable(state).filter(has_ingress);
+        let gateways = || self.with_ingress(state);
         gateways().find(|worker| reports.node_state(worker.id, now) != NodeState::Silent).or_else(|| gateways().next())
+    }
+
+    /// Those of [`Self::workers`] that have ingress.
+    pub(crate) fn gateways(&self, state: &State) -> Vec<WorkerNode> {
+        self.with_ingress(state).collect()
+    }
+
+    fn with_ingress(&self, state: &State) -> impl Iterator<Item = WorkerNode> {
+        let has_ingress = |id| state.node(id).is_some_and(|node| node.labels.get(INGRESS_LABEL).is_none_or(|value| value != "false"));
+        self.reachable(state).filter(move |worker| has_ingress(worker.id))
     }
 
     fn reachable(&self, state: &State) -> impl Iterator<Item = WorkerNode> {

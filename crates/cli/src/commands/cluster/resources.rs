@@ -156,7 +156,7 @@ fn namespace_object(name: &Name, record: Option<&NamespaceView>, contents: &Name
     let none = (About::default(), Index(0), NamespaceSpec::default());
     let (about, version, spec) = record.map_or(none, |record| (record.about.clone(), record.version, record.spec.clone()));
     let metadata = metadata((&Name::default_namespace(), name), &about, version);
-    let mut object = manifest::namespace_to_value(&Namespace { metadata, spec });
+    let mut object = manifest::namespace_to_value(&Namespace { metadata, spec, omitted: Default::default() });
     object["status"] = json!({"lives": contents});
     object
 }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use api::{
     client::ClientError,
-    v1::{DataCheck, QueueView, VolumeView},
+    v1::{DataCheck, Effect, ErrorDetail, QueueView, VolumeView},
 };
 use model::{
     Code,
-    data_parts::{counted, dropped_backlog},
+    data_parts::{LOSES_DATA, counted, dropped_backlog},
     id::{AppId, Name, ObjectId},
     problem::Problem,
     queue::TopicId,
@@ -21,11 +21,11 @@ use crate::{
     terminal::Terminal,
 };
 
-/// Sends a change so that the server refuses it if it affects stored data, or takes something away. Then shows how, and sends it again; with `ask`, on a terminal, only after a
-/// yes.
+/// Sends a change so that the server refuses it if it affects stored data, or takes something away. Then shows how, and sends it again.
+/// With `ask`, a terminal must confirm it first. Without a terminal, only a loss of data or of a protection stops it.
 ///
 /// # Errors
-/// Those of `send`; E0433 after a no.
+/// Those of `send`; E0433 without a confirmation.
 pub async fn send_announced<A>(
     send: impl AsyncFn(DataCheck) -> Result<A, ClientError>,
     ask: bool,
@@ -40,6 +40,11 @@ pub async fn send_announced<A>(
     if ask && terminal.interactive && !terminal.confirm("Continue?") {
         return Err(ClientError::Refused { status, error });
     }
+    let loses_data = error.details.problems.iter().any(|found| found.problem.label == LOSES_DATA);
+    if ask && !terminal.interactive && (loses_data || error.details.effects.iter().any(Effect::needs_confirmation)) {
+        let message = "nothing was changed: there is no terminal to confirm what this change takes away";
+        return Err(ClientError::Refused { status, error: Box::new(ErrorDetail::new(Code::E0433, message, "confirm with --yes")) });
+    }
     send(DataCheck::default()).await
 }
 
@@ -50,11 +55,7 @@ pub fn warn(warning: &Problem, terminal: &Terminal) {
 /// Prints a warning about `app`. `-q` hides it, unless messages or access are at stake.
 pub fn warn_about_app(app: &AppId, warning: &Problem, terminal: &Terminal) {
     let text = plan_text::warning(app, warning, terminal.err_color);
-    if [Code::E0433, Code::E0434, Code::E0438].iter().any(|code| warning.code == *code) {
-        terminal.eprint(text)
-    } else {
-        terminal.hint(text)
-    }
+    if [Code::E0433, Code::E0438].iter().any(|code| warning.code == *code) { terminal.eprint(text) } else { terminal.hint(text) }
 }
 
 /// Reads what a command is about to delete. Finds nothing after an error that the command reports itself, or at a server without Stores and Queues.
@@ -86,7 +87,7 @@ pub async fn of_deletion(apps: &[&AppId], queues: &[&ObjectId], stores: &[&Objec
         for queue in session.client().await?.queues(Some(namespace)).await?.items {
             if queues.iter().any(|id| id.namespace == queue.namespace && id.name == queue.name) {
                 queue.topics.iter().for_each(|topic| {
-                    deletes(format!("the topic `{}/{}`", queue.name, topic.name), topic.messages, "message", queue.provider.is_some())
+                    deletes(format!("the topic `{}/{}`", queue.name, topic.name), topic.all_messages(), "message", queue.provider.is_some())
                 });
             } else {
                 backlogs.extend(dropped_backlogs(&queue, apps));

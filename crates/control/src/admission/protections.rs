@@ -1,0 +1,181 @@
+//! A protection never ends because a request leaves something out, and a request that removes one is confirmed first.
+
+use std::collections::BTreeSet;
+
+use api::v1::{Effect, ErrorDetail};
+use model::{
+    Code,
+    app::App,
+    id::{AppId, ObjectId},
+    manifest::{self, Document},
+    object::NamespaceSpec,
+    omitted::{LOGINS, Setting},
+    problem::Problem,
+    routing::{protection::Protection, trigger_paths},
+};
+use state::{AppFeature, Revision, State};
+
+use crate::admission::documents::ValidatedRequest;
+
+/// Puts the stored values in place of the settings that the Cluster and the Namespaces of `request` omit.
+///
+/// # Errors
+/// E0105 if the Cluster omits its stored `logins`.
+pub fn keep_omitted(state: &State, request: &mut ValidatedRequest) -> Result<Vec<Effect>, ErrorDetail> {
+    let mut effects = Vec::new();
+    for (number, document) in &mut request.values {
+        let kept = match document {
+            Document::Cluster(cluster) => cluster.omitted.keep(&mut cluster.spec, &state.cluster_spec()),
+            Document::Namespace(namespace) => {
+                let stored = state.namespace(&namespace.metadata.name).map(|record| record.spec()).unwrap_or_default();
+                namespace.omitted.keep(&mut namespace.spec, &stored)
+            }
+            _ => continue,
+        };
+        if kept.contains(&LOGINS) {
+            let help = "repeat the rules that   shoal get cluster -o yaml   prints, or remove them with   logins: []";
+            let problem = Problem::new(Code::E0105, "the Cluster has login rules, and this manifest has no `logins`").at("spec").help(help);
+            return Err(ErrorDetail::problems(vec![(*number, problem)]));
+        }
+        let effect =
+            |Setting { path, removal }| Effect::SettingKept { object: name_of(document), field: path.into(), removal: removal.into() };
+        effects.extend(kept.into_iter().map(effect));
+    }
+    Ok(effects)
+}
+
+/// The routes without `auth: none` that would take requests away from the `auth` of another app in their namespace. The caller may
+/// have no right to read other namespaces.
+pub fn open_below_other_apps(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
+    let has_auth = |app: &App| app.routes().any(|(.., route)| route.auth().is_some());
+    let requested: BTreeSet<AppId> = request.apps.iter().map(|one| one.app.id()).collect();
+    let guarding: Vec<&App> = request.apps.iter().map(|one| &one.app).filter(|app| has_auth(app)).collect();
+    let mut problems = Vec::new();
+    for (document, app) in request.apps.iter().map(|one| (one.document, &one.app)) {
+        let is_neighbor = |id: &AppId| id.namespace == app.metadata.namespace && *id != app.id();
+        let mut found: Vec<Problem> =
+            guarding.iter().filter(|other| is_neighbor(&other.id())).flat_map(|other| manifest::open_below_guards_of(app, other)).collect();
+        let stored: Vec<_> = if has_auth(app) { state.apps().collect() } else { state.apps_with(AppFeature::Auth).collect() };
+        let stored = stored.into_iter().filter(|other| is_neighbor(&other.id) && !requested.contains(&other.id) && !other.is_deleting);
+        for revision in stored.filter_map(|other| state.revision(&other.id, other.wanted)).filter(|one| may_share_host(app, one)) {
+            let Some(other) = revision.frozen.app() else { continue };
+            found.extend(manifest::open_below_guards_of(app, &other));
+            let in_other =
+                |one: Problem| Problem { message: format!("in app `{}`, {}", other.id(), one.message), path: String::new(), ..one };
+            found.extend(manifest::open_below_guards_of(&other, app).into_iter().filter(|_| !state.is_exempt(revision)).map(in_other));
+        }
+        problems.extend(found.into_iter().map(|problem| (document, problem)));
+    }
+    problems
+}
+
+/// Whether a route of `app` and a route of `revision` may match the same host.
+pub(crate) fn may_share_host(app: &App, revision: &Revision) -> bool {
+    let mut hosts = revision.frozen.spec.components.iter().flat_map(|component| &component.routes).map(|route| &route.host);
+    hosts.any(|host| app.routes().any(|(.., own)| own.host == *host || own.host.starts_with('*') || host.starts_with('*')))
+}
+
+/// What changes in the access to the routes of `apps`, which may take over each other's routes.
+pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
+    let routed = |id: &AppId| before.revision(id, before.app(id)?.routed_revision()?);
+    let serving: Vec<&Revision> = apps.iter().filter_map(routed).collect();
+    let mut effects = BTreeSet::new();
+    for record in apps.iter().filter_map(|id| after.app(id)).filter(|new| before.app(&new.id).is_none_or(|old| old.version != new.version))
+    {
+        let Some((wanted, app)) = after.revision(&record.id, record.wanted).and_then(|one| Some((one, one.frozen.app()?))) else {
+            continue;
+        };
+        // The URLs of triggers that the serving revisions have too, with whether clients reach them.
+        let mut earlier_urls = Vec::new();
+        for (revision, earlier) in serving.iter().filter(|one| may_share_host(&app, one)).filter_map(|one| Some((one, one.frozen.app()?))) {
+            for protection in Protection::ALL {
+                let routes = app.routes_without(protection, &earlier).map(|(.., route)| format!("the route {}{}", route.host, route.path));
+                effects.extend(routes.map(|object| removed(object, protection.field())));
+            }
+            earlier_urls.extend(trigger_paths::hidden_urls(&earlier).into_iter().map(|(_, url)| (url, before.is_exempt(revision))));
+        }
+        for (name, url) in trigger_paths::hidden_urls(&app).into_iter().filter(|_| !after.is_exempt(wanted)) {
+            let was_public = earlier_urls.iter().find(|(earlier, _)| *earlier == url).map(|(_, is_public)| *is_public);
+            if was_public != Some(false) {
+                let component = record.id.component(name.clone());
+                effects.insert(Effect::TriggerPathHidden { component, url, was_public: was_public.is_some() });
+            }
+        }
+    }
+    effects.into_iter().collect()
+}
+
+/// The protections that the objects of `request` have in `state`, and lose.
+pub fn of_objects(state: &State, request: &ValidatedRequest) -> Vec<Effect> {
+    let unprotected = request.apps.iter().map(|one| &one.app).filter(|app| !app.metadata.protected);
+    let unprotected = unprotected.filter(|app| state.app(&app.id()).is_some_and(|record| record.protected));
+    let mut effects: Vec<Effect> = unprotected.map(|app| removed(format!("{} {}", app.kind().singular(), app.id()), "protected")).collect();
+    for (_, document) in &request.values {
+        let mut fields = match document {
+            Document::Namespace(new) => {
+                state.namespace(&new.metadata.name).map(|old| lifted_limits(&old.spec(), &new.spec)).unwrap_or_default()
+            }
+            Document::Cluster(new) => {
+                let is_covered = |old: &model::signature::Signer| match old.namespaces.as_slice() {
+                    [] => new.spec.signatures.iter().any(|signer| signer.namespaces.is_empty()),
+                    named => named.iter().all(|namespace| new.spec.signatures.iter().any(|signer| signer.covers(namespace))),
+                };
+                Vec::from_iter((!state.cluster_spec().signatures.iter().all(is_covered)).then_some("signatures"))
+            }
+            _ => Vec::new(),
+        };
+        fields.extend((is_protected(state, document) && !document.metadata().protected).then_some("protected"));
+        effects.extend(fields.into_iter().map(|field| removed(name_of(document), field)));
+    }
+    effects
+}
+
+/// A higher quota or a longer allowlist is a routine change.
+fn lifted_limits(old: &NamespaceSpec, new: &NamespaceSpec) -> Vec<&'static str> {
+    let limits = |spec: &NamespaceSpec| {
+        [
+            ("quota.memory", spec.quota.memory.is_some()),
+            ("quota.cpu", spec.quota.cpu.is_some()),
+            ("quota.instances", spec.quota.instances.is_some()),
+            ("quota.apps", spec.quota.apps.is_some()),
+            ("hosts", spec.hosts.is_some()),
+            ("egress", spec.egress.is_some()),
+            ("interfaces", spec.interfaces.is_some()),
+        ]
+    };
+    limits(old)
+        .into_iter()
+        .zip(limits(new))
+        .filter(|((_, was_set), (_, is_set))| *was_set && !is_set)
+        .map(|((field, _), _)| field)
+        .collect()
+}
+
+fn is_protected(state: &State, document: &Document) -> bool {
+    let id = id_of(document);
+    let stored = match document {
+        Document::Config(_) => state.config(&id).map(|record| &record.metadata),
+        Document::Secret(_) => state.secret(&id).map(|record| &record.metadata),
+        Document::Store(_) => state.store(&id).map(|record| &record.metadata),
+        Document::Queue(_) => state.queue(&id).map(|record| &record.metadata),
+        Document::Volume(_) => state.volume(&id).map(|record| &record.metadata),
+        Document::Namespace(_) => state.namespace(&id.name).map(|record| &record.metadata),
+        Document::App(_) | Document::Cluster(_) => None,
+    };
+    stored.is_some_and(|metadata| metadata.protected)
+}
+
+fn id_of(document: &Document) -> ObjectId {
+    ObjectId { namespace: document.metadata().namespace.clone(), name: document.metadata().name.clone() }
+}
+
+fn name_of(document: &Document) -> String {
+    match document {
+        Document::Cluster(_) => "the Cluster".to_owned(),
+        other => format!("{} {}", other.kind().singular(), id_of(other)),
+    }
+}
+
+fn removed(object: String, field: &str) -> Effect {
+    Effect::ProtectionRemoved { object, field: field.to_owned() }
+}
