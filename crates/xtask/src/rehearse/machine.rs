@@ -25,6 +25,8 @@ pub struct Machine {
     pub shell: Shell,
     /// The `SSL_CERT_FILE` of the service.
     pub authorities: Option<PathBuf>,
+    /// The service has neither an HTTPS port nor `--public-localhost`, which the hosts of the samples need for users on other machines.
+    pub has_default_listeners: bool,
     service: Mutex<Service>,
 }
 
@@ -42,7 +44,7 @@ impl Machine {
         let link = network.connect(name, address)?;
         let shell = Shell { program: program.to_owned(), directory: parent.join(name), namespace: Some(link.namespace.clone()) };
         fs::create_dir_all(&shell.directory).with_context(|| format!("making {}", shell.directory.display()))?;
-        Ok(Self { name, address, link, shell, authorities: None, service: Mutex::default() })
+        Ok(Self { name, address, link, shell, authorities: None, has_default_listeners: false, service: Mutex::default() })
     }
 
     pub fn gateway(&self) -> String {
@@ -52,7 +54,7 @@ impl Machine {
     /// Makes `shoal LINE` the service, with the name of the machine and the ports of an installation, and starts it without waiting.
     pub fn enable(&self, line: &str) -> Result<()> {
         self.service().command_line =
-            format!("{line} --name {} --http 0.0.0.0:80 --https 0.0.0.0:443 --metrics 0.0.0.0:9090 --ready-file {READY_FILE}", self.name);
+            format!("{line} --name {} --http 0.0.0.0:80 --metrics 0.0.0.0:9090 --ready-file {READY_FILE}", self.name);
         self.spawn()
     }
 
@@ -122,6 +124,9 @@ impl Machine {
         self.link.set_plugged(true)?;
         let mut service = self.service();
         let mut command = self.shell.command(&service.command_line);
+        if !self.has_default_listeners {
+            command.args(["--https", "0.0.0.0:443"]).env("SHOAL_PUBLIC_LOCALHOST", "true");
+        }
         command.envs(self.authorities.iter().map(|file| ("SSL_CERT_FILE", file)));
         command.envs(service.log_filter.take().map(|filter| ("SHOAL_LOG", filter)));
         service.supervisor = Some(Supervisor::spawn(command.process_group(0), &self.shell.directory)?);

@@ -8,15 +8,15 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{data, machines, upgrade, volume};
+use super::{data, machines, upgrade};
 use crate::rehearse::{
     balancer::Service,
     ledger::{self, Finding},
     machine::Machine,
     raft_group::{GROUPS, Group, configs, write_until_deleted},
-    request::Request,
+    request::{Request, Target},
     shell::Shell,
-    stage::{self, Stage},
+    stage::{self, COMPONENT, Stage},
     wait::{self, PATIENCE},
 };
 
@@ -52,7 +52,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
 fn both_rounds(stage: &mut Stage) -> Result<()> {
     let (old, new) = (stage.programs.first.clone(), stage.programs.current.clone());
     round(stage, 0, &new).context("with one new server")?;
-    check_volume_is_refused(stage, 0)?;
+    check_new_fields(stage, 0)?;
     upgrade::install(stage, 1, &new)?;
     round(stage, 2, &old).context("with one old server")?;
     (0..2).try_for_each(|position| upgrade::install(stage, position, &old)).context("downgrading")?;
@@ -74,17 +74,22 @@ fn round(stage: &mut Stage, minority: usize, program: &Path) -> Result<()> {
     compare_states(stage)
 }
 
-/// A node of 0.4 would run a component without its Volume. The server at the position `new` must say which node that is.
-fn check_volume_is_refused(stage: &Stage, new: usize) -> Result<()> {
-    if !describe(&stage.servers[(new + 1) % stage.servers.len()])?.contains("(0.4.") {
-        return Ok(());
-    }
+/// The server at the position `new` accepts `auth: none`, which every node serves. For a feature of 0.6, it names a node that is too old.
+fn check_new_fields(stage: &Stage, new: usize) -> Result<()> {
     transfer(stage, new)?;
     let shell = &stage.servers[new].shell;
-    shell.write("volume.yaml", volume::MANIFEST)?;
-    let said = String::from_utf8(shell.command("apply -f volume.yaml").output()?.stderr)?;
-    let is_clear = ["E0414", "runs shoal 0.4.", "upgrade every node"].iter().all(|part| said.contains(part));
-    stage.check(is_clear, format!("a Volume is not refused because of the older nodes: {said}"));
+    shell.write("mixed/index.html", "<h1>Open</h1>")?;
+    shell.write("mixed.wasm", std::fs::read(stage.laptop.directory.join(COMPONENT))?)?;
+    let app =
+        |web: &str| format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: mixed}}, spec: {{components: {{web: {{{web}}}}}}}}}");
+    shell.apply(&app("source: ./mixed, routes: [{host: mixed.test, auth: none}]"))?;
+    stage.ask_all_gateways(&Request::get(Target::Site, "mixed.test", "/", "Open"))?;
+    shell.run("delete app mixed --yes")?;
+
+    shell.write("mixed.yaml", app("source: mixed.wasm, scale: {replicas: 1}, reuse: {mode: concurrent, keepRunning: true}"))?;
+    let said = String::from_utf8(shell.command("apply -f mixed.yaml").output()?.stderr)?;
+    let is_clear = ["E0414", "runs shoal 0.5.", "upgrade every node"].iter().all(|part| said.contains(part));
+    stage.check(is_clear, format!("`keepRunning` with rollback is not refused because of the older nodes: {said}"));
     Ok(())
 }
 

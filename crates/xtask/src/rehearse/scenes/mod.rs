@@ -5,6 +5,7 @@ mod cron;
 pub mod data;
 mod database;
 mod edge;
+mod exposed;
 pub mod helpdesk;
 mod job;
 mod load;

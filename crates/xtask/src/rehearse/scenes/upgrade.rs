@@ -4,13 +4,18 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
+use super::exposed;
 use crate::rehearse::{
     balancer::Service,
     stage::Stage,
     wait::{self, PATIENCE},
 };
 
+/// The server that gets the requests for the exposed app.
+const EXPOSED_AT: usize = 0;
+
 pub fn play(stage: &mut Stage) -> Result<()> {
+    exposed::deploy(stage, EXPOSED_AT)?;
     stage.servers[0].shell.run("snapshot save before.backup --with-artifacts --with-keys")?;
     let before = stage.laptop.json("version")?["client"]["version"].take();
     let last_event = stage.laptop.list("events")?.iter().filter_map(|event| event["sequence"].as_u64()).max();
@@ -19,6 +24,7 @@ pub fn play(stage: &mut Stage) -> Result<()> {
     let leader = stage.leader()?;
     for position in (0..stage.servers.len()).filter(|position| *position != leader).chain([leader]) {
         install(stage, position, &stage.programs.current.clone())?;
+        exposed::ensure_open(stage, EXPOSED_AT)?;
     }
 
     let after = stage.laptop.json("version")?["client"]["version"].take();
@@ -31,7 +37,9 @@ pub fn play(stage: &mut Stage) -> Result<()> {
         let is_upgraded = events.iter().any(|event| event["kind"] == "ClusterUpgraded" && event["sequence"].as_u64() > last_event);
         ensure!(is_upgraded || before == after, "there is no event ClusterUpgraded");
         Ok(())
-    })
+    })?;
+    exposed::ensure_open(stage, EXPOSED_AT)?;
+    exposed::close(stage, EXPOSED_AT)
 }
 
 /// Restarts the server at `position` with `program`, and waits until the next one may go.

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-pub const MANIFEST: &str = "apiVersion: shoal.dev/v1\nkind: Volume\nmetadata: {name: files}\nspec: {maxBytes: 256Mi}\n";
+const MANIFEST: &str = "apiVersion: shoal.dev/v1\nkind: Volume\nmetadata: {name: files}\nspec: {maxBytes: 256Mi}\n";
 
 const HOST: &str = "files.localhost";
 
