@@ -87,8 +87,8 @@ impl<'a> SiteIndex<'a> {
             let probes = [page.as_str(), alias].map(|path| Route { path: path.to_owned(), exact: true, ..route.clone() });
             // `route` comes first, so that it wins against another route to the same path.
             let owners = probes.iter().filter_map(|probe| route_overlap::answering([route].into_iter().chain(&routes), probe));
-            let guard = owners.max_by_key(|owner| owner.path.len()).filter(|owner| owner.auth.is_some() && owner.auth != route.auth);
-            guard.is_some_and(|guard| !guard.covers(route) || route.auth.is_some() && self.site.has_files_at(route.path.as_bytes()))
+            let guard = owners.max_by_key(|owner| owner.path.len()).filter(|owner| owner.auth().is_some() && owner.auth() != route.auth());
+            guard.is_some_and(|guard| !guard.covers(route) || route.auth().is_some() && self.site.has_files_at(route.path.as_bytes()))
         };
         let affected = routes.iter().enumerate().filter(|(_, route)| !route.exact && route.redirect.is_none() && is_withheld(route));
         let warnings = affected.map(|(index, _)| {

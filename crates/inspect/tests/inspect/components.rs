@@ -26,7 +26,7 @@ fn component(routed: bool) -> Component {
         max_body: Bytes(10 << 20),
         tls: None,
         https: None,
-        auth: None,
+        auth: Default::default(),
         rate_limit: None,
         cors: None,
         response_headers: BTreeMap::new(),
