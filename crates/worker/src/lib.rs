@@ -6,6 +6,9 @@
 //! `assignment/endpoints.rs` has the instances of other nodes, `mesh/client.rs` sends requests to them, and `mesh/server.rs` receives
 //! theirs.
 
+// Proving that the gateway's service stack is `Send` descends through more than 128 nested types.
+#![recursion_limit = "256"]
+
 mod agent;
 mod assignment;
 mod backoff;
