@@ -89,6 +89,9 @@ impl tower::Service<LocalRequest> for StubService {
         if let Some(target) = local.request.uri().query().and_then(|query| query.strip_prefix("target=")) {
             local.request.body().transfer().set_target(target.into());
         }
+        if local.request.uri().path() == "/commit" && local.target.ordinal().is_some() {
+            return Box::pin(crate::unattended::commit(self.0.clone(), local));
+        }
         Box::pin(answer(self.0.clone(), local))
     }
 }
@@ -132,7 +135,6 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             dropped.0 = None;
             Response::new(text("waited"))
         }
-        "/commit" => commit(stub, parts.extensions.get(), body).await,
         "/stream" | "/stream.txt" => {
             let mut frames = stub.frames.lock().expect("the lock is not poisoned").take().expect("the test gave frames");
             tokio::spawn(body.collect());
@@ -167,19 +169,6 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         _ => Response::new(text("hello\n")),
     };
     Ok(reply)
-}
-
-/// A guest that has started, reads its request after the gate, and works on while its response is read.
-async fn commit(stub: Arc<Stub>, attendance: Option<&gateway::Attendance>, body: gateway::RequestBody) -> Response<StubBody> {
-    attendance.inspect(|attendance| *attendance.started.get_or_init(|| ()));
-    stub.gate.as_ref().expect("the test gave a gate").acquire().await.expect("gates are not closed").forget();
-    let record = move |step| stub.commits.lock().expect("the lock is not poisoned").push(step);
-    record(body.collect().await.map_or_else(|_| "read error".to_owned(), |whole| format!("read {}", whole.to_bytes().len())));
-    let rest = text("done").map_frame(move |frame| {
-        record("sent".to_owned());
-        frame
-    });
-    Response::new(rest.boxed_unsync())
 }
 
 fn who(target: &gateway::Target) -> String {

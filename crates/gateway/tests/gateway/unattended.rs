@@ -1,16 +1,33 @@
 //! Started requests whose client leaves.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use gateway::{Instances, Link};
-use http_body_util::{BodyExt as _, channel::Channel};
+use gateway::{Attendance, CallError, Instances, Link, LocalRequest};
+use http::Response;
+use http_body_util::{BodyExt as _, Full, channel::Channel};
 use tokio::sync::Semaphore;
 
 use crate::{
     forwarding::pair,
     memory::{MemoryBench, after, patient},
-    support::{Bench, DEADLINE, Stub, bench_target, one_endpoint, table, wait_until},
+    support::{Bench, DEADLINE, Stub, StubBody, bench_target, one_endpoint, table, wait_until},
 };
+
+/// A guest that has started, reads its request after the gate, and works on while its response is read.
+pub async fn commit(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBody>, CallError> {
+    if let Some(Attendance { started, .. }) = local.request.extensions().get() {
+        started.get_or_init(|| ());
+    }
+    stub.gate.as_ref().expect("the test gave a gate").acquire().await.expect("gates are not closed").forget();
+    let record = move |step| stub.commits.lock().expect("the lock is not poisoned").push(step);
+    let read = local.request.into_body().collect().await;
+    record(read.map_or_else(|_| "read error".to_owned(), |whole| format!("read {}", whole.to_bytes().len())));
+    let rest = Full::from("done").map_err(|never| match never {}).inspect_frame(move |_| record("sent".to_owned()));
+    Ok(Response::new(rest.boxed_unsync()))
+}
 
 fn request(method: &str, path: &str, declared: usize) -> String {
     format!("{method} {path} HTTP/1.1\r\nHost: hello.localhost\r\nContent-Length: {declared}\r\n\r\nfour")
