@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 
 use toolchains::Language;
 
-use super::{django, python::SERVERS};
+use super::{django, project::SERVERS};
 
 /// How a program runs.
 #[derive(Debug, Clone, PartialEq, Eq)]

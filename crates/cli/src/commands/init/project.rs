@@ -32,6 +32,9 @@ const SKIPPED: [&str; 20] = [
     "migrations",
 ];
 
+/// The commands that serve an application in Python.
+pub const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
+
 /// Larger files are generated.
 const SOURCE_BYTES_MAX: u64 = 256 << 10;
 

@@ -10,14 +10,13 @@ use toolchains::Language;
 use super::{
     dependencies, dockerfile,
     form::Form,
-    project::{self, shell_word},
+    project::{self, SERVERS, shell_word},
     verdict,
 };
 use crate::failure::Failure;
 
 /// Files that have the command of a server.
 const COMMAND_FILES: [&str; 2] = ["Procfile", "Dockerfile"];
-pub const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
 
 /// Packages whose module has the same name.
 const FRAMEWORKS: [&str; 4] = ["django", "flask", "fastapi", "sqlmodel"];
