@@ -27,7 +27,7 @@ async fn javascript_and_python_components_run_with_default_limits() {
     let node = Node::start().await;
     for (name, body) in built {
         let manifest = samples.join(name).join("app.yaml");
-        node.shoal(&["apply", "-f", manifest.to_str().expect("the checkout has a usual path")]).expect(0);
+        node.shoal(&["apply", "--prebuilt", "-f", manifest.to_str().expect("the checkout has a usual path")]).expect(0);
         // The first request may start a sandbox; the second reuses it.
         for _ in 0..2 {
             let answer = raw::get(&node.http, &format!("{name}.localhost"), "/x").await.unwrap();
