@@ -29,7 +29,7 @@ func main() {
 
 func run() error {
 	buffer := libc.Scratch
-	expect("a database in /tmp", int(create("/tmp/notes.db")), -libc.EROFS)
+	expect("a database in /tmp", int(create("/tmp/audit_log.db")), -libc.EROFS)
 	checkFiles(buffer, "/tmp/scratch")
 	checkFiles(buffer, "/data")
 	checkEarlierRun(buffer)

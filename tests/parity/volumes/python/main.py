@@ -88,7 +88,7 @@ def options() -> None:
 
 
 def temporary() -> None:
-    expect("/tmp/scratch" in outcome(sqlite3.connect, "/tmp/notes.db"), True)
+    expect("/tmp/scratch" in outcome(sqlite3.connect, "/tmp/audit_log.db"), True)
     sqlite3.connect("/tmp/scratch/notes.db").execute("CREATE TABLE notes (text)")
     Path("/tmp/copy.db").write_bytes(Path("/tmp/scratch/notes.db").read_bytes())
     copy = sqlite3.connect("/tmp/copy.db")

@@ -4,6 +4,12 @@ import "internal/stringslite"
 
 var shoalHasWarnedOfFile bool
 
+// A name with one of these words belongs to a file that the program can do without.
+var shoalDispensable = []string{"tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"}
+
+// A database needs one of these words: `log.db` holds data.
+var shoalDisposable = []string{"tmp", "temp", "cache", "scratch"}
+
 // ShoalWarnOfKeptFile logs, once per sandbox, a file that stays in /tmp after all requests. Its program may take it for stored.
 func ShoalWarnOfKeptFile() {
 	if shoalHasWarnedOfFile {
@@ -25,7 +31,7 @@ func ShoalAdmitDatabase(path string) error {
 	}
 	for name := ""; isTemporary && rest != ""; {
 		// SQLite gives this prefix to the files of a sort.
-		if name, rest, _ = stringslite.Cut(rest, "/"); shoalIsDispensable(name) || stringslite.HasPrefix(name, "etilqs_") {
+		if name, rest, _ = stringslite.Cut(rest, "/"); shoalHasWord(name, shoalDisposable) || stringslite.HasPrefix(name, "etilqs_") {
 			return nil
 		}
 	}
@@ -42,7 +48,7 @@ func (n *shoalNode) keptFile(path string) string {
 		return path
 	}
 	for name, child := range n.children {
-		if shoalIsDispensable(name) {
+		if shoalHasWord(name, shoalDispensable) {
 			continue
 		}
 		if found := child.keptFile(path + "/" + name); found != "" {
@@ -52,15 +58,15 @@ func (n *shoalNode) keptFile(path string) string {
 	return ""
 }
 
-// shoalIsDispensable says whether a word in the name marks a file that the program can do without.
-func shoalIsDispensable(name string) bool {
+// shoalHasWord says whether the name of a file has one of the words, or is that of a temporary file.
+func shoalHasWord(name string, words []string) bool {
 	var word []byte
 	for _, letter := range []byte(name + ".") {
 		if lower := letter | 0x20; 'a' <= lower && lower <= 'z' {
 			word = append(word, lower)
 			continue
 		}
-		for _, start := range [...]string{"tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"} {
+		for _, start := range words {
 			switch rest, found := stringslite.CutPrefix(string(word), start); rest {
 			case "", "s", "dir", "file", "et", "orary":
 				if found {

@@ -6,6 +6,9 @@ import type { MemoryDirectory } from "./inodes.ts";
 /** A name with one of these words belongs to a file that the program can do without. */
 const DISPENSABLE = /^tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])/;
 
+/** A database needs one of these words: `log.db` holds data. */
+const DISPOSABLE = /^tmp|(?<![a-z])(tmp|temp|cache|scratch)(s|dir|file|orary)?(?![a-z])/;
+
 export const SCRATCH = "/tmp/scratch";
 
 let hasWarned = false;
@@ -13,7 +16,7 @@ let hasWarned = false;
 /** Whether SQLite may write `file`, which is absolute. A refusal is logged, because SQLite then opens an existing file for reading. */
 export function admitsDatabase(file: string): boolean {
   const [, top, ...names] = file.toLowerCase().split("/");
-  if (top !== "tmp" || names.some((name) => DISPENSABLE.test(name))) return true;
+  if (top !== "tmp" || names.some((name) => DISPOSABLE.test(name))) return true;
   warnOnce(
     `E0115: the database ${JSON.stringify(file)} would be lost with its sandbox; move it to a Volume, or to ${SCRATCH} if it is disposable`,
   );

@@ -12,6 +12,9 @@ from .tree import Directory, disk, failure
 # A path with one of these words names a file that the program can do without. `tempfile` starts its names with `tmp`.
 DISPENSABLE = re.compile(r"/tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])")
 
+# A database needs one of these words: `log.db` holds data.
+DISPOSABLE = re.compile(r"/tmp|(?<![a-z])(tmp|temp|cache|scratch)(s|dir|file|orary)?(?![a-z])")
+
 SCRATCH = "/tmp/scratch"
 
 LOST_DATABASE = f"E0115: a database in /tmp is lost with its sandbox; move it to a Volume, or to {SCRATCH} if it is disposable"
@@ -24,7 +27,7 @@ has_warned = False
 def admit_database(name: str) -> None:
     """Call it before SQLite opens a file for writing."""
     path = disk.absolute(name)
-    if path.startswith("/tmp/") and not DISPENSABLE.search(path.removeprefix("/tmp").lower()):
+    if path.startswith("/tmp/") and not DISPOSABLE.search(path.removeprefix("/tmp").lower()):
         raise refused(failure(errno.EROFS, name, LOST_DATABASE))
     if os.path.dirname(path) == SCRATCH:
         os.makedirs(SCRATCH, exist_ok=True)
