@@ -18,6 +18,7 @@ mod directories;
 mod event_buffer;
 #[cfg(test)]
 mod fixtures;
+mod gateway_task;
 mod limits;
 mod memory_capacity;
 mod mesh;
@@ -79,8 +80,9 @@ use assignment::{
     state::AgentStatus,
 };
 use event_buffer::EventBuffer;
+use gateway_task::{Listeners, bind_gateway, run_gateway};
 pub use limits::{CRASH_LOOP_ENDS_AFTER, INSTANCE_DRAIN_MAX, UNLOAD_AFTER};
-use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX, WORKER_DRAIN_MAX};
+use limits::{FINISH_WAIT_MAX, HOP_CONNECT_MAX};
 use logs::{LogConfig, LogStore};
 use mesh::{client::MeshClient, endpoint_watcher::EndpointWatcher, handlers::MeshApi, server::MeshServer};
 use programs::{Programs, engine::Engine, prepare::Jobs};
@@ -99,7 +101,6 @@ use telemetry::{
     housekeeping::Housekeeping,
     load::LoadReporter,
     metrics::{ProcessMetrics, ProgramMetrics, SandboxMetrics},
-    spans::Spans,
     traffic_history::TrafficHistory,
     usage::{UsageReader, UsageSources},
 };
@@ -533,69 +534,4 @@ fn register_metrics<E: Engine>(
     registry.register_collector(Box::new(ProcessMetrics { logs: logs.clone(), identity: standing.clone() }));
     registry.register_collector(Box::new(ComponentMetrics { engine: engine.clone(), logs: logs.clone() }));
     Arc::new(WorkerMetrics::register(registry))
-}
-
-struct Listeners {
-    http: Option<TcpListener>,
-    tls: Option<gateway::TlsConfig>,
-}
-
-fn bind_gateway<S: gateway::BackendService>(
-    listeners: Listeners,
-    settings: &Settings,
-    memory: &procfs::MemoryGauge,
-    service: S,
-    logs: Arc<LogStore>,
-    (metrics, spans): (gateway::Metrics, Option<Spans>),
-) -> Result<(gateway::Gateway<S>, gateway::Handle), RunError> {
-    let config = gateway::Config {
-        listener: listeners.http,
-        tls: listeners.tls,
-        backend: service,
-        trusted_proxies: parse_networks(&settings.trusted_proxies)?,
-        limits: gateway::Limits {
-            drain_max: WORKER_DRAIN_MAX,
-            ..gateway::Limits::for_memory(memory.total_bytes()).scaled(procfs::size_factor())
-        },
-        own_spans: settings.otlp.traces.as_ref().map(|traces| gateway::Sampling::millionths(traces.ratio.0)),
-        access_log: Arc::new(telemetry::access_log::AccessLogWriter { logs, spans }),
-        metrics,
-    };
-    Ok(config.bind()?)
-}
-
-/// Opens the gateway once `open` completes and runs it until `stop`, or until another task ends: the worker then drains
-/// and exits, and the supervisor starts a new one.
-async fn run_gateway<S: gateway::BackendService>(
-    gateway: gateway::Gateway<S>,
-    open: impl Future<Output = ()>,
-    tasks: &mut JoinSet<()>,
-    stop: CancellationToken,
-) -> Result<(), RunError> {
-    let gateway = async {
-        // A stop before the opening leaves nothing to drain.
-        let _ = stop.run_until_cancelled(open).await;
-        gateway.run(stop.clone().cancelled_owned()).await
-    };
-    tokio::pin!(gateway);
-    tokio::select! {
-        _ = &mut gateway => Ok(()),
-        ended = tasks.join_next() => {
-            let result = if stop.is_cancelled() { Ok(()) } else { Err(RunError::TaskEnded { words: end_reason(ended) }) };
-            stop.cancel();
-            gateway.await;
-            result
-        }
-    }
-}
-
-fn end_reason(ended: Option<Result<(), tokio::task::JoinError>>) -> String {
-    match ended {
-        Some(Err(error)) => error.to_string(),
-        _ => "the task returned".to_owned(),
-    }
-}
-
-fn parse_networks(texts: &[String]) -> Result<Vec<gateway::Cidr>, RunError> {
-    texts.iter().map(|text| text.parse().map_err(|_| RunError::Network { text: text.clone() })).collect()
 }
