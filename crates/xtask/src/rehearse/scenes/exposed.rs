@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 
-use super::upgrade;
 use crate::rehearse::{
     request::{Request, Target},
     stage::{self, COMPONENT, Stage},
@@ -19,9 +18,8 @@ const ROUTES: [(&str, &str); 3] = [
     ("exposed.localhost", "exposed.localhost/ answers other machines"),
 ];
 
-/// Deploys the app with the previous release, and takes the HTTPS port and `--public-localhost` from the server at `position`.
-pub fn deploy(stage: &mut Stage, position: usize) -> Result<()> {
-    restart(stage, position, true)?;
+/// The server at `position` runs the previous release, with its default listeners.
+pub fn deploy(stage: &Stage, position: usize) -> Result<()> {
     let routes = ROUTES.map(|(host, _)| format!("{{host: {host}, https: {}}}", if host == ROUTES[0].0 { "redirect" } else { "both" }));
     let fields = format!("env: {{RELEASE: {RELEASE}}}, triggers: {{cron: {{schedule: '@yearly', path: /api/search}}}}");
     let web = format!("{{source: {COMPONENT}, {fields}, routes: [{}]}}", routes.join(", "));
@@ -36,7 +34,7 @@ pub fn ensure_open(stage: &Stage, position: usize) -> Result<()> {
 }
 
 /// Applies the unchanged manifest with the current release, and then deletes the app.
-pub fn close(stage: &mut Stage, position: usize) -> Result<()> {
+pub fn close(stage: &Stage, position: usize) -> Result<()> {
     let server = &stage.servers[position];
     let doctor = || server.shell.command("doctor").output();
     let before = doctor()?;
@@ -54,17 +52,11 @@ pub fn close(stage: &mut Stage, position: usize) -> Result<()> {
     }
     stage::ask(server, &Request::get(Target::Api, ROUTES[1].0, PATH, RELEASE))?;
     stage.check(!String::from_utf8(doctor()?.stdout)?.contains("default/exposed"), "`shoal doctor` still reports the app");
-    stage.laptop.run("delete app exposed --yes")?;
-    restart(stage, position, false)
+    stage.laptop.run("delete app exposed --yes").map(drop)
 }
 
 fn requests() -> [Request; 3] {
     let [secured, triggered, local] = ROUTES.map(|(host, _)| host);
     let get = |host| Request::get(Target::Api, host, PATH, RELEASE);
     [get(secured), Request::get(Target::Api, triggered, "/api/search", ""), get(local)]
-}
-
-fn restart(stage: &mut Stage, position: usize, has_default_listeners: bool) -> Result<()> {
-    stage.servers[position].has_default_listeners = has_default_listeners;
-    upgrade::install(stage, position, &stage.servers[position].shell.program.clone())
 }

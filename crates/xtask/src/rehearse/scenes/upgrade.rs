@@ -15,6 +15,7 @@ use crate::rehearse::{
 const EXPOSED_AT: usize = 0;
 
 pub fn play(stage: &mut Stage) -> Result<()> {
+    set_default_listeners(stage, true)?;
     exposed::deploy(stage, EXPOSED_AT)?;
     stage.servers[0].shell.run("snapshot save before.backup --with-artifacts --with-keys")?;
     let before = stage.laptop.json("version")?["client"]["version"].take();
@@ -39,7 +40,13 @@ pub fn play(stage: &mut Stage) -> Result<()> {
         Ok(())
     })?;
     exposed::ensure_open(stage, EXPOSED_AT)?;
-    exposed::close(stage, EXPOSED_AT)
+    exposed::close(stage, EXPOSED_AT)?;
+    set_default_listeners(stage, false)
+}
+
+fn set_default_listeners(stage: &mut Stage, has_default_listeners: bool) -> Result<()> {
+    stage.servers[EXPOSED_AT].has_default_listeners = has_default_listeners;
+    install(stage, EXPOSED_AT, &stage.servers[EXPOSED_AT].shell.program.clone())
 }
 
 /// Restarts the server at `position` with `program`, and waits until the next one may go.
