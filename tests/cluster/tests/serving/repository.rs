@@ -216,8 +216,9 @@ async fn a_rename_warns_of_removed_auth_and_changed_code() {
     let other_code = guarded("store").replace(&guest("lean").display().to_string(), &guest("hello").display().to_string());
     for (manifest, expected) in [(guarded("store"), [false, false]), (shop("store", ""), [true, false]), (other_code, [false, true])] {
         node.write("shop.yaml", &manifest);
-        let warnings = node.run(&format!("plan {PRUNE_SHOP}")).expect(2).err;
-        assert_eq!(["need `auth` now", "no rollback"].map(|text| warnings.contains(text)), expected, "{warnings}");
+        let plan = node.run(&format!("plan {PRUNE_SHOP}")).expect(2);
+        let warnings = plan.out + &plan.err;
+        assert_eq!(["loses the protection of `auth`", "no rollback"].map(|text| warnings.contains(text)), expected, "{warnings}");
     }
 }
 

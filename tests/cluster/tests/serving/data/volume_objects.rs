@@ -80,7 +80,7 @@ async fn a_volume_has_one_component_with_one_instance() {
     assert!(format!("{}{}", plan.out, plan.err).contains("pauses while the new revision takes over the volume"), "{plan:?}");
     let job = node.write("job.yaml", &crate::jobs::job("migrate", "task", MOUNT));
     let plan = node.shoal(&["plan", "-f", job.to_str().expect("a temporary path is text")]);
-    assert!(format!("{}{}", plan.out, plan.err).contains("wiki/web is stopped until the run ends"), "{plan:?}");
+    assert!(format!("{}{}", plan.out, plan.err).contains("wiki/web is stopped while the run has it"), "{plan:?}");
 
     // An undo keeps the scale, which a revision without the Volume may have raised.
     node.apply(&app("wiki", "scale: {replicas: 2}")).expect(0);

@@ -28,7 +28,7 @@ fn app(name: &str, extra: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keeps_path_and_client_address_behind_trusted_proxies() {
-    let node = Node::start_in(tempfile::tempdir().unwrap(), &["--trusted-proxies", "127.0.0.0/8"]).await;
+    let node = Node::start_in(tempfile::tempdir().unwrap(), &["--trusted-proxies", "127.0.0.0/8", "--public-localhost"]).await;
     node.apply(&app("hello", "")).expect(0);
     for path in ["/fit/300/https://img.example/a.png", "/bucket/reports//2026", "//signed/%7Ea%2fb"] {
         let request = Request::get(path).header("host", "hello.localhost").header("x-forwarded-for", "203.0.113.9, 127.0.0.2");
