@@ -158,6 +158,7 @@ groups:
         expr: >-
           min by (namespace, queue, topic) (shoal_queue_failed_expiry_seconds) - time() < 3 * 86400
           or max by (namespace, queue, topic) (shoal_queue_failed_bytes / shoal_queue_max_bytes) > 0.8
+          or max by (namespace, queue, topic) (shoal_queue_failed_bytes * (1 + 1 / shoal_queue_failed_messages) / shoal_queue_max_bytes) > 1
         labels: {severity: critical}
         annotations:
           summary: "Failed messages will soon be deleted: shoal queue retry {{ $labels.queue }}/{{ $labels.topic }} -n {{ $labels.namespace }}"

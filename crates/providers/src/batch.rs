@@ -143,7 +143,7 @@ fn reading(part: u64, batch: &Batch) -> Reading<'_> {
                 needs.ids.push(signed(*id));
                 needs.contents.extend(matches!(settlement, Settlement::Fail { .. }).then_some(signed(*id)));
             }
-            Operation::Redrive { ids, .. } => {
+            Operation::Redrive { ids, .. } | Operation::RedriveTo { ids, .. } => {
                 needs.ids.extend(ids.iter().copied().map(signed));
                 needs.contents.extend(ids.iter().copied().map(signed));
                 needs.failed.extend(ids.iter().copied().map(signed));
@@ -161,6 +161,7 @@ fn size(operation: &Operation) -> usize {
         Operation::Settle { .. }
         | Operation::SettleOrKeep { .. }
         | Operation::Redrive { .. }
+        | Operation::RedriveTo { .. }
         | Operation::Purge { .. }
         | Operation::PurgeFailed { .. } => 0,
     }
@@ -212,7 +213,8 @@ impl Locked {
                 let policy = FailurePolicy { dead_letter: *dead_letter, keeps: matches!(operation, Operation::SettleOrKeep { .. }) };
                 return self.topics.settle((*topic, consumer, *id), settlement, policy);
             }
-            Operation::Redrive { topic, ids } => self.topics.redrive(*topic, ids),
+            Operation::Redrive { topic, ids } => self.topics.redrive(*topic, ids, None),
+            Operation::RedriveTo { topic, ids, consumer } => self.topics.redrive(*topic, ids, Some(consumer)),
             Operation::Purge { topic } => self.topics.purge_failed(*topic) + self.topics.purge(*topic),
             Operation::PurgeFailed { topic } => self.topics.purge_failed(*topic),
         };

@@ -322,18 +322,19 @@ impl Topics {
     }
 
     /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
-    pub(crate) fn redrive(&mut self, topic: u64, ids: &[u64]) -> u64 {
+    pub(crate) fn redrive(&mut self, topic: u64, ids: &[u64], to: Option<&str>) -> u64 {
         let mut give_back = |id: u64| {
             let mut message = self.all.get(&topic)?.content(id)?;
             let origin = message.dead_letter.take()?;
             let source = self.all.get_mut(&origin.topic)?;
             let state = source.head.topic.as_ref()?;
-            if !state.consumers.is_empty() && !state.consumers.contains_key(&origin.consumer) {
+            let consumer = to.unwrap_or(&origin.consumer);
+            if !state.consumers.is_empty() && !state.consumers.contains_key(consumer) {
                 return None;
             }
             let settings = TopicSettings { id: origin.topic, retention_ms: state.retention_ms, max_bytes: state.max_bytes };
             message.return_to(origin.topic);
-            source.append(Message { at: self.now, ..message }, settings, Some(&origin.consumer)).ok()?;
+            source.append(Message { at: self.now, ..message }, settings, Some(consumer)).ok()?;
             source.state().bulk_counters.redriven += 1;
             let holder = self.all.get_mut(&topic)?;
             holder.remove_failed(id);

@@ -91,9 +91,15 @@ pub enum Operation {
     PurgeFailed {
         topic: u64,
     },
+    /// As `Redrive`, but gives the messages to `consumer`.
+    RedriveTo {
+        topic: u64,
+        ids: Vec<u64>,
+        consumer: String,
+    },
 }
 
-/// The first schema of the cluster in which all servers read [`Operation::SettleOrKeep`] and [`Operation::PurgeFailed`].
+/// The first schema of the cluster in which all servers read [`Operation::SettleOrKeep`] and the operations after it.
 pub const FAILED_MESSAGES_SCHEMA: u32 = 19;
 
 /// A topic as its Queue declared it when the operation was proposed.
@@ -227,6 +233,7 @@ impl Operation {
             Self::Settle { topic, .. }
             | Self::SettleOrKeep { topic, .. }
             | Self::Redrive { topic, .. }
+            | Self::RedriveTo { topic, .. }
             | Self::Purge { topic }
             | Self::PurgeFailed { topic } => *topic,
         }

@@ -75,7 +75,8 @@ impl Storage {
                 let policy = FailurePolicy { dead_letter: *dead_letter, keeps: matches!(operation, Operation::SettleOrKeep { .. }) };
                 return Ok(self.settle(at, (*topic, consumer, *id), settlement, policy, version));
             }
-            Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids, version),
+            Operation::Redrive { topic, ids } => self.redrive(at, *topic, ids, None, version),
+            Operation::RedriveTo { topic, ids, consumer } => self.redrive(at, *topic, ids, Some(consumer), version),
             Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, |topic| topic.purge(version)),
             Operation::PurgeFailed { topic } => self.topics.get_mut(topic).map_or(0, Topic::purge_failed),
         };

@@ -47,6 +47,7 @@ pub enum Change {
     Redrive { ids: Vec<u64> },
     Purge,
     PurgeFailed,
+    RedriveTo { ids: Vec<u64>, consumer: String },
 }
 
 impl Change {
@@ -55,7 +56,7 @@ impl Change {
         match self {
             Self::Keys(writes) => (writes.len().max(1), writes.iter().map(Write::bytes).sum()),
             Self::Publish(message) => (1, message.bytes()),
-            Self::Redrive { ids } => (ids.len().max(1), 0),
+            Self::Redrive { ids } | Self::RedriveTo { ids, .. } => (ids.len().max(1), 0),
             Self::Settle { .. } | Self::Purge | Self::PurgeFailed => (1, 0),
         }
     }
@@ -69,10 +70,10 @@ impl Change {
             Self::Settle { settlement: Settlement::Fail { reason, .. }, .. } if reason.len() > REASON_BYTES_MAX => {
                 Err(StoreError::TooLarge(format!("a reason has at most {REASON_BYTES_MAX} bytes")))
             }
-            Self::Redrive { ids } if ids.len() > WRITES_MAX => {
+            Self::Redrive { ids } | Self::RedriveTo { ids, .. } if ids.len() > WRITES_MAX => {
                 Err(StoreError::TooLarge(format!("a request names at most {WRITES_MAX} messages")))
             }
-            Self::Settle { .. } | Self::Redrive { .. } | Self::Purge | Self::PurgeFailed => Ok(()),
+            Self::Settle { .. } | Self::Redrive { .. } | Self::RedriveTo { .. } | Self::Purge | Self::PurgeFailed => Ok(()),
         }
     }
 }

@@ -213,6 +213,9 @@ pub struct PublishAnswer {
 pub struct RetryRequest {
     /// At most 256 ids.
     pub ids: Vec<u64>,
+    /// The consumer that gets them, as `APP/COMPONENT`. By default, each message goes to the consumer that failed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
 }
 
 /// How many messages a request has moved or deleted.

@@ -195,7 +195,7 @@ impl ConsumerChange {
             if let Some(successor) = self.added.keys().next() {
                 problem.message += &format!("; the new consumer `{successor}` gets them");
                 problem.label.clear();
-                problem.help = "retry its dead letters first: they go back only to a consumer of the same name".to_owned();
+                problem.help = format!("retry its failed messages and dead letters with   shoal queue retry TOPIC --to {successor}");
             }
             warnings.extend((count != Some(0)).then(|| (Cause::App(app.clone()), problem)));
         }

@@ -71,6 +71,9 @@ impl Resource {
                 _ => Operation::Publish { topic: settings, message },
             },
             (Self::Topic { settings, caller: StoreCaller::Api }, Change::Redrive { ids }) => Operation::Redrive { topic: settings.id, ids },
+            (Self::Topic { settings, caller: StoreCaller::Api }, Change::RedriveTo { ids, consumer }) => {
+                Operation::RedriveTo { topic: settings.id, ids, consumer }
+            }
             (Self::Topic { settings, caller: StoreCaller::Api }, Change::Purge) => Operation::Purge { topic: settings.id },
             (Self::Topic { settings, caller: StoreCaller::Api }, Change::PurgeFailed) => Operation::PurgeFailed { topic: settings.id },
             (Self::Subscription { topic, consumer, policy: FailurePolicy { dead_letter, keeps } }, Change::Settle { id, settlement }) => {

@@ -21,7 +21,9 @@ impl Notice {
     /// None without failed messages.
     pub fn of(failed: FailedStats, max_bytes: u64, now: Timestamp) -> Option<Self> {
         let left_ms = failed.next_expiry()?.0.saturating_sub(now.0);
-        Some(if failed.bytes.saturating_mul(100) >= max_bytes.saturating_mul(FULL_PERCENT_MIN) {
+        // Large messages displace each other long before they reach the share.
+        let lacks_room = failed.bytes + failed.bytes / failed.messages.max(1) > max_bytes;
+        Some(if lacks_room || failed.bytes.saturating_mul(100) >= max_bytes.saturating_mul(FULL_PERCENT_MIN) {
             Self::NearlyFull
         } else if left_ms <= EXPIRY_NOTICE_MS {
             Self::Expiring
@@ -34,7 +36,7 @@ impl Notice {
         let outlook = match self {
             Self::Kept => "each for 14 days".to_owned(),
             Self::Expiring => "and deletes the oldest within 3 days".to_owned(),
-            Self::NearlyFull => format!("and deletes the oldest when they exceed {}, which is near", Bytes(max_bytes)),
+            Self::NearlyFull => format!("and deletes the oldest to stay below {}, which is near", Bytes(max_bytes)),
         };
         let (count, within) = (counted(Some(failed.messages), "failed message"), topic.queue.namespace.within());
         format!("the topic `{topic}` keeps {count}, {outlook}:   shoal queue retry {topic}{within}")
@@ -48,12 +50,14 @@ mod tests {
     #[test]
     fn gives_notice_before_either_limit() {
         let notice = |bytes, days: u64| {
-            let failed = FailedStats { messages: 1, bytes, oldest_at: Some(Timestamp(0)) };
+            let failed = FailedStats { messages: 10, bytes, oldest_at: Some(Timestamp(0)) };
             Notice::of(failed, 1_000, Timestamp(days * 86_400_000))
         };
         assert_eq!(Notice::of(FailedStats::default(), 1_000, Timestamp(0)), None);
         assert_eq!(notice(799, 10), Some(Notice::Kept));
         assert_eq!(notice(799, 11), Some(Notice::Expiring));
         assert_eq!(notice(800, 0), Some(Notice::NearlyFull));
+        let large = FailedStats { messages: 2, bytes: 700, oldest_at: Some(Timestamp(0)) };
+        assert_eq!(Notice::of(large, 1_000, Timestamp(0)), Some(Notice::NearlyFull));
     }
 }

@@ -69,6 +69,23 @@ pub fn of_all_topics(state: &State, parsed: ParseRevision<'_>) -> Vec<Subscripti
     topics.into_values().collect()
 }
 
+/// The consumers of `queue` that a running release removes. Their backlog is dropped when it ends.
+pub fn leaving_consumers(state: &State, queue: &model::id::ObjectId, parsed: ParseRevision<'_>) -> BTreeSet<String> {
+    let mut leaving = BTreeSet::new();
+    for record in state.apps_with(AppFeature::MessageTrigger).filter(|app| app.id.namespace == queue.namespace) {
+        let consumers = |number: RevisionNumber| -> BTreeSet<(String, Name)> {
+            let Some(app) = state.revision(&record.id, number).and_then(parsed) else { return BTreeSet::new() };
+            let triggers = app.spec.components.iter().filter_map(|(name, one)| Some((name, one.message_trigger()?)));
+            let own = triggers.filter(|(_, trigger)| trigger.from == queue.name);
+            own.map(|(name, trigger)| (consumer_name(&record.id.component(name.clone())), trigger.topic.clone())).collect()
+        };
+        if let Some(old) = record.standby().or(record.serving.filter(|_| record.is_switching())) {
+            leaving.extend(consumers(old).difference(&consumers(record.wanted)).map(|(consumer, _)| consumer.clone()));
+        }
+    }
+    leaving
+}
+
 /// A component consumes from the moment its revision is wanted, so it misses nothing that is published during its rollout. If that fails beside a
 /// serving revision, it stops: it would never handle a message, and keep all of them until the topic is full. The standby keeps its backlog for a
 /// rollback.

@@ -12,7 +12,7 @@ use axum::{
 };
 use control::{
     admission::{caller::Caller, principal, store_access},
-    views::object_views,
+    views::{object_views, subscriptions},
 };
 use data_encoding::BASE64;
 use model::{Code, data_parts::DataKind, queue::TopicId};
@@ -168,9 +168,22 @@ pub(crate) async fn retry(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
     path: TopicPath,
-    Json(RetryRequest { ids }): Json<RetryRequest>,
+    Json(RetryRequest { ids, to }): Json<RetryRequest>,
 ) -> Result<JsonResponse<MessageCount>, ApiError> {
-    change_messages(&context, topic_id(&caller, path)?, Change::Redrive { ids }).await
+    let (topic, state) = (topic_id(&caller, path)?, context.state());
+    let leaving = subscriptions::leaving_consumers(&state, &topic.queue, &|revision| context.apps.get(revision));
+    if let Some(consumer) = leaving.iter().find(|consumer| to.as_ref().is_none_or(|to| to == *consumer)) {
+        let message = format!("a release removes the consumer `{consumer}`, which would never handle its messages");
+        return Err(ApiError::new(Code::E0408, message, "retry when the release has ended, or name another consumer with --to"));
+    }
+    let change = match to {
+        None => Change::Redrive { ids },
+        Some(consumer) if state.has_schema(FAILED_MESSAGES_SCHEMA) => Change::RedriveTo { ids, consumer },
+        Some(_) => {
+            return Err(ApiError::new(Code::E0414, "a retry for another consumer needs 0.6 on every server", "upgrade every server"));
+        }
+    };
+    change_messages(&context, topic, change).await
 }
 
 pub(crate) async fn purge(

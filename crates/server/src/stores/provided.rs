@@ -71,7 +71,7 @@ impl SplitWrites {
         });
         let is_named = |part: &&Part| match &operation {
             // Each letter says where it goes.
-            Operation::Redrive { .. } => true,
+            Operation::Redrive { .. } | Operation::RedriveTo { .. } => true,
             Operation::Settle { dead_letter: Some(dead), settlement: storage::queue::Settlement::Fail { .. }, .. }
             | Operation::SettleOrKeep { dead_letter: Some(dead), .. }
                 if dead.id == part.id =>

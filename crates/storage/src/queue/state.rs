@@ -88,19 +88,20 @@ impl Storage {
     }
 
     /// Returns how many were given back. A letter stays if its topic is full or deleted, or if that has other consumers and no longer its own.
-    pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64], version: CommandVersion) -> u64 {
+    pub(crate) fn redrive(&mut self, now: Timestamp, topic: u64, ids: &[u64], to: Option<&str>, version: CommandVersion) -> u64 {
         let mut give_back = |id: u64| {
             let holder = self.topics.get(&topic)?;
             let mut message = holder.failed.messages.get(&id).or(holder.messages.get(&id))?.clone();
             let origin = message.dead_letter.take()?;
             let source = self.topics.get_mut(&origin.topic)?;
-            if !source.consumers.is_empty() && !source.consumers.contains_key(&origin.consumer) {
+            let consumer = to.unwrap_or(&origin.consumer);
+            if !source.consumers.is_empty() && !source.consumers.contains_key(consumer) {
                 return None;
             }
             if version == CommandVersion::V2 {
                 message.return_to(origin.topic);
             }
-            source.append(Message { at: now, ..message }, source.head.max_bytes, Some(&origin.consumer)).ok()?;
+            source.append(Message { at: now, ..message }, source.head.max_bytes, Some(consumer)).ok()?;
             source.bulk_counters.redriven += u64::from(version == CommandVersion::V2);
             let holder = self.topics.get_mut(&topic)?;
             holder.failed.remove(id);

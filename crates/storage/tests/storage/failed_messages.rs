@@ -33,6 +33,17 @@ fn a_retry_reaches_only_the_consumer_that_failed() {
 }
 
 #[test]
+fn a_retry_can_name_another_consumer_if_that_exists() {
+    let mut fixture = Fixture::with_messages(&["a", "b"], 1);
+    fail_in(&mut fixture, ORDERS, "a", None);
+    for (consumer, expected) in [("c", (vec![0, 1], vec![2])), ("b", (vec![0, 2], vec![]))] {
+        fixture.operate(Operation::RedriveTo { topic: ORDERS.id, ids: vec![2], consumer: consumer.to_owned() });
+        let lags = fixture.storage.topic_stats(ORDERS.id, Timestamp(0)).consumers.into_values().map(|consumer| consumer.lag);
+        assert_eq!((lags.collect::<Vec<_>>(), failed_ids(&fixture)), expected);
+    }
+}
+
+#[test]
 fn the_oldest_make_room_and_no_publisher_is_refused() {
     let mut fixture = Fixture::with_messages(&["a"], 0);
     for _ in 0..6 {

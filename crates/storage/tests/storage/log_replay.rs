@@ -62,7 +62,7 @@ fn count(coverage: &mut Coverage, operation: &Operation, outcome: &Outcome) {
     for result in results {
         cover!(coverage, result, Written: Set Deleted Added Cleared Published Messages);
     }
-    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge SettleOrKeep PurgeFailed);
+    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge SettleOrKeep PurgeFailed RedriveTo);
     match operation {
         Operation::Settle { settlement, .. } => cover!(coverage, settlement, Settlement: Done Retry Fail),
         Operation::Write { writes, .. } => {
@@ -131,6 +131,7 @@ fn operation(bucket: u64, version: u64) -> impl Strategy<Value = Operation> {
             }
         ),
         4 => topic(bucket).prop_map(|topic| Operation::Redrive { topic: topic.id, ids: (1..14).collect() }),
+        2 => topic(bucket).prop_map(|topic| Operation::RedriveTo { topic: topic.id, ids: (1..14).collect(), consumer: "a".to_owned() }),
         1 => topic(bucket).prop_map(|topic| Operation::Purge { topic: topic.id }),
         3 => topic(bucket).prop_map(|topic| Operation::PurgeFailed { topic: topic.id }),
     ]

@@ -78,6 +78,9 @@ enum QueueCommand {
         /// The messages [default: all].
         #[arg(value_name = "ID")]
         ids: Vec<u64>,
+        /// Deliver them to this consumer instead, such as the successor of a renamed component.
+        #[arg(long, value_name = "APP/COMPONENT")]
+        to: Option<String>,
     },
     /// Delete all messages of a topic, including the failed ones.
     Purge {
@@ -127,7 +130,7 @@ pub async fn run(args: QueueArgs, session: &Session) -> Outcome {
             peek(&parse_topic(&topic, session)?, query, limit, &output, session).await
         }
         QueueCommand::Publish(args) => publish(args, session).await,
-        QueueCommand::Retry { topic, ids } => retry(&parse_topic(&topic, session)?, ids, session).await,
+        QueueCommand::Retry { topic, ids, to } => retry(&parse_topic(&topic, session)?, ids, to, session).await,
         QueueCommand::Purge { topic, failed, yes } => purge(&parse_topic(&topic, session)?, failed, yes, session).await,
     }
 }
@@ -212,7 +215,7 @@ async fn publish(args: PublishArgs, session: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome {
+async fn retry(topic: &TopicId, mut ids: Vec<u64>, to: Option<String>, session: &Session) -> Outcome {
     let client = session.client().await?;
     // Listed first: a message that fails again at once must not be retried for ever.
     if ids.is_empty() {
@@ -223,13 +226,13 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, session: &Session) -> Outcome
     }
     let mut moved = 0;
     for ids in ids.chunks(WRITES_MAX) {
-        moved += client.retry_messages(topic, &RetryRequest { ids: ids.to_vec() }).await?.messages;
+        moved += client.retry_messages(topic, &RetryRequest { ids: ids.to_vec(), to: to.clone() }).await?.messages;
     }
     session.terminal.print(format!("{topic}: {} requeued", messages(moved)));
     match (ids.len() as u64).saturating_sub(moved) {
         0 => Ok(Exit::Done),
         left => {
-            let help = "only dead letters and failed messages can be requeued, and only if the original topic is not full and still has the consumer; `shoal queue peek` shows them";
+            let help = "only dead letters and failed messages can be requeued, and only if the original topic is not full and has the consumer; `shoal queue ls` lists the consumers, and --to APP/COMPONENT names another one";
             Err(Failure::new(Exit::Error, format!("{} of {topic} could not be requeued", messages(left)), help))
         }
     }
