@@ -69,6 +69,9 @@ enum SnapshotCommand {
         /// Reject a snapshot without artifacts. Artifacts in the snapshot are always restored.
         #[arg(long)]
         with_artifacts: bool,
+        /// Restore a backup from S3 although some of its artifacts are gone. Their apps must be applied again.
+        #[arg(long, conflicts_with = "with_artifacts")]
+        skip_missing_artifacts: bool,
         /// Whether the API tokens, API keys and login rules of the snapshot stay valid [default: ask; keep in a drill].
         #[arg(long, value_name = "keep|revoke", hide_possible_values = true)]
         credentials: Option<Credentials>,
@@ -96,9 +99,19 @@ pub async fn run(args: SnapshotArgs, session: &Session) -> Outcome {
             }
         }
         SnapshotCommand::ExportKey { file } => cluster_key::export(&file, session).await,
-        SnapshotCommand::Restore { file, key_file, with_artifacts, credentials, drill } => {
+        SnapshotCommand::Restore { file, key_file, with_artifacts, skip_missing_artifacts, credentials, drill } => {
             let credentials = credentials.or(drill.then_some(Credentials::Keep));
-            restore(&file, &RestoreOptions { key: key_file.as_deref(), with_artifacts, is_drill: drill }, credentials, session)
+            restore(
+                &file,
+                &RestoreOptions {
+                    key: key_file.as_deref(),
+                    with_artifacts,
+                    skips_missing_artifacts: skip_missing_artifacts,
+                    is_drill: drill,
+                },
+                credentials,
+                session,
+            )
         }
     }
 }

@@ -87,7 +87,9 @@ fn remedy(error: &RestoreError) -> &'static str {
         RestoreError::WrongKey(_) | RestoreError::Key(_) => {
             "use the exported key of the saved cluster, or control/cluster.key from one of its servers"
         }
-        RestoreError::Artifact { .. } => "restore from the bucket, or download the directory `artifacts` beside the snapshot too",
+        RestoreError::Artifact { .. } => {
+            "download the directory `artifacts` beside the snapshot too; if the artifact is gone, add --skip-missing-artifacts"
+        }
         RestoreError::Undecided => "add   --credentials keep   or   --credentials revoke",
         RestoreError::Authority(_) => "check the clock of this machine, and restore again",
         RestoreError::Write(_) => "free space, or restore into another directory with   --data-dir DIR",

@@ -42,7 +42,8 @@ pub struct Recovery {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RestoredCluster {
     pub authority: FoundingAuthority,
-    /// See [`State::is_drill`].
+    /// See [`State::is_drill`]. Under this name, release 0.5 refuses the file instead of ignoring `revokes_credentials`.
+    #[serde(rename = "drill", alias = "is_drill")]
     pub is_drill: bool,
     /// Whether its first entry revokes the credentials of the snapshot.
     #[serde(default)]

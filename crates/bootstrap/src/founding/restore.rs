@@ -61,6 +61,8 @@ pub struct RestoreOptions<'a> {
     pub key: Option<&'a Path>,
     /// Rejects a file without artifacts. Artifacts in the file are always restored.
     pub with_artifacts: bool,
+    /// Goes on without a separate artifact that cannot be opened.
+    pub skips_missing_artifacts: bool,
     /// See [`state::State::is_drill`].
     pub is_drill: bool,
 }
@@ -117,7 +119,8 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>, input
     if options.with_artifacts && reader.about().artifacts.is_none() {
         return Err(RestoreError::NoArtifacts);
     }
-    let Parts { recovered, stored, key: found_key, artifacts } = read_parts(&mut reader, &control.join("artifacts"), input)?;
+    let Parts { recovered, stored, key: found_key, artifacts } =
+        read_parts(&mut reader, &control.join("artifacts"), input, options.skips_missing_artifacts)?;
     let about = reader.about().clone();
     let recovered = recovered.ok_or_else(|| damaged("it has no state"))?;
     let state_hash = Digest(recovered.machine().0.hash());
@@ -172,7 +175,12 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>, input
 }
 
 /// Writes the artifacts to `directory`.
-fn read_parts(reader: &mut BackupReader<impl Read>, directory: &Path, input: &mut dyn RestoreInput) -> Result<Parts, RestoreError> {
+fn read_parts(
+    reader: &mut BackupReader<impl Read>,
+    directory: &Path,
+    input: &mut dyn RestoreInput,
+    skips_missing: bool,
+) -> Result<Parts, RestoreError> {
     let mut parts = Parts::default();
     while let Some(part) = reader.next_part()? {
         match part.kind.clone() {
@@ -186,7 +194,11 @@ fn read_parts(reader: &mut BackupReader<impl Read>, directory: &Path, input: &mu
             PartKind::ArtifactReference(digest) => {
                 let path = String::from_utf8(part.read_small()?).map_err(|_| damaged("the path of an artifact is invalid"))?;
                 let unreadable = |source| RestoreError::Artifact { path: path.clone(), source };
-                store_artifact(input.open_artifact(&path).map_err(unreadable)?, directory, &digest, unreadable)?;
+                let content = match input.open_artifact(&path) {
+                    Err(_) if skips_missing => continue,
+                    opened => opened.map_err(unreadable)?,
+                };
+                store_artifact(content, directory, &digest, unreadable)?;
                 parts.artifacts.insert(digest);
             }
             PartKind::Info => return Err(damaged("it has two descriptions")),

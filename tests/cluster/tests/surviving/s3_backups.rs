@@ -175,6 +175,8 @@ fn check_downloaded(bucket: &SeaweedFs, machine: &Path, object: &[u8], copy: &st
     fs::create_dir_all(downloaded.parent().expect("a directory")).expect("created");
     fs::write(machine.join("daily/renamed"), object).expect("written");
     check(&mut offline("daily/renamed"), 1, "download the directory `artifacts`");
+    check(offline("daily/renamed").arg("--skip-missing-artifacts"), 0, "0 artifacts");
+    fs::remove_dir_all(machine.join("from-files")).expect("removed");
     fs::write(downloaded, bucket.read(artifact).expect("copied")).expect("written");
     check(&mut offline("daily/renamed"), 0, "1 artifacts");
 }
