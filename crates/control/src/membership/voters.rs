@@ -146,6 +146,8 @@ pub fn new_choice(state: &State, change: VoterChange, voters: usize) -> Option<u
 }
 
 fn choice(chosen: Option<u32>, change: VoterChange, voters: usize) -> Option<u32> {
+    // A fourth voter adds no tolerance, and is usually about to replace another one.
+    let voters = if change == VoterChange::Promoted && voters.is_multiple_of(2) { voters.saturating_sub(1) } else { voters };
     let is_new = match change {
         VoterChange::Promoted => voters > target(chosen),
         VoterChange::Demoted => voters >= VOTERS_TARGET,
@@ -237,7 +239,8 @@ mod tests {
         use VoterChange::{Demoted, Found, Promoted};
         for (chosen, change, voters, expected) in [
             (None, Promoted, 2, None),
-            (None, Promoted, 4, Some(4)),
+            (None, Promoted, 4, None),
+            (None, Promoted, 5, Some(5)),
             (Some(5), Promoted, 4, None),
             (Some(5), Demoted, 4, Some(4)),
             (None, Demoted, 1, None),
