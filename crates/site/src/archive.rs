@@ -115,6 +115,11 @@ impl Site {
         self.find(path).is_some()
     }
 
+    /// The paths of its packed files, without a first `/`.
+    pub fn packed_paths(&self) -> impl Iterator<Item = Cow<'_, str>> {
+        entries(&self.bytes, self.files).iter().map(|fields| String::from_utf8_lossy(&self.bytes[range(fields, 0)]))
+    }
+
     /// Whether the percent-encoded `url_path` names a file, a page or a directory of the site.
     pub fn has_files_at(&self, url_path: &[u8]) -> bool {
         let decoded = percent_encoding::percent_decode(url_path).decode_utf8_lossy();

@@ -9,6 +9,7 @@ mod fingerprint;
 mod limits;
 mod media_type;
 mod pack;
+mod private_names;
 mod server;
 
 pub use archive::{MountedFile, Site, SiteError, has_index, is_site};
@@ -18,3 +19,4 @@ pub use server::{Server, SiteRequest, Substitute};
 
 #[cfg(test)]
 mod tests;
+pub use private_names::has_private_name;

@@ -3,18 +3,19 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
+    fs::{self, File},
+    io::Read as _,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
 use serde_json::Value;
 
-/// Larger files are not examined: they are neither keys nor manifests that anybody has written.
+/// Only this much of a file is examined. A larger file is neither a key nor a manifest, but may be a backup.
 const EXAMINED_BYTES_MAX: u64 = 1 << 20;
 
-/// Key stores and variable files, whose contents cannot be recognized.
-const PRIVATE_EXTENSIONS: [&str; 7] = ["env", "jks", "key", "keystore", "p12", "pfx", "ppk"];
+/// How Shoal's backups, exported keys and tokens begin.
+const OWN_SECRETS: [&str; 4] = ["SHOALBAK", "shoal-cluster-key-", "SHOAL1-", "shoal_"];
 
 /// Pages and scripts quote keys as examples, and media have none.
 const PUBLISHED_EXTENSIONS: [&str; 17] =
@@ -75,12 +76,13 @@ fn identity(path: &Path) -> Option<Identity> {
 }
 
 fn examine(path: &Path) -> Contents {
-    let is_small = || fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= EXAMINED_BYTES_MAX);
-    if PUBLISHED_EXTENSIONS.contains(&extension(path).as_str()) || !is_small() {
+    if PUBLISHED_EXTENSIONS.contains(&extension(path).as_str()) || !path.is_file() {
         return Contents::Other;
     }
+    let mut head = Vec::new();
     // Whoever packs the file reports that it cannot be read.
-    classify(path, fs::read(path).unwrap_or_default())
+    let _ = File::open(path).and_then(|file| file.take(EXAMINED_BYTES_MAX).read_to_end(&mut head));
+    classify(path, head)
 }
 
 fn extension(path: &Path) -> String {
@@ -95,23 +97,37 @@ fn may_be_manifest(path: &Path) -> bool {
 
 fn classify(path: &Path, bytes: Vec<u8>) -> Contents {
     // A presentation of Keynote is a ZIP archive named `.key`.
-    if (PRIVATE_EXTENSIONS.contains(&extension(path).as_str()) && !bytes.starts_with(b"PK\x03\x04")) || is_der_key(&bytes) {
+    let has_private_name = site::has_private_name(&path.to_string_lossy()) && !bytes.starts_with(b"PK\x03\x04");
+    if has_private_name || OWN_SECRETS.iter().any(|start| is_own_secret(&bytes, start)) || is_der_key(&bytes) {
         return Contents::Secret;
     }
     let Ok(text) = model::syntax::text::decode(bytes) else { return Contents::Other };
     let json = serde_json::from_str::<Value>(&text).ok();
+    if json.as_ref().is_some_and(|json| ["version", "index", "documents", "sources"].iter().all(|field| json.get(field).is_some())) {
+        // A saved plan.
+        return Contents::Secret;
+    }
     let is_manifest = match &json {
         Some(json) => {
-            let is_plan = ["version", "index", "documents", "sources"].iter().all(|field| json.get(field).is_some());
-            is_plan
-                || [json, &json[0]].iter().any(|one| one["apiVersion"].as_str().is_some_and(|version| version.starts_with("shoal.dev/")))
+            [json, &json[0]].iter().any(|one| one["apiVersion"].as_str().is_some_and(|version| version.starts_with("shoal.dev/")))
         }
-        None => text.contains("apiVersion") && text.contains("shoal.dev/v"),
+        None => text.contains("apiVersion") && text.contains("shoal.dev/v") || is_overlay(&text),
     };
     if (is_manifest && may_be_manifest(path)) || path.ends_with(crate::spin::MANIFEST) {
         return Contents::Manifest(text.split("fromFile").skip(1).filter_map(scalar_after_key).collect());
     }
     if json.as_ref().is_some_and(has_json_key) || text.lines().any(begins_key) { Contents::Secret } else { Contents::Other }
+}
+
+/// An API token is a single word, which a text about `shoal_` is not.
+fn is_own_secret(bytes: &[u8], start: &str) -> bool {
+    bytes.starts_with(start.as_bytes()) && (start != "shoal_" || !bytes.trim_ascii().iter().any(u8::is_ascii_whitespace))
+}
+
+/// An overlay needs neither `apiVersion` nor `kind`.
+fn is_overlay(text: &str) -> bool {
+    let has_key = |key: &str| text.lines().any(|line| line.starts_with(key));
+    has_key("spec:") && !has_key("apiVersion:") && (has_key("metadata:") || text.contains("components:") || text.contains("fromFile"))
 }
 
 /// A manifest with variables cannot be parsed without their values, so its text is searched.
@@ -124,8 +140,9 @@ fn scalar_after_key(text: &str) -> Option<String> {
 /// PEM, OpenSSH, OpenPGP, PuTTY and age.
 fn begins_key(line: &str) -> bool {
     let line = line.trim_start();
+    // In a file of settings, the key follows its name.
     let is_armored =
-        line.strip_prefix("-----BEGIN ").and_then(|rest| rest.split_once("-----")).is_some_and(|(label, _)| label.contains("PRIVATE KEY"));
+        line.split("-----BEGIN ").skip(1).filter_map(|rest| rest.split_once("-----")).any(|(label, _)| label.contains("PRIVATE KEY"));
     is_armored || line.starts_with("PuTTY-User-Key-File-") || line.starts_with("AGE-SECRET-KEY-1")
 }
 
@@ -160,7 +177,17 @@ mod tests {
     #[test]
     fn removes_inputs_manifests_their_sources_and_keys_but_no_page() {
         let secrets = "apiVersion: shoal.dev/v1\nkind: Secret\nspec: {data: {a: {fromFile: ./token}, b: {fromFile: \"my pin\"}}}";
-        let files: [(&str, &[u8], bool); 21] = [
+        let files: [(&str, &[u8], bool); 31] = [
+            ("b.backup", b"SHOALBAK\x00\xff", true),
+            ("cluster-key", b"shoal-cluster-key-1 abc", true),
+            ("formation.token", b"SHOAL1-f-abc", true),
+            ("ci.token", b"shoal_abc_def\n", true),
+            ("metrics.txt", b"shoal_apps 3\n", false),
+            ("production.yaml", b"kind: App\nspec:\n  components: {}", true),
+            ("prod.env.bak", b"A=1", true),
+            ("env.production", b"A=1", true),
+            ("config.toml", b"key = '''-----BEGIN PRIVATE KEY-----\nMHc=", true),
+            ("tfplan", br#"{"version": 1, "index": 3, "documents": [], "sources": {}}"#, true),
             ("values.txt", b"read by this command", true),
             ("secrets.yaml", secrets.as_bytes(), true),
             ("app.yaml~", b"{apiVersion: shoal.dev/v1}", true),
