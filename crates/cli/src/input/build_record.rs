@@ -22,7 +22,7 @@ const READ_BYTES_MAX: u64 = 256 << 20;
 const CHECKOUT_SPAN: Duration = Duration::from_secs(1);
 
 /// Written by tools, also by the build itself and by tests.
-const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
+const GENERATED: [&str; 2] = ["node_modules", "__pycache__"];
 
 /// What a build makes, and from what. The paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -95,7 +95,7 @@ fn files(paths: &[PathBuf]) -> BTreeMap<PathBuf, Metadata> {
         let Ok(metadata) = path.metadata() else { continue };
         if metadata.is_file() {
             found.insert(path, metadata);
-        } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
+        } else if metadata.is_dir() && !is_cache(&path) && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
             let is_source = |name: &str| !name.starts_with('.') && !name.ends_with('~') && !GENERATED.contains(&name);
             let entries =
                 fs::read_dir(&path).into_iter().flatten().flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_source));
@@ -104,6 +104,11 @@ fn files(paths: &[PathBuf]) -> BTreeMap<PathBuf, Metadata> {
         }
     }
     found
+}
+
+/// Cargo marks its output, so a module named `target` is a source.
+fn is_cache(directory: &Path) -> bool {
+    directory.join("CACHEDIR.TAG").exists() || directory.ends_with("target") && directory.with_file_name("Cargo.toml").exists()
 }
 
 fn contents(files: &BTreeMap<PathBuf, Metadata>) -> BTreeMap<PathBuf, Digest> {

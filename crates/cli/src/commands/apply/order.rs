@@ -49,6 +49,12 @@ impl<'a> Order<'a> {
         Self { documents, ids, needs, awaits: BTreeMap::new() }
     }
 
+    /// Writes two Apps in one request, so that a route can move between them.
+    pub(super) fn keep_together(&mut self, pair: [&AppId; 2]) {
+        let numbers: Vec<usize> = self.ids.iter().filter(|(_, id)| pair.contains(id)).map(|(number, _)| *number).collect();
+        numbers.iter().for_each(|number| self.needs.entry(*number).or_default().extend(&numbers));
+    }
+
     /// Lets the Apps that are `changed` wait for the `started` Jobs of their directories.
     pub(super) fn wait_for(&mut self, started: &BTreeSet<AppId>, changed: &BTreeSet<AppId>, directories: &BTreeMap<AppId, PathBuf>) {
         let directory = |number: &usize| directories.get(&self.ids[number]).map_or(Path::new(""), PathBuf::as_path);
@@ -62,6 +68,12 @@ impl<'a> Order<'a> {
                 self.awaits.entry(*app).or_default().insert(job);
             }
         }
+    }
+
+    /// The Apps and Jobs whose spec has one of `names`.
+    pub(super) fn naming(&self, names: &BTreeSet<&str>) -> BTreeSet<AppId> {
+        let is_naming = |number: usize| words(&self.documents[number]["spec"].to_string()).any(|word| names.contains(word));
+        self.ids.iter().filter(|(number, _)| is_naming(**number)).map(|(_, id)| id.clone()).collect()
     }
 
     /// The Jobs for which any App waits.
@@ -90,7 +102,7 @@ impl<'a> Order<'a> {
         while let Some(number) = unread.pop() {
             // Every reference is a name in the spec. A word that only looks like a reference writes its object earlier than necessary.
             let text = self.documents[number]["spec"].to_string();
-            let words: BTreeSet<&str> = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-').collect();
+            let words: BTreeSet<&str> = words(&text).collect();
             for named in objects
                 .extract_if(.., |object| self.documents[*object]["metadata"]["name"].as_str().is_some_and(|name| words.contains(name)))
             {
@@ -108,6 +120,10 @@ impl<'a> Order<'a> {
         }
         found
     }
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-')
 }
 
 fn kind_of(document: &Value) -> Option<Kind> {
@@ -143,7 +159,8 @@ mod tests {
 
     use super::*;
 
-    /// Each of `manifests` is a kind, a name and the fields. Names that start with `far` are in another directory.
+    /// Each of `manifests` is a kind, a name and the fields. Names that start with `far` are in another directory, and a route
+    /// moves between those that end with `moved`.
     fn rounds(manifests: &[(&str, &str, &str)], failing: &str) -> String {
         let canonical = |(kind, name, fields): &(&str, &str, &str)| {
             let spec = match *kind {
@@ -158,6 +175,9 @@ mod tests {
         let mut order = Order::new(&documents, &BTreeSet::new());
         let all: BTreeSet<_> = order.ids.values().cloned().collect();
         let jobs = order.ids.iter().filter(|(number, _)| is_job(&documents[**number])).map(|(_, id)| id.clone()).collect();
+        if let Some(pair) = all.iter().filter(|id| id.name.as_str().ends_with("moved")).collect::<Vec<_>>().first_chunk() {
+            order.keep_together(*pair);
+        }
         let far = all.iter().filter(|id| id.name.as_str().starts_with("far")).map(|id| (id.clone(), "far".into())).collect();
         order.wait_for(&jobs, &all, &far);
         let (mut unwritten, mut succeeded, mut rounds) = ((0..documents.len()).collect::<BTreeSet<_>>(), BTreeSet::new(), Vec::new());
@@ -179,6 +199,7 @@ mod tests {
             (&[shop, migrate], "migrate", "migrate"),
             (&[shop, ("App", "far", ""), migrate], "migrate", "far migrate"),
             (&[shop, ("App", "far", to_shop), migrate], "", "migrate, shop far"),
+            (&[("App", "moved", ""), ("App", "far-moved", ""), migrate], "", "migrate, moved far-moved"),
             (&[shop, ("Job", "smoke", to_shop)], "", "shop smoke"),
             (&[shop, ("App", "api", to_shop), ("Job", "smoke", to_api)], "", "shop api smoke"),
             (&[shop, ("Job", "smoke", to_shop), migrate], "", "migrate, shop smoke"),

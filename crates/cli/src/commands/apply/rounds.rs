@@ -11,6 +11,7 @@ use model::{
 };
 
 use super::{
+    super::route_handover::{have_colliding_routes, wanted_revision},
     ApplyArgs, Exits, empty_answer,
     order::{Order, is_job},
     submit,
@@ -88,7 +89,13 @@ async fn order<'a>(desired: &'a DesiredObjects, session: &Session) -> Result<Ord
             started.insert(job.app.clone());
         }
     }
-    let changed = plan.objects.iter().filter(|object| object.outcome != Written::Unchanged && !desired.replaced.contains(&object.app));
+    if !started.is_empty() {
+        keep_moved_routes_together(&mut order, desired, session).await?;
+    }
+    let values = plan.values.iter().filter(|value| value.outcome != Written::Unchanged).filter_map(|value| value.name.rsplit('/').next());
+    let readers = order.naming(&values.collect());
+    let changed = plan.objects.iter().filter(|object| object.outcome != Written::Unchanged || readers.contains(&object.app));
+    let changed = changed.filter(|object| !desired.replaced.contains(&object.app));
     order.wait_for(&started, &changed.map(|object| object.app.clone()).collect(), &desired.directories);
     // Otherwise an App would be refused only after the Jobs have run.
     if !order.awaited().is_empty() && !session.terminal.interactive {
@@ -100,6 +107,16 @@ async fn order<'a>(desired: &'a DesiredObjects, session: &Session) -> Result<Ord
         }
     }
     Ok(order)
+}
+
+async fn keep_moved_routes_together(order: &mut Order<'_>, desired: &DesiredObjects, session: &Session) -> Result<(), Failure> {
+    let declared = || desired.documents.apps.iter().map(|loaded| &loaded.app).filter(|app| app.routes().next().is_some());
+    for namespace in declared().map(|app| &app.metadata.namespace).collect::<BTreeSet<_>>() {
+        for old in session.client().await?.apps(Some(namespace)).await?.items.iter().filter_map(wanted_revision) {
+            declared().filter(|new| have_colliding_routes(&old, new)).for_each(|new| order.keep_together([&old.id(), &new.id()]));
+        }
+    }
+    Ok(())
 }
 
 fn refuse_losses(plan: &PlanAnswer) -> Result<(), Failure> {
