@@ -93,6 +93,8 @@ impl Program {
         // Only the language runtimes of Shoal wait for it.
         if let Some(trace) = context.trace.as_mut().filter(|_| self.lifecycle.is_some()) {
             trace.client_left.get_or_insert_default();
+            let timeout = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
+            trace.deadline = std::time::Instant::now().checked_add(timeout);
         }
         if let Some(spin) = &self.spin {
             crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);

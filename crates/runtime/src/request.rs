@@ -66,6 +66,8 @@ pub struct Trace {
     pub depth: u8,
     /// Cancelled when nobody waits for the response any more. A guest can wait for that.
     pub client_left: Option<CancellationToken>,
+    /// When the request times out. The runtime sets it.
+    pub deadline: Option<std::time::Instant>,
 }
 
 /// The 32 hexadecimal digits of a trace id.

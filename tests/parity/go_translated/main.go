@@ -2,6 +2,7 @@
 package main
 
 import (
+	"os"
 	"time"
 	"unsafe"
 
@@ -30,6 +31,8 @@ func main() {
 func run() error {
 	buffer := libc.Scratch
 	expect("a database in /tmp", int(create("/tmp/audit_log.db")), -libc.EROFS)
+	made, _ := os.MkdirTemp("", "export")
+	checkFiles(buffer, made)
 	checkFiles(buffer, "/tmp/scratch")
 	checkFiles(buffer, "/data")
 	checkEarlierRun(buffer)

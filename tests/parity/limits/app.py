@@ -123,6 +123,8 @@ async def timeouts() -> Any:
         attempts = [lambda: slow.result(0.01), lambda: next(as_completed([slow], 0.01)), lambda: len(wait([slow], 0.01).not_done)]
         waits = [pool.submit(abs, 1).result(timeout=60), *map(result_of, attempts), slow.result(), slow.result(0)]
         waits += [list(pool.map(abs, [-2], timeout=60)), result_of(lambda: list(pool.map(time.sleep, [2], timeout=0.01)))]
+        joined = pool.submit(time.sleep, 0.2)
+    waits.append(joined.result(0))
     # Work that waits only for other work does not time out, whatever other timers the loop has.
     before, after = (asyncio.wait_for(asyncio.to_thread(abs, 1), 2.9) for _ in range(2))
     await asyncio.gather(asyncio.sleep(0.25), before, asyncio.to_thread(time.sleep, 3), after)

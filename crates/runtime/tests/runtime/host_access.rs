@@ -113,7 +113,7 @@ async fn propagates_trace_context() {
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let state = Some(Box::new("vendor=1".parse().unwrap()));
     let call = RequestContext {
-        trace: Some(Trace { parent: trace.parse().unwrap(), state, request_id: None, depth: 0, client_left: None }),
+        trace: Some(Trace { parent: trace.parse().unwrap(), state, request_id: None, depth: 0, client_left: None, deadline: None }),
         ..request_context("request-1")
     };
     let response = caller.handle(get(&format!("/?url=http://{address}/")), call).await.unwrap();
@@ -134,7 +134,14 @@ async fn propagates_trace_per_request_in_shared_sandbox() {
     for how in ["ask", "ask-older"] {
         let ask = async |name: &str| {
             let call = RequestContext {
-                trace: Some(Trace { parent: trace(name).parse().unwrap(), state: None, request_id: None, depth: 0, client_left: None }),
+                trace: Some(Trace {
+                    parent: trace(name).parse().unwrap(),
+                    state: None,
+                    request_id: None,
+                    depth: 0,
+                    client_left: None,
+                    deadline: None,
+                }),
                 ..request_context("request-1")
             };
             read(program.handle(get(&format!("/{how}?{address}/{name}")), call).await.unwrap()).await.unwrap()

@@ -231,6 +231,7 @@ impl RequestHandler for Program {
             request_id: Some(request_id.header().clone()),
             depth,
             client_left,
+            deadline: None,
         });
         let call = RequestContext {
             request_id: request_id.text().clone(),

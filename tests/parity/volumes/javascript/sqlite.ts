@@ -56,6 +56,7 @@ async function builtIn(): Promise<void> {
   throws(() => copy.exec("DELETE FROM items"), { errcode: 8 });
   throws(() => new DatabaseSync(`${DATA}/missing/file.db`), { errcode: 14 });
   throws(() => new DatabaseSync("/tmp/audit_log.db"), { errcode: 14, message: /\/tmp\/scratch/ });
+  new DatabaseSync(`${fs.mkdtempSync("/tmp/export-")}/out.db`).exec("CREATE TABLE numbers (n)");
   const scratch = new DatabaseSync("/tmp/scratch/notes.db");
   scratch.exec("CREATE TABLE numbers (n); INSERT INTO numbers VALUES (1), (2), (6), (9); DELETE FROM numbers ORDER BY n DESC LIMIT 1");
   const computed = scratch.prepare("SELECT median(n) AS middle, geopoly_area('[[0,0],[2,0],[0,2],[0,0]]') AS area FROM numbers");

@@ -4,6 +4,7 @@ import os
 import shutil
 import sqlite3
 import sys
+import tempfile
 from pathlib import Path
 
 from files import outcome, results
@@ -90,6 +91,8 @@ def options() -> None:
 def temporary() -> None:
     expect("/tmp/scratch" in outcome(sqlite3.connect, "/tmp/audit_log.db"), True)
     sqlite3.connect("/tmp/scratch/notes.db").execute("CREATE TABLE notes (text)")
+    for made in (tempfile.mkdtemp(prefix="export-") + "/out.db", tempfile.mkstemp(prefix="upload-")[1]):
+        sqlite3.connect(made).execute("CREATE TABLE notes (text)")
     Path("/tmp/copy.db").write_bytes(Path("/tmp/scratch/notes.db").read_bytes())
     copy = sqlite3.connect("/tmp/copy.db")
     expect(copy.execute("SELECT * FROM notes").fetchall(), [])

@@ -224,7 +224,8 @@ impl WasiHttpHooks for OutboundHttp {
 
     fn send_request(&mut self, request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
         if data_links::is_client_watch(&request) {
-            return Box::new(data_links::watch_client(self.trace.as_ref().and_then(|trace| trace.client_left.clone())));
+            let watched = self.trace.as_ref().and_then(|trace| Some((trace.client_left.clone()?, trace.deadline)));
+            return Box::new(data_links::watch_client(watched));
         }
         let Some(volume) = self.egress.gate.clone() else { return self.prepare(request, options) };
         let lost: fn(volume::Loss) -> Error = |loss| Error::InternalError(Some(loss.to_string()));

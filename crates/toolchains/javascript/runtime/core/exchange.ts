@@ -111,16 +111,17 @@ export class HostExchange implements Exchange {
       this.#watch = undefined;
       if (error || parts[0] !== 410) return;
       if (SAFE_METHODS.includes(this.head.method)) return this.abort();
-      this.#closeWhenIdle();
+      this.#closeWhenIdle(host.now() + Number(parts[1].find(([name]) => name === "millis-left")?.[1] ?? Infinity));
       this.onLeave?.();
     };
     const start = (id: number): void => void host.send(id, this.#handle, "SHOAL-WATCH", "http://shoal.internal/client", [], "");
     this.#watch = operate(start, answered, false);
   }
 
-  /** A program that has seen its client leave may never respond. */
-  #closeWhenIdle(): void {
-    this.#after(IDLE_CHECK_MS, () => (isEmpty() ? this.abort() : this.#closeWhenIdle()));
+  /** A program that has seen its client leave may never respond, and one with a timer or a socket is never idle. */
+  #closeWhenIdle(deadline: number): void {
+    const isOver = (): boolean => isEmpty() || host.now() >= deadline;
+    this.#after(Math.min(IDLE_CHECK_MS, deadline - host.now()), () => (isOver() ? this.abort() : this.#closeWhenIdle(deadline)));
   }
 
   #stopWatching(): void {

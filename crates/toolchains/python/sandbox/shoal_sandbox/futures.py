@@ -9,6 +9,7 @@ from typing import Any
 from .patching import replace
 
 standard_wait, standard_as_completed, standard_map = _base.wait, _base.as_completed, ThreadPoolExecutor.map
+standard_shutdown = ThreadPoolExecutor.shutdown
 
 # The time of submitted work that the program has not waited for yet.
 unawaited_seconds = 0.0
@@ -44,6 +45,10 @@ class FinishedFuture(Future[Any]):
         # No later wait may contradict this answer.
         self.ends_at = min(self.ends_at, now())
         return super().done()
+
+    def add_done_callback(self, fn: Callable[[Any], object]) -> None:
+        self.done()
+        super().add_done_callback(fn)
 
     def result(self, timeout: float | None = None) -> Any:
         require_in_time(self, deadline_after(timeout))
@@ -101,7 +106,13 @@ def map_work(pool: Any, fn: Callable[..., Any], *iterables: Iterable[Any], timeo
     return results()
 
 
+def shutdown(pool: Any, wait: bool = True, *, cancel_futures: bool = False) -> None:
+    standard_shutdown(pool, wait, cancel_futures=cancel_futures)
+    if wait:
+        pass_until(getattr(pool, "_ends_at", 0.0))
+
+
 def install() -> None:
     for module in (concurrent.futures, _base):
         replace(module, wait=wait, as_completed=as_completed)
-    replace(ThreadPoolExecutor, map=map_work)
+    replace(ThreadPoolExecutor, map=map_work, shutdown=shutdown)

@@ -50,7 +50,8 @@ def prepare() -> None:
         importlib.import_module(name)
     fork = importlib.import_module(f"{__package__}.fork")
     fork.install()
-    importlib.import_module(f"{__package__}.sqlite").install()
+    for name in ("sqlite", "files.temporary"):
+        importlib.import_module(f"{__package__}.{name}").install()
     sys.meta_path.append(modules.NativeFinder)
     for name in ("importing", "functions"):
         importlib.import_module(f"{__package__}.missing.{name}").install()

@@ -27,7 +27,7 @@ class AsyncResult:
         return self.failure is None
 
     def wait(self, timeout: float | None = None) -> None:
-        """The work has already run."""
+        is_in_time(self.future, deadline_after(timeout))
 
     def get(self, timeout: float | None = None) -> Any:
         if not is_in_time(self.future, deadline_after(timeout)):
@@ -67,6 +67,7 @@ class ThreadPool:
     def join(self) -> None:
         if self.is_running:
             raise ValueError("Pool is still running")
+        self.executor.shutdown()
 
     def apply(self, func: Work, args: Iterable[Any] = (), kwds: dict[str, Any] | None = None) -> Any:
         return self.apply_async(func, args, kwds).get()

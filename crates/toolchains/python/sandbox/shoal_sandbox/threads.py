@@ -83,6 +83,7 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
             prepare()
         perform(future, functools.partial(work, *arguments, **options))()
     future.has_run_since(begin)
+    pool._ends_at = max(getattr(pool, "_ends_at", 0.0), future.ends_at)
     return future
 
 

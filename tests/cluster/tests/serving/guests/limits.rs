@@ -26,7 +26,7 @@ pub async fn check_python(node: &Node) {
     shoal(project.path(), "componentize app.py").expect(0);
     let peer = Peer::start().await;
     deploy(node, project.path(), &format!("{}, {}", ONE_SANDBOX.replace("concurrent", "serial"), peer.settings()));
-    let waits = r#"[1, "TimeoutError", "TimeoutError", 1, null, null, [2], "TimeoutError"]"#;
+    let waits = r#"[1, "TimeoutError", "TimeoutError", 1, null, null, [2], "TimeoutError", null]"#;
     assert_eq!(get(node, "/timeouts").await, format!(r#"[{waits}, "TimeoutError"]"#));
     assert_eq!(get(node, "/locales").await, r#"[["C", "Error", "C"], "ValueError"]"#);
     peer.check_transfer(node, "limits", "POST").await;

@@ -32,6 +32,7 @@ async fn forwards_request_headers_and_sets_host() {
 fn guest_traceparent_suppresses_tracestate() {
     let trace = Trace {
         client_left: None,
+        deadline: None,
         parent: HeaderValue::from_static("00-1"),
         state: Some(Box::new(HeaderValue::from_static("a=1"))),
         request_id: None,

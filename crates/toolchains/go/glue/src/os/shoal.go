@@ -26,3 +26,8 @@ func Pipe() (r *File, w *File, err error) {
 	syscall.ShoalRefuse("call os.Pipe", "use io.Pipe; a program that starts processes belongs behind an `upstream`")
 	return native_Pipe()
 }
+
+// The word marks a database in a temporary file or directory as disposable, whatever the pattern of its name is.
+func nextRandom() string {
+	return "_tmp" + native_nextRandom()
+}

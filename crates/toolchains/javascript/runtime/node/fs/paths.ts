@@ -8,6 +8,7 @@ import { createDirectory, link, move, remove as removeTree, writable } from "./c
 import { ATTRIBUTES, BY_DESCRIPTOR, readBytes, UMASK, withDescriptor, writeBytes } from "./descriptors.ts";
 import { failure } from "./inodes.ts";
 import { placeOf } from "./mounts.ts";
+import { madeByMkdtemp } from "./temporary.ts";
 import { exists, find, list } from "./tree.ts";
 import { notify } from "./watchers.ts";
 
@@ -121,6 +122,7 @@ export const BY_PATH = {
   mkdtemp(prefix: unknown, options?: Options): string | Buffer {
     const name = `${typeof prefix === "string" ? prefix : locate(prefix)}${(host.random() + 1).toString(36).slice(2, 8)}`;
     attempt("mkdtemp", name, (file) => makeDirectory(file, 0o700));
+    madeByMkdtemp.add(find(locate(name)));
     return nameIn(options, name);
   },
   unlink: (name: unknown): void =>

@@ -13,6 +13,9 @@ export const SCRATCH = "/tmp/scratch";
 
 let hasWarned = false;
 
+/** The directories that `mkdtemp` has created. They are disposable, whatever their prefix is. */
+export const madeByMkdtemp = new WeakSet<object>();
+
 /** Whether SQLite may write `file`, which is absolute. A refusal is logged, because SQLite then opens an existing file for reading. */
 export function admitsDatabase(file: string): boolean {
   const [, top, ...names] = file.toLowerCase().split("/");

@@ -76,7 +76,8 @@ export class Connection extends EventEmitter {
   /** The client has left, and the request continues. Parsers skip the body of a destroyed socket, so an unread body keeps it open. */
   leave(): void {
     this.#carried = { abort() {} };
-    if (this._httpMessage?.req.complete) this.destroy();
+    const request = this._httpMessage?.req;
+    if (request?.complete && request.readableLength === 0) this.destroy();
   }
 
   resetAndDestroy(): this {

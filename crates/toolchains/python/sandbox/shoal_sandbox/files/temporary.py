@@ -4,10 +4,13 @@ import errno
 import os
 import re
 import sys
+import weakref
 from itertools import islice
+from typing import Any
 
+from ..patching import replace
 from ..refusals import refused
-from .tree import Directory, disk, failure
+from .tree import Directory, Node, disk, failure
 
 # A path with one of these words names a file that the program can do without. `tempfile` starts its names with `tmp`.
 DISPENSABLE = re.compile(r"/tmp|(?<![a-z])(tmp|temp|cache|scratch|pid|lock|sock|log)(s|dir|file|et|orary)?(?![a-z])")
@@ -23,11 +26,44 @@ ENTRIES_MAX = 50
 
 has_warned = False
 
+# What `tempfile` has created is disposable, whatever its prefix is.
+made_by_tempfile: weakref.WeakSet[Node] = weakref.WeakSet()
+
+
+def install() -> None:
+    tempfile: Any = sys.modules["tempfile"]
+    make_directory, make_file = tempfile.mkdtemp, tempfile._mkstemp_inner
+
+    def remember(path: Any) -> None:
+        if disk.absolute(path).startswith("/tmp/"):
+            made_by_tempfile.add(disk.find(path))
+
+    def mkdtemp(*arguments: Any, **options: Any) -> Any:
+        remember(path := make_directory(*arguments, **options))
+        return path
+
+    def mkstemp(*arguments: Any) -> Any:
+        descriptor, path = make_file(*arguments)
+        remember(path)
+        return descriptor, path
+
+    replace(tempfile, mkdtemp=mkdtemp, _mkstemp_inner=mkstemp)
+
+
+def is_made_by_tempfile(path: str) -> bool:
+    """Includes the journals of such a file, and everything in such a directory."""
+    path = re.sub("-(journal|wal|shm)$", "", path)
+    while path.startswith("/tmp/"):
+        if os.path.exists(path) and disk.find(path) in made_by_tempfile:
+            return True
+        path = os.path.dirname(path)
+    return False
+
 
 def admit_database(name: str) -> None:
     """Call it before SQLite opens a file for writing."""
     path = disk.absolute(name)
-    if path.startswith("/tmp/") and not DISPOSABLE.search(path.removeprefix("/tmp").lower()):
+    if path.startswith("/tmp/") and not DISPOSABLE.search(path.removeprefix("/tmp").lower()) and not is_made_by_tempfile(path):
         raise refused(failure(errno.EROFS, name, LOST_DATABASE))
     if os.path.dirname(path) == SCRATCH:
         os.makedirs(SCRATCH, exist_ok=True)
