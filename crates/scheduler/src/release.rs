@@ -127,6 +127,8 @@ impl<'a> ReleasePlanner<'a> {
         static NONE: BTreeMap<Name, Evidence> = BTreeMap::new();
         let wanted = state.revision(&app.id, app.wanted).map(|revision| &revision.frozen);
         let (spec, falls_back) = wanted.map_or((RolloutSpec::usual(), true), |frozen| (frozen.rollout(), frozen.falls_back()));
+        let old = app.standby().or(app.serving).and_then(|number| state.revision(&app.id, number));
+        let falls_back = falls_back && old.is_none_or(|old| !old.frozen.serves_alone());
         Self { state, observed, app, now, spec, falls_back, evidence: observed.releases.evidence.get(&app.id).unwrap_or(&NONE) }
     }
 
