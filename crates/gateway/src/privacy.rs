@@ -18,7 +18,9 @@ use crate::{
 
 /// Whether `route` does not exist for the client of `request`. The events of a socket have passed with its handshake.
 pub(crate) fn hides<B>(route: &Route, address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> bool {
-    let is_foreign = route.rule.privacy.is_local && !exchange.client.to_canonical().is_loopback();
+    // A proxy on another machine may name its own loopback as the client.
+    let is_local = || [exchange.client, exchange.connection.peer.ip()].iter().all(|address| address.to_canonical().is_loopback());
+    let is_foreign = route.rule.privacy.is_local && !is_local();
     !address.is_socket && (is_foreign || is_for_trigger(route, request.method(), request.uri().path()))
 }
 

@@ -68,14 +68,9 @@ impl App {
 
     /// The routes without `auth` that get requests which need it in `other`, another revision.
     pub fn routes_opened_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
-        self.routes_without(Protection::Auth, other)
-    }
-
-    /// The routes that lack `protection`, and get requests which have it in `other`, another revision.
-    pub fn routes_without<'a>(&'a self, protection: Protection, other: &'a Self) -> impl Iterator<Item = (&'a Name, usize, &'a Route)> {
-        let protected = other.routes().map(|(.., route)| route).filter(move |route| protection.is_set(route));
-        let unprotected = self.routes().filter(move |(.., route)| protection.is_missing(route));
-        unprotected.filter(move |(.., route)| protected.clone().any(|earlier| self.takes_over(route, other, earlier)))
+        let [before, after] = [other, self].map(|app| app.routes().map(|(.., route)| route).collect::<Vec<_>>());
+        let opened: Vec<&Route> = crate::routing::protection::lost_among(Protection::Auth, &before, &after).collect();
+        self.routes().filter(move |(.., route)| opened.contains(route))
     }
 
     /// `App` or `Job`.

@@ -184,6 +184,12 @@ impl Node {
         self.shoal(&["apply", "-f", path.to_str().expect("a temporary path is text"), "--accept-permissions"])
     }
 
+    /// The same with `--yes`.
+    pub fn apply_confirmed(&self, manifest: &str) -> CommandOutput {
+        let path = self.write("app.yaml", manifest);
+        self.shoal(&["apply", "-f", path.to_str().expect("a temporary path is text"), "--yes"])
+    }
+
     /// As [`Self::shoal`], for arguments without spaces.
     pub fn run(&self, words: &str) -> CommandOutput {
         self.shoal(&words.split_whitespace().collect::<Vec<_>>())

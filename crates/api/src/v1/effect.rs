@@ -104,6 +104,14 @@ pub enum Effect {
         /// Clients reach it now.
         was_public: bool,
     },
+    /// A route from before the upgrade stops answering other machines, or plain HTTP.
+    #[serde(rename_all = "camelCase")]
+    RouteClosed {
+        /// The host and the path.
+        url: String,
+        /// Its host is `localhost`. Otherwise it has no certificate yet.
+        is_local: bool,
+    },
     /// An effect that this version does not know.
     #[serde(other)]
     Unknown,
@@ -132,6 +140,7 @@ impl Effect {
                 | Self::SecretRemoved(_)
                 | Self::CertificatesReplaced { .. }
                 | Self::LoginsRevoked { .. }
+                | Self::RouteClosed { .. }
         ) || self.needs_confirmation()
     }
 
@@ -196,6 +205,12 @@ impl fmt::Display for Effect {
                  `path` and `exact: true`",
                 if *was_public { "that call it now will get" } else { "get" }
             ),
+            Self::RouteClosed { url, is_local: true } => {
+                write!(out, "the route {url} stops answering other machines, except on nodes with --public-localhost")
+            }
+            Self::RouteClosed { url, is_local: false } => {
+                write!(out, "the route {url} stops answering plain HTTP, and has no certificate yet; `https: both` keeps it open")
+            }
             Self::Unknown => out.write_str("a further effect, which a newer `shoal` can show"),
         }
     }

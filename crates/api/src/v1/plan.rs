@@ -84,9 +84,9 @@ pub struct PlanAnswer {
 }
 
 impl PlanAnswer {
-    /// Whether an apply would change an object or start a run.
+    /// Whether an apply would change an object, start a run or close a route.
     pub fn does_something(&self) -> bool {
-        self.has_changes() || self.effects.iter().any(|effect| effect.run_of().is_some())
+        self.has_changes() || self.effects.iter().any(|effect| effect.run_of().is_some() || effect.is_loss())
     }
 
     /// Whether an apply would change anything.

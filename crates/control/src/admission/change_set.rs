@@ -135,6 +135,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     problems.extend(providers::problems(state, request));
     problems.extend(route_policies::problems(state, request));
     problems.extend(protections::open_below_other_apps(state, request));
+    problems.extend(protections::open_since_serving(state, request));
     change_set.changes.extend(deploy_changes(state, request));
     if problems.is_empty() { Ok(change_set) } else { Err(ErrorDetail::problems(problems)) }
 }

@@ -5,17 +5,20 @@ use std::collections::BTreeSet;
 use api::v1::{Effect, ErrorDetail};
 use model::{
     Code,
-    app::App,
-    id::{AppId, ObjectId},
+    app::{App, Route},
+    id::{AppId, Name, ObjectId},
     manifest::{self, Document},
     object::NamespaceSpec,
     omitted::{LOGINS, Setting},
     problem::Problem,
-    routing::{protection::Protection, trigger_paths},
+    routing::{
+        protection::{self, Protection},
+        trigger_paths,
+    },
 };
 use state::{AppFeature, Revision, State};
 
-use crate::admission::documents::ValidatedRequest;
+use crate::{acme, admission::documents::ValidatedRequest};
 
 /// Puts the stored values in place of the settings that the Cluster and the Namespaces of `request` omit.
 ///
@@ -69,6 +72,22 @@ pub fn open_below_other_apps(state: &State, request: &ValidatedRequest) -> Vec<(
     problems
 }
 
+/// The routes without `auth: none` that would end the `auth` of the revision that serves their app.
+pub fn open_since_serving(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
+    let mut problems = Vec::new();
+    for (document, app) in request.apps.iter().map(|one| (one.document, &one.app)) {
+        let routed = state.app(&app.id()).and_then(|record| state.revision(&record.id, record.routed_revision()?));
+        let Some((number, serving)) = routed.and_then(|one| Some((one.number, one.frozen.app()?))) else { continue };
+        for (name, index, route) in protection::lost(Protection::Auth, &serving, app).filter(|(.., route)| route.is_open_by_omission()) {
+            let message =
+                format!("`{}{}` of component `{name}` would be open to anybody, and needs `auth` in {number}", route.host, route.path);
+            let problem = Problem::new(Code::E0438, message).at(format!("spec.components.{name}.routes[{index}]"));
+            problems.push((document, problem.help("repeat `auth` in this route, or write   auth: none   if anybody may call it")));
+        }
+    }
+    problems
+}
+
 /// Whether a route of `app` and a route of `revision` may match the same host.
 pub(crate) fn may_share_host(app: &App, revision: &Revision) -> bool {
     let mut hosts = revision.frozen.spec.components.iter().flat_map(|component| &component.routes).map(|route| &route.host);
@@ -79,20 +98,34 @@ pub(crate) fn may_share_host(app: &App, revision: &Revision) -> bool {
 pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
     let routed = |id: &AppId| before.revision(id, before.app(id)?.routed_revision()?);
     let serving: Vec<&Revision> = apps.iter().filter_map(routed).collect();
-    let mut effects = BTreeSet::new();
+    let mut effects = between_apps(before, after, apps);
     for record in apps.iter().filter_map(|id| after.app(id)).filter(|new| before.app(&new.id).is_none_or(|old| old.version != new.version))
     {
         let Some((wanted, app)) = after.revision(&record.id, record.wanted).and_then(|one| Some((one, one.frozen.app()?))) else {
             continue;
         };
-        // The URLs of triggers that the serving revisions have too, with whether clients reach them.
+        // The URLs of triggers that the serving revisions route, with whether clients reach them.
         let mut earlier_urls = Vec::new();
-        for (revision, earlier) in serving.iter().filter(|one| may_share_host(&app, one)).filter_map(|one| Some((one, one.frozen.app()?))) {
+        for (revision, earlier) in
+            serving.iter().filter(|one| one.app == record.id || may_share_host(&app, one)).filter_map(|one| Some((one, one.frozen.app()?)))
+        {
             for protection in Protection::ALL {
-                let routes = app.routes_without(protection, &earlier).map(|(.., route)| format!("the route {}{}", route.host, route.path));
+                let routes =
+                    protection::lost(protection, &earlier, &app).map(|(.., route)| format!("the route {}{}", route.host, route.path));
                 effects.extend(routes.map(|object| removed(object, protection.field())));
             }
             earlier_urls.extend(trigger_paths::hidden_urls(&earlier).into_iter().map(|(_, url)| (url, before.is_exempt(revision))));
+            // Unlike the own path of a new trigger, `/` has clients.
+            earlier_urls
+                .extend(earlier.routes().filter(|(.., route)| route.path == "/").map(|(.., route)| (format!("{}/", route.host), true)));
+            if !before.is_exempt(revision) {
+                effects.extend(
+                    trigger_paths::uncovered_urls(&earlier, &app).into_iter().map(|url| removed(format!("the path {url}"), "triggers")),
+                );
+            }
+        }
+        if routed(&record.id).is_some_and(|serving| before.is_exempt(serving)) && !after.is_exempt(wanted) {
+            effects.extend(closed_routes(after, &app));
         }
         for (name, url) in trigger_paths::hidden_urls(&app).into_iter().filter(|_| !after.is_exempt(wanted)) {
             let was_public = earlier_urls.iter().find(|(earlier, _)| *earlier == url).map(|(_, is_public)| *is_public);
@@ -103,6 +136,43 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
         }
     }
     effects.into_iter().collect()
+}
+
+/// The requests that lose a protection because they move between `apps` and the other apps of their namespaces.
+fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effect> {
+    let is_changed = |id: &&AppId| before.app(id).map(|record| record.version) != after.app(id).map(|record| record.version);
+    let changed: BTreeSet<&AppId> = apps.iter().filter(is_changed).collect();
+    let old: Vec<App> = changed.iter().filter_map(|id| before.revision(id, before.app(id)?.routed_revision()?)?.frozen.app()).collect();
+    let new: Vec<App> = changed.iter().filter_map(|id| after.revision(id, after.app(id)?.wanted)?.frozen.app()).collect();
+    let hosts: BTreeSet<(&Name, &str)> =
+        old.iter().chain(&new).flat_map(|app| app.routes().map(|(.., route)| (&app.metadata.namespace, route.host.as_str()))).collect();
+    if hosts.is_empty() {
+        return BTreeSet::new();
+    }
+    let shares_host = |revision: &&Revision| {
+        let mut routes = revision.frozen.spec.components.iter().flat_map(|component| &component.routes);
+        routes.any(|route| hosts.contains(&(&revision.app.namespace, route.host.as_str())))
+    };
+    let others = before.apps().filter(|record| !changed.contains(&record.id) && !record.is_deleting);
+    let neighbors: Vec<App> = others
+        .filter_map(|record| before.revision(&record.id, record.routed_revision()?))
+        .filter(shares_host)
+        .filter_map(|one| one.frozen.app())
+        .collect();
+    let shared: BTreeSet<&str> = neighbors.iter().flat_map(App::routes).map(|(.., route)| route.host.as_str()).collect();
+    let [earlier, later] = [&old, &new].map(|apps| {
+        let routes = apps.iter().chain(&neighbors).flat_map(App::routes).map(|(.., route)| route);
+        routes.filter(|route| shared.contains(route.host.as_str())).collect::<Vec<_>>()
+    });
+    let lost = Protection::ALL.into_iter().flat_map(|one| protection::lost_among(one, &earlier, &later).map(move |route| (one, route)));
+    lost.map(|(protection, route)| removed(format!("the route {}{}", route.host, route.path), protection.field())).collect()
+}
+
+/// The routes of `app` that may answer fewer clients once its exemption has ended.
+fn closed_routes<'a>(state: &'a State, app: &'a App) -> impl Iterator<Item = Effect> {
+    let is_closed = move |route: &Route| route.is_local() || route.is_tls_only() && acme::serves_plain(state, &app.id(), route);
+    let closed = app.routes().map(|(.., route)| route).filter(move |route| is_closed(route));
+    closed.map(|route| Effect::RouteClosed { url: format!("{}{}", route.host, route.path), is_local: route.is_local() })
 }
 
 /// The protections that the objects of `request` have in `state`, and lose.

@@ -157,14 +157,15 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
     let has_same_volume = |(name, volume): &(&Name, &Name)| {
         old_app.spec.components.get(*name).and_then(|old| old.volume.as_ref()).is_some_and(|mount| mount.to == **volume)
     };
+    let old_serves_alone = state.revision(&record.id, old)?.frozen.serves_alone();
     let rule = ReleaseRule {
         id: release.map_or(record.version, |release| release.id),
         new: new.number,
         old,
         split,
         gate: spec.gate,
-        falls_back: new.frozen.falls_back(),
-        serves_alone: new.frozen.serves_alone(),
+        falls_back: new.frozen.falls_back() && !old_serves_alone,
+        serves_alone: new.frozen.serves_alone() || old_serves_alone,
         preview: release.map(|release| release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
         same_volumes: new.frozen.volumes().iter().filter(has_same_volume).map(|(name, _)| name.clone()).collect(),
@@ -201,8 +202,19 @@ fn health_host(component: &Component) -> Option<String> {
     component.routes.iter().find(|route| !route.host.contains('*') && route.policy().redirect.is_none()).map(|route| route.host.clone())
 }
 
-fn public_host(component: &Component) -> Option<String> {
-    component.routes.iter().find(|route| !route.is_local() && route.policy().redirect.is_none()).map(|route| route.host.clone())
+fn public_host(app: &App, name: &Name) -> Option<String> {
+    let (mut callers, mut known) = (vec![name], BTreeSet::from([name]));
+    while let Some(callee) = callers.pop() {
+        let mut routes = app.spec.components.get(callee)?.routes.iter();
+        if let Some(route) = routes.find(|route| !route.is_local() && route.redirect.is_none()) {
+            return Some(route.host.clone());
+        }
+        // A component that links to it may pass its responses on.
+        let id = app.id().component(callee.clone());
+        let linking = app.spec.components.iter().filter(|(_, one)| one.links.http.values().any(|link| link.to.of(&id.app) == id));
+        callers.extend(linking.map(|(caller, _)| caller).filter(|caller| known.insert(*caller)));
+    }
+    None
 }
 
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
@@ -385,7 +397,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         health: spec.health.clone(),
         idle_health: None,
         health_host: health_host(spec),
-        public_host: public_host(spec),
+        public_host: public_host(&app, &component.component),
         earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
     })

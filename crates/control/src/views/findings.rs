@@ -1,8 +1,15 @@
 //! What `shoal doctor` reports about the cluster: exposed revisions from before the upgrade, unreadable revisions, and old nodes.
 
 use api::v1::Finding;
-use model::{app::App, manifest, routing::trigger_paths};
-use state::{AppFeature, AppRecord, Revision, State, command::PRIVATE_BY_DEFAULT_SCHEMA};
+use model::{
+    app::App,
+    manifest,
+    routing::{privacy::Privacy, trigger_paths},
+};
+use state::{
+    AppFeature, AppRecord, Revision, State,
+    command::{OLDEST_PEER_SCHEMA, PRIVATE_BY_DEFAULT_SCHEMA},
+};
 
 use crate::{
     acme,
@@ -26,7 +33,21 @@ pub fn all(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways) -> Vec
         let problem = unsupported_node(&node.name, &node.release, node.schema)?;
         Some(Finding { subject: format!("node {}", node.name), message: problem.message, help: problem.help })
     });
-    of_apps.chain(of_nodes).collect()
+    of_apps.chain(of_nodes).chain(open_gateways(state, parsed)).collect()
+}
+
+/// The nodes of the previous release, if they pass on requests that an applied app keeps private.
+fn open_gateways(state: &State, parsed: ParseRevision<'_>) -> Vec<Finding> {
+    let old: Vec<_> = state.nodes().filter(|node| (OLDEST_PEER_SCHEMA..PRIVATE_BY_DEFAULT_SCHEMA).contains(&node.schema)).collect();
+    let routed = state.apps().filter(|_| !old.is_empty()).filter_map(|record| state.revision(&record.id, record.routed_revision()?));
+    let has_private_routes =
+        |app: &App| app.routes().any(|(name, _, route)| !Privacy::of(app, &app.spec.components[name], route).is_empty());
+    let Some(app) = routed.filter(|one| !state.is_exempt(one)).filter_map(parsed).find(|app| has_private_routes(app)) else {
+        return Vec::new();
+    };
+    let message = |release: &str| format!("shoal {release} passes on requests that routes keep private, such as those of app {}", app.id());
+    let help = || "upgrade this node".to_owned();
+    old.into_iter().map(|node| Finding { subject: format!("node {}", node.name), message: message(&node.release), help: help() }).collect()
 }
 
 fn of_app(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways, record: &AppRecord) -> Vec<Finding> {
@@ -79,7 +100,7 @@ mod tests {
     use model::id::Timestamp;
     use state::{
         FOUNDER,
-        command::{Change, CommandV1, Deploy, NodeFacts, OLDEST_PEER_SCHEMA, SCHEMA, UpdateNode},
+        command::{Change, CommandV1, Deploy, NodeFacts, SCHEMA, UpdateNode},
     };
 
     use super::*;

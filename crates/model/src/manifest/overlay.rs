@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use super::{document, field_path::component_path, places::Places, wording::near};
 use crate::{
     Code,
-    app::{App, Route},
-    id::Name,
     problem::Problem,
-    routing::{protection::Protection, route_overlap::shared_requests},
+    routing::protection::{NewRoute, Protection, replaced_routes},
     syntax::tree::{self, Node},
 };
 
@@ -18,11 +16,10 @@ pub(super) struct Layered {
     pub replacements: Vec<Replacement>,
 }
 
-/// A document before and after an overlay that replaces the routes of `components`.
+/// A document before and after an overlay that replaces routes.
 pub(super) struct Replacement {
     before: Node,
     after: Node,
-    components: Vec<Name>,
 }
 
 impl Layered {
@@ -31,12 +28,12 @@ impl Layered {
     }
 
     fn lay_over(&mut self, over: Node) {
-        let listed = over.get("spec").and_then(|spec| spec.get("components")).map_or(&[][..], Node::entries);
-        let rerouted = listed.iter().filter(|component| component.node.get("routes").is_some_and(|routes| !routes.is_null()));
-        let components: Vec<Name> = rerouted.filter_map(|component| component.key.parse().ok()).collect();
-        let before = (!components.is_empty()).then(|| self.tree.clone());
+        let field = |name| over.get("spec").and_then(|spec| spec.get(name));
+        let components = field("components").map_or(&[][..], Node::entries).iter().map(|component| &component.node);
+        let has_routes = components.chain(field("defaults")).any(|component| component.get("routes").is_some());
+        let before = has_routes.then(|| self.tree.clone());
         tree::merge(&mut self.tree, over);
-        self.replacements.extend(before.map(|before| Replacement { before, after: self.tree.clone(), components }));
+        self.replacements.extend(before.map(|before| Replacement { before, after: self.tree.clone() }));
     }
 }
 
@@ -45,13 +42,15 @@ impl Replacement {
     pub(super) fn dropped_protections(mut self, vars: &BTreeMap<String, String>) -> Vec<Problem> {
         let (before, after) = (document::draft_app(&mut self.before, vars), document::draft_app(&mut self.after, vars));
         let (places, mut problems) = (Places::of(&self.after), Vec::new());
-        for (name, index, route) in after.routes().filter(|(name, ..)| self.components.contains(name)) {
+        for (name, index, route) in after.routes() {
             let path = component_path(name.as_str(), &format!("routes[{index}]"));
             let is_written = |field: &str| places.is_written(&format!("{path}.{field}"));
             let is_decided =
                 |protection: &Protection| is_written(protection.field()) || *protection == Protection::Tls && is_written("https");
             for protection in Protection::ALL.into_iter().filter(|one| one.is_missing(route) && !is_decided(one)) {
-                let Some(earlier) = replaced_routes(&before, &after, name, route).into_iter().find(|one| protection.is_set(one)) else {
+                let Some(earlier) =
+                    replaced_routes(&before, &after, name, route, NewRoute::ReplacesAll).into_iter().find(|one| protection.is_set(one))
+                else {
                     continue;
                 };
                 let (field, removal) = (protection.field(), protection.removal());
@@ -66,23 +65,6 @@ impl Replacement {
         }
         problems
     }
-}
-
-/// The routes of `component` in `before` whose requests `route` gets in `after`. A new host stands for every host that is gone, and a
-/// route that shares no request stands for all routes.
-fn replaced_routes<'a>(before: &'a App, after: &App, component: &Name, route: &Route) -> Vec<&'a Route> {
-    let all = before.spec.components.get(component).map_or(&[][..], |one| &one.routes);
-    let of_hosts = |is_wanted: &dyn Fn(&str) -> bool| Some(all.iter().filter(|one| is_wanted(&one.host)).collect::<Vec<_>>());
-    let candidates = (of_hosts(&|host| host == route.host).filter(|routes| !routes.is_empty()))
-        .or_else(|| of_hosts(&|host| after.routes().all(|(.., kept)| kept.host != host)).filter(|routes| !routes.is_empty()))
-        .unwrap_or_else(|| all.iter().collect());
-    let is_taken_over = |earlier: &&Route| {
-        shared_requests(&Route { host: earlier.host.clone(), ..route.clone() }, earlier).into_iter().any(|probe| {
-            before.route_for(&probe) == Some(*earlier) && after.route_for(&Route { host: route.host.clone(), ..probe }) == Some(route)
-        })
-    };
-    let taken_over: Vec<&Route> = candidates.iter().copied().filter(is_taken_over).collect();
-    if taken_over.is_empty() { candidates } else { taken_over }
 }
 
 /// Lays the documents of `over` on those of `base`.
@@ -147,6 +129,7 @@ mod tests {
             (&["{host: a.localhost, AUTH}", "{host: a.localhost, AUTH}, {host: a.test}"], Some("`auth`")),
             (&["{host: a.test, path: /v1, AUTH}", "{host: a.test, path: /v2}"], Some("`auth`")),
             (&[admin, "{host: a.test}"], Some("`auth`")),
+            (&[admin, "{host: a.test, path: /shop, rewrite: /}"], Some("`auth`")),
             (&["{host: a.localhost}", "{host: a.test, AUTH}", "{host: b.test}"], Some("`auth`")),
             (&["{host: a.test, tls: auto}", "{host: b.test}"], Some("`tls`")),
             (&["{host: a.test, rateLimit: {requests: 5}}", "{host: b.test}"], Some("`rateLimit`")),
@@ -160,6 +143,26 @@ mod tests {
             let found = problems(layers);
             assert_eq!(found.len(), usize::from(dropped.is_some()), "{layers:?}: {found:?}");
             assert!(dropped.is_none_or(|field| found[0].contains(&format!("has no {field}"))), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn protections_in_defaults_and_in_components_with_the_same_source_count() {
+        let pair = "components: {web: {source: a.wasm, routes: [{host: h.test}]}, admin: {source: SOURCE, routes: [{host: h.test, path: /admin, AUTH}]}}";
+        let shared = "defaults: {routes: [{host: h.test, AUTH}]}, components: {web: {source: a.wasm}}";
+        for (base, over, source, is_refused) in [
+            (shared, "defaults: {routes: [{host: o.test}]}", "", true),
+            (shared, "defaults: {routes: [{host: o.test, auth: none}]}", "", false),
+            (pair, "components: {admin: {routes: []}}", "a.wasm", true),
+            (pair, "components: {web: {routes: [{host: o.test}]}}", "a.wasm", true),
+            (pair, "components: {web: {routes: [{host: o.test}]}}", "b.wasm", false),
+            (pair, "components: {web: {routes: [{host: h.test, timeout: 1m}]}}", "a.wasm", false),
+        ] {
+            let text = |spec: &str| format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{{spec}}}}}");
+            let [base, over] =
+                [base, over].map(|spec| text(spec).replace("AUTH", "auth: {apiKeys: {secret: staff}}").replace("SOURCE", source));
+            let merged = merge_overlay(File { name: "a", text: &base }, &[File { name: "b", text: &over }], &Default::default());
+            assert_eq!(merged.err().map(|found| found.0[0].code.to_string()), is_refused.then(|| "E0438".to_owned()), "{over} {source}");
         }
     }
 }

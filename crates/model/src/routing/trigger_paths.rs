@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    app::{App, Component, Route, RouteAuth},
+    app::{App, Component, Route},
     id::Name,
     routing::path::{below, replaced},
 };
@@ -34,10 +34,23 @@ pub fn hidden_urls(app: &App) -> Vec<(&Name, String)> {
     app.routes().flat_map(of_route).collect()
 }
 
-/// A route without a `path` has `/` too, so it needs `exact` or a written `auth` to name that path.
+/// The [`hidden_urls`] of `before` that become public in `after`, because it has the same program without their trigger.
+pub fn uncovered_urls(before: &App, after: &App) -> Vec<String> {
+    let mut with_triggers = after.clone();
+    for (name, component) in &mut with_triggers.spec.components {
+        if let Some(earlier) = before.spec.components.get(name).filter(|earlier| earlier.source == component.source) {
+            component.triggers.clone_from(&earlier.triggers);
+        }
+    }
+    let [earlier, kept, now] =
+        [before, &with_triggers, after].map(|app| hidden_urls(app).into_iter().map(|(_, url)| url).collect::<BTreeSet<_>>());
+    kept.into_iter().filter(|url| !url.ends_with('/') && earlier.contains(url) && !now.contains(url)).collect()
+}
+
+/// A route without a `path` has `/` too, so it needs `exact` or `auth` to name that path.
 fn names(route: &Route, path: &str) -> bool {
     let own = route.rewrite.as_ref().unwrap_or(&route.path);
-    below(path, own).is_some_and(|rest| rest.len() <= 1) && (path != "/" || route.exact || route.auth != RouteAuth::Omitted)
+    below(path, own).is_some_and(|rest| rest.len() <= 1) && (path != "/" || route.exact || route.auth().is_some())
 }
 
 /// What a client asks `route` for, so that its component sees `path`.
@@ -64,7 +77,7 @@ mod tests {
             ("/tick/", "|AUTH, path: /tick", &[]),
             ("/tick", "path: /run, rewrite: /tick", &[]),
             ("/", "", &["a.test/"]),
-            ("/", "auth: none", &[]),
+            ("/", "auth: none", &["a.test/"]),
             ("/", "AUTH", &[]),
             ("/", "|exact: true", &[]),
         ] {

@@ -20,7 +20,7 @@ async fn an_old_worker_gets_no_assignment_until_it_is_upgraded() {
     let directory = tempfile::tempdir().expect("a directory");
     let context = fixture::leading_context(directory.path()).await;
     create_join_token(&context).await;
-    let joined = write(&context, join_command("b", NodeKeys { server: None, worker: Some([3; 32]) })).await;
+    let joined = write(&context, join_command("b", NodeKeys { server: Some([2; 32]), worker: Some([3; 32]) })).await;
     let Applied::Joined { node, .. } = joined else { panic!("{joined:?}") };
     for (schema, expected) in [(OLDEST_PEER_SCHEMA - 1, Some("E0414")), (OLDEST_PEER_SCHEMA, None)] {
         let facts = NodeFacts { schema, ..context.state().node(node).expect("it has joined").facts() };

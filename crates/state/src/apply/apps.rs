@@ -129,7 +129,10 @@ impl State {
         let number = record.newest.next();
         let restored = target.number;
         let note = format!("undo of {}, back to {restored}", record.wanted);
-        let revision = Revision { number, at: user.at, by: truncated(&user.by), note: note.clone(), unserved: None, ..target.clone() };
+        // An undo does not reopen what an apply has closed.
+        let is_exempt = target.is_exempt && self.revision(app, record.wanted).is_some_and(|wanted| wanted.is_exempt);
+        let revision =
+            Revision { number, at: user.at, by: truncated(&user.by), note: note.clone(), unserved: None, is_exempt, ..target.clone() };
         route_ownership::refuse_collisions(self, &revision)?;
         let returning = scale.iter().filter(|(name, _)| !record.replicas.contains_key(*name)).map(|(name, scale)| (name.clone(), *scale));
         let after = self.rescaled(app, revision.frozen.spec.components.iter().map(|component| &component.name), &returning.collect());

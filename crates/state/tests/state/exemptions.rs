@@ -38,5 +38,5 @@ fn a_stored_revision_is_exempt_until_it_is_applied_again() {
 
     deploy(&mut cluster, 3);
     cluster.request(Change::Undo(Undo { app: app("hello"), to: Some(model::id::RevisionNumber(1)) })).expect("undoes");
-    assert_eq!(exempt(&cluster), [true, false, false, true]);
+    assert_eq!(exempt(&cluster), [true, false, false, false], "an undo reopens nothing");
 }

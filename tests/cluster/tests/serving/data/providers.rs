@@ -159,7 +159,7 @@ async fn credentials_and_certificates_come_from_the_secret() {
     until_described(&node, "UnknownIssuer").await;
     node.apply(&SECRET.replace("password: secret", &format!("password: secret, ca.crt: {}", json!(postgres.certificate)))).expect(0);
     until_described(&node, "not valid for name").await;
-    let moved = node.apply(&verified.replace("127.0.0.1", "localhost")).expect(0);
+    let moved = node.apply_confirmed(&verified.replace("127.0.0.1", "localhost")).expect(0);
     assert!(moved.err.contains("E0433") && moved.err.contains("are not copied from 127.0.0.1"), "{moved:?}");
     let get = || Some(node.shoal(&["store", "get", "data/notes", "a"])).filter(|got| got.code == 0);
     assert_eq!(eventually("a read", || async { get() }).await.out, "encrypted");

@@ -87,7 +87,7 @@ async fn urls_and_certificates_that_psql_takes_work() {
         let authority = has_authority.then(|| std::fs::read_to_string(directory.join("server.crt")).expect("a certificate"));
         let secret = SECRET.replace("}}", &authority.map_or("}}".to_owned(), |pem| format!(", ca.crt: {}}}}}", json!(pem))));
         let provider = format!("provider: {{url: \"postgres://{hosts}/postgres?{parameters}\", secret: db}}");
-        node.apply(&[secret, store_in("data", &provider)].join("---\n")).expect(0);
+        node.apply_confirmed(&[secret, store_in("data", &provider)].join("---\n")).expect(0);
         until_set(&node, parameters).await;
     };
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

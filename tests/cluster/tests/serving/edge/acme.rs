@@ -198,11 +198,10 @@ async fn explains_failed_orders_and_orders_again_when_the_cluster_changes() {
     let Some(mut pebble) = Pebble::start(DAY_S).await else { return };
     let closed = format!("https://{}/dir", free_address());
     let node = single(&pebble, &closed).await;
-    let applied = node.apply(&app("shop", "{host: shop.invalid, tls: auto}, {host: shop.invalid, path: /pay, tls: auto, https: redirect}"));
-    let port = node.http.rsplit(':').next().unwrap();
-    check_has(&applied.expect(0).out, &[&format!("http://{HOST}:{port}/\n")]);
-    until_status(&node, HOST, 200).await;
-    assert_eq!(raw::get(&node.http, HOST, "/pay").await.unwrap().status, 308);
+    let applied = node.apply(&app("shop", "{host: shop.invalid, tls: auto}, {host: shop.invalid, path: /open, tls: auto, https: both}"));
+    check_has(&applied.expect(0).out, &[&format!("https://{HOST}:")]);
+    until_status(&node, HOST, 308).await;
+    assert_eq!(raw::get(&node.http, HOST, "/open").await.unwrap().status, 200);
     check_has(&until_why(&node, HOST, "connecting to 127.0.0.1").await, &["E0516", "check `acme` of the Cluster"]);
 
     pebble.balancer.mode.send_replace(Mode::Elsewhere);
@@ -280,11 +279,11 @@ fn plan(node: &Node, manifest: &str) -> CommandOutput {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn admins_apply_the_cluster_and_plan_checks_automatic_routes() {
-    let node = Node::start().await;
+    let node = Node::start_in(tempdir().unwrap(), &["--https", "127.0.0.1:0"]).await;
     let stored = || serde_json::from_str::<Value>(&node.shoal(&["get", "cluster", "-o", "json"]).expect(0).out).unwrap()["spec"].clone();
     let directory = format!("https://{}/dir", free_address());
     let cluster = issuer(&directory, "ops");
-    check_has(&words(&plan(&node, &format!("{cluster}---\n{}", auto("shop")))), &["E0516", &directory, "terms", "E0513", "--https"]);
+    check_has(&words(&plan(&node, &format!("{cluster}---\n{}", auto("shop")))), &["E0516", &directory, "terms"]);
     node.apply(&cluster).expect(0);
     assert_eq!(stored()["acme"]["directory"], directory);
     check_has(&words(&node.apply(&node.shoal(&["get", "cluster", "-o", "yaml"]).expect(0).out).expect(0)), &["unchanged"]);
@@ -308,7 +307,9 @@ async fn admins_apply_the_cluster_and_plan_checks_automatic_routes() {
     check_has(&words(&plan(&node, &app("any", "{host: \"*.shop.invalid\", tls: auto}"))), &["wildcard", "tls: {secret: NAME}"]);
 
     node.apply(&settings("")).expect(0);
-    assert!(stored()["acme"].is_null(), "{}", stored());
+    assert_eq!(stored()["acme"]["directory"], directory, "an omitted setting stays");
+    node.apply(&settings("acme: {}")).expect(0);
+    assert!(stored()["acme"]["directory"].is_null(), "{}", stored());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -328,7 +329,7 @@ async fn nodes_trust_the_proxies_of_the_cluster_unless_they_have_their_own() {
     first.apply(&app("hello", "{host: hello.localhost, https: redirect}")).expect(0);
     until(&first, 200).await;
     until(&own, 308).await;
-    first.apply(&settings("")).expect(0);
+    first.apply(&settings("trustedProxies: []")).expect(0);
     until(&first, 308).await;
 }
 

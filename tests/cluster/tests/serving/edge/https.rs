@@ -116,7 +116,7 @@ async fn serves_certificates_of_secrets_and_redirects_http() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redirects_to_the_advertised_https_port_and_never_without_tls() {
+async fn redirects_to_the_advertised_https_port() {
     let authority = Authority::new();
     let manifest = format!(
         "{}---\n{}",
@@ -128,12 +128,6 @@ async fn redirects_to_the_advertised_https_port_and_never_without_tls() {
     assert!(applied.out.contains("https://hello.localhost:9443/"), "{}", applied.out);
     let redirect = raw::get(&mapped.http, "hello.localhost", "/").await.unwrap();
     assert_eq!((redirect.status, redirect.header("location")), (308, "https://hello.localhost:9443/"));
-    drop(mapped);
-
-    let without = Node::start().await;
-    run(&without, "apply", &manifest).expect(0);
-    assert_eq!(raw::get(&without.http, "hello.localhost", "/").await.unwrap().status, 200);
-    assert!(without.log().contains("this node has no TLS listener: it serves them over HTTP"), "{}", without.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,7 +190,7 @@ async fn only_requests_that_need_a_secret_wait_for_the_server_of_a_restarted_nod
     let (worker, server) = (cluster.nodes.remove(1), &cluster.nodes[0]);
     let keys =
         format!("{{apiVersion: shoal.dev/v1, kind: Secret, metadata: {{name: keys}}, spec: {{type: apiKeys, data: {{one: {KEY}}}}}}}");
-    let routes = "{host: tls.localhost, tls: {secret: web}}, {host: shop.localhost}, {host: shop.localhost, path: /api, auth: {apiKeys: {secret: keys}}}";
+    let routes = "{host: tls.localhost, auth: none, tls: {secret: web}}, {host: shop.localhost}, {host: shop.localhost, path: /api, auth: {apiKeys: {secret: keys}}}";
     let certificate = secret("web", &authority.issue(&["tls.localhost"], 2100));
     server.apply(&format!("{}      scale: {{perNode: true}}\n---\n{certificate}---\n{keys}", app(routes))).expect(0);
     let directory = worker.cut_power();

@@ -280,12 +280,12 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     };
     set_key(&node, "ada", KEY);
     node.apply(&app("versioned", "", "env: {VERSION: open}", "")).expect(0);
-    for (policy, before, version) in [(BY_KEYS, "open", "guarded"), ("", "guarded", "reopened")] {
+    for (policy, before, version) in [(BY_KEYS, "open", "guarded"), ("auth: none", "guarded", "reopened")] {
         canary(policy, version);
         let plan = run(&node, "plan -f next.yaml").expect(2);
-        let change = if policy.is_empty() { "need `auth` now" } else { "gets `auth`" };
+        let change = if policy == BY_KEYS { "gets `auth`" } else { "loses the protection of `auth`" };
         assert!(format!("{}{}", plan.out, plan.err).contains(change), "{plan:#?}");
-        run(&node, "apply --detach -f next.yaml").expect(0);
+        run(&node, "apply --detach --yes -f next.yaml").expect(0);
         until_release(&node, "stage", "step").await;
         check_guarded(&node, version).await;
         check_guarded(&node, before).await;

@@ -53,6 +53,9 @@ async fn the_path_of_a_trigger_is_public_only_if_a_route_names_it() {
     }
     assert!(node.run("why http://shop.test/cleanup").out.contains("the path of a trigger"));
     node.run("trigger shop/web").expect(0);
+    assert_refused(node.apply(&app("shop", "routes: [{host: shop.test}]")), &["shop.test/cleanup loses the protection", "--yes"]);
+    let at_root = "triggers: {cron: [{schedule: '0 3 1 1 *', path: /cleanup}, {schedule: '@yearly'}]}";
+    assert_refused(node.apply(&app("shop", &format!("routes: [{{host: shop.test}}], {at_root}"))), &["that call it now", "--yes"]);
 
     node.apply(&app("shop", &format!("routes: [{{host: shop.test}}, {{host: shop.test, path: /cleanup, exact: true}}], {trigger}")))
         .expect(0);
@@ -101,11 +104,19 @@ async fn auth_ends_only_where_that_is_written_and_confirmed() {
     let export = |fields: &str| format!("{{host: shop.test, path: /admin/export, {fields}}}");
     assert_refused(node.apply(&app("shop", &format!("routes: [{admin}, {}]", export("timeout: 2m")))), &["E0438", "auth: none"]);
     assert_refused(node.apply(&app("export", &format!("routes: [{}]", export("")))), &["E0438", "in app `shop`"]);
-    node.apply(&app("export", &format!("routes: [{}]", export("auth: none")))).expect(0);
+    let public = app("export", &format!("routes: [{}]", export("auth: none")));
+    assert_refused(node.apply(&public), &["shop.test/admin/export loses the protection of `auth`", "--yes"]);
+    node.apply_confirmed(&public).expect(0);
     node.apply(&app("shop", &format!("routes: [{admin}], env: {{A: b}}"))).expect(0);
     assert_eq!([status(&node, "GET shop.test/admin", &[]).await, status(&node, "GET shop.test/admin/export", &[]).await], [401, 200]);
 
-    let open = app("shop", "routes: [{host: shop.test, path: /admin}]");
+    for host in ["shop.test", "renamed.test"] {
+        assert_refused(
+            node.apply_confirmed(&app("shop", &format!("routes: [{{host: {host}, path: /admin}}]"))),
+            &["E0438", "needs `auth` in r2"],
+        );
+    }
+    let open = app("shop", "routes: [{host: shop.test, path: /admin, auth: none}]");
     assert_refused(node.apply(&open), &["shop.test/admin loses the protection of `auth`", "--yes"]);
     apply(&node, &open, "--yes --no-gate").expect(0);
     eventually("the open route", || async { (status(&node, "GET shop.test/admin", &[]).await == 200).then_some(()) }).await;
