@@ -261,7 +261,8 @@ async fn a_renamed_component_is_tested_before_it_gets_the_traffic() {
     node.apply(&single("web", "env: {VERSION: good}")).expect(0);
     let load = load(&node);
     load.answered(300).await;
-    begin(&node, &single("front", "env: {VERSION: bad, FAULT: always}"));
+    node.write("release.yaml", &single("front", "env: {VERSION: bad, FAULT: always}"));
+    node.run("apply --detach --accept-permissions -f release.yaml").expect(0);
     until_stage(&node, "rolledBack").await;
     load.finish().await;
     let events = node.run("events").expect(0).out;

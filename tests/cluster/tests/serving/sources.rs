@@ -245,7 +245,7 @@ async fn warns_of_signatures_for_an_unused_namespace() {
         says(&output.err, "did you mean `default`?");
     }
     user.node.write("app.yaml", &demand(&key, &["default"]));
-    assert!(!user.run("apply").expect(0).err.contains("E0440"));
+    assert!(!user.run("apply --yes").expect(0).err.contains("E0440"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

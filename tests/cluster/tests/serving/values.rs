@@ -208,7 +208,7 @@ async fn serves_the_renewed_certificate_of_a_tls_secret() {
     let of_worker: Vec<_> = held.iter().filter(|path| path.contains("/worker/") && !path.contains("/worker/identity/")).collect();
     assert!(of_worker.is_empty(), "{of_worker:?}");
 
-    run(&node, "apply", &app("")).expect(0);
+    node.apply_confirmed(&app("")).expect(0);
     eventually("the certificate of the directory again", || async {
         connect(&node.https, "hello.localhost", &directory.client(&[])).await.ok()
     })
