@@ -13,7 +13,7 @@ use model::{
     problem::Problem,
     routing::{
         protection::{self, Protection},
-        trigger_paths,
+        replacement, trigger_paths,
     },
 };
 use state::{AppFeature, Revision, State};
@@ -78,7 +78,7 @@ pub fn open_since_serving(state: &State, request: &ValidatedRequest) -> Vec<(usi
     for (document, app) in request.apps.iter().map(|one| (one.document, &one.app)) {
         let routed = state.app(&app.id()).and_then(|record| state.revision(&record.id, record.routed_revision()?));
         let Some((number, serving)) = routed.and_then(|one| Some((one.number, one.frozen.app()?))) else { continue };
-        for (name, index, route) in protection::lost(Protection::Auth, &serving, app).filter(|(.., route)| route.is_open_by_omission()) {
+        for (name, index, route) in replacement::lost(Protection::Auth, &serving, app).filter(|(.., route)| route.is_open_by_omission()) {
             let message =
                 format!("`{}{}` of component `{name}` would be open to anybody, and needs `auth` in {number}", route.host, route.path);
             let problem = Problem::new(Code::E0438, message).at(format!("spec.components.{name}.routes[{index}]"));
@@ -111,7 +111,7 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
         {
             for protection in Protection::ALL {
                 let routes =
-                    protection::lost(protection, &earlier, &app).map(|(.., route)| format!("the route {}{}", route.host, route.path));
+                    replacement::lost(protection, &earlier, &app).map(|(.., route)| format!("the route {}{}", route.host, route.path));
                 effects.extend(routes.map(|object| removed(object, protection.field())));
             }
             earlier_urls.extend(trigger_paths::hidden_urls(&earlier).into_iter().map(|(_, url)| (url, before.is_exempt(revision))));

@@ -6,7 +6,10 @@ use super::{document, field_path::component_path, places::Places, wording::near}
 use crate::{
     Code,
     problem::Problem,
-    routing::protection::{NewRoute, Protection, replaced_routes},
+    routing::{
+        protection::Protection,
+        replacement::{NewRoute, replaced_routes},
+    },
     syntax::tree::{self, Node},
 };
 

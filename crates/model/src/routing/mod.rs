@@ -5,6 +5,7 @@ pub mod path;
 pub mod path_pattern;
 pub mod privacy;
 pub mod protection;
+pub mod replacement;
 pub mod route;
 pub mod route_collision;
 pub mod route_overlap;
