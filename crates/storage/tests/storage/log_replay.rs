@@ -16,7 +16,7 @@ use test_support::{
 };
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::SettleOrKeep"];
+const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::RedriveTo", "Operation::SettleOrKeep"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -131,7 +131,7 @@ fn operation(bucket: u64, version: u64) -> impl Strategy<Value = Operation> {
             }
         ),
         4 => topic(bucket).prop_map(|topic| Operation::Redrive { topic: topic.id, ids: (1..14).collect() }),
-        2 => topic(bucket).prop_map(|topic| Operation::RedriveTo { topic: topic.id, ids: (1..14).collect(), consumer: "a".to_owned() }),
+        6 => (topic(bucket), "[ab]").prop_map(|(topic, consumer)| Operation::RedriveTo { topic: topic.id, ids: (1..14).collect(), consumer }),
         1 => topic(bucket).prop_map(|topic| Operation::Purge { topic: topic.id }),
         3 => topic(bucket).prop_map(|topic| Operation::PurgeFailed { topic: topic.id }),
     ]
