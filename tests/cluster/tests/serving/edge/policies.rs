@@ -310,8 +310,9 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     assert_eq!(until_answered(&node, &[], 200).await.body, "reopened");
 
     run(&node, "rollout undo app/api --to 2").expect(0);
-    let undone = run(&node, "rollout undo app/api --to 1").expect(0);
-    assert!(undone.err.contains("E0438"), "{undone:?}");
+    let refused = run(&node, "rollout undo app/api --to 1").expect(1);
+    assert!(refused.err.contains("loses the protection of `auth`"), "{refused:?}");
+    run(&node, "rollout undo app/api --to 1 --yes").expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,9 +22,7 @@ fn key(guard: &str) -> String {
 
 fn route(mut fields: Value, guard: &str) -> Value {
     fields["host"] = json!(HOST);
-    if guard != "open" {
-        fields["auth"] = json!({"apiKeys": {"secret": guard}});
-    }
+    fields["auth"] = if guard == "open" { json!("none") } else { json!({"apiKeys": {"secret": guard}}) };
     fields
 }
 
