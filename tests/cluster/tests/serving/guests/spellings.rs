@@ -31,7 +31,7 @@ fn deploy(node: &Node, components: &Value) {
         node.write("key", &key(guard));
         node.run(&format!("secret set {guard} --type apiKeys --from-file ada=key")).expect(0);
     }
-    node.apply(&format!(
+    node.apply_confirmed(&format!(
         "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: guarded}}\nspec: {{rollout: {{watch: 0s}}, components: {components}}}\n"
     ))
     .expect(0);
