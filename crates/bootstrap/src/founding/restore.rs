@@ -83,6 +83,7 @@ struct Parts {
     stored: Option<RecoveredState<ReplicatedStorage>>,
     key: Option<ClusterKey>,
     artifacts: BTreeSet<Digest>,
+    skipped_artifacts: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,7 +120,7 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>, input
     if options.with_artifacts && reader.about().artifacts.is_none() {
         return Err(RestoreError::NoArtifacts);
     }
-    let Parts { recovered, stored, key: found_key, artifacts } =
+    let Parts { recovered, stored, key: found_key, artifacts, skipped_artifacts } =
         read_parts(&mut reader, &control.join("artifacts"), input, options.skips_missing_artifacts)?;
     let about = reader.about().clone();
     let recovered = recovered.ok_or_else(|| damaged("it has no state"))?;
@@ -127,7 +128,7 @@ pub fn restore(from: impl Read, data: &Path, options: &RestoreOptions<'_>, input
     if state_hash != about.state_hash {
         return Err(damaged(&format!("the state in it hashes to {state_hash}, and it was saved as {}", about.state_hash)));
     }
-    if about.artifacts.is_some_and(|count| count != artifacts.len() as u64) {
+    if about.artifacts.is_some_and(|count| count != artifacts.len() as u64 + skipped_artifacts) {
         return Err(damaged("the number of artifacts does not match"));
     }
     if (about.format == FORMAT_WITH_STORES) != stored.is_some() {
@@ -195,7 +196,10 @@ fn read_parts(
                 let path = String::from_utf8(part.read_small()?).map_err(|_| damaged("the path of an artifact is invalid"))?;
                 let unreadable = |source| RestoreError::Artifact { path: path.clone(), source };
                 let content = match input.open_artifact(&path) {
-                    Err(_) if skips_missing => continue,
+                    Err(_) if skips_missing => {
+                        parts.skipped_artifacts += 1;
+                        continue;
+                    }
                     opened => opened.map_err(unreadable)?,
                 };
                 store_artifact(content, directory, &digest, unreadable)?;

@@ -178,7 +178,7 @@ async fn a_site_idles_is_refused_when_damaged_keeps_guarded_files_and_takes_furt
     write(&site, &[("admin-a0b12cfe.js", "internal")]);
     node.apply(&MANIFEST.replace(".localhost}", ".localhost, auth: {apiKeys: {secret: keys}}}")).expect(0);
     fs::remove_file(site.join("admin-a0b12cfe.js")).unwrap();
-    node.write("app.yaml", MANIFEST);
+    node.write("app.yaml", &MANIFEST.replace(".localhost}", ".localhost, auth: none}"));
     let plan = node.shoal(&["plan", "-f", "app.yaml"]).expect(2).out;
     assert!(plan.contains("files of web: /") && !plan.contains("compile"), "{plan}");
     node.shoal(&["apply", "-f", "app.yaml", "--no-gate", "--yes"]).expect(0);
