@@ -86,13 +86,10 @@ fn check_new_fields(stage: &Stage, new: usize) -> Result<()> {
     stage.ask_all_gateways(&Request::get(Target::Site, "mixed.test", "/", "Open"))?;
     shell.run("delete app mixed --yes")?;
 
-    shell.write(
-        "mixed.yaml",
-        app("source: mixed.wasm, scale: {replicas: 1}, reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}"),
-    )?;
+    shell.write("mixed.yaml", app("source: mixed.wasm, triggers: {messages: {from: shop, topic: placed, deadLetter: none}}"))?;
     let said = String::from_utf8(shell.command("apply -f mixed.yaml").output()?.stderr)?;
-    let is_clear = ["E0414", "runs shoal 0.5.", "upgrade every node"].iter().all(|part| said.contains(part));
-    stage.check(is_clear, format!("`keepRunning` with rollback is not refused because of the older nodes: {said}"));
+    let is_clear = ["E0414", "runs shoal 0.5.", "upgrade every"].iter().all(|part| said.contains(part));
+    stage.check(is_clear, format!("`deadLetter: none` is not refused because of the older nodes: {said}"));
     Ok(())
 }
 
