@@ -74,7 +74,7 @@ fn round(stage: &mut Stage, minority: usize, program: &Path) -> Result<()> {
     compare_states(stage)
 }
 
-/// The server at the position `new` accepts `auth: none`, which every node serves. For a feature of 0.6, it names a node that is too old.
+/// The server at the position `new` accepts `auth: none`, which every node serves. It refuses a feature of 0.6.
 fn check_new_fields(stage: &Stage, new: usize) -> Result<()> {
     transfer(stage, new)?;
     let shell = &stage.servers[new].shell;
@@ -88,7 +88,7 @@ fn check_new_fields(stage: &Stage, new: usize) -> Result<()> {
 
     shell.write("mixed.yaml", app("source: mixed.wasm, triggers: {messages: {from: shop, topic: placed, deadLetter: none}}"))?;
     let said = String::from_utf8(shell.command("apply -f mixed.yaml").output()?.stderr)?;
-    let is_clear = ["E0414", "runs shoal 0.5.", "upgrade every"].iter().all(|part| said.contains(part));
+    let is_clear = ["E0414", "needs shoal 0.6", "upgrade the servers"].iter().all(|part| said.contains(part));
     stage.check(is_clear, format!("`deadLetter: none` is not refused because of the older nodes: {said}"));
     Ok(())
 }
