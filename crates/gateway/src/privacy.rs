@@ -24,7 +24,7 @@ pub(crate) fn hides<B>(route: &Route, address: &HostAndPath, request: &Request<B
     !address.is_socket && (is_foreign || is_for_trigger(route, request.method(), request.uri().path()))
 }
 
-/// Whether the component may read the request as that of a trigger which `route` does not name.
+/// Whether the component may take the request for a trigger whose path `route` does not name.
 pub(crate) fn is_for_trigger(route: &Route, method: &Method, sent_path: &str) -> bool {
     let is_post = || method.as_str().eq_ignore_ascii_case("POST");
     let mut hidden = route.rule.privacy.trigger_paths.iter().filter(|path| *path != "/" || is_post()).peekable();

@@ -62,7 +62,7 @@ impl<'a> SiteIndex<'a> {
         self.site.has_file(path)
     }
 
-    /// A packed file whose name is that of a manifest, a key or a variable file.
+    /// A packed file that is named like a manifest, a key or a variable file.
     pub fn private_file(&self) -> Option<String> {
         let is_private = |path: &str| site::has_private_name(path) || path.rsplit('/').next() == Some("app.yaml");
         self.site.packed_paths().find(|path| is_private(path)).map(Into::into)

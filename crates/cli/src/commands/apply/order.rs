@@ -87,7 +87,7 @@ impl<'a> Order<'a> {
         awaited.filter(|job| !succeeded.contains(job)).copied().collect()
     }
 
-    /// Those of `unwritten` that can be written now. While an App waits, so do the other objects that only it may need: its serving
+    /// The `unwritten` documents that can be written now. While an App waits, so do the other objects that only it may need: its serving
     /// revision would otherwise get new settings, or lose a bucket.
     pub(super) fn next(&self, unwritten: &BTreeSet<usize>, succeeded: &BTreeSet<usize>) -> Vec<usize> {
         let apps = unwritten.iter().copied().filter(|number| self.ids.contains_key(number));

@@ -25,7 +25,7 @@ use crate::{
 /// With `ask`, a terminal must confirm it first. Without a terminal, only a loss of data or of a protection stops it.
 ///
 /// # Errors
-/// Those of `send`; E0433 without a confirmation.
+/// The errors of `send`, and E0433 without a confirmation.
 pub async fn send_announced<A>(
     send: impl AsyncFn(DataCheck) -> Result<A, ClientError>,
     ask: bool,
