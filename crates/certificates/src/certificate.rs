@@ -113,14 +113,15 @@ impl CertificateInfo {
     pub fn issuer_key_and_serial(chain: &str) -> Option<(Vec<u8>, Vec<u8>)> {
         let chain = parse_chain(chain).ok()?;
         let fields = x509::parse(chain.first()?)?;
-        Some((fields.authority_key?.to_vec(), fields.serial.to_vec()))
+        Some((fields.authority_key?, fields.serial.to_vec()))
     }
 
     fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CertificateError> {
         let first = chain.first().ok_or(CertificateError::NoCertificate)?;
         let unreadable = |error: webpki::Error| CertificateError::Unreadable(error.to_string());
         let end_entity = webpki::EndEntityCert::try_from(first).map_err(unreadable)?;
-        let fields = x509::parse(first).ok_or_else(|| CertificateError::Unreadable("its validity period is not valid".to_owned()))?;
+        let fields = x509::parse(first)
+            .ok_or_else(|| CertificateError::Unreadable("its validity period or one of its names is malformed".to_owned()))?;
         let mut hosts: Vec<_> = end_entity.valid_dns_names().map(str::to_ascii_lowercase).collect();
         let invalid_names = fields.hosts.iter().map(|host| host.to_ascii_lowercase()).filter(|host| !hosts.contains(host)).collect();
         hosts.extend(fields.addresses.iter().map(ToString::to_string));

@@ -1,6 +1,6 @@
 //! Decides which server certificates are accepted, for all TLS connections to servers outside the cluster.
 
-use std::{error::Error as StdError, io, sync::Arc};
+use std::{error::Error as StdError, io, sync::Arc, time::Duration};
 
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -13,14 +13,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 use webpki::{EndEntityCert, RawPublicKeyEntity};
-use x509_cert::{
-    Version,
-    der::{
-        Decode as _, Encode as _,
-        oid::db::{rfc4519::COMMON_NAME, rfc5280::ID_CE_SUBJECT_ALT_NAME},
-    },
-    time::Validity,
-};
+use x509_parser::{certificate::Validity, oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME, parse_x509_certificate, x509::X509Version};
 
 /// A server does not say why it ends a handshake.
 const INCOMPATIBLE: &str = "the TLS handshake failed; the server must support TLS 1.3, or TLS 1.2 with ECDHE and an AEAD cipher, must not require \
@@ -151,13 +144,11 @@ impl ServerCertVerifier for Verifier {
             Verification::Disabled => return Ok(ServerCertVerified::assertion()),
         };
         let is_exact_match = store.certificates.contains(certificate);
-        if is_exact_match && let Ok(parsed) = x509_cert::Certificate::from_der(certificate) {
-            check_dates(parsed.tbs_certificate.validity, now)?;
+        if is_exact_match && let Ok((_, parsed)) = parse_x509_certificate(certificate) {
+            check_dates(parsed.validity(), now)?;
         } else {
             let parsed = ParsedCertificate::try_from(certificate)?;
             match verify_server_cert_signed_by_trust_anchor(&parsed, &store.roots, intermediates, now, self.algorithms.all) {
-                // webpki reads some certificates that x509-cert does not. It refuses a CA certificate after it has checked the dates.
-                Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_exact_match => {}
                 Err(Error::InvalidCertificate(refusal)) if is_ca_as_server(&refusal) && is_self_issued(certificate) => {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
@@ -207,8 +198,9 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn check_dates(validity: Validity, time: UnixTime) -> Result<(), CertificateError> {
-    let [not_before, not_after] = [validity.not_before, validity.not_after].map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
+fn check_dates(validity: &Validity, time: UnixTime) -> Result<(), CertificateError> {
+    let seconds = [validity.not_before, validity.not_after].map(|date| u64::try_from(date.timestamp()).unwrap_or(0));
+    let [not_before, not_after] = seconds.map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
     if time < not_before {
         return Err(CertificateError::NotValidYetContext { time, not_before });
     }
@@ -217,8 +209,8 @@ fn check_dates(validity: Validity, time: UnixTime) -> Result<(), CertificateErro
 
 /// `openssl x509 -req` before 3.2 makes such certificates, and webpki does not read them.
 fn key_of_version_1(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
-    let fields = x509_cert::Certificate::from_der(certificate).ok()?.tbs_certificate;
-    fields.subject_public_key_info.to_der().ok().filter(|_| fields.version == Version::V1).map(Into::into)
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    (parsed.version == X509Version::V1).then(|| parsed.public_key().raw.to_vec().into())
 }
 
 fn is_ca_as_server(refusal: &CertificateError) -> bool {
@@ -231,10 +223,10 @@ fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
 
 /// OpenSSL adds no alternative names by default. curl and libpq then compare the common name.
 fn has_only_common_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
-    let Ok(fields) = x509_cert::Certificate::from_der(certificate).map(|parsed| parsed.tbs_certificate) else { return false };
-    let common = fields.subject.0.iter().flat_map(|names| names.0.iter()).find(|attribute| attribute.oid == COMMON_NAME);
-    fields.extensions.iter().flatten().all(|extension| extension.extn_id != ID_CE_SUBJECT_ALT_NAME)
-        && common.is_some_and(|common| common.value.value().eq_ignore_ascii_case(name.to_str().as_bytes()))
+    let Ok((_, parsed)) = parse_x509_certificate(certificate) else { return false };
+    let common = parsed.subject.iter_common_name().next();
+    parsed.extensions().iter().all(|extension| extension.oid != OID_X509_EXT_SUBJECT_ALT_NAME)
+        && common.is_some_and(|common| common.as_slice().eq_ignore_ascii_case(name.to_str().as_bytes()))
 }
 
 #[cfg(test)]
@@ -257,7 +249,7 @@ mod tests {
     #[track_caller]
     fn check(verification: Verification, certificate: &CertificateDer<'_>, year: u64, expected: &str) {
         let verifier = Verifier { verification, algorithms: ring::default_provider().signature_verification_algorithms };
-        let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs((year - 1970) * 365 * 86_400));
+        let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
         let outcome = match verifier.verify_server_cert(certificate, &[], &"db.example".try_into().unwrap(), &[], now) {
             Ok(_) => "accepted".to_owned(),
             Err(error) => certificate_problem(&io::Error::other(io::Error::other(error)), "SETTING").unwrap(),
@@ -288,7 +280,7 @@ mod tests {
     #[test]
     fn an_exact_match_may_have_any_version_and_issuer() {
         let ca = CertifiedIssuer::self_signed(params(CA, "CA", None), KeyPair::generate().unwrap()).unwrap();
-        for version in [Version::V1, Version::V3] {
+        for version in [1, 3] {
             for (name, year, expected) in [
                 ("db.example", 2030, "accepted"),
                 ("other.example", 2030, "not valid for"),
@@ -296,10 +288,11 @@ mod tests {
                 ("db.example", 2010, "not valid yet"),
             ] {
                 let issued = params(IsCa::NoCa, name, None).signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
-                let mut parsed = x509_cert::Certificate::from_der(issued.der()).unwrap();
-                parsed.tbs_certificate.version = version;
-                parsed.tbs_certificate.extensions = None;
-                let certificate = CertificateDer::from(parsed.to_der().unwrap());
+                // An exact match needs no valid signature, so the version field can be overwritten.
+                let mut der = issued.der().to_vec();
+                let field = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+                der[field + 4] = version - 1;
+                let certificate = CertificateDer::from(der);
                 check(Verification::Full(TrustStore::empty().with_certificates([certificate.clone()])), &certificate, year, expected);
                 check(Verification::Full(TrustStore::empty()), &certificate, 2030, "certificate");
             }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use model::id::Timestamp;
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
-use x509_cert::{Certificate, der::Decode, time::Time};
+use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
 use crate::{
     digest::{AuthorityDigest, KeyDigest},
@@ -53,9 +53,9 @@ pub struct Validity {
 impl Validity {
     /// Reads the validity period of a certificate in DER, without verifying the certificate.
     pub(crate) fn of(der: &[u8]) -> Result<Self, CertificateError> {
-        let certificate = Certificate::from_der(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
-        let validity = certificate.tbs_certificate.validity;
-        let convert = |time: Time| timestamp(UnixTime::since_unix_epoch(time.to_unix_duration()));
+        let (_, certificate) = parse_x509_certificate(der).map_err(|error| CertificateError::Malformed(error.to_string()))?;
+        let validity = certificate.validity();
+        let convert = |time: ASN1Time| Timestamp(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000));
         Ok(Self { not_before: convert(validity.not_before), not_after: convert(validity.not_after) })
     }
 

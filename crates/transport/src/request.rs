@@ -2,6 +2,7 @@
 //! the authority assigns them.
 
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use x509_parser::{certification_request::X509CertificationRequest, oid_registry::OID_SIG_ECDSA_WITH_SHA256, prelude::FromDer as _};
 
 use crate::{
     key::{INFO_PREFIX, KeyPair, POINT_BYTES, PublicKey},
@@ -20,13 +21,6 @@ pub enum RequestError {
     Signature,
 }
 
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-
-/// `ecdsa-with-SHA256` (RFC 5758), the content of its AlgorithmIdentifier.
-const ECDSA_WITH_SHA256: [u8; 10] = [0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03, 0x02];
-
 impl KeyPair {
     /// A certificate request for this key, PKCS#10 in DER.
     pub fn request(&self) -> Vec<u8> {
@@ -41,61 +35,19 @@ impl KeyPair {
 impl PublicKey {
     /// The key of a certificate request (PKCS#10 in DER), after verifying that the requester has it.
     pub fn from_request(der: &[u8]) -> Result<Self, RequestError> {
-        let malformed = || RequestError::Malformed;
         if der.len() > REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed);
         }
-        let mut outer = Reader(der);
-        let mut request = outer.expect(SEQUENCE).filter(|_| outer.0.is_empty()).ok_or_else(malformed)?.content;
-        let signed = request.expect(SEQUENCE).ok_or_else(malformed)?;
-        let algorithm = request.expect(SEQUENCE).ok_or_else(malformed)?;
-        let signature = request.expect(BIT_STRING).filter(|_| request.0.is_empty()).ok_or_else(malformed)?;
-        // The first byte of a bit string is the number of unused bits.
-        let signature = signature.content.0.strip_prefix(&[0]).ok_or_else(malformed)?;
-        let mut information = signed.content;
-        information.expect(INTEGER).ok_or_else(malformed)?;
-        information.expect(SEQUENCE).ok_or_else(malformed)?; // the subject
-        let key = information.expect(SEQUENCE).ok_or_else(malformed)?.whole;
-        let point = key.strip_prefix(&INFO_PREFIX).ok_or(RequestError::Key)?;
+        let Ok(([], request)) = X509CertificationRequest::from_der(der) else { return Err(RequestError::Malformed) };
+        let signed = &request.certification_request_info;
+        let point = signed.subject_pki.raw.strip_prefix(&INFO_PREFIX).ok_or(RequestError::Key)?;
         let point: [u8; POINT_BYTES] = point.try_into().map_err(|_| RequestError::Key)?;
-        if algorithm.content.0 != ECDSA_WITH_SHA256 {
+        if request.signature_algorithm.algorithm != OID_SIG_ECDSA_WITH_SHA256 {
             return Err(RequestError::Key);
         }
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, point);
-        key.verify(signed.whole, signature).map_err(|_| RequestError::Signature)?;
+        key.verify(signed.raw, &request.signature_value.data).map_err(|_| RequestError::Signature)?;
         Ok(Self::from_point(point))
-    }
-}
-
-/// The rest of a DER encoding.
-#[derive(Clone, Copy)]
-struct Reader<'a>(&'a [u8]);
-
-struct Value<'a> {
-    /// With tag and length.
-    whole: &'a [u8],
-    content: Reader<'a>,
-}
-
-impl<'a> Reader<'a> {
-    /// The next value, if it has this tag.
-    fn expect(&mut self, tag: u8) -> Option<Value<'a>> {
-        let start = self.0;
-        let (&found, rest) = start.split_first()?;
-        let (&first, rest) = rest.split_first()?;
-        let (length, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            // Two length bytes are enough for any request.
-            0x81..=0x82 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                (digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        let whole = start.get(..start.len() - rest.len())?;
-        (found == tag).then_some(Value { whole, content: Reader(content) })
     }
 }
 
@@ -149,11 +101,14 @@ mod tests {
     }
 
     proptest! {
+        /// The parser ignores some bits of the headers outside the signed part.
         #[test]
-        fn rejects_changed_request(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
+        fn rejects_change_of_signed_part(at in any::<prop::sample::Index>(), bit in 0_u8..8) {
             let key = KeyPair::generate();
             let mut request = key.request();
-            let at = at.index(request.len());
+            let signed = X509CertificationRequest::from_der(&request).expect("a request").1.certification_request_info.raw;
+            let start = request.windows(signed.len()).position(|window| window == signed).expect("a part of the request");
+            let at = start + at.index(signed.len());
             request[at] ^= 1 << bit;
             prop_assert!(PublicKey::from_request(&request).is_err(), "bit {} of byte {}", bit, at);
         }

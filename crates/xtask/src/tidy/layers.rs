@@ -23,7 +23,7 @@ const LAYERS: [(&str, &[&str]); 8] = [
 const TOOL: &str = "xtask";
 
 /// A library and the only crates that may name it. A name that ends in `*` covers every library that starts so.
-const OWNERS: [(&str, &[&str]); 19] = [
+const OWNERS: [(&str, &[&str]); 22] = [
     ("wasmtime*", &["runtime"]),
     ("openraft", &["consensus"]),
     ("openraft-rt*", &["consensus", "simulation"]),
@@ -36,7 +36,10 @@ const OWNERS: [(&str, &[&str]); 19] = [
     ("object_store", &["cli"]),
     ("tokio-postgres*", &["providers"]),
     ("instant-acme", &["server"]),
-    ("reqwest", &["registry", "cli"]),
+    ("reqwest", &["outbound", "registry", "cli"]),
+    ("backon", &["model"]),
+    ("encoding_rs", &["model"]),
+    ("indicatif", &["cli"]),
     ("jsonwebtoken", &["web_token"]),
     ("brotli", &["site"]),
     ("serde-saphyr", &["model"]),
