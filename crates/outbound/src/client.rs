@@ -1,6 +1,7 @@
 //! An HTTP/1.1 client. Each request has its own connection, unless the caller asks for [`Client::keep_alive`].
 
 use std::{
+    error::Error as StdError,
     fmt, io,
     net::{SocketAddr, ToSocketAddrs as _},
     sync::{Arc, LazyLock},
@@ -8,36 +9,27 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, Uri, header, uri::Scheme};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::SendRequest;
-use hyper_util::{
-    client::proxy::matcher::{Intercept, Matcher},
-    rt::TokioIo,
-};
-use rustls::{ClientConfig, pki_types::ServerName};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpStream, lookup_host},
-    task::{JoinSet, spawn_blocking},
-    time::timeout,
-};
-use tokio_rustls::TlsConnector;
+use http::{Request, Response, Uri};
+use http_body_util::{BodyExt as _, Limited};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use reqwest::{Proxy, Url, redirect::Policy};
+use rustls::ClientConfig;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::trust::{certificate_problem, tls_config};
 
 /// One request from the lookup to the last byte.
 const REQUEST_MAX: Duration = Duration::from_secs(20);
 
-/// One address of several: a machine without a route to IPv6 must still reach the next.
-const CONNECT_MAX: Duration = Duration::from_secs(4);
+/// A connection with its TLS handshake. It is divided among the addresses of the host.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// Bytes of a response. Certificate chains and key sets have some kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 
-static TLS: LazyLock<Arc<ClientConfig>> = LazyLock::new(|| Arc::new(tls_config()));
+static TLS: LazyLock<ClientConfig> = LazyLock::new(tls_config);
 
 /// Says in a few words that complete "the address is …" why no connection may go there. It may block.
 pub type AddressFilter = Arc<dyn Fn(SocketAddr) -> Result<(), &'static str> + Send + Sync>;
@@ -53,21 +45,16 @@ pub struct Client {
 #[derive(Debug)]
 pub struct KeepAliveClient {
     client: Client,
-    idle: Option<(Origin, Connection)>,
+    idle: Option<Route>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Origin {
-    is_tls: bool,
-    host: String,
-    port: u16,
-}
-
+/// The way to one server. Dropping it closes its connection.
 #[derive(Debug)]
-struct Connection {
-    sender: SendRequest<Full<Bytes>>,
-    /// Closes the connection when dropped.
-    _driver: JoinSet<hyper::Result<()>>,
+struct Route {
+    origin: String,
+    /// For errors: the host, and whether it is reached through a proxy.
+    name: String,
+    client: reqwest::Client,
 }
 
 /// Why a request has no response.
@@ -84,7 +71,7 @@ pub enum RequestError {
     #[error("setting up TLS with {host}")]
     Tls { host: String, source: io::Error },
     #[error("reading the response of {host}")]
-    Response { host: String, source: Box<dyn std::error::Error + Send + Sync> },
+    Response { host: String, source: Box<dyn StdError + Send + Sync> },
     #[error("{host} did not respond within {REQUEST_MAX:?}")]
     Timeout { host: String },
 }
@@ -108,51 +95,38 @@ impl Client {
         KeepAliveClient { client: self.clone(), idle: None }
     }
 
-    async fn open(&self, origin: &Origin, uri: &Uri) -> Result<Connection, RequestError> {
-        let host = &origin.host;
-        let stream = self.connect(host, origin.port, PROXIES.intercept(uri).filter(|_| origin.is_tls)).await?;
-        let opened = if origin.is_tls {
-            Connection::start(secure(stream, host).await.map_err(|source| RequestError::Tls { host: host.clone(), source })?).await
-        } else {
-            Connection::start(stream).await
+    /// Blocks for the lookup. The filter sees the host as reqwest has parsed it, whether it is a name or an address.
+    fn route(&self, url: &Url, proxy: Option<Intercept>) -> Result<Route, RequestError> {
+        let host = host_of(url);
+        let judge = |address| match self.filter.as_ref().map_or(Ok(()), |filter| filter(address)) {
+            Ok(()) => Ok(address),
+            Err(why) => Err(RequestError::Denied { host: host.clone(), address, why }),
         };
-        opened.map_err(|error| RequestError::Connect { host: host.clone(), source: io::Error::other(error) })
-    }
-
-    async fn connect(&self, host: &str, port: u16, proxy: Option<Intercept>) -> Result<TcpStream, RequestError> {
-        let (name, filter) = (host.to_owned(), self.filter.clone());
-        let lookup = move || {
-            let judge = |address| (address, filter.as_ref().map_or(Ok(()), |filter| filter(address)));
-            io::Result::Ok((name.as_str(), port).to_socket_addrs()?.map(judge).collect::<Vec<_>>())
-        };
-        let host = || host.to_owned();
-        let addresses = spawn_blocking(lookup).await.unwrap_or_else(|error| Err(error.into()));
+        let port = url.port_or_known_default().expect("the scheme is http or https");
+        let verdicts = (host.as_str(), port).to_socket_addrs().map(|addresses| addresses.map(judge).collect::<Vec<_>>());
         // Behind a proxy the name may not resolve here. Where it does, the proxy is no way around the filter.
-        let is_remote = addresses.iter().flatten().all(|(address, verdict)| verdict.is_ok() && !address.ip().is_loopback());
-        if let Some(proxy) = proxy.filter(|_| is_remote) {
-            match timeout(2 * CONNECT_MAX, tunnel(&proxy, &host(), port)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                Ok(stream) => return Ok(stream),
-                // A server in the own network need not be in `NO_PROXY`.
-                Err(error) if addresses.is_ok() => tracing::warn!(host = host(), %error, "the proxy failed; connecting without it"),
-                Err(error) => {
-                    return Err(RequestError::Connect { host: format!("{} through HTTPS_PROXY", host()), source: io::Error::other(error) });
-                }
+        let is_remote = verdicts.iter().flatten().all(|verdict| verdict.as_ref().is_ok_and(|address| !address.ip().is_loopback()));
+        let mut builder = reqwest::Client::builder().tls_backend_preconfigured(TLS.clone()).http1_only().no_proxy();
+        builder = builder.redirect(Policy::none()).connect_timeout(CONNECT_MAX).user_agent(concat!("shoal/", env!("CARGO_PKG_VERSION")));
+        let mut name = host.clone();
+        if let Some(proxy) = proxy.filter(|_| is_remote && url.scheme() == "https") {
+            name.push_str(" through HTTPS_PROXY");
+            let tunnel = Proxy::https(proxy.uri().to_string()).map_err(|error| failed(&name, error))?;
+            builder = builder.proxy(proxy.basic_auth().cloned().into_iter().fold(tunnel, Proxy::custom_http_auth));
+        } else {
+            let verdicts = verdicts.map_err(|source| RequestError::Lookup { host: host.clone(), source })?;
+            let admitted: Vec<SocketAddr> = verdicts.iter().flatten().copied().collect();
+            if admitted.is_empty() {
+                let denied = verdicts.into_iter().filter_map(Result::err).next_back();
+                return Err(denied.unwrap_or(RequestError::Lookup { host, source: io::ErrorKind::NotFound.into() }));
+            }
+            if self.filter.is_some() {
+                // A second lookup could return other addresses.
+                builder = builder.resolve_to_addrs(&host, &admitted);
             }
         }
-        let mut error = RequestError::Lookup { host: host(), source: io::ErrorKind::NotFound.into() };
-        for (address, verdict) in addresses.map_err(|source| RequestError::Lookup { host: host(), source })? {
-            if let Err(why) = verdict {
-                error = RequestError::Denied { host: host(), address, why };
-                continue;
-            }
-            match timeout(CONNECT_MAX, TcpStream::connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-                Ok(stream) => {
-                    return stream.set_nodelay(true).map(|()| stream).map_err(|source| RequestError::Connect { host: host(), source });
-                }
-                Err(source) => error = RequestError::Connect { host: host(), source },
-            }
-        }
-        Err(error)
+        let client = builder.build().map_err(|error| failed(&name, error))?;
+        Ok(Route { origin: url.origin().ascii_serialization(), name, client })
     }
 }
 
@@ -161,81 +135,54 @@ impl KeepAliveClient {
     ///
     /// # Errors
     /// The same as [`Client::send`].
-    pub async fn send(&mut self, mut request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
-        let uri = request.uri().clone();
-        let is_tls = uri.scheme() == Some(&Scheme::HTTPS);
-        let authority =
-            uri.authority().filter(|authority| (is_tls || uri.scheme() == Some(&Scheme::HTTP)) && !authority.as_str().contains('@'));
-        let Some(authority) = authority else { return Err(RequestError::Url(uri)) };
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
-        let origin = Origin { is_tls, host: host.clone(), port: authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 }) };
-        request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority.as_str()).map_err(|_| RequestError::Url(uri.clone()))?);
-        request.headers_mut().entry(header::USER_AGENT).or_insert(HeaderValue::from_static(concat!("shoal/", env!("CARGO_PKG_VERSION"))));
-        *request.uri_mut() = uri.path_and_query().cloned().map_or_else(|| Uri::from_static("/"), Uri::from);
-        timeout(REQUEST_MAX, self.send_to(origin, &uri, request)).await.unwrap_or(Err(RequestError::Timeout { host }))
+    pub async fn send(&mut self, request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
+        let (uri, request) = (request.uri().clone(), reqwest::Request::try_from(request));
+        let has_login = uri.authority().is_some_and(|authority| authority.as_str().contains('@'));
+        let request = request.ok().filter(|request| ["http", "https"].contains(&request.url().scheme()) && !has_login);
+        let Some(request) = request else { return Err(RequestError::Url(uri)) };
+        let host = host_of(request.url());
+        timeout(REQUEST_MAX, self.send_to(request, PROXIES.intercept(&uri))).await.unwrap_or(Err(RequestError::Timeout { host }))
     }
 
-    async fn send_to(&mut self, origin: Origin, uri: &Uri, request: Request<Bytes>) -> Result<Response<Bytes>, RequestError> {
-        if let Some((_, mut connection)) = self.idle.take().filter(|(connected, _)| *connected == origin)
-            && let Ok(response) = connection.exchange(request.clone()).await
+    async fn send_to(&mut self, request: reqwest::Request, proxy: Option<Intercept>) -> Result<Response<Bytes>, RequestError> {
+        let (client, url) = (self.client.clone(), request.url().clone());
+        if let Some(route) = self.idle.take().filter(|route| route.origin == url.origin().ascii_serialization())
+            && let Ok(response) = route.exchange(request.try_clone().expect("its body is in memory")).await
         {
-            self.idle = Some((origin, connection));
+            self.idle = Some(route);
             return Ok(response);
         }
-        let mut connection = self.client.open(&origin, uri).await?;
-        let response = connection.exchange(request).await.map_err(|source| RequestError::Response { host: origin.host.clone(), source })?;
-        self.idle = Some((origin, connection));
+        let route = spawn_blocking(move || client.route(&url, proxy)).await;
+        let route = route.map_err(|error| RequestError::Lookup { host: host_of(request.url()), source: error.into() })??;
+        let response = route.exchange(request).await?;
+        self.idle = Some(route);
         Ok(response)
     }
 }
 
-impl Connection {
-    async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
-        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let mut driver = JoinSet::new();
-        // An error of the connection also reaches the sender.
-        driver.spawn(connection);
-        Ok(Self { sender, _driver: driver })
-    }
-
-    async fn exchange(&mut self, request: Request<Bytes>) -> Result<Response<Bytes>, Box<dyn std::error::Error + Send + Sync>> {
-        self.sender.ready().await?;
-        let (head, body) = self.sender.send_request(request.map(Full::new)).await?.into_parts();
-        Ok(Response::from_parts(head, Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes()))
+impl Route {
+    async fn exchange(&self, request: reqwest::Request) -> Result<Response<Bytes>, RequestError> {
+        let response = self.client.execute(request).await.map_err(|error| failed(&self.name, error))?;
+        let (head, body) = Response::from(response).into_parts();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+        Ok(Response::from_parts(head, body.map_err(|source| RequestError::Response { host: self.name.clone(), source })?.to_bytes()))
     }
 }
 
-async fn tunnel(proxy: &Intercept, host: &str, port: u16) -> Result<TcpStream, Box<dyn std::error::Error + Send + Sync>> {
-    if proxy.uri().scheme() != Some(&Scheme::HTTP) {
-        return Err("only an http:// proxy is supported".into());
-    }
-    // Divides the timeout among the addresses of the proxy.
-    let addresses = (proxy.uri().host().unwrap_or_default().trim_matches(['[', ']']), proxy.uri().port_u16().unwrap_or(80));
-    let addresses: Vec<SocketAddr> = lookup_host(addresses).await?.collect();
-    let mut stream = Err(io::Error::from(io::ErrorKind::NotFound));
-    for address in &addresses {
-        let share = CONNECT_MAX / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-        stream = timeout(share, TcpStream::connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        if stream.is_ok() {
-            break;
-        }
-    }
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream?)).await?;
-    let target = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let mut request = Request::connect(&target).header(header::HOST, &target).body(Full::<Bytes>::default())?;
-    request.headers_mut().extend(proxy.basic_auth().map(|login| (header::PROXY_AUTHORIZATION, login.clone())));
-    let established = async {
-        let status = sender.send_request(request).await?.status();
-        if status.is_success() { Ok(()) } else { Err(Box::<dyn std::error::Error + Send + Sync>::from(format!("it answers {status}"))) }
-    };
-    let ((), parts) = tokio::try_join!(established, async { Ok(connection.without_shutdown().await?) })?;
-    Ok(parts.io.into_inner())
+fn host_of(url: &Url) -> String {
+    url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned()
 }
 
-async fn secure(stream: TcpStream, host: &str) -> io::Result<impl AsyncRead + AsyncWrite + Unpin + Send + use<>> {
-    let config = spawn_blocking(|| TLS.clone()).await?;
-    let connected = TlsConnector::from(config).connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await;
-    connected.map_err(|error| certificate_problem(&error, "SSL_CERT_FILE").map_or(error, io::Error::other))
+/// Keeps only the root cause: the message of reqwest contains the URL, which may contain a token.
+fn failed(host: &str, error: reqwest::Error) -> RequestError {
+    let (host, error) = (host.to_owned(), error.without_url());
+    let causes = std::iter::successors(Some(&error as &dyn StdError), |error| (*error).source());
+    let cause = io::Error::other(causes.last().map(ToString::to_string).unwrap_or_default());
+    match certificate_problem(&error, "SSL_CERT_FILE") {
+        Some(problem) => RequestError::Tls { host, source: io::Error::other(problem) },
+        None if error.is_connect() || error.is_builder() => RequestError::Connect { host, source: cause },
+        None => RequestError::Response { host, source: cause.into() },
+    }
 }
 
 impl fmt::Debug for Client {
@@ -288,24 +235,55 @@ mod tests {
         server.abort();
     }
 
+    /// The error of a GET of `url` with a proxy that refuses it, and the head that the proxy has received.
+    async fn get_with_proxy(client: Client, url: &str) -> (String, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let proxies = Matcher::builder().https(format!("http://a:b@{}", listener.local_addr().expect("bound"))).build();
+        let proxy = proxies.intercept(&url.parse().expect("a URI"));
+        let (mut client, mut head) = (client.keep_alive(), String::new());
+        let serve = async {
+            let mut stream = listener.accept().await?.0;
+            while !head.ends_with("\r\n\r\n") {
+                head.push(stream.read_u8().await?.into());
+            }
+            stream.write_all(b"HTTP/1.1 403 Forbidden\r\n\r\n").await?;
+            std::future::pending::<io::Result<()>>().await
+        };
+        let error = tokio::select! {
+            sent = client.send_to(reqwest::Request::new(http::Method::GET, url.parse().expect("a URL")), proxy) => sent.expect_err("refused"),
+            ended = serve => panic!("the proxy failed: {ended:?}"),
+        };
+        (model::problem::chain(&error), head)
+    }
+
+    /// The address is reserved for documentation, and only the proxy is contacted.
     #[tokio::test]
-    async fn a_proxy_gets_the_login_and_hands_the_connection_over() {
-        for status in [200, 403] {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-            let proxies = Matcher::builder().https(format!("http://a:b@{}", listener.local_addr().expect("bound"))).build();
-            let proxy = proxies.intercept(&Uri::from_static("https://id.example")).expect("it applies");
-            let serve = async {
-                let (mut stream, mut head) = (listener.accept().await?.0, String::new());
-                while !head.ends_with("\r\n\r\n") {
-                    head.push(stream.read_u8().await?.into());
-                }
-                assert!(head.starts_with("CONNECT id.example:443 ") && head.contains("Basic YTpi"), "{head}");
-                stream.write_all(format!("HTTP/1.1 {status} X\r\n\r\n").as_bytes()).await?;
-                stream.read_u8().await
-            };
-            let ask = async { tunnel(&proxy, "id.example", 443).await.ok()?.write_u8(7).await.ok() };
-            assert_eq!(tokio::join!(serve, ask).0.ok(), (status == 200).then_some(7));
+    async fn a_proxy_gets_the_login_but_no_denied_host() {
+        let (error, head) = get_with_proxy(Client::default(), "https://192.0.2.1/?token=secret").await;
+        assert!(head.starts_with("CONNECT 192.0.2.1:443 ") && head.contains("Basic YTpi"), "{head}");
+        assert!(error.starts_with("connecting to 192.0.2.1 through HTTPS_PROXY") && !error.contains("secret"), "{error}");
+        let (error, head) = get_with_proxy(Client::with_filter(Arc::new(|_| Err("closed"))), "https://192.0.2.1/").await;
+        assert!(error.ends_with("which is closed") && head.is_empty(), "{error} {head}");
+    }
+
+    #[tokio::test]
+    async fn the_filter_sees_every_spelling_of_a_host_and_no_redirect_is_followed() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let own = listener.local_addr().expect("bound");
+        let server = tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let _ = stream.read(&mut [0; 1024]).await;
+                let _ = stream.write_all(b"HTTP/1.1 302 Found\r\nlocation: /next\r\ncontent-length: 0\r\n\r\n").await;
+            }
+        });
+        for host in ["127.0.0.1", "localhost", "0x7f.1", "2130706433"] {
+            let request = Request::get(format!("http://{host}:{}/", own.port())).body(Bytes::new()).expect("a request");
+            let only_own = Client::with_filter(Arc::new(move |address| if address == own { Ok(()) } else { Err("closed") }));
+            assert_eq!(only_own.send(request.clone()).await.expect(host).status(), 302);
+            let denied = Client::with_filter(Arc::new(|_| Err("closed"))).send(request).await;
+            assert!(matches!(denied, Err(RequestError::Denied { .. })), "{host}: {denied:?}");
         }
+        server.abort();
     }
 
     #[tokio::test]
