@@ -47,27 +47,11 @@ pub fn parse_since(text: &str, now: Timestamp) -> Result<Time, String> {
     text.parse().map_err(|_| format!("`{text}` is neither a duration like `10m` nor a time like `2026-01-31T12:00:00Z`"))
 }
 
-/// Parses a duration in `ms`, `s`, `m`, `h` or `d`; several units are added.
+/// Parses a duration such as `1h30m`. Refuses `M`, which humantime reads as months although users mean minutes.
 pub fn parse_span(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("`{text}` is not a duration; write it like `500ms`, `30s`, `5m`, `1h30m` or `7d`");
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let letters = rest[digits..].bytes().take_while(u8::is_ascii_alphabetic).count();
-        let amount: u64 = rest[..digits].parse().map_err(|_| wrong())?;
-        let millis = match &rest[digits..digits + letters] {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            _ => return Err(wrong()),
-        };
-        total = amount.checked_mul(millis).map(Duration::from_millis).and_then(|part| total.checked_add(part)).ok_or_else(wrong)?;
-        rest = &rest[digits + letters..];
-    }
-    if text.is_empty() { Err(wrong()) } else { Ok(total) }
+    // A longer duration would overflow the clock.
+    let length = humantime::parse_duration(text).ok().filter(|length| !text.contains('M') && u64::try_from(length.as_millis()).is_ok());
+    length.ok_or_else(|| format!("`{text}` is not a duration; write it like `500ms`, `30s`, `5m`, `1h30m` or `7d`"))
 }
 
 #[cfg(test)]
@@ -84,10 +68,10 @@ mod tests {
 
     #[test]
     fn spans_are_read() {
-        for (text, millis) in [("500ms", 500), ("30s", 30_000), ("1h30m", 5_400_000), ("7d", 604_800_000)] {
+        for (text, millis) in [("500ms", 500), ("30s", 30_000), ("1h30m", 5_400_000), ("7d", 604_800_000), ("0s", 0), ("1.5h", 5_400_000)] {
             assert_eq!(parse_span(text).map(|span| span.as_millis()), Ok(millis), "{text}");
         }
-        for text in ["", "30", "s", "5x", "-1s", "99999999999999999999d", "1 m"] {
+        for text in ["", "30", "s", "5x", "-1s", "99999999999999999999d", "18446744073709551615s", "5M"] {
             assert!(parse_span(text).is_err(), "{text}");
         }
     }

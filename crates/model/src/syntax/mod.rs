@@ -3,4 +3,4 @@
 pub mod render;
 pub mod text;
 pub(crate) mod tree;
-pub(crate) mod yaml;
+pub mod yaml;

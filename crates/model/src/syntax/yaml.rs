@@ -37,8 +37,8 @@ pub(crate) fn read(text: &str, file: &str) -> Read {
     Read { documents: reader.documents, problems: reader.problems }
 }
 
-/// `value` as YAML that [`read`] reads back to the same value.
-pub(crate) fn write(value: &serde_json::Value) -> String {
+/// `value` as YAML that parsers of YAML 1.1 and 1.2 read back to the same value. Ends with a line feed.
+pub fn write(value: &serde_json::Value) -> String {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options).expect("JSON values always have a YAML form")
 }
