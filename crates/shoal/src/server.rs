@@ -360,7 +360,7 @@ fn read_join_token(file: Option<&Path>, data: &Path) -> Result<Option<String>, F
     let Some(file) = file else {
         return Ok(std::env::var("SHOAL_JOIN_TOKEN").ok().map(|token| token.trim().to_owned()).filter(|token| !token.is_empty()));
     };
-    match std::fs::read_to_string(file) {
+    match std::fs::read(file).and_then(|bytes| Ok(model::syntax::text::decode(bytes)?)) {
         Ok(text) => Ok(Some(text.trim().to_owned())),
         Err(_) if supervisor::is_member(data) => Ok(None),
         Err(error) => Err(Failure::usage(format!("cannot read the token in {}: {error}", file.display()), "name a readable file")),

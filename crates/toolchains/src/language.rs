@@ -26,7 +26,8 @@ impl Language {
 
     /// The language of the server in `project`. Projects in Python and Go often have a package.json for their pages.
     pub fn of_project(project: &Path) -> Self {
-        let package = fs::read_to_string(project.join("package.json")).unwrap_or_default();
+        let package = fs::read(project.join("package.json")).unwrap_or_default();
+        let package = model::syntax::text::decode_lossy(&package);
         if project.join("go.mod").is_file() {
             Self::Go
         } else if PYTHON_PROJECT.iter().any(|name| project.join(name).is_file()) && !package.contains("\"node ") {

@@ -198,7 +198,8 @@ impl PlanFile {
     /// Reads a file of `plan --out`.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let invalid = |what: String, help: &str| Failure::new(Exit::Error, format!("{}: {what}", path.display()), help);
-        let text = std::fs::read_to_string(path).map_err(|error| invalid(format!("cannot read it: {error}"), ""))?;
+        let text = std::fs::read(path).and_then(|bytes| Ok(model::syntax::text::decode(bytes)?));
+        let text = text.map_err(|error| invalid(format!("cannot read it: {error}"), ""))?;
         let file: Self = serde_json::from_str(&text)
             .map_err(|error| invalid(format!("not a plan: {error}"), "create a plan file with `shoal plan --out`"))?;
         let known = file.version == PLAN_FILE_VERSION;

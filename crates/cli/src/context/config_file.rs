@@ -64,7 +64,7 @@ pub fn default_path() -> Option<PathBuf> {
 impl Contexts {
     /// Loads the file at `path`; no file means no contexts.
     pub fn load(path: &Path) -> Result<Self, Failure> {
-        match fs::read_to_string(path) {
+        match fs::read(path).and_then(|bytes| Ok(model::syntax::text::decode(bytes)?)) {
             Ok(text) => Self::parse(&text, path),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(io_failure("read", path, &error)),

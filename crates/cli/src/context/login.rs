@@ -269,9 +269,9 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
 }
 
 fn read_bounded(from: std::io::Result<impl std::io::Read>) -> std::io::Result<String> {
-    let mut text = String::new();
-    std::io::Read::read_to_string(&mut std::io::Read::take(from?, TOKEN_BYTES_MAX as u64), &mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    std::io::Read::read_to_end(&mut std::io::Read::take(from?, TOKEN_BYTES_MAX as u64), &mut bytes)?;
+    Ok(model::syntax::text::decode(bytes)?)
 }
 
 /// The first label of the host name: `prod` for `https://prod.example.com:7070`. An IP address stays whole.

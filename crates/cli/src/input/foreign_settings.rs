@@ -35,7 +35,7 @@ pub(super) fn find(site: &Path, files: &[(String, PathBuf)]) -> Vec<(String, &'s
 
 fn has_rule(path: &Path, signs: &[&str]) -> bool {
     let bytes = if path.is_file() { fs::read(path).unwrap_or_default() } else { Vec::new() };
-    let text = String::from_utf8_lossy(&bytes).to_lowercase();
+    let text = model::syntax::text::decode_lossy(&bytes).to_lowercase();
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#') && *line != "require all granted");
     lines.any(|line| signs.iter().any(|sign| line.contains(sign)))
 }

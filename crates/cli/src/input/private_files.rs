@@ -101,7 +101,8 @@ fn classify(path: &Path, bytes: Vec<u8>) -> Contents {
     if has_private_name || OWN_SECRETS.iter().any(|start| is_own_secret(&bytes, start)) || is_der_key(&bytes) {
         return Contents::Secret;
     }
-    let Ok(text) = model::syntax::text::decode(bytes) else { return Contents::Other };
+    // A key counts in any encoding, and also if the examined head ends within a character.
+    let text = model::syntax::text::decode_lossy(&bytes);
     let json = serde_json::from_str::<Value>(&text).ok();
     if json.as_ref().is_some_and(|json| ["version", "index", "documents", "sources"].iter().all(|field| json.get(field).is_some())) {
         // A saved plan.

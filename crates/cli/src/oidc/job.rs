@@ -84,10 +84,12 @@ impl JobLogin {
     fn secret(&self) -> Result<String, ErrorDetail> {
         match &self.source {
             Source::Variable(token) => Ok(token.trim().to_owned()),
-            Source::File(path) => std::fs::read_to_string(path).map(|token| token.trim().to_owned()).map_err(|error| {
-                // The value is not shown, because it may be the token itself.
-                ErrorDetail::new(Code::E0423, format!("cannot read SHOAL_ID_TOKEN_FILE: {error}"), "set it to the path of an ID token")
-            }),
+            Source::File(path) => {
+                std::fs::read(path).and_then(|bytes| Ok(model::syntax::text::decode(bytes)?.trim().to_owned())).map_err(|error| {
+                    // The value is not shown, because it may be the token itself.
+                    ErrorDetail::new(Code::E0423, format!("cannot read SHOAL_ID_TOKEN_FILE: {error}"), "set it to the path of an ID token")
+                })
+            }
             Source::GitHub { url, request_token } => Ok(format!("{url} {request_token}")),
         }
     }

@@ -1,6 +1,8 @@
-//! Text files as people save them: UTF-8 and UTF-16, with a byte-order mark or without. Owns how bytes become text, and how a file in another encoding is
-//! described; must never open a file.
+//! Decodes text files: UTF-8, or UTF-16 with a byte-order mark. Never opens a file.
 
+use std::{borrow::Cow, io};
+
+use encoding_rs::UTF_8;
 use thiserror::Error;
 
 use crate::{
@@ -34,111 +36,73 @@ pub(crate) fn false_space(text: &str) -> Option<(usize, String)> {
     None
 }
 
-/// Why bytes cannot be read as text. None of it quotes the file, which may hold secrets.
+/// Why bytes cannot be read as text. The message does not quote the file, which may hold secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// Another encoding.
-    #[error("it is saved as {encoding}, not as UTF-8: see line {line}")]
-    Encoding {
-        /// As editors and `iconv` call it.
+    /// Another encoding, or a damaged character.
+    #[error("line {line} is not valid {encoding}")]
+    Malformed {
+        /// UTF-8, unless a byte-order mark names another encoding.
         encoding: &'static str,
-        /// The line of the first character that is not UTF-8.
+        /// The line of the first invalid character.
         line: u32,
         /// Its column, in characters.
         column: u32,
     },
-    /// A character of UTF-8 that is broken off.
-    #[error("it is UTF-8 with a damaged character in line {line}")]
-    Damaged {
-        /// Where.
-        line: u32,
-        /// Its column, in characters.
-        column: u32,
-    },
+    /// Text contains no NUL character.
+    #[error("it contains NUL characters, so it is binary, UTF-32, or UTF-16 without a byte-order mark")]
+    Nul,
     /// A component or a module.
     #[error("it is WebAssembly, not text")]
     WebAssembly,
-    /// Anything else.
-    #[error("it is not text")]
-    Binary,
 }
 
 /// The text in `bytes`, without a byte-order mark.
 ///
 /// # Errors
-/// What the bytes seem to be instead.
-pub fn decode(bytes: Vec<u8>) -> Result<String, DecodeError> {
-    match *bytes.as_slice() {
-        [0, b'a', b's', b'm', ..] => return Err(DecodeError::WebAssembly),
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(DecodeError::Encoding { encoding: "UTF-32", line: 1, column: 1 }),
-        [0xff, 0xfe, ..] => return utf16(&bytes[2..], u16::from_le_bytes).ok_or(DecodeError::Binary),
-        [0xfe, 0xff, ..] => return utf16(&bytes[2..], u16::from_be_bytes).ok_or(DecodeError::Binary),
-        _ => {}
+/// The bytes are binary, damaged, or in another encoding.
+pub fn decode(bytes: impl AsRef<[u8]>) -> Result<String, DecodeError> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes.as_ref());
+    if text.contains('\0') {
+        return Err(if text.starts_with("\0asm") { DecodeError::WebAssembly } else { DecodeError::Nul });
     }
-    // Without a mark the zero bytes of ASCII characters show the order.
-    let unmarked = match *bytes.as_slice() {
-        [first, 0, ..] if first != 0 => utf16(&bytes, u16::from_le_bytes),
-        [0, second, ..] if second != 0 => utf16(&bytes, u16::from_be_bytes),
-        _ => None,
-    };
-    if let Some(text) = unmarked.filter(|text| !text.contains('\0')) {
-        return Ok(text);
+    if is_malformed {
+        let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+        let number = |before: usize| u32::try_from(before + 1).unwrap_or(u32::MAX);
+        let column = number(valid.chars().rev().take_while(|character| *character != '\n').count());
+        return Err(DecodeError::Malformed { encoding: encoding.name(), line: number(valid.matches('\n').count()), column });
     }
-    match String::from_utf8(bytes) {
-        Ok(text) => Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)),
-        Err(error) => {
-            let valid = error.utf8_error().valid_up_to();
-            Err(foreign(error.as_bytes(), valid))
-        }
-    }
+    Ok(text.into_owned())
 }
 
-fn utf16(bytes: &[u8], order: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks::<2>() else { return None };
-    let units: Vec<u16> = pairs.iter().map(|pair| order(*pair)).collect();
-    String::from_utf16(&units).ok()
-}
-
-/// What `bytes` are, of which the first `valid` are UTF-8.
-fn foreign(bytes: &[u8], valid: usize) -> DecodeError {
-    if bytes.contains(&0) {
-        return DecodeError::Binary;
-    }
-    let before = String::from_utf8_lossy(&bytes[..valid]);
-    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let line = count(before.matches('\n').count() + 1);
-    let column = count(before.rsplit('\n').next().unwrap_or_default().chars().count() + 1);
-    if !before.is_ascii() {
-        return DecodeError::Damaged { line, column };
-    }
-    // Latin-1 has control characters where Windows has quotes, dashes and the euro.
-    let is_windows = bytes.iter().any(|byte| (0x80..0xa0).contains(byte));
-    DecodeError::Encoding { encoding: if is_windows { "Windows-1252" } else { "Latin-1" }, line, column }
+/// Like [`decode`], but replaces invalid characters. For searching the files of other tools, whose encoding Shoal does not prescribe.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(bytes).0
 }
 
 impl DecodeError {
     /// What to do about it; `file` is what the user calls it.
     pub fn help(&self, file: &str) -> String {
         match self {
-            Self::Encoding { encoding, .. } => {
-                let name = if *encoding == "Latin-1" { "ISO-8859-1" } else { encoding };
-                format!("save it as UTF-8, in an editor or by   iconv -f {name} -t UTF-8 {file}")
-            }
-            Self::Damaged { .. } => "retype the character and save the file as UTF-8".to_owned(),
+            Self::Malformed { .. } => format!("save it as UTF-8, in an editor or by   iconv -f ITS_ENCODING -t UTF-8 {file}"),
+            Self::Nul => "name a text file that is saved as UTF-8".to_owned(),
             Self::WebAssembly => format!("`shoal run {file}` runs a component; a manifest names it under `source`"),
-            Self::Binary => "name a text file".to_owned(),
         }
     }
 
     /// The problem of the manifest `file` that cannot be read.
     pub fn problem(&self, file: &str) -> Problem {
         let span = match *self {
-            Self::Encoding { line, column, .. } | Self::Damaged { line, column } => {
-                Some(Span { file: file.to_owned(), line, column, width: 1 })
-            }
-            Self::WebAssembly | Self::Binary => None,
+            Self::Malformed { line, column, .. } => Some(Span { file: file.to_owned(), line, column, width: 1 }),
+            Self::WebAssembly | Self::Nul => None,
         };
         Problem::new(Code::E0207, format!("cannot read {file}: {self}")).help(self.help(file)).span(span)
+    }
+}
+
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 
@@ -160,13 +124,12 @@ mod tests {
             ("UTF-8 of Notepad", marked(TEXT).into_bytes()),
             ("UTF-16 of PowerShell", utf16_of(&marked(TEXT), u16::to_le_bytes)),
             ("UTF-16, big-endian", utf16_of(&marked(TEXT), u16::to_be_bytes)),
-            ("UTF-16 without a mark", utf16_of(TEXT, u16::to_le_bytes)),
-            ("UTF-16 without a mark, big-endian", utf16_of(TEXT, u16::to_be_bytes)),
         ] {
+            assert_eq!(decode_lossy(&bytes), TEXT, "{name}");
             assert_eq!(decode(bytes).as_deref(), Ok(TEXT), "{name}");
         }
-        for text in ["", "a", "\u{feff}", "ab\0c"] {
-            assert_eq!(decode(text.into()).as_deref(), Ok(text.trim_start_matches('\u{feff}')), "{text:?}");
+        for text in ["", "a", "\u{feff}", "a\u{fffd}"] {
+            assert_eq!(decode(text).as_deref(), Ok(text.trim_start_matches('\u{feff}')), "{text:?}");
         }
     }
 
@@ -182,19 +145,21 @@ mod tests {
     }
 
     #[test]
-    fn reports_unknown_encoding_with_line() {
+    fn names_the_cause_for_other_encodings() {
         let check = |bytes: &[u8], expected: &str| {
-            assert_eq!(decode(bytes.to_vec()).expect_err("no text").to_string(), expected, "{bytes:?}");
+            let message = decode(bytes).expect_err("no text").to_string();
+            assert!(message.contains(expected), "{bytes:?}: {message}");
         };
-        check(b"a: b\ntown: K\xf6ln\n", "it is saved as Latin-1, not as UTF-8: see line 2");
-        check(b"price: 5 \x80\n", "it is saved as Windows-1252, not as UTF-8: see line 1");
-        check("Kö\n".bytes().chain(*b"\xc3\n").collect::<Vec<_>>().as_slice(), "it is UTF-8 with a damaged character in line 2");
-        check(b"\xff\xfe\0\0a\0\0\0", "it is saved as UTF-32, not as UTF-8: see line 1");
+        check(b"a: b\ntown: K\xf6ln\n", "line 2 is not valid UTF-8");
+        check(b"price: 5 \x80\n", "line 1 is not valid UTF-8");
+        check(b"\xff\xfea", "line 1 is not valid UTF-16LE");
+        check(b"\xff\xfe\0\0a\0\0\0", "UTF-32");
+        check(&utf16_of(TEXT, u16::to_le_bytes), "UTF-16 without a byte-order mark");
+        check(&utf16_of("a: b", u16::to_be_bytes), "UTF-16 without a byte-order mark");
         check(b"\0asm\x0d\0\x01\0", "it is WebAssembly, not text");
-        check(b"\x7fELF\x02\0\0\xff", "it is not text");
-        check(b"\xff\xfea", "it is not text");
-        let problem = decode(b"a: b\ntown: K\xf6ln\n".to_vec()).expect_err("no text").problem("app.yaml");
+        check(b"\x7fELF\x02\0\0\xff", "binary");
+        let problem = decode(b"a: b\ntown: K\xf6ln\n").expect_err("no text").problem("app.yaml");
         assert_eq!(problem.span.as_ref().map(|span| (span.line, span.column)), Some((2, 8)));
-        assert!(problem.help.contains("iconv -f ISO-8859-1 -t UTF-8 app.yaml"), "{problem}");
+        assert!(problem.help.contains("-t UTF-8 app.yaml"), "{problem}");
     }
 }

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use model::{manifest::FileVars, object::ValueSource};
+use model::{manifest::FileVars, object::ValueSource, syntax::text};
 
 use super::var_file;
 use crate::{
@@ -39,7 +39,8 @@ impl SpinApps {
             let mut dotenv = BTreeMap::new();
             let path = Path::new(name).with_file_name(".env");
             let bytes = std::fs::read(&path).ok().filter(|_| !converted.variables.is_empty());
-            if let Some(text) = bytes.and_then(|bytes| model::syntax::text::decode(bytes).ok()) {
+            if let Some(bytes) = bytes {
+                let text = text::decode(bytes).map_err(|error| Failure::from_problem(error.problem(&path.to_string_lossy())))?;
                 var_file::parse(&text, &mut dotenv, &|name| std::env::var(name).ok()).map_err(|fault| {
                     Failure::new(Exit::Error, format!("{}:{}: {}", path.display(), fault.line, fault.message), fault.help)
                 })?;

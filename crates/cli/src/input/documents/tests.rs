@@ -55,7 +55,7 @@ fn decodes_utf16_and_byte_order_marks() {
     write("app.yaml", b"# town\ntown: K\xf6ln\n".to_vec());
     let refused = Documents::load(&FileArgs::single(directory.path().join("app.yaml")), None).expect_err("Latin-1").render(false);
     assert!(
-        refused.contains("error[E0207]") && refused.contains("it is saved as Latin-1") && refused.contains("app.yaml:2:8"),
+        refused.contains("error[E0207]") && refused.contains("line 2 is not valid UTF-8") && refused.contains("app.yaml:2:8"),
         "{refused}"
     );
     write("hello.wasm", b"\0asm\x0d\0\x01\0".to_vec());
