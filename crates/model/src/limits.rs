@@ -140,6 +140,10 @@ pub const BUCKETS_MAX: usize = 256;
 /// The default for `maxBytes` of all buckets, topics and Volumes together: every server holds all data in memory.
 pub const STORAGE_BYTES_DEFAULT: crate::quantity::Bytes = crate::quantity::Bytes(1 << 30);
 
+/// How many times its `maxBytes` a topic reserves in the memory of the servers: once for its messages, and once for the failed ones.
+/// Part of the storage format.
+pub const TOPIC_RESERVE_FACTOR: u64 = 2;
+
 /// The highest `storage.maxBytes` of the Cluster. A server that catches up receives all data as one snapshot, and has 60 s to install it.
 pub const STORAGE_BYTES_MAX: crate::quantity::Bytes = crate::quantity::Bytes(4 << 30);
 

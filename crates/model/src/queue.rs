@@ -52,7 +52,7 @@ record! {
     pub TOPIC "Topic" as Topic {
         /// Age at which a message is deleted, handled or not. If omitted, it stays until every consumer has handled it.
         "retention": Shape::Duration => optional retention: Option<Millis>,
-        /// The size limit, including an overhead per message. Failed messages have a separate limit of the same size. Without a `provider`, it counts against `storage.maxBytes` of the Cluster.
+        /// The size limit, including an overhead per message. Failed messages have a separate limit of the same size. Without a `provider`, both count against `storage.maxBytes` of the Cluster.
         "maxBytes": Shape::Size; default("64Mi") => max_bytes: Bytes,
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde::{Deserialize, Serialize};
 use storage::{
     DeclaredAt, StoreError,
-    queue::{BulkCounters, FailedStats, TopicCounters},
+    queue::{BulkCounters, TopicCounters},
 };
 use tokio_postgres::Row;
 
@@ -93,11 +93,6 @@ impl Failed {
     /// Takes one message of `bytes` off the sums.
     pub(crate) fn subtract(&mut self, bytes: u64) {
         (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
-    }
-
-    /// Without the time of the oldest.
-    pub(crate) fn stats(self) -> FailedStats {
-        FailedStats { messages: self.messages, bytes: self.bytes, oldest_at: None }
     }
 }
 

@@ -284,7 +284,8 @@ impl Call<'_> {
 
 /// `row` has the column of `oldest_failed!`.
 fn failed_stats(topic: &TopicState, row: &Row) -> FailedStats {
-    FailedStats { oldest_at: optional_number(row, "oldest_failed").map(Timestamp), ..topic.failed.stats() }
+    let oldest_at = optional_number(row, "oldest_failed").map(Timestamp);
+    FailedStats { messages: topic.failed.messages, bytes: topic.failed.bytes, max_bytes: topic.max_bytes, oldest_at }
 }
 
 /// `row` is of [`CHORES`].
@@ -292,7 +293,7 @@ fn has_expired_messages(topic: &TopicState, row: &Row) -> bool {
     let failed = failed_stats(topic, row);
     let ends_at = optional_number(row, "oldest").zip(topic.retention_ms).map(|(at, retention_ms)| at.saturating_add(retention_ms));
     let mut ends = ends_at.into_iter().chain(failed.next_expiry().map(|at| at.0));
-    failed.exceeds(topic.max_bytes) || ends.any(|at| at <= number(row, "now"))
+    ends.any(|at| at <= number(row, "now"))
 }
 
 /// Removes some of the failed messages that are too old, or that have to make room.
@@ -303,13 +304,10 @@ async fn expire_failed(call: &mut Call<'_>, head: &mut Head) -> Result<Vec<State
     let mut removed: Vec<i64> = Vec::new();
     for row in call.one(sql(text).with(space).with(REMOVED_PER_STEP)).await? {
         let stats = failed_stats(topic, &row);
-        if stats.next_expiry().is_some_and(|at| at.0 <= number(&row, "now")) {
-            topic.counters.expired += 1;
-        } else if stats.exceeds(topic.max_bytes) {
-            topic.counters.dropped += 1;
-        } else {
+        if stats.next_expiry().is_none_or(|at| at.0 > number(&row, "now")) {
             break;
         }
+        topic.counters.count_removal_of_oldest(stats);
         topic.failed.subtract(number(&row, "bytes"));
         removed.push(row.get("id"));
     }

@@ -244,9 +244,9 @@ pub fn offered_memory(state: &State, node: &NodeRecord) -> u64 {
     }
 }
 
-/// The `maxBytes` of all buckets, topics and Volumes that the servers hold.
+/// The memory that all buckets, topics and Volumes reserve on each server, including the failed messages of topics.
 pub fn storage_memory(state: &State) -> u64 {
     let buckets = state.stores().flat_map(state::StoreRecord::booked);
-    let topics = state.queues().flat_map(state::QueueRecord::booked);
+    let topics = state.queues().flat_map(state::QueueRecord::booked).map(|bytes| bytes.saturating_mul(model::limits::TOPIC_RESERVE_FACTOR));
     buckets.chain(topics).chain(state.volumes().map(state::VolumeRecord::booked)).fold(0, u64::saturating_add)
 }

@@ -77,6 +77,10 @@ pub const DEAD_LETTER_FULL_DELAY_MS: u64 = 60_000;
 /// How long a topic keeps a failed message, in milliseconds: 14 days outlast most absences of an operator. Part of the format.
 pub const FAILED_RETENTION_MS: u64 = 14 * 86_400_000;
 
+/// How long a topic keeps a failed message even above the size limit, in milliseconds: the event and the alert reach an operator first.
+/// Part of the format.
+pub const FAILED_NOTICE_MS: u64 = 3_600_000;
+
 /// Longest pause between two attempts of a message, unless its consumer asks for more.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
 

@@ -4,6 +4,8 @@ use model::{Code, limits::STORAGE_BYTES_DEFAULT, problem::Problem, quantity::Byt
 use scheduler::capacity::storage_memory;
 use state::{State, command::Change};
 
+const LOWER: &str = "lower `maxBytes` (a topic reserves it twice, to keep failed messages)";
+
 /// E0405 with the index of a document, if `changes` lead from `before` to an `after` that books more memory than before, and more than
 /// the Cluster allows or a server has. What is booked already stays accepted.
 pub(super) fn problem<'a>(
@@ -20,10 +22,10 @@ pub(super) fn problem<'a>(
     if booked.0 <= storage_memory(before) {
         return None;
     }
-    let total = format!("with {object}, all buckets, topics and Volumes have {booked} in `maxBytes`");
+    let total = format!("with {object}, all buckets, topics and Volumes reserve {booked}");
     let allowed = after.cluster_spec().storage_max_bytes();
     let problem = if booked > allowed {
-        let help = "lower `maxBytes`, keep the data in PostgreSQL with `provider`, or raise `storage.maxBytes` of the Cluster";
+        let help = format!("{LOWER}, keep the data in PostgreSQL with `provider`, or raise `storage.maxBytes` of the Cluster");
         Problem::new(Code::E0405, format!("{total}, and the cluster allows at most {allowed}")).help(help)
     } else {
         server_problem(after, booked, &total)?
@@ -36,7 +38,7 @@ fn setting_problem(before: &State, after: &State) -> Option<Problem> {
     let [old, new] = [before, after].map(|state| state.cluster_spec().storage_max_bytes());
     let booked = Bytes(storage_memory(after));
     let problem = if new < old && new < booked {
-        let message = format!("`storage.maxBytes` would be {new}, and all buckets, topics and Volumes have {booked} in `maxBytes`");
+        let message = format!("`storage.maxBytes` would be {new}, and all buckets, topics and Volumes reserve {booked}");
         Problem::new(Code::E0405, message).help(format!("set at least {booked}, or lower their `maxBytes` first"))
     } else {
         server_problem(after, new, &format!("`storage.maxBytes` is {new}")).filter(|_| new > old && new > STORAGE_BYTES_DEFAULT)?
@@ -53,7 +55,7 @@ fn server_problem(state: &State, bytes: Bytes, subject: &str) -> Option<Problem>
     let limit = Bytes((smallest.memory_bytes / if has_peers { 2 } else { 1 }) >> 20 << 20);
     let message = format!("{subject}, and the memory of the server `{}` holds at most {limit}", smallest.name);
     let twice = if has_peers { ", and twice while it catches up from a snapshot" } else { "" };
-    let help = format!("lower `maxBytes`, or give the servers more memory: each holds all the data{twice}");
+    let help = format!("{LOWER}, or give the servers more memory: each holds all the data{twice}");
     (bytes > limit).then(|| Problem::new(Code::E0405, message).help(help))
 }
 

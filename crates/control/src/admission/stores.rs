@@ -46,7 +46,7 @@ pub fn id_of(part: &Part, state: &State) -> Option<u64> {
     }
 }
 
-/// The keys or messages of `part`, and their bytes. Failed messages count, and have a `maxBytes` of their own.
+/// The keys or messages of `part`, and their bytes. Failed messages count up to their own `maxBytes`, which they may exceed for a time.
 pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
     let usage = match part.kind {
         DataKind::Store => state.bucket(&BucketId { store: part.object.clone(), bucket: part.name.clone() }).map(|bucket| {
@@ -56,7 +56,7 @@ pub fn usage(part: &Part, state: &State, storage: &dyn Contents) -> (u64, u64) {
         DataKind::Queue => state.topic(&TopicId { queue: part.object.clone(), topic: part.name.clone() }).map(|topic| {
             let stats = storage.topic_stats(topic.id, Default::default());
             let failed = storage.failed_stats(topic.id);
-            (stats.messages + failed.messages, stats.bytes.max(failed.bytes))
+            (stats.messages + failed.messages, stats.bytes.max(failed.bytes.min(topic.limits.max_bytes)))
         }),
         DataKind::Volume => state.volume(&part.object).map(|volume| {
             let usage = storage.usage(volume.bucket);

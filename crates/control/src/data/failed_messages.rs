@@ -15,16 +15,17 @@ pub enum Notice {
     Kept,
     Expiring,
     NearlyFull,
+    Dropping,
 }
 
 impl Notice {
-    /// None without failed messages.
-    pub fn of(failed: FailedStats, max_bytes: u64, now: Timestamp) -> Option<Self> {
+    /// None without failed messages. `dropped` counts the messages that the topic has dropped since the last other notice.
+    pub fn of(failed: FailedStats, dropped: u64, now: Timestamp) -> Option<Self> {
         let left_ms = failed.next_expiry()?.0.saturating_sub(now.0);
         // Large messages displace each other long before they reach the share.
-        let lacks_room = failed.bytes + failed.bytes / failed.messages.max(1) > max_bytes;
-        Some(if lacks_room || failed.bytes.saturating_mul(100) >= max_bytes.saturating_mul(FULL_PERCENT_MIN) {
-            Self::NearlyFull
+        let lacks_room = failed.bytes + failed.bytes / failed.messages.max(1) > failed.max_bytes;
+        Some(if lacks_room || failed.bytes.saturating_mul(100) >= failed.max_bytes.saturating_mul(FULL_PERCENT_MIN) {
+            if dropped > 0 { Self::Dropping } else { Self::NearlyFull }
         } else if left_ms <= EXPIRY_NOTICE_MS {
             Self::Expiring
         } else {
@@ -32,11 +33,13 @@ impl Notice {
         })
     }
 
-    pub fn message(self, topic: &TopicId, failed: FailedStats, max_bytes: u64) -> String {
+    pub fn message(self, topic: &TopicId, failed: FailedStats, dropped: u64) -> String {
+        let limit = Bytes(failed.max_bytes);
         let outlook = match self {
-            Self::Kept => "each for 14 days".to_owned(),
+            Self::Kept => format!("each for 14 days, up to {limit} in all"),
             Self::Expiring => "and deletes the oldest within 3 days".to_owned(),
-            Self::NearlyFull => format!("and deletes the oldest to stay below {}, which is near", Bytes(max_bytes)),
+            Self::NearlyFull => format!("and will soon delete the oldest to stay below {limit}"),
+            Self::Dropping => format!("and has dropped {} at the limit of {limit}", counted(Some(dropped), "message")),
         };
         let (count, within) = (counted(Some(failed.messages), "failed message"), topic.queue.namespace.within());
         format!("the topic `{topic}` keeps {count}, {outlook}:   shoal queue retry {topic}{within}")
@@ -48,16 +51,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gives_notice_before_either_limit() {
-        let notice = |bytes, days: u64| {
-            let failed = FailedStats { messages: 10, bytes, oldest_at: Some(Timestamp(0)) };
-            Notice::of(failed, 1_000, Timestamp(days * 86_400_000))
-        };
-        assert_eq!(Notice::of(FailedStats::default(), 1_000, Timestamp(0)), None);
-        assert_eq!(notice(799, 10), Some(Notice::Kept));
-        assert_eq!(notice(799, 11), Some(Notice::Expiring));
-        assert_eq!(notice(800, 0), Some(Notice::NearlyFull));
-        let large = FailedStats { messages: 2, bytes: 700, oldest_at: Some(Timestamp(0)) };
-        assert_eq!(Notice::of(large, 1_000, Timestamp(0)), Some(Notice::NearlyFull));
+    fn gives_notice_before_either_limit_and_after_a_loss() {
+        assert_eq!(Notice::of(FailedStats::default(), 0, Timestamp(0)), None);
+        for (messages, bytes, dropped, days, expected) in [
+            (10, 799, 0, 10, Notice::Kept),
+            (10, 799, 0, 11, Notice::Expiring),
+            (10, 800, 0, 0, Notice::NearlyFull),
+            (2, 700, 0, 0, Notice::NearlyFull),
+            (10, 1_900, 0, 0, Notice::NearlyFull),
+            (10, 1_900, 3, 0, Notice::Dropping),
+            // Another consumer of the topic has `deadLetter: none`.
+            (10, 100, 3, 0, Notice::Kept),
+        ] {
+            let failed = FailedStats { messages, bytes, max_bytes: 1_000, oldest_at: Some(Timestamp(0)) };
+            assert_eq!(Notice::of(failed, dropped, Timestamp(days * 86_400_000)), Some(expected), "{failed:?}");
+        }
     }
 }

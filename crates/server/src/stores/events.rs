@@ -7,12 +7,12 @@ use std::{
 
 use api::v1::DataOwner;
 use control::data::{failed_messages::Notice, unknown};
-use model::queue::TopicId;
+use model::{id::Timestamp, queue::TopicId};
 use state::{
     Command, EventKind, State,
     command::{CommandV1, DataEvent, DataEventKind, LEDGER_SCHEMA},
 };
-use storage::{Contents as _, command::FAILED_MESSAGES_SCHEMA, queue::FailedStats};
+use storage::{Contents, command::FAILED_MESSAGES_SCHEMA, queue::FailedStats};
 use tokio::time::{Instant, sleep};
 
 use super::{databases::Surveyed, member::StorageMember};
@@ -86,21 +86,29 @@ async fn report_unknown_data(member: &StorageMember) {
 async fn report_failed_messages(member: &StorageMember) {
     // By topic: what was said last, and when.
     let mut reported: BTreeMap<u64, (Notice, Instant)> = BTreeMap::new();
+    // By topic: its count of dropped messages before its failed messages began to be displaced.
+    let mut baselines: BTreeMap<u64, u64> = BTreeMap::new();
     loop {
         sleep(DATABASE_SURVEY_EVERY).await;
         let state = until(member, |state| state.has_schema(FAILED_MESSAGES_SCHEMA) && state.queues().next().is_some()).await;
         reported.retain(|_, (_, at)| at.elapsed() < FAILED_MESSAGES_EVENT_EVERY);
+        baselines.retain(|id, _| state.queues().any(|queue| queue.topics.values().any(|topic| topic.id == *id)));
         for queue in state.queues().collect::<Vec<_>>() {
             for (name, topic) in &queue.topics {
-                let Some(failed) = failed_stats(member, &state, topic.id) else { continue };
-                let Some(notice) = Notice::of(failed, topic.limits.max_bytes, clock::now()) else {
+                let Some((failed, total)) = failed_stats(member, &state, topic.id) else { continue };
+                let dropped = total.saturating_sub(*baselines.entry(topic.id).or_insert(total));
+                let notice = Notice::of(failed, dropped, clock::now());
+                if notice != Some(Notice::Dropping) {
+                    baselines.insert(topic.id, total);
+                }
+                let Some(notice) = notice else {
                     reported.remove(&topic.id);
                     continue;
                 };
                 if reported.get(&topic.id).is_none_or(|(known, _)| *known != notice) {
                     reported.insert(topic.id, (notice, Instant::now()));
                     let id = TopicId { queue: queue.id.clone(), topic: name.clone() };
-                    let message = notice.message(&id, failed, topic.limits.max_bytes);
+                    let message = notice.message(&id, failed, dropped);
                     write(member, DataEventKind::FailedMessages, format!("queue/{}", queue.id), message).await;
                 }
             }
@@ -108,13 +116,14 @@ async fn report_failed_messages(member: &StorageMember) {
     }
 }
 
-/// None while this server does not know them.
-fn failed_stats(member: &StorageMember, state: &State, topic: u64) -> Option<FailedStats> {
+/// With the count of the topic's dropped messages. None while this server does not know them.
+fn failed_stats(member: &StorageMember, state: &State, topic: u64) -> Option<(FailedStats, u64)> {
+    let read = |contents: &dyn Contents| (contents.failed_stats(topic), contents.topic_stats(topic, Timestamp::default()).counters.dropped);
     let surveyed = member.databases.surveyed(state, topic, |surveyed| match surveyed {
-        Surveyed::Found(summary) => Some(summary.failed_stats(topic)),
+        Surveyed::Found(summary) => Some(read(summary)),
         Surveyed::Unknown | Surveyed::Failed => None,
     });
-    surveyed.unwrap_or_else(|| Some(member.open_log()?.state().0.failed_stats(topic)))
+    surveyed.unwrap_or_else(|| Some(read(&member.open_log()?.state().0)))
 }
 
 /// The first state that takes these events, and for which `condition` holds.

@@ -4,7 +4,10 @@ use model::id::Timestamp;
 use rpds::RedBlackTreeMapSync;
 
 use super::message::Message;
-use crate::{command::TopicSettings, limits::FAILED_RETENTION_MS};
+use crate::{
+    command::TopicSettings,
+    limits::{FAILED_NOTICE_MS, FAILED_RETENTION_MS},
+};
 
 /// What a consumer wants done with a message that has failed for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub enum Destination {
 pub struct FailedStats {
     pub messages: u64,
     pub bytes: u64,
+    /// Their size limit, which is the `maxBytes` of the topic.
+    pub max_bytes: u64,
     /// When the oldest one failed.
     pub oldest_at: Option<Timestamp>,
 }
@@ -53,14 +58,15 @@ impl FailurePolicy {
 }
 
 impl FailedStats {
-    /// When the oldest one is deleted.
+    /// When the oldest one is deleted. Part of the format.
     pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.oldest_at.map(|at| Timestamp(at.0.saturating_add(FAILED_RETENTION_MS)))
+        let kept_ms = if self.exceeds_limit() { FAILED_NOTICE_MS } else { FAILED_RETENTION_MS };
+        self.oldest_at.map(|at| Timestamp(at.0.saturating_add(kept_ms)))
     }
 
     /// Whether the oldest one has to make room. The newest always stays. Part of the format.
-    pub fn exceeds(&self, max_bytes: u64) -> bool {
-        self.bytes > max_bytes && self.messages > 1
+    pub fn exceeds_limit(&self) -> bool {
+        self.bytes > self.max_bytes && self.messages > 1
     }
 }
 
@@ -84,9 +90,9 @@ impl FailedMessages {
         oldest.inspect(|id| self.remove(*id)).is_some()
     }
 
-    pub(crate) fn stats(&self) -> FailedStats {
+    pub(crate) fn stats(&self, max_bytes: u64) -> FailedStats {
         let oldest_at = self.messages.first().map(|(_, message)| message.at);
-        FailedStats { messages: self.messages.size() as u64, bytes: self.bytes, oldest_at }
+        FailedStats { messages: self.messages.size() as u64, bytes: self.bytes, max_bytes, oldest_at }
     }
 
     /// What the hash of the state covers: nothing while there is no message. Part of the format.

@@ -59,7 +59,10 @@ impl Storage {
         };
         match destination {
             Destination::DeadLetter(target) => match self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None)) {
-                Ok(_) => self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1),
+                Ok(_) => {
+                    self.topics.get_mut(&target.id).expect("it has the letter").fit_reserve(target.max_bytes);
+                    self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1)
+                }
                 Err(_) => self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS),
             },
             Destination::Kept => {
@@ -106,6 +109,8 @@ impl Storage {
             let holder = self.topics.get_mut(&topic)?;
             holder.failed.remove(id);
             holder.remove(id);
+            let source = self.topics.get_mut(&origin.topic)?;
+            source.fit_reserve(source.head.max_bytes);
             Some(())
         };
         ids.iter().filter_map(|id| give_back(*id)).count() as u64
@@ -127,7 +132,7 @@ impl Storage {
     }
 
     pub fn failed_stats(&self, topic: u64) -> FailedStats {
-        self.topics.get(&topic).map(|topic| topic.failed.stats()).unwrap_or_default()
+        self.topics.get(&topic).map(Topic::failed_stats).unwrap_or_default()
     }
 
     /// As [`Self::messages`], for the failed ones.

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::Timestamp;
+use model::{id::Timestamp, limits::TOPIC_RESERVE_FACTOR};
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 use super::{
     deduplication::RecentKeys,
-    failed::FailedMessages,
+    failed::{FailedMessages, FailedStats},
     message::{Delivery, Message, NewMessage},
 };
 use crate::{
@@ -61,6 +61,11 @@ pub struct TopicCounters {
 }
 
 impl TopicCounters {
+    /// Counts the oldest of the `failed` messages, whose [`FailedStats::next_expiry`] has come.
+    pub fn count_removal_of_oldest(&mut self, failed: FailedStats) {
+        if failed.exceeds_limit() { self.dropped += 1 } else { self.expired += 1 }
+    }
+
     /// Each with its name in the API.
     pub fn named(self) -> [(&'static str, u64); 6] {
         let Self { published, handled, retried, dead_lettered, dropped, expired } = self;
@@ -175,6 +180,7 @@ impl Topic {
         let due = (new.delay_ms > 0).then(|| Timestamp(now.0.saturating_add(new.delay_ms)));
         let message = Message { at: now, due, headers: new.headers.clone(), body: new.body.clone(), dead_letter: None };
         let id = self.append(message, max_bytes, None)?;
+        self.fit_reserve(max_bytes);
         if let Some(key) = new.key {
             self.keys.insert(id, key, Timestamp(now.0.saturating_add(DEDUPLICATION_MS)));
             if self.keys.count() > 1_024 + max_bytes / DEDUPLICATION_KEY_BYTES {
@@ -200,15 +206,25 @@ impl Topic {
         Ok(id)
     }
 
-    /// Adds `letter` to the failed messages, whose oldest make room for it. Returns its id.
+    /// Adds `letter` to the failed messages, and returns its id.
     pub(crate) fn keep(&mut self, letter: Message) -> u64 {
         self.head.last_id += 1;
         self.failed.insert(self.head.last_id, letter);
-        while self.failed.stats().exceeds(self.head.max_bytes) {
+        self.fit_reserve(self.head.max_bytes);
+        self.head.last_id
+    }
+
+    /// Above their own limit, failed messages use the room that the other messages leave. The oldest give that room back at once, so
+    /// the topic stays within its reserved memory and refuses no publisher for them.
+    pub(crate) fn fit_reserve(&mut self, max_bytes: u64) {
+        while self.failed_stats().exceeds_limit() && self.bytes() > max_bytes.saturating_mul(TOPIC_RESERVE_FACTOR) {
             self.failed.remove_oldest();
             self.head.counters.dropped += 1;
         }
-        self.head.last_id
+    }
+
+    pub(crate) fn failed_stats(&self) -> FailedStats {
+        self.failed.stats(self.head.max_bytes)
     }
 
     pub(crate) fn insert(&mut self, id: u64, message: Message) {
@@ -250,14 +266,14 @@ impl Topic {
 
     /// Returns how many there were.
     pub(crate) fn purge_failed(&mut self) -> u64 {
-        let count = std::mem::take(&mut self.failed).stats().messages;
+        let count = std::mem::take(&mut self.failed).messages.size() as u64;
         self.bulk_counters.purged += count;
         count
     }
 
     /// Its messages, including the failed ones.
     pub(crate) fn count(&self) -> u64 {
-        self.messages.size() as u64 + self.failed.stats().messages
+        self.messages.size() as u64 + self.failed_stats().messages
     }
 
     /// Returns how many messages there were.
@@ -345,7 +361,7 @@ impl Topic {
     }
 
     pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
-        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).chain(self.failed.stats().next_expiry()).min()
+        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).chain(self.failed_stats().next_expiry()).min()
     }
 
     /// Removes one message or idempotency key whose time is over, if there is one.
@@ -355,8 +371,9 @@ impl Topic {
             self.head.counters.expired += 1;
             return true;
         }
-        if self.failed.stats().next_expiry().is_some_and(|at| at <= now) {
-            self.head.counters.expired += 1;
+        let failed = self.failed_stats();
+        if failed.next_expiry().is_some_and(|at| at <= now) {
+            self.head.counters.count_removal_of_oldest(failed);
             return self.failed.remove_oldest();
         }
         self.keys.next_expiry().filter(|at| *at <= now).map(|_| self.keys.remove_oldest()).is_some()
@@ -374,7 +391,7 @@ impl Topic {
 
     /// Including the failed messages.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes + self.failed.stats().bytes
+        self.bytes + self.failed_stats().bytes
     }
 
     pub(crate) fn stats(&self, now: Timestamp) -> TopicStats {

@@ -3,7 +3,7 @@
 use model::id::Timestamp;
 use storage::{
     command::{Command, Operation, Outcome, TopicSettings, Written},
-    limits::FAILED_RETENTION_MS,
+    limits::{FAILED_NOTICE_MS, FAILED_RETENTION_MS},
     queue::NewMessage,
     wire,
 };
@@ -43,16 +43,50 @@ fn a_retry_can_name_another_consumer_if_that_exists() {
     }
 }
 
-#[test]
-fn the_oldest_make_room_and_no_publisher_is_refused() {
+/// Four of these messages fill the limit.
+fn with_burst(messages: usize) -> Fixture {
     let mut fixture = Fixture::with_messages(&["a"], 0);
-    for _ in 0..6 {
-        let published = fixture.publish(NewMessage { body: vec![0; 250_000].into(), ..NewMessage::default() });
-        assert!(matches!(published, Outcome::Written(_)));
+    for _ in 0..messages {
+        publish_large(&mut fixture);
         fail_in(&mut fixture, ORDERS, "a", None);
     }
-    let stats = fixture.storage.topic_stats(ORDERS.id, Timestamp(0));
-    assert_eq!((failed_ids(&fixture), stats.bytes, stats.counters.dropped), (vec![6, 8, 10, 12], 0, 2));
+    fixture
+}
+
+fn publish_large(fixture: &mut Fixture) {
+    let published = fixture.publish(NewMessage { body: vec![0; 250_000].into(), ..NewMessage::default() });
+    assert!(matches!(published, Outcome::Written(_)));
+    assert!(fixture.storage.holdings()[0].bytes <= 2 * ORDERS.max_bytes);
+}
+
+fn dropped(fixture: &Fixture) -> u64 {
+    fixture.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.dropped
+}
+
+#[test]
+fn a_burst_above_the_limit_is_kept_for_the_notice_period() {
+    let mut fixture = with_burst(6);
+    let due = fixture.now + FAILED_NOTICE_MS;
+    assert_eq!(fixture.storage.next_expiry(), Some(Timestamp(due)));
+    fixture.apply(Command::Expire { at: Timestamp(due - 1) });
+    assert_eq!((failed_ids(&fixture).len(), dropped(&fixture)), (6, 0));
+    fixture.apply(Command::Expire { at: Timestamp(due) });
+    assert_eq!((failed_ids(&fixture), dropped(&fixture)), (vec![6, 8, 10, 12], 2));
+}
+
+#[test]
+fn a_topic_stays_within_its_reserve_and_refuses_no_publisher() {
+    let mut fixture = with_burst(10);
+    assert_eq!((failed_ids(&fixture).len(), dropped(&fixture)), (8, 2));
+    (0..4).for_each(|_| publish_large(&mut fixture));
+    assert_eq!((failed_ids(&fixture), fixture.ids(ORDERS).len()), (vec![14, 16, 18, 20], 4));
+}
+
+#[test]
+fn a_retry_displaces_no_failed_message() {
+    let mut fixture = with_burst(8);
+    fixture.operate(Operation::Redrive { topic: ORDERS.id, ids: failed_ids(&fixture).into_iter().rev().collect() });
+    assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (4, 4, 0));
 }
 
 #[test]

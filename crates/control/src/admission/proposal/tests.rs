@@ -213,15 +213,15 @@ fn stores_and_queues_grow_only_within_the_smallest_server() {
     assert!(refused(&state, &[store(1_024)]).is_none(), "a single server installs no snapshot");
     write(&mut state, &request("first", &[store(400)]));
     join_server(&mut state, 7, 0);
-    assert!(refused(&state, &[queue(112)]).is_none(), "unknown memory is no limit");
-    assert_eq!(refused(&state, &[store(400), queue(113)]).expect("more than half of 1Gi").0, 1);
+    assert!(refused(&state, &[queue(56)]).is_none(), "unknown memory is no limit");
+    assert_eq!(refused(&state, &[store(400), queue(57)]).expect("with its failed messages, more than half of 1Gi").0, 1);
     join_server(&mut state, 8, 600);
     let (_, problem) = refused(&state, &[store(401)]).expect("it grows");
     assert_eq!(
         problem.message,
-        "with Store `x`, all buckets, topics and Volumes have 401Mi in `maxBytes`, and the memory of the server `s8` holds at most 300Mi"
+        "with Store `x`, all buckets, topics and Volumes reserve 401Mi, and the memory of the server `s8` holds at most 300Mi"
     );
-    for accepted in [vec![store(400)], vec![store(350)], vec![queue(50), store(350)]] {
+    for accepted in [vec![store(400)], vec![store(350)], vec![queue(25), store(350)]] {
         assert!(refused(&state, &accepted).is_none(), "{accepted:?}");
     }
 }

@@ -30,7 +30,7 @@ const STORE: &str = "calls";
 /// A topic for each app, with room for the backlog of a long run.
 const DATA: &str = "apiVersion: shoal.dev/v1\nkind: Store\nmetadata: {name: calls}\nspec: {buckets: {values: {}}}\n---\n\
                     apiVersion: shoal.dev/v1\nkind: Queue\nmetadata: {name: calls}\n\
-                    spec: {topics: {calls: {maxBytes: 256Mi}, calls-js: {maxBytes: 256Mi}}}\n";
+                    spec: {topics: {calls: {maxBytes: 224Mi}, calls-js: {maxBytes: 224Mi}}}\n";
 
 const KEYS_PATH: &str = "/v1/namespaces/default/stores/calls/buckets/values/keys";
 const QUEUE_PATH: &str = "/v1/namespaces/default/queues/calls";

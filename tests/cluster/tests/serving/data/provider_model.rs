@@ -150,19 +150,15 @@ impl Pair {
         self.apply(sequence, operations).await;
     }
 
-    /// A batch of its own, because a database makes room for a failed message only afterwards.
+    /// Stays below the limit of failed messages: above it, only the servers are short of memory.
     async fn fail_message(&mut self, sequence: u64) {
         let position = self.pick(&[0, 1]);
         let (topic, dead_letter) = (TOPICS[position].id, self.pick(&[None, Some(TOPICS[1 - position])]));
-        let Some((id, _)) = self.storage.messages(topic, 0).last() else { return };
+        let has_room = self.storage.failed_stats(topic).bytes < TOPICS[position].max_bytes / 2;
+        let Some((id, _)) = self.storage.messages(topic, 0).last().filter(|_| has_room) else { return };
         let settlement = Settlement::Fail { attempt: 1, reason: "x".repeat(250) };
         let consumer = self.pick(&CONSUMERS).to_owned();
         self.apply(sequence, vec![(0, Operation::SettleOrKeep { topic, consumer, id, settlement, dead_letter })]).await;
-        let part = &self.parts[1 + position];
-        if answer(|| self.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), true)) {
-            answer(|| self.database.expire(part)).await.expect("an answer");
-            self.seen.insert("Displaced".to_owned());
-        }
     }
 
     async fn apply(&mut self, sequence: u64, operations: Vec<(u32, Operation)>) {
@@ -294,7 +290,7 @@ async fn random_operations_end_alike() {
             answer(|| pair.database.collect_garbage()).await.expect("an answer");
         }
     }
-    for kind in ["Cleared", "ConditionFailed", "BucketFull", "TopicFull", "NotANumber", "Overflow", "Displaced"] {
+    for kind in ["Cleared", "ConditionFailed", "BucketFull", "TopicFull", "NotANumber", "Overflow"] {
         assert!(pair.seen.contains(kind), "no operation ended with {kind}");
     }
 }
@@ -317,7 +313,7 @@ async fn a_watch_from_before_a_forgotten_deletion_must_list_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_message_expires_after_14_days() {
+async fn failed_messages_stay_for_an_hour_above_their_limit_and_for_14_days_below_it() {
     let Some(postgres) = Postgres::start().await else { return };
     let mut pair = Pair::new(&postgres);
     pair.align_ids(&postgres).await;
@@ -325,15 +321,19 @@ async fn a_failed_message_expires_after_14_days() {
     let (part, configuration) = (pair.parts[1].clone(), TopicConfiguration::new(topic, consumers.clone()));
     answer(|| pair.database.configure(&part, &configuration, 1)).await.expect("an answer");
     pair.storage.apply(&Command::ConfigureTopicV2 { topic, consumers, as_of: 1 });
-    pair.apply(1, vec![(0, Operation::Publish { topic, message: NewMessage::default() })]).await;
-    let (id, settlement) =
-        (pair.storage.messages(topic.id, 0).next().expect("a message").0, Settlement::Fail { attempt: 1, reason: String::new() });
-    pair.apply(2, vec![(0, Operation::SettleOrKeep { topic: topic.id, consumer: "a".to_owned(), id, settlement, dead_letter: None })])
-        .await;
-    for (days, is_expired) in [(13, false), (1, true)] {
-        postgres.sql(&format!("UPDATE shoal.messages SET at = at - {}", days * DAY_MS));
-        assert!(answer(|| pair.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), is_expired)));
+    // Two of these fit into the limit.
+    for sequence in [1, 3, 5] {
+        let message = NewMessage { body: vec![0; 2_200].into(), ..NewMessage::default() };
+        pair.apply(sequence, vec![(0, Operation::Publish { topic, message })]).await;
+        let id = pair.storage.messages(topic.id, 0).next().expect("a message").0;
+        let settlement = Settlement::Fail { attempt: 1, reason: String::new() };
+        let keep = Operation::SettleOrKeep { topic: topic.id, consumer: "a".to_owned(), id, settlement, dead_letter: None };
+        pair.apply(sequence + 1, vec![(0, keep)]).await;
+    }
+    for (later_ms, is_due, left) in [(0, false, "3"), (DAY_MS / 24, true, "2"), (13 * DAY_MS, false, "2"), (DAY_MS, true, "0")] {
+        postgres.sql(&format!("UPDATE shoal.messages SET at = at - {later_ms}"));
+        assert!(answer(|| pair.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), is_due)));
         answer(|| pair.database.expire(&part)).await.expect("an answer");
-        assert_eq!(postgres.sql("SELECT count(*) FROM shoal.messages") == "0", is_expired);
+        assert_eq!(postgres.sql("SELECT count(*) FROM shoal.messages"), left);
     }
 }
