@@ -193,7 +193,8 @@ pub fn attempt_id(run: u64, index: u32, attempt: u32) -> String {
 
 /// The delay before the next attempt of a task: from 1 s, doubling up to 5 minutes.
 pub fn retry_pause(failures: u32) -> Duration {
-    failures.checked_sub(1).map_or(Duration::ZERO, |doublings| Duration::from_secs((1_u64 << doublings.min(20)).min(300)))
+    let backoff = crate::backoff::Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+    if failures == 0 { Duration::ZERO } else { backoff.delay_after(failures) }
 }
 
 #[cfg(test)]

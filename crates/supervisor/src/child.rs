@@ -9,6 +9,7 @@ use std::{
 };
 
 use command_fds::CommandFdExt;
+use model::backoff::Backoff;
 use rustix::process::{Pid, Signal};
 use tokio::process::Child;
 use tokio_util::sync::CancellationToken;
@@ -83,10 +84,8 @@ pub enum ChildEvent {
 }
 
 /// Delays before a child is restarted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RestartBackoff {
-    next: Duration,
-}
+#[derive(Debug)]
+pub struct RestartBackoff(Backoff);
 
 impl ChildRole {
     pub fn command(self) -> &'static str {
@@ -113,7 +112,7 @@ impl fmt::Display for ChildRole {
 
 impl Default for RestartBackoff {
     fn default() -> Self {
-        Self { next: RESTART_WAIT_MIN }
+        Self(Backoff::new(RESTART_WAIT_MIN, RESTART_WAIT_MAX))
     }
 }
 
@@ -121,12 +120,10 @@ impl RestartBackoff {
     /// The delay before the restart of a child that lived for `life`.
     pub fn delay_after(&mut self, life: Duration) -> Duration {
         if life >= RESTART_LIFE_MIN {
-            *self = Self::default();
+            self.0.reset();
             return Duration::ZERO;
         }
-        let wait = self.next;
-        self.next = (wait * 2).min(RESTART_WAIT_MAX);
-        wait
+        self.0.next_delay()
     }
 }
 

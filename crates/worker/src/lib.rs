@@ -11,7 +11,6 @@
 
 mod agent;
 mod assignment;
-mod backoff;
 mod clock;
 mod control_plane;
 mod directories;

@@ -75,6 +75,11 @@ pub const RETRY_WAIT_MIN: Duration = Duration::from_millis(50);
 /// Longest delay between retries: a control plane that is back is found within two seconds.
 pub const RETRY_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The delays between retries after transient failures.
+pub fn retry_backoff() -> model::backoff::Backoff {
+    model::backoff::Backoff::with_jitter(RETRY_WAIT_MIN, RETRY_WAIT_MAX)
+}
+
 /// Attempts of a transiently failing job before its placement is marked as failed: about 15 s with the delays above.
 pub const STEP_TRIES_MAX: u32 = 12;
 

@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, PoisonError},
 };
 
+use model::backoff::Backoff;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -78,7 +79,7 @@ async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<
 
 /// A wake request also starts a new sandbox if the previous sandbox has ended.
 async fn keep_awake(program: Arc<Program>, ordinal: u32) {
-    let mut restart_delay = WAKE_INTERVAL_MAX;
+    let mut restarts = Backoff::new(2 * WAKE_INTERVAL_MAX, RESTART_DELAY_MAX);
     while !program.shared.ending.is_cancelled() {
         // A request that waits would displace work that continues after a response.
         if program.reuse.is_occupied(ordinal) {
@@ -87,15 +88,12 @@ async fn keep_awake(program: Arc<Program>, ordinal: u32) {
         }
         let delay = match wake(&program, ordinal, BACKGROUND_REQUEST_ID).await {
             Ok(wanted) => {
-                restart_delay = WAKE_INTERVAL_MAX;
+                restarts.reset();
                 wanted.unwrap_or(WAKE_INTERVAL_MAX).clamp(WAKE_INTERVAL_MIN, WAKE_INTERVAL_MAX)
             }
             Err(SandboxError::Busy { .. }) => WAKE_INTERVAL_MAX,
             // The error is in the log of the component.
-            Err(_) => {
-                restart_delay = (restart_delay * 2).min(RESTART_DELAY_MAX);
-                restart_delay
-            }
+            Err(_) => restarts.next_delay(),
         };
         sleep(delay).await;
     }

@@ -12,7 +12,7 @@ use bootstrap::founding::{
     cluster::{self, FoundingError, identity_dir},
     log_watermark,
 };
-use model::problem::chain;
+use model::{backoff::Backoff, problem::chain};
 use tokio_util::task::AbortOnDropHandle;
 use transport::{
     Authorities, AuthorityCertificate, AuthorityPin, ClusterId, ClusterKey, Credentials, DialError, HANDSHAKE_TIMEOUT, JoinToken, KeyPair,
@@ -133,7 +133,7 @@ pub async fn join_cluster(node: &Node, joining: &JoinParameters<'_>) -> Result<E
 /// Downloads the cluster key from a server, beginning with the one that admitted this node. Retries without end,
 /// because the node is a member by now.
 async fn fetch_cluster_key(servers: &[String], credentials: &Credentials) -> Result<ClusterKey, FoundingError> {
-    let mut wait = JOIN_WAIT_MIN;
+    let mut backoff = Backoff::new(JOIN_WAIT_MIN, JOIN_WAIT_MAX);
     for address in servers.iter().cycle() {
         match cluster::fetch_cluster_key(address, credentials.clone()).await {
             Err(error) if !error.is_refusal() => {
@@ -141,8 +141,7 @@ async fn fetch_cluster_key(servers: &[String], credentials: &Credentials) -> Res
             }
             ended => return ended,
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(JOIN_WAIT_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
     unreachable!("at least one server admitted this node")
 }
@@ -166,9 +165,10 @@ enum JoinFailure {
 
 /// Sends the request to all servers in turn until one answers.
 async fn request_join(node: &Node, joining: &JoinParameters<'_>, keys: &[(Role, KeyPair)]) -> Result<JoinSuccess, StartError> {
-    let mut wait = JOIN_WAIT_MIN;
+    let mut backoff = Backoff::new(JOIN_WAIT_MIN, JOIN_WAIT_MAX);
     let mut refusals = 0;
     loop {
+        let wait = backoff.next_delay();
         for address in &joining.addresses {
             let why = match try_server(node, joining, address, keys).await {
                 Ok(joined) => return Ok(joined),
@@ -191,7 +191,6 @@ async fn request_join(node: &Node, joining: &JoinParameters<'_>, keys: &[(Role, 
             }
         }
         tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(JOIN_WAIT_MAX);
     }
 }
 

@@ -1,11 +1,8 @@
 //! The task that connects a channel: one attempt for all waiting requests, with exponential backoff.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use arc_swap::ArcSwapOption;
@@ -14,6 +11,7 @@ use hyper::{
     rt::Executor as _,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
+use model::backoff::Backoff;
 use tokio::{
     io::AsyncBufReadExt,
     sync::{mpsc, oneshot},
@@ -50,7 +48,8 @@ impl ActiveConnection {
 
 /// Runs until the channel is dropped.
 pub(super) async fn run_connector(config: ChannelConfig, active: Arc<ActiveConnection>, mut requests: mpsc::Receiver<ConnectionRequest>) {
-    let mut backoff = Backoff::new(Instant::now());
+    let mut backoff = Backoff::new(RECONNECT_BACKOFF_MIN, RECONNECT_BACKOFF_MAX);
+    let mut next_attempt = Instant::now();
     let mut idle_check = config.idle_max.map(|length| {
         let mut idle_check = tokio::time::interval(length);
         idle_check.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -73,11 +72,11 @@ pub(super) async fn run_connector(config: ChannelConfig, active: Arc<ActiveConne
             let _ = request.send(Ok(connection));
             continue;
         }
-        sleep_until(backoff.next).await;
+        sleep_until(next_attempt).await;
         if request.is_closed() {
             continue;
         }
-        backoff.begin(Instant::now());
+        next_attempt = Instant::now() + backoff.next_delay();
         match connect(&config).await {
             Ok(connection) => {
                 backoff.reset();
@@ -139,47 +138,5 @@ async fn dial(config: &ChannelConfig) -> Result<Stream, DialError> {
             Some(alert) => DialError::RejectedByPeer { to, alert },
             None => DialError::Disconnected { to, source },
         }),
-    }
-}
-
-/// Exponential backoff between connection attempts.
-struct Backoff {
-    next: Instant,
-    length: Duration,
-}
-
-impl Backoff {
-    fn new(now: Instant) -> Self {
-        Self { next: now, length: RECONNECT_BACKOFF_MIN }
-    }
-
-    /// Starts an attempt, and doubles the delay for the next one.
-    fn begin(&mut self, now: Instant) {
-        self.next = now + self.length;
-        self.length = (self.length * 2).min(RECONNECT_BACKOFF_MAX);
-    }
-
-    fn reset(&mut self) {
-        self.length = RECONNECT_BACKOFF_MIN;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backoff_doubles_up_to_limit() {
-        let start = Instant::now();
-        let mut backoff = Backoff::new(start);
-        let mut waits = Vec::new();
-        for _ in 0..7 {
-            backoff.begin(start);
-            waits.push((backoff.next - start).as_millis());
-        }
-        assert_eq!(waits, [20, 40, 80, 160, 320, 500, 500]);
-        backoff.reset();
-        backoff.begin(start);
-        assert_eq!((backoff.next - start).as_millis(), 20);
     }
 }

@@ -18,6 +18,7 @@ use std::{
 use api::node::{AssignedFile, AssignedProgram, AssignmentPart};
 use model::{
     Code,
+    backoff::Backoff,
     id::{AppId, Digest, PlacementId},
 };
 use tokio::{
@@ -38,9 +39,8 @@ use crate::{
         secrets::{MissingSecret, RouteCertificates, SecretStore, SecretUpdate, take_secrets},
         state::{AgentStatus, AssignmentState, ProgramKey, is_same_program},
     },
-    backoff::Backoff,
     control_plane::AssignmentOffer,
-    limits::{INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, STEP_TRIES_MAX},
+    limits::{INSTANCE_DRAIN_MIN, INSTANCE_DRAIN_REMOTE_MIN, RETRY_WAIT_MAX, RETRY_WAIT_MIN, STEP_TRIES_MAX},
     programs::{
         ProgramSlot, Programs,
         engine::{Engine, JobError, RetryPolicy},
@@ -531,7 +531,7 @@ impl<E: Engine> RunningAgent<E> {
     }
 
     fn retry_later(&mut self, job: Job) {
-        let wait = Backoff::delay_after(self.failures.get(&job).copied().unwrap_or_default());
+        let wait = Backoff::new(RETRY_WAIT_MIN, RETRY_WAIT_MAX).delay_after(self.failures.get(&job).copied().unwrap_or_default());
         self.retry_after(job, wait);
     }
 

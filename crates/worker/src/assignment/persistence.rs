@@ -11,6 +11,7 @@ use api::node::{
 };
 use api::pace::Pace;
 use model::{
+    backoff::Backoff,
     id::{AppId, Digest, Generation, NodeId, RevisionNumber},
     problem::chain,
 };
@@ -25,7 +26,7 @@ use crate::{
         journal::{self, Journal, Journaled, PersistError, WriteMode},
         state::{AppAssignment, AssignmentState},
     },
-    backoff::Backoff,
+    limits::retry_backoff,
 };
 
 /// How long reports wait for one write. Well below the 10 s after which a node is silent.
@@ -196,7 +197,7 @@ pub async fn persist(
             }
             Err(error) if failing.is_none() => {
                 tracing::error!(error, "cannot save the assignment for a restart; retrying");
-                failing = Some(Backoff::default());
+                failing = Some(retry_backoff());
             }
             Err(error) => tracing::debug!(error, "cannot save the assignment for a restart yet"),
         }

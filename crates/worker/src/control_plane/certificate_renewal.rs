@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::peer::{CertificateRequest, NodeRole, RenewRequest};
-use model::problem::chain;
+use model::{backoff::Backoff, problem::chain};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use transport::{Credentials, KeyDigest};
 
@@ -19,7 +19,7 @@ impl WorkerIdentity {
         let mut changes = self.subscribe();
         let mut ticks = interval(RENEWAL_CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut failures = 0;
+        let mut failures = 0_u32;
         loop {
             tokio::select! {
                 changed = changes.changed() => match changed {
@@ -51,8 +51,8 @@ impl WorkerIdentity {
                     tracing::warn!(error = why, "the certificate of this worker cannot be renewed yet");
                     // A rotation of authorities waits for this renewal.
                     let most = if current.is_signed_by_current_authority() { RENEWAL_RETRY_MAX } else { RETRY_WAIT_MAX };
-                    ticks.reset_after(retry_delay(failures, most, &current.key_digest()));
                     failures = failures.saturating_add(1);
+                    ticks.reset_after(Backoff::with_jitter(RENEWAL_RETRY_MIN, most).delay_after(failures));
                 }
             }
         }
@@ -64,13 +64,6 @@ impl WorkerIdentity {
         let renewed = self.identity.renew(&certified.certificate, certified.authorities.as_ref(), &self.directories.identity());
         renewed.map_err(|error| chain(&error))
     }
-}
-
-/// The delay before the next retry after `failures` earlier ones: it doubles up to `most`, with a jitter of one half,
-/// so that workers which lost their servers together do not reconnect together.
-fn retry_delay(failures: u32, most: Duration, key: &KeyDigest) -> Duration {
-    let whole = RENEWAL_RETRY_MIN.saturating_mul(1 << failures.min(16)).min(most);
-    whole / 2 + jitter(whole / 2, key)
 }
 
 /// A part of `spread` that differs for almost every key.
@@ -88,21 +81,6 @@ mod tests {
         bytes[0] = first;
         bytes[1] = second;
         KeyDigest::from_bytes(bytes)
-    }
-
-    #[test]
-    fn renewal_retries_with_backoff() {
-        let check = |failures, most: Duration, first: u64, last: u64| {
-            let pause = |key| retry_delay(failures, most, &key).as_millis();
-            assert_eq!((pause(key(0, 0)), pause(key(255, 255))), (first.into(), last.into()), "after {failures}");
-        };
-        check(0, RENEWAL_RETRY_MAX, 500, 1_000);
-        check(1, RENEWAL_RETRY_MAX, 1_000, 2_000);
-        check(3, RENEWAL_RETRY_MAX, 4_000, 8_000);
-        check(4, RENEWAL_RETRY_MAX, 7_500, 15_000);
-        check(u32::MAX, RENEWAL_RETRY_MAX, 7_500, 15_000);
-        // A rotation never waits longer than a retry of the control plane.
-        check(9, RETRY_WAIT_MAX, 1_000, 2_000);
     }
 
     #[test]

@@ -36,7 +36,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use model::id::Digest;
+use model::{backoff::Backoff, id::Digest};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::Digest as _;
 use tokio::{
@@ -50,7 +50,6 @@ use transport::Dialer;
 
 use crate::{
     assignment::{endpoints::Endpoints, history::HeldPosition},
-    backoff::Backoff,
     control_plane::{
         connection::{ControlPlaneResponse, ControlPlaneTransport, ServerHandle},
         fallback::Peers,
@@ -58,7 +57,7 @@ use crate::{
         server_move::{follow_nearest, move_below},
         servers::Server,
     },
-    limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX},
+    limits::{CONTROL_WAIT_MAX, DOWNLOAD_QUEUE_MAX, retry_backoff},
     worker_identity::WorkerIdentity,
 };
 
@@ -292,7 +291,7 @@ impl ControlPlaneClient {
     /// Forwards every assignment to `offers` and reconnects for ever; ends when the receiver is gone. `connected` shows
     /// whether a stream is open.
     pub async fn stream_assignments(&self, offers: mpsc::Sender<AssignmentOffer>, connected: watch::Sender<bool>, held: HeldPosition) {
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         // Not from the disk: a new process needs the secrets of a complete assignment.
         let mut position = AssignmentPosition::default();
         while !offers.is_closed() {
@@ -462,7 +461,7 @@ async fn forward_parts(
             return Ok(());
         }
         (*progress, *position) = (StreamProgress::Applied, next);
-        *backoff = Backoff::default();
+        backoff.reset();
     }
     Ok(())
 }

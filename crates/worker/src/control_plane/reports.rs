@@ -13,8 +13,12 @@ use tokio::{
 
 use super::{ControlPlaneClient, ControlPlaneError, DrainState};
 use crate::{
-    assignment::state::AgentStatus, backoff::Backoff, clock::now, control_plane::servers::other_servers, event_buffer::EventBuffer,
-    limits::REPORT_PAUSE_PER_PLACEMENT, older_nodes::endpoints::update_server_keys,
+    assignment::state::AgentStatus,
+    clock::now,
+    control_plane::servers::other_servers,
+    event_buffer::EventBuffer,
+    limits::{REPORT_PAUSE_PER_PLACEMENT, retry_backoff},
+    older_nodes::endpoints::update_server_keys,
 };
 
 /// The last report that a server has accepted.
@@ -41,7 +45,7 @@ impl ControlPlaneClient {
         event_buffer: &EventBuffer,
         mut introduction: watch::Receiver<Option<Introduction>>,
     ) {
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         let (mut events, mut authorities, mut leaving) =
             (event_buffer.subscribe(), self.identity.subscribe(), self.drain_state.subscribe());
         // Above the numbers of earlier workers: in a container the next one has the same process id.
@@ -81,7 +85,7 @@ impl ControlPlaneClient {
                         continue;
                     };
                     event_buffer.acknowledge(&accepted.report.events);
-                    backoff = Backoff::default();
+                    backoff.reset();
                     // The servers expect the next report by the pace of this one. A node that leaves waits for an answer.
                     due = Instant::now() + if leaves { Pace::Normal } else { pace }.report_every();
                     last = Some(accepted);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use api::endpoints::{ENDPOINTS_PATH, EndpointUpdate, resume_path};
-use model::problem::chain;
+use model::{backoff::Backoff, problem::chain};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -19,9 +19,8 @@ use crate::{
         journal::{Journal, WriteMode},
         state::AssignmentState,
     },
-    backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
-    limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY},
+    limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY, retry_backoff},
     mesh::{client::MeshClient, region_probes::FarRegions},
     older_nodes::endpoints::mark_unsupported,
     worker_identity::WorkerIdentity,
@@ -56,7 +55,7 @@ impl EndpointWatcher {
 
     /// Follows the endpoint stream until the worker ends.
     pub async fn follow(self, control: ControlPlaneClient) {
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         let mut resumes = true;
         loop {
             let ended = self.follow_once(&control, resumes, &mut backoff).await;
@@ -94,7 +93,7 @@ impl EndpointWatcher {
         let mut take = async || {
             while let Some(update) = lines.next().await.map_err(|source| ControlPlaneError::Interrupted { what: STREAM.into(), source })? {
                 self.apply(update)?;
-                *backoff = Backoff::default();
+                backoff.reset();
             }
             Ok(())
         };

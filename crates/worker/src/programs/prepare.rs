@@ -9,10 +9,9 @@ use tokio::sync::Semaphore;
 
 use crate::{
     assignment::{next_step::StartObstacle, state::ProgramKey},
-    backoff::Backoff,
     control_plane::{ControlPlaneClient, ControlPlaneError},
     directories::Directories,
-    limits::{COMPILES_ASKED_MAX, EARLIER_SITES_WAIT_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX},
+    limits::{COMPILES_ASKED_MAX, EARLIER_SITES_WAIT_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX, retry_backoff},
     programs::{
         engine::{Engine, JobError, RetryPolicy},
         guest_files::{GuestFiles, GuestFilesError},
@@ -116,7 +115,7 @@ impl<E: Engine> Jobs<E> {
     /// requests may wait.
     pub async fn recompile(&self, digest: Digest) -> Result<(), JobError> {
         let begin = Instant::now();
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         loop {
             let made = match self.fetch_now(digest).await {
                 Ok(()) => match self.install_site(digest, self.directories.artifact(digest)).await {

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use gateway::IssuerKeys;
-use model::{id::Digest, policy::KeySource, problem::chain};
+use model::{backoff::Backoff, id::Digest, policy::KeySource, problem::chain};
 use outbound::{
     AddressFilter,
     issuer::{IssuerOf, fetch_keys},
@@ -64,7 +64,7 @@ impl Issuers {
 }
 
 async fn follow(source: KeySource, keys: Arc<IssuerKeys>, path: PathBuf, filter: AddressFilter) {
-    let (mut retry, mut saved) = (ISSUER_RETRY_MIN, Bytes::new());
+    let (mut backoff, mut saved) = (Backoff::new(ISSUER_RETRY_MIN, ISSUER_RETRY_MAX), Bytes::new());
     loop {
         keys.begin_fetch();
         let fetched = fetch_keys(source.clone(), IssuerOf::Route(filter.clone())).await.and_then(|set| keys.set(&set).map(|()| set));
@@ -81,8 +81,10 @@ async fn follow(source: KeySource, keys: Arc<IssuerKeys>, path: PathBuf, filter:
                 keys.fail(error);
             }
         }
-        let wait = if is_usable { ISSUER_FETCH_EVERY } else { retry };
-        retry = if is_usable { ISSUER_RETRY_MIN } else { (retry * 2).min(ISSUER_RETRY_MAX) };
+        if is_usable {
+            backoff.reset();
+        }
+        let wait = if is_usable { ISSUER_FETCH_EVERY } else { backoff.next_delay() };
         // Anybody can send a token with an unknown key.
         let _ = tokio::time::timeout(wait, async { tokio::join!(sleep(ISSUER_FETCH_PAUSE), keys.fetch_wanted()) }).await;
     }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
+use model::backoff::Backoff;
 use tokio::time::Instant;
 
 use super::settings::{Collector, CollectorHeaders};
@@ -92,7 +93,7 @@ impl ExportError {
     pub fn backoff(&self, failures: u32) -> Duration {
         match self {
             Self::Status { retry_after: Some(delay), .. } => (*delay).clamp(OTLP_BACKOFF_MIN, OTLP_RETRY_AFTER_MAX),
-            _ => OTLP_BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(failures - 1)).min(OTLP_BACKOFF_MAX),
+            _ => Backoff::new(OTLP_BACKOFF_MIN, OTLP_BACKOFF_MAX).delay_after(failures),
         }
     }
 }
