@@ -9,10 +9,11 @@ use std::{
     },
 };
 
+use indicatif::{ProgressBar, WeakProgressBar};
+
 pub use crate::output::style::{Style, paint};
 use crate::{failure::Exit, output::sanitize::sanitize_line};
 
-#[derive(Debug)]
 pub struct Terminal {
     /// Colors on stdout.
     pub out_color: bool,
@@ -27,8 +28,16 @@ pub struct Terminal {
     /// `-q`: no hints and no progress.
     pub quiet: bool,
     live_line: Mutex<bool>,
+    /// The progress bar that other output must not overwrite.
+    bar: Mutex<WeakProgressBar>,
     /// Stdout is kept for one JSON document.
     is_diverted: AtomicBool,
+}
+
+impl std::fmt::Debug for Terminal {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Terminal").finish_non_exhaustive()
+    }
 }
 
 impl Terminal {
@@ -46,6 +55,7 @@ impl Terminal {
             interactive: io::stdin().is_terminal() && err,
             quiet,
             live_line: Mutex::new(false),
+            bar: Mutex::default(),
             is_diverted: AtomicBool::new(false),
         }
     }
@@ -66,9 +76,8 @@ impl Terminal {
             self.eprint(text);
             return Ok(());
         }
-        self.clear_live_line();
-        let mut out = io::stdout().lock();
-        writeln!(out, "{text}").and_then(|()| out.flush()).map_err(|error| self.output_failed(&error))
+        self.on_clear_line(|| writeln!(io::stdout(), "{text}").and_then(|()| io::stdout().flush()))
+            .map_err(|error| self.output_failed(&error))
     }
 
     /// While `is_diverted`, [`Self::print`] writes to stderr.
@@ -94,8 +103,7 @@ impl Terminal {
 
     /// Prints to stderr, also with `-q`.
     pub fn eprint(&self, text: impl Display) {
-        self.clear_live_line();
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = self.on_clear_line(|| writeln!(io::stderr().lock(), "{text}"));
     }
 
     /// Prints progress or a hint to stderr; `-q` suppresses it.
@@ -116,17 +124,16 @@ impl Terminal {
 
     /// Asks a yes-or-no question; everything except `y` and `yes` is no.
     pub fn confirm(&self, question: &str) -> bool {
-        let _ = write!(io::stderr().lock(), "{question} [y/N] ").and_then(|()| io::stderr().flush());
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer).is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
+        matches!(self.ask(&format!("{question} [y/N] ")).to_lowercase().as_str(), "y" | "yes")
     }
 
     /// Reads a trimmed answer; empty when stdin cannot be read.
     pub fn ask(&self, question: &str) -> String {
-        self.clear_live_line();
-        let _ = write!(io::stderr().lock(), "{question}").and_then(|()| io::stderr().flush());
-        let mut answer = String::new();
-        if io::stdin().read_line(&mut answer).is_ok() { answer.trim().to_owned() } else { String::new() }
+        self.on_clear_line(|| {
+            let _ = write!(io::stderr().lock(), "{question}").and_then(|()| io::stderr().flush());
+            let mut answer = String::new();
+            if io::stdin().read_line(&mut answer).is_ok() { answer.trim().to_owned() } else { String::new() }
+        })
     }
 
     pub fn out(&self, style: Style, text: &str) -> String {
@@ -135,6 +142,21 @@ impl Terminal {
 
     pub fn err(&self, style: Style, text: &str) -> String {
         paint(self.err_color, style, text)
+    }
+
+    /// While `bar` exists, other output appears above it.
+    pub(crate) fn print_above(&self, bar: &ProgressBar) {
+        self.clear_live_line();
+        *self.bar.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = bar.downgrade();
+    }
+
+    fn on_clear_line<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.clear_live_line();
+        let bar = self.bar.lock().unwrap_or_else(std::sync::PoisonError::into_inner).upgrade();
+        match bar.filter(|bar| bar.position() > 0) {
+            Some(bar) => bar.suspend(write),
+            None => write(),
+        }
     }
 
     fn clear_live_line(&self) {

@@ -18,6 +18,7 @@ use cli::{
     failure::{Exit, Failure, Outcome},
     input::{confirm::require_confirmation, manifests::shell_quoted},
     output::views::bytes,
+    progress_bar::ProgressBar,
     reconnect, s3,
     session::{self, Session},
 };
@@ -128,7 +129,7 @@ async fn save_to_bucket(url: &str, query: SnapshotQuery, key_file: Option<&Path>
         let message = format!("{url} was not saved: no leader has confirmed the state of {}", stale.node);
         return Err(Failure::new(Exit::Unreachable, message, "retry when the cluster has a leader, or save to a local file"));
     }
-    let saved = block_in_place(|| destination.save(&session.terminal, |size| next_piece(&mut download, size, session)))?;
+    let saved = block_in_place(|| destination.save(&session.terminal, pieces(&mut download, session)))?;
     report_saved(url, &saved, key_file.is_some(), &download, session).await?;
     session.terminal.hint("it is encrypted with the cluster key, and was read back and verified");
     Ok(Exit::Done)
@@ -156,7 +157,7 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
         );
         return Err(Failure::new(Exit::Error, message, "save to a new file, or from a server that has a leader"));
     }
-    let saved = block_in_place(|| destination.save(file, |size| next_piece(&mut download, size, session)))?;
+    let saved = block_in_place(|| destination.save(file, pieces(&mut download, session)))?;
     let name = if is_stdout { "snapshot".to_owned() } else { file.display().to_string() };
     report_saved(&name, &saved, saved.about.with_keys, &download, session).await?;
     if saved.about.format == bootstrap::backup::FORMAT_WITH_STORES {
@@ -172,9 +173,13 @@ async fn save_to_file(file: &Path, query: SnapshotQuery, yes: bool, session: &Se
     Ok(Exit::Done)
 }
 
-fn next_piece(download: &mut Download, size: u64, session: &Session) -> Piece {
-    session.terminal.live(&format!("saving … {}", bytes(size)));
-    Ok(Handle::current().block_on(download.next())?.map(Vec::from))
+/// Returns the next piece for the size so far, and shows the progress until it is dropped.
+fn pieces(download: &mut Download, session: &Session) -> impl FnMut(u64) -> Piece {
+    let bar = ProgressBar::new(&session.terminal, "saving the snapshot");
+    move |size| {
+        bar.set(size, download.size());
+        Ok(Handle::current().block_on(download.next())?.map(Vec::from))
+    }
 }
 
 /// Reports a verified snapshot to the user. It counts as a backup only if it is current, and can restore a serving cluster without the servers.
@@ -256,8 +261,9 @@ fn restore(file: &Path, terms: &RestoreOptions<'_>, given: Option<Credentials>, 
     let Some(data) = session::data_directory(&session.globals) else {
         return Err(Failure::usage("no data directory is named", "name an empty one:   --data-dir DIR"));
     };
-    session.terminal.live("restoring …");
-    let restored = block_in_place(|| source::restore(file, &data, terms, &|found| credentials::decide(found, given, &session.terminal)))?;
+    let bar = ProgressBar::new(&session.terminal, "restoring the snapshot");
+    let restored =
+        block_in_place(|| source::restore(file, &data, terms, bar, &|found| credentials::decide(found, given, &session.terminal)))?;
     let Restored { info: about, state_hash, artifacts, missing, nodes, messages, provided, autoscaled, authority, .. } = restored;
     session.terminal.print(format!("{} restored: entry {}, state {state_hash}, {artifacts} artifacts", data.display(), about.index));
     if !missing.is_empty() {

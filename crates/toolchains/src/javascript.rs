@@ -8,7 +8,7 @@ use super::cache::{Carried, cache_of, is_installed, prepare, run};
 use crate::{
     engines::{self, Engine, Recipe},
     error::Error,
-    progress::Progress,
+    progress::{Download, Progress},
 };
 
 pub const ADVICE: &str =
@@ -20,7 +20,7 @@ const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"))
 const ENGINE_FILE: &str = "engine.wasm.gz";
 
 /// The command that builds a component. It takes the arguments of `shoal componentize` as JSON.
-pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
+pub async fn builder(progress: Progress<'_>, download: Download<'_>) -> Result<Command, Error> {
     let said = Command::new("node").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
     let version = String::from_utf8_lossy(&said).split(['v', '.']).nth(1).and_then(|major| major.parse().ok());
     if version < Some(NODE_VERSION_MIN) || !is_installed("npm") {
@@ -32,7 +32,7 @@ pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
         progress("installing the tools for JavaScript from npm, once");
         npm(directory, &["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"])
     })?;
-    let engine = engines::require(&Engine::Javascript, progress).await?.directory(&Engine::Javascript).join(ENGINE_FILE);
+    let engine = engines::require(&Engine::Javascript, progress, download).await?.directory(&Engine::Javascript).join(ENGINE_FILE);
     let engine_name: Carried = ("engine.txt", Recipe::Javascript.directory().as_bytes());
     let tools = prepare(&packages, &[SOURCES, &[engine_name]].concat(), |directory| {
         fs::copy(&engine, directory.join(ENGINE_FILE)).with_context(|| format!("copying {}", engine.display()))?;

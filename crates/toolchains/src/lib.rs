@@ -16,5 +16,5 @@ mod unsupported;
 pub use cache::is_installed;
 pub use error::Error;
 pub use language::Language;
-pub use progress::Progress;
+pub use progress::{Download, Progress};
 pub use unsupported::Unsupported;

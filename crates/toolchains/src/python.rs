@@ -10,7 +10,7 @@ use super::cache::{Carried, cache_of, prepare, run};
 use crate::{
     engines::{self, Engine, Recipe},
     error::Error,
-    progress::Progress,
+    progress::{Download, Progress},
 };
 
 pub const ADVICE: &str =
@@ -19,7 +19,7 @@ pub const ADVICE: &str =
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/python.rs"));
 
 /// The command that builds a component. It takes the arguments of `shoal componentize` as JSON.
-pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
+pub async fn builder(progress: Progress<'_>, download: Download<'_>) -> Result<Command, Error> {
     // The packages change less often than the sources.
     let list: Vec<Carried> = SOURCES.iter().copied().filter(|(name, _)| *name == "requirements.txt").collect();
     let mut is_usable = true;
@@ -36,7 +36,7 @@ pub async fn builder(progress: Progress<'_>) -> Result<Command, Error> {
         return Err(Error::new("Python programs cannot be built on this machine", ADVICE));
     }
     let packages = packages?;
-    let variables = engines::python_variables(&engines::require(&Engine::Python, progress).await?)?;
+    let variables = engines::python_variables(&engines::require(&Engine::Python, progress, download).await?)?;
     // The digest of this recipe also covers the base modules.
     let engine_name: Carried = ("engine.txt", Recipe::PythonPackages.directory().as_bytes());
     let wasi: Vec<Carried> = worlds::WASI_0_2.iter().map(|(name, text)| (*name, text.as_bytes())).collect();

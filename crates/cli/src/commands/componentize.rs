@@ -4,7 +4,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     process::Stdio,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::Context as _;
@@ -13,13 +13,12 @@ use serde::Serialize;
 use tokio::process::Command;
 use toolchains::Language;
 
+use super::engines::download_progress;
 use crate::{
     failure::{Exit, Failure, Outcome},
+    progress_bar::BUILD_LINE_INTERVAL,
     session::Session,
 };
-
-/// A large program builds for minutes, mostly without output.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args, Serialize)]
 pub struct ComponentizeArgs {
@@ -65,14 +64,14 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         Language::Go => {
             return toolchains::go::componentize(&args.entry, &args.to, &progress).await.map(|()| Exit::Done).map_err(Failure::from);
         }
-        Language::Javascript => toolchains::javascript::builder(&progress).await?,
-        Language::Python => toolchains::python::builder(&progress).await?,
+        Language::Javascript => toolchains::javascript::builder(&progress, &download_progress(&session.terminal)).await?,
+        Language::Python => toolchains::python::builder(&progress, &download_progress(&session.terminal)).await?,
     });
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
     let mut process = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).spawn().context("starting the toolchain")?;
     let begin = Instant::now();
     let status = loop {
-        match tokio::time::timeout(PROGRESS_INTERVAL, process.wait()).await {
+        match tokio::time::timeout(BUILD_LINE_INTERVAL, process.wait()).await {
             Ok(status) => break status.context("waiting for the toolchain")?,
             Err(_) => progress(&format!("still building {}, for {} s", args.entry.display(), begin.elapsed().as_secs())),
         }

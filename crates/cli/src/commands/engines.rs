@@ -15,6 +15,7 @@ use toolchains::engines::{self, Engine, Store};
 use crate::{
     failure::{Exit, Failure, Outcome},
     output::table::Table,
+    progress_bar::ProgressBar,
     session::Session,
     terminal::Terminal,
 };
@@ -56,16 +57,23 @@ enum Action {
     },
 }
 
+/// Shows the download of an engine archive.
+pub(super) fn download_progress(terminal: &Terminal) -> impl Fn(u64, Option<u64>) + Sync + use<> {
+    let bar = ProgressBar::new(terminal, "downloading the engines");
+    move |done, all| bar.set(done, all)
+}
+
 pub async fn run(args: EnginesArgs, session: &Session) -> Outcome {
     let store = Store::open()?;
     let terminal = &session.terminal;
     match args.action {
         Action::List { output } => {
-            engines::install_default(&store, &|line| terminal.hint(line)).await?;
+            engines::install_default(&store, &|line| terminal.hint(line), &download_progress(terminal)).await?;
             list(&store, output.is_some(), terminal);
         }
         Action::Install { source } => {
-            for engine in engines::install(&store, &source).await? {
+            let installed = engines::install(&store, &source, &download_progress(terminal)).await?;
+            for engine in installed {
                 terminal.print(format!("{engine} is ready"));
             }
         }

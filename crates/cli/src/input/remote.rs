@@ -1,10 +1,6 @@
 //! Sources in registries and on web servers: fetches them, and the signatures that the Cluster demands.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
 
 use api::limits::ARTIFACT_BYTES_MAX;
 use model::{
@@ -19,10 +15,7 @@ use registry::Fetched;
 use serde_json::Value;
 
 use super::documents::Documents;
-use crate::{failure::Failure, output::views, session::Session, terminal::Terminal};
-
-/// Between two lines of progress without a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+use crate::{failure::Failure, output::views, progress_bar::ProgressBar, session::Session, terminal::Terminal};
 
 /// By the source as it is written.
 pub type Downloads = BTreeMap<String, Fetched>;
@@ -66,19 +59,8 @@ pub async fn fetch_all(documents: &mut Documents, terminal: &Terminal) -> Result
 /// Shows the progress, and the digest that the source has now.
 pub async fn fetch(source: &str, terminal: &Terminal) -> Result<Fetched, Box<Problem>> {
     let remote: Remote = source.parse().map_err(|error| Problem::new(Code::E0106, format!("a source is invalid: {error}")))?;
-    let printed_at = Mutex::new(Instant::now());
-    let progress = |done, all: Option<u64>| {
-        let all = all.map(|all| format!("/{}", views::file_size(all))).unwrap_or_default();
-        let line = format!("downloading {remote}  {}{all}", views::file_size(done));
-        let mut printed_at = printed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if terminal.live {
-            terminal.live(&line);
-        } else if printed_at.elapsed() >= PROGRESS_INTERVAL {
-            *printed_at = Instant::now();
-            terminal.hint(line);
-        }
-    };
-    let fetched = registry::fetch(&remote, ARTIFACT_BYTES_MAX, &progress).await?;
+    let bar = ProgressBar::new(terminal, &format!("downloading {remote}"));
+    let fetched = registry::fetch(&remote, ARTIFACT_BYTES_MAX, &move |done, all| bar.set(done, all)).await?;
     terminal.hint(format!("using {} ({})", fetched.pinned, views::file_size(fetched.bytes.len() as u64)));
     Ok(fetched)
 }

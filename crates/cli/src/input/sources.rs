@@ -25,6 +25,7 @@ use super::{
 use crate::{
     failure::{Failure, io_error_text},
     output::{sanitize::sanitize_line, views},
+    progress_bar::ProgressBar,
     session::Session,
 };
 
@@ -111,9 +112,8 @@ pub async fn upload(artifacts: &Artifacts, session: &Session) -> Result<u64, Fai
         }
         let name = artifact.path.display();
         let total = artifact.facts.size;
-        let terminal = session.terminal.clone();
-        let label = name.to_string();
-        let progress = move |sent, all| terminal.live(&format!("uploading {label}  {}/{}", views::bytes(sent), views::bytes(all)));
+        let bar = ProgressBar::new(&session.terminal, &format!("uploading {name}"));
+        let progress = move |sent, all| bar.set(sent, Some(all));
         client.put_artifact(&artifact.facts.digest, &static_site::readable(artifact)?, progress).await?;
         session.terminal.hint(format!("uploaded {name} ({}, {})", views::file_size(total), artifact.facts.digest.short()));
         sent_total += total;

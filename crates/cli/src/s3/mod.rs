@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 use crate::{
     failure::{Exit, Failure},
     interrupt,
+    progress_bar::ProgressBar,
     session::error_chain,
 };
 
@@ -174,6 +175,14 @@ impl Object {
                 result = request => result.map_err(|error| io::Error::new(error_kind(&error), describe(&error))),
             }
         })
+    }
+}
+
+impl Download {
+    /// Counts what is read from it in `progress`.
+    pub fn with_progress(self, progress: &ProgressBar) -> impl Read + use<> {
+        let size = self.remaining.end;
+        progress.reader(self, Some(size))
     }
 }
 

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use super::component::{items, without_empty};
 use crate::{
     failure::{Exit, Failure},
+    progress_bar::ProgressBar,
     terminal::Terminal,
 };
 
@@ -45,8 +46,7 @@ pub async fn local(named: PathBuf, terminal: &Terminal) -> Result<PathBuf, Failu
     for component in items(&locked["components"]) {
         let mut mounts = Vec::new();
         for file in items(&component["files"]) {
-            terminal.live(&format!("downloading {}", file["path"]));
-            let bytes = content(file, &mut image).await?;
+            let bytes = content(file, &mut image, terminal).await?;
             let source = format!("files/{}", Digest::of(&bytes).hex());
             write(&directory.join(&source), &bytes)?;
             mounts.push(json!({"source": source, "destination": file["path"]}));
@@ -64,13 +64,17 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Small files are part of the locked app.
-async fn content(file: &Value, image: &mut Image) -> Result<Bytes, Failure> {
+async fn content(file: &Value, image: &mut Image, terminal: &Terminal) -> Result<Bytes, Failure> {
     let inline =
         file["inline"].as_str().and_then(|text| BASE64.decode(text.as_bytes()).or_else(|_| BASE64_NOPAD.decode(text.as_bytes())).ok());
     match (inline, file["digest"].as_str().and_then(|digest| digest.parse().ok())) {
         (Some(bytes), _) => Ok(bytes.into()),
         (None, Some(digest)) => {
-            image.layer(digest, ARTIFACT_BYTES_MAX, &|_, _| {}).await.map_err(|problem| Failure::from_problem(*problem))
+            let bar = ProgressBar::new(terminal, &format!("downloading {}", file["path"]));
+            image
+                .layer(digest, ARTIFACT_BYTES_MAX, &|done, all| bar.set(done, all))
+                .await
+                .map_err(|problem| Failure::from_problem(*problem))
         }
         (None, None) => {
             let problem = Problem::new(Code::E0215, format!("the file {} of {} has no content", file["path"], image.pinned));

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter};
 use bootstrap::backup::{BackupError, BackupInfo, BackupReader, BackupWriter, CHUNK_BYTES_MAX, Decryptor, Encryptor, PartKind};
 use cli::{
     failure::{Exit, Failure},
+    progress_bar::ProgressBar,
     s3::{Object, Upload},
     session::error_chain,
     terminal::Terminal,
@@ -40,8 +41,7 @@ impl<'a> BucketDestination<'a> {
         let url = self.url;
         let mut artifacts = BucketArtifacts::new(&self.object, &self.key);
         let saved = self.upload(next, &mut artifacts)?;
-        terminal.live("reading the snapshot back …");
-        let reason = match self.read_back(&artifacts) {
+        let reason = match self.read_back(&artifacts, &ProgressBar::new(terminal, "reading the snapshot back")) {
             Ok(about) if about == saved.about => return Ok(saved),
             Ok(_) => "it contains another snapshot".to_owned(),
             Err(BackupError::Read(error)) => error.to_string(),
@@ -87,8 +87,9 @@ impl<'a> BucketDestination<'a> {
         Ok(saved)
     }
 
-    fn read_back(&self, artifacts: &BucketArtifacts<'_>) -> Result<BackupInfo, BackupError> {
-        artifacts.read_back()?;
-        destination::read_to_end(Decryptor::open(self.object.clone().download()?, &self.key)?)
+    fn read_back(&self, artifacts: &BucketArtifacts<'_>, progress: &ProgressBar) -> Result<BackupInfo, BackupError> {
+        let snapshot = self.object.clone().download()?.with_progress(progress);
+        artifacts.read_back(progress)?;
+        destination::read_to_end(Decryptor::open(snapshot, &self.key)?)
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bootstrap::backup::{CHUNK_BYTES_MAX, Decryptor, Encryptor, digest_of};
-use cli::s3::Object;
+use cli::{progress_bar::ProgressBar, s3::Object};
 use model::id::Digest;
 use transport::ClusterKey;
 
@@ -44,7 +44,9 @@ impl<'a> BucketArtifacts<'a> {
         }
         let earlier = self.earlier.as_ref().and_then(|earlier| earlier.get(&name));
         // An object that is damaged, archived or has just expired must not fail every later backup.
-        if earlier.is_some_and(|earlier| self.verify(earlier, digest).and_then(|()| object.copy_from(earlier)).is_ok()) {
+        if earlier.is_some_and(|earlier| {
+            earlier.clone().download().and_then(|from| self.verify(from, digest)).and_then(|()| object.copy_from(earlier)).is_ok()
+        }) {
             return Ok(path);
         }
         let mut out = BufWriter::with_capacity(CHUNK_BYTES_MAX, Encryptor::begin(object.upload()?, self.key)?);
@@ -55,12 +57,12 @@ impl<'a> BucketArtifacts<'a> {
     }
 
     /// Verifies the uploaded objects. The source of each copy was verified before.
-    pub(super) fn read_back(&self) -> io::Result<()> {
-        self.uploaded.iter().try_for_each(|(object, digest)| self.verify(object, *digest))
+    pub(super) fn read_back(&self, progress: &ProgressBar) -> io::Result<()> {
+        self.uploaded.iter().try_for_each(|(object, digest)| self.verify(object.clone().download()?.with_progress(progress), *digest))
     }
 
-    fn verify(&self, object: &Object, digest: Digest) -> io::Result<()> {
-        let found = digest_of(Decryptor::open(object.clone().download()?, self.key)?)?;
+    fn verify(&self, from: impl Read, digest: Digest) -> io::Result<()> {
+        let found = digest_of(Decryptor::open(from, self.key)?)?;
         if found == digest { Ok(()) } else { Err(io::Error::other(format!("artifact {digest} does not match its digest"))) }
     }
 }

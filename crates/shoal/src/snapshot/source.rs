@@ -9,6 +9,7 @@ use std::{
 use bootstrap::backup::{Decryptor, ENCRYPTED_MAGIC};
 use cli::{
     failure::{Exit, Failure},
+    progress_bar::ProgressBar,
     s3::{self, Object},
 };
 use model::{Code, problem::Problem};
@@ -35,6 +36,7 @@ struct Input<'a> {
     key_file: Option<&'a Path>,
     decide: &'a dyn Fn(&[String]) -> Result<CredentialChoice, Failure>,
     undecided: Option<Failure>,
+    progress: ProgressBar,
 }
 
 impl RestoreInput for Input<'_> {
@@ -42,7 +44,7 @@ impl RestoreInput for Input<'_> {
         let key_file = self.key_file.ok_or_else(|| io::Error::other("it is encrypted, and no key was given"))?;
         let key = ClusterKey::read(key_file).map_err(io::Error::other)?;
         let encrypted: Box<dyn Read> = match &self.object {
-            Some(object) => Box::new(object.beside(path)?.download()?),
+            Some(object) => Box::new(object.beside(path)?.download()?.with_progress(&self.progress)),
             None => Box::new(File::open(self.name.with_file_name(path))?),
         };
         Ok(Box::new(Decryptor::open(encrypted, &key)?))
@@ -58,6 +60,7 @@ pub(super) fn restore(
     name: &Path,
     data: &Path,
     options: &RestoreOptions<'_>,
+    progress: ProgressBar,
     decide: &dyn Fn(&[String]) -> Result<CredentialChoice, Failure>,
 ) -> Result<Restored, Failure> {
     let failed = |error: io::Error| failure(name, &error);
@@ -72,22 +75,23 @@ pub(super) fn restore(
     }
     // Before the first read, because the restore may be killed while it waits for the network or a pipe.
     let target = RestoreTarget::open(name, data)?;
-    let mut source = Source { from: open(name, object.clone(), options.key)?, error: None };
-    let mut input = Input { name, object, key_file: options.key, decide, undecided: None };
+    let mut source = Source { from: open(name, object.clone(), options.key, &progress)?, error: None };
+    let mut input = Input { name, object, key_file: options.key, decide, undecided: None, progress };
     let restored = target.restore(&mut source, options, &mut input);
     restored.map_err(|error| input.undecided.or(source.error.map(|cause| failure(name, &cause))).unwrap_or_else(|| error.into()))
 }
 
-fn open(name: &Path, object: Option<Object>, key_file: Option<&Path>) -> Result<Box<dyn Read>, Failure> {
+fn open(name: &Path, object: Option<Object>, key_file: Option<&Path>, progress: &ProgressBar) -> Result<Box<dyn Read>, Failure> {
     let failed = |error: io::Error| failure(name, &error);
     let encrypted: Box<dyn Read> = if let Some(object) = object {
-        Box::new(object.download().map_err(failed)?)
+        Box::new(object.download().map_err(failed)?.with_progress(progress))
     } else {
         // The file may be a pipe, which cannot seek.
         let (file, mut magic) = (File::open(name).map_err(failed)?, Vec::new());
         (&file).take(ENCRYPTED_MAGIC.len() as u64).read_to_end(&mut magic).map_err(failed)?;
         let is_encrypted = magic == ENCRYPTED_MAGIC;
-        let file = Box::new(io::Cursor::new(magic).chain(file));
+        let size = file.metadata().ok().filter(|found| found.is_file()).map(|found| found.len());
+        let file = Box::new(progress.reader(io::Cursor::new(magic).chain(file), size));
         if !is_encrypted {
             return Ok(file);
         }

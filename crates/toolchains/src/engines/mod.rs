@@ -14,12 +14,15 @@ pub use self::{
     store::Store,
 };
 pub(crate) use self::{build::python_variables, recipe::Recipe};
-use crate::{error::Error, progress::Progress};
+use crate::{
+    error::Error,
+    progress::{Download, Progress},
+};
 
 /// The cache, once it has `engine`. An archive is preferred to a build.
-pub(crate) async fn require(engine: &Engine, progress: Progress<'_>) -> Result<Store, Error> {
+pub(crate) async fn require(engine: &Engine, progress: Progress<'_>, download: Download<'_>) -> Result<Store, Error> {
     let store = Store::open()?;
-    install_default(&store, progress).await?;
+    install_default(&store, progress, download).await?;
     build(&store, engine).await?;
     Ok(store)
 }

@@ -308,6 +308,33 @@ async fn a_broken_credential_helper_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_terminal_gets_a_progress_bar_unless_it_is_quiet() {
+    let on_terminal = |line: &str| {
+        let mut script = Command::new("script");
+        script.args(["--quiet", "--return", "--command", line, "/dev/null"]);
+        script
+    };
+    if !on_terminal("true").output().is_ok_and(|output| output.status.success()) {
+        return test_support::skip("a terminal needs `script` of util-linux and a pty");
+    }
+    let host = registry::scripted(|_, _, stream| stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2048\r\n\r\nhalf"));
+    let user = User::with_logins(Path::new("none")).await;
+    user.node.write("app.yaml", &app(&format!("http://{host}/web.wasm"), ""));
+    for (flag, has_bar) in [("", true), ("--quiet", false)] {
+        let apply = user.node.command(&["apply"]);
+        let words: Vec<_> = [apply.get_program()].into_iter().chain(apply.get_args()).map(|word| format!("'{}'", word.display())).collect();
+        let mut script = on_terminal(&format!("stty cols 120 rows 24; {} {flag} >stdout", words.join(" ")));
+        let directory = apply.get_current_dir().expect("the directory of the manifest");
+        script.current_dir(directory).envs(apply.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let shown = CommandOutput::from(script.env("TERM", "xterm").env_remove("NO_COLOR").output().expect("it runs")).expect(1).out;
+        for part in ["downloading http://", "B/2.00 KiB, ", "B/s, ", " left"] {
+            assert_eq!(shown.contains(part), has_bar, "{part}: {shown}");
+        }
+        assert_eq!(fs::read_to_string(directory.join("stdout")).expect("written"), "");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dripping_download_shows_progress_and_ends() {
     let host = registry::scripted(|_, _, stream| {
         stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000\r\n\r\n")?;

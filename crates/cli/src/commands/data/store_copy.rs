@@ -11,6 +11,7 @@ use clap::Args;
 use data_encoding::BASE64;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use model::{Code, data_parts::counted, id::ObjectId, quantity::Millis, store::BucketId};
+use storage::limits::ENTRY_OVERHEAD_BYTES;
 use tokio::time::{Instant, sleep};
 
 use super::store_objects;
@@ -19,6 +20,7 @@ use crate::{
     input::confirm::require_confirmation,
     interrupt,
     output::age,
+    progress_bar::ProgressBar,
     session::Session,
 };
 
@@ -182,16 +184,20 @@ impl Transfer<'_> {
     /// Copies the changes after each page: the source remembers only so many deletions.
     async fn copy_keys(&mut self) -> Result<u64, ClientError> {
         let mut query = KeyQuery { values: Some(true), ..KeyQuery::default() };
-        let mut keys = 0;
+        let bar = ProgressBar::new(&self.session.terminal, &format!("copying {}", self.from));
+        // Only the progress needs the total, so a failure must not end the copy.
+        let total = bucket(&self.from, self.client).await.ok().and_then(|bucket| bucket.bytes);
+        let (mut keys, mut bytes) = (0, 0);
         loop {
             let page = self.list(&query).await?;
             if query.cursor.is_none() {
                 self.since = page.revision;
             }
             keys += page.items.len() as u64;
+            bytes += page.items.iter().map(|item| item.key.len() as u64 + item.size.unwrap_or(0) + ENTRY_OVERHEAD_BYTES).sum::<u64>();
             self.write(page.items).await?;
             self.catch_up().await?;
-            self.session.terminal.live(&format!("{}: {keys} keys …", self.from));
+            bar.set(bytes, total);
             query.cursor = page.cursor;
             if query.cursor.is_none() {
                 return Ok(keys);

@@ -1,9 +1,6 @@
 //! Access to the data of a Volume: a snapshot beside its owner, or a loan that stops the owner.
 
-use std::{
-    cell::Cell,
-    time::{Duration, Instant},
-};
+use std::{cell::Cell, time::Duration};
 
 use api::{
     client::ClientError,
@@ -19,11 +16,9 @@ use super::location::Location;
 use crate::{
     failure::{Exit, Failure},
     interrupt,
+    progress_bar::ProgressBar,
     session::Session,
 };
-
-/// How often a log gets a line of progress. A terminal is updated continuously.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The user's right to write to a Volume.
 pub(super) struct Loan {
@@ -31,28 +26,6 @@ pub(super) struct Loan {
     pub(super) grant: VolumeGrant,
     /// Files have been stored, so the Volume must never look empty again.
     pub(super) has_published: Cell<bool>,
-}
-
-pub(super) struct Progress<'a> {
-    session: &'a Session,
-    verb: &'static str,
-    logged_at: Instant,
-}
-
-impl<'a> Progress<'a> {
-    pub(super) fn new(verb: &'static str, session: &'a Session) -> Self {
-        Self { session, verb, logged_at: Instant::now() }
-    }
-
-    pub(super) fn show(&mut self, bytes: u64, total_bytes: Option<u64>) {
-        let total = total_bytes.map(|total| format!(" of {}", mebibytes(total))).unwrap_or_default();
-        let text = format!("{} {}{total}", self.verb, mebibytes(bytes));
-        if !self.session.terminal.interactive && self.logged_at.elapsed() >= PROGRESS_INTERVAL {
-            self.logged_at = Instant::now();
-            self.session.terminal.hint(&text);
-        }
-        self.session.terminal.live(&text);
-    }
 }
 
 pub(super) fn mebibytes(bytes: u64) -> String {
@@ -65,9 +38,11 @@ pub(super) async fn snapshot(location: &Location, contents: Contents<'_>, stop: 
     // A snapshot repeats failed calls, which cannot help against a missing permission.
     bucket.check_access().await?;
     let take = async || {
-        let mut progress = Progress::new("read", session);
+        let bar = ProgressBar::new(&session.terminal, &format!("reading {location}"));
+        // An upper bound: it includes the overhead of each block.
+        let total = location.volume.bytes.filter(|_| matches!(contents, Contents::All));
         let taken = match tempfile::tempfile() {
-            Ok(spool) => Snapshot::take(&bucket, location.volume.initialized, contents, spool, |bytes| progress.show(bytes, None)).await,
+            Ok(spool) => Snapshot::take(&bucket, location.volume.initialized, contents, spool, |bytes| bar.set(bytes, total)).await,
             Err(error) => Err(error.into()),
         };
         taken.map_err(|error| match error {

@@ -13,11 +13,12 @@ use super::{
     mounts,
     replacement::{Consent, Listed, Replacement},
     sqlite_files::{self, JOURNAL_SUFFIXES, Neighbors, START_BYTES},
-    transfer::{self, Loan, Progress},
+    transfer::{self, Loan},
 };
 use crate::{
     failure::{Exit, Failure, Outcome},
     output::sanitize::sanitize_line,
+    progress_bar::ProgressBar,
     session::Session,
 };
 
@@ -209,7 +210,7 @@ impl Upload<'_> {
 
     async fn stage(&self, root: &Handle, total_bytes: u64, session: &Session) -> Result<(), Failure> {
         let failure = |error: FileError| self.location.failure(&error);
-        let (mut progress, mut sent_bytes) = (Progress::new("sent", session), 0);
+        let (bar, mut sent_bytes) = (ProgressBar::new(&session.terminal, &format!("writing {}", self.location)), 0);
         for entry in self.entries {
             let path = format!("{STAGING}/new/{}", entry.path);
             let Some(extent) = &entry.contents else {
@@ -226,7 +227,7 @@ impl Upload<'_> {
                 local.read_exact_at(&mut chunk, extent.offset + offset).with_context(unreadable)?;
                 file.write_all(Position::At(offset), &chunk).await.map_err(failure)?;
                 sent_bytes += chunk.len() as u64;
-                progress.show(sent_bytes, Some(total_bytes));
+                bar.set(sent_bytes, Some(total_bytes));
             }
             file.set_modified(entry.modified).await.map_err(failure)?;
         }
