@@ -92,7 +92,7 @@ fn an_app_becomes_an_app_a_store_and_a_secret() {
             api:
               source: api.wasm
               build:
-                command: "(npm install) && (npm run build)"
+                command: (npm install) && (npm run build)
                 watch:
                 - assets
               env:
@@ -112,7 +112,7 @@ fn an_app_becomes_an_app_a_store_and_a_secret() {
                 - /users/:id/...
                 - /health
                 selfRoutes:
-                  /users/:id/...: api
+                  "/users/:id/...": api
                   /health: api
                   /static/...: http-4
               files:
@@ -155,7 +155,7 @@ fn an_app_becomes_an_app_a_store_and_a_secret() {
                 routes: []
               egress:
                 allow:
-                - "https://*.example"
+                - https://*.example
             http-4:
               source: assets
               routes:
