@@ -34,6 +34,10 @@ impl State {
         }
         self.indexes.remove_node(node);
         self.nodes.remove(&node.id);
+        // An even number of voters lasts only while the demoted server stays. Its replacement gets its vote.
+        if node.is_server() {
+            self.chosen_voters = self.chosen_voters.map(|count| count | 1);
+        }
         self.reported_hashes.remove_where(|_, reporter| reporter == node.id);
         self.clear_pending_of_worker(node.ordinal);
         let rolling: Vec<_> = self.apps.values().filter(|app| app.rollout == Rollout::Progressing).map(|app| app.id.clone()).collect();

@@ -15,7 +15,7 @@ pub const NAMED_SCHEMA: u32 = 19;
 pub enum NamedCommand {
     /// A restore after which no credential of the snapshot is valid. One entry, so that the cluster never serves with them.
     RestoreAndRevoke { restore: Box<Restore>, revocation: Revocation },
-    /// The number of voters that the leader keeps from now on.
+    /// The number of voters that the leader keeps from now on. An even number is rounded up when a server is removed.
     ChooseVoters { count: u32 },
 }
 

@@ -8,7 +8,7 @@ use state::{
     Applied, AuditOutcome, Authorities, FOUNDER, Refused, State,
     command::{
         Change, Command, CommandV1, NAMED_SCHEMA, NamedCommand, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA,
-        Recover, Restore, Revocation, RotateAuthority, SealedBytes, SecretKind,
+        Recover, RemoveNode, Restore, Revocation, RotateAuthority, SealedBytes, SecretKind,
     },
     limits::{EARLIER_INSTANCES_MAX, RECOVERY_STEP},
 };
@@ -234,6 +234,17 @@ fn chosen_voters_keep_their_bytes_and_survive_a_snapshot() {
     cluster.state.apply(cluster.state.index().next(), &command).expect("applies");
     let state = State::restore(&mut cluster.state.records().map(Ok)).expect("every invariant holds");
     assert_eq!((before, state.chosen_voters()), (None, Some(5)));
+}
+
+#[test]
+fn a_removed_server_leaves_an_odd_number_of_chosen_voters() {
+    for (count, removed, expected) in [(4, "c", 5), (4, "d", 4), (3, "c", 3), (5, "c", 5)] {
+        let mut cluster = group();
+        cluster.state.apply(cluster.state.index().next(), &NamedCommand::ChooseVoters { count }.into()).expect("applies");
+        let node = cluster.state.nodes().find(|node| node.name.as_str() == removed).expect("a node").id;
+        cluster.request(Change::RemoveNode(RemoveNode { node, lost: false })).expect("removes");
+        assert_eq!(cluster.state.chosen_voters(), Some(expected), "{count} {removed}");
+    }
 }
 
 #[test]

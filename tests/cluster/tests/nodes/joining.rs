@@ -211,6 +211,13 @@ async fn replacing_a_server_keeps_the_chosen_number_of_voters() {
     cluster.nodes[0].until_says("member list", "tolerates the loss of 2 members").await;
 
     cluster.nodes[0].run("member demote s5").expect(0);
+    cluster.until_members(5, 4).await;
+    cluster.nodes[0].run("member remove s5 --yes").expect(0);
+    drop(cluster.nodes.pop());
+    cluster.join_server_with("s6", &["--no-worker"]).await;
+    cluster.until_members(5, 5).await;
+
+    cluster.nodes[0].run("member demote s6").expect(0);
     cluster.nodes[0].run("member demote s4").expect(0);
     cluster.until_members(5, 3).await;
 }
