@@ -144,6 +144,7 @@ async def system() -> Any:
 
 async def scratch() -> Any:
     pathlib.Path("/tmp/page.cache").touch()
+    pathlib.Path("/tmp/scratch/notes").touch()
     return bool(tempfile.mkstemp())
 
 

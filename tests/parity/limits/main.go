@@ -12,8 +12,10 @@ import (
 func main() {
 	for path, file := range map[string]string{"/scratch": "/tmp/page.cache", "/upload": "/tmp/photo.png"} {
 		http.HandleFunc(path, func(http.ResponseWriter, *http.Request) {
-			if err := os.WriteFile(file, nil, 0o600); err != nil {
-				panic(err)
+			for _, name := range []string{"/tmp/scratch/notes", file} {
+				if err := os.WriteFile(name, nil, 0o600); err != nil {
+					panic(err)
+				}
 			}
 		})
 	}

@@ -17,7 +17,13 @@ type shoalFile struct {
 	entries [][]byte
 }
 
-var shoalFiles = map[int32]*shoalFile{shoalTemporary: {node: shoalNewNode(true)}}
+var shoalFiles = map[int32]*shoalFile{shoalTemporary: {node: shoalNewTemporary()}}
+
+func shoalNewTemporary() *shoalNode {
+	root := shoalNewNode(true)
+	root.children["scratch"] = shoalNewNode(true)
+	return root
+}
 
 func fd_close(fd int32) Errno {
 	if shoalFiles[fd] == nil {

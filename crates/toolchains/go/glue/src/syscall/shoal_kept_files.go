@@ -25,10 +25,6 @@ func ShoalWarnOfKeptFile() {
 func ShoalAdmitDatabase(path string) error {
 	const scratch = "/tmp/scratch"
 	rest, isTemporary := stringslite.CutPrefix(path, "/tmp/")
-	if stringslite.HasPrefix(path, scratch+"/") {
-		// It may exist already.
-		_ = Mkdir(scratch, 0o700)
-	}
 	for name := ""; isTemporary && rest != ""; {
 		// SQLite gives this prefix to the files of a sort.
 		if name, rest, _ = stringslite.Cut(rest, "/"); shoalHasWord(name, shoalDisposable) || stringslite.HasPrefix(name, "etilqs_") {

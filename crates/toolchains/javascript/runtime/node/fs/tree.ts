@@ -9,7 +9,7 @@ import { type Failure, PROJECT, warnOnce } from "../../core/support.ts";
 import { performance } from "../process.ts";
 import { failure, type Inode, MemoryDirectory, type MemoryFile } from "./inodes.ts";
 import { inVolume, mountPaths, type Place, placeOf } from "./mounts.ts";
-import { checkWhenIdle } from "./temporary.ts";
+import { checkWhenIdle, SCRATCH } from "./temporary.ts";
 
 const TEMPORARY = "/tmp";
 
@@ -38,9 +38,16 @@ function packedFiles(): Packed {
 
 export const isPacked = (file: string): boolean => packedFiles().sizes.has(file) || packedFiles().directories.has(file);
 
+function newTemporary(): MemoryDirectory {
+  const linked = (): MemoryDirectory => Object.assign(new MemoryDirectory(0o1777), { nlink: 1 });
+  const root = linked();
+  root.entries.set(path.basename(SCRATCH), linked());
+  return root;
+}
+
 export function inMemory(file: string): MemoryFile | MemoryDirectory | undefined {
   if (!isTemporary(file)) return undefined;
-  temporary ??= Object.assign(new MemoryDirectory(0o1777), { nlink: 1 });
+  temporary ??= newTemporary();
   checkWhenIdle(temporary);
   let inode: MemoryFile | MemoryDirectory | undefined = temporary;
   for (const name of file.split("/").slice(2)) {

@@ -5,7 +5,7 @@ import { constants, locate } from "../fs/calls.ts";
 import { BY_DESCRIPTOR, readBytes, using, writeBytes } from "../fs/descriptors.ts";
 import type { Inode } from "../fs/inodes.ts";
 import { BY_PATH } from "../fs/paths.ts";
-import { admitsDatabase, madeByMkdtemp, SCRATCH } from "../fs/temporary.ts";
+import { admitsDatabase, madeByMkdtemp } from "../fs/temporary.ts";
 import { exists, find } from "../fs/tree.ts";
 
 const WRITE = 1;
@@ -41,7 +41,6 @@ function open(file: string, how: number): number {
   // SQLite then opens the file for reading, so this is not logged as a refusal.
   if (how & WRITE && readOnlyFile(locate(file))) return -ERROR_NUMBERS.EROFS;
   if (how & WRITE && !isInTemporaryDirectory(locate(file)) && !admitsDatabase(locate(file))) return -ERROR_NUMBERS.EROFS;
-  if (how & CREATE && locate(file).startsWith(`${SCRATCH}/`) && !exists(SCRATCH)) BY_PATH.mkdir(SCRATCH);
   const { O_RDWR, O_CREAT, O_EXCL } = constants;
   return BY_DESCRIPTOR.open(file, (how & WRITE && O_RDWR) | (how & CREATE && O_CREAT) | (how & EXCLUSIVE && O_EXCL), 0o644);
 }

@@ -65,8 +65,6 @@ def admit_database(name: str) -> None:
     path = disk.absolute(name)
     if path.startswith("/tmp/") and not DISPOSABLE.search(path.removeprefix("/tmp").lower()) and not is_made_by_tempfile(path):
         raise refused(failure(errno.EROFS, name, LOST_DATABASE))
-    if os.path.dirname(path) == SCRATCH:
-        os.makedirs(SCRATCH, exist_ok=True)
 
 
 def first_kept_file() -> str | None:

@@ -176,7 +176,9 @@ class Disk:
         """Replaces all files by those of the component and of the manifest. Returns what the builder has noted about the program."""
         self.modified = time.time()
         self.current = PROJECT
-        self.top = {"tmp": Directory.temporary(0o1777)}
+        temporary = Directory.temporary(0o1777)
+        temporary.create_directory("scratch", 0o1777)
+        self.top = {"tmp": temporary}
         notes: dict[str, Any] = {}
         while archive:
             index_end = LENGTH_BYTES + int.from_bytes(archive[:LENGTH_BYTES], "little")
