@@ -13,6 +13,7 @@ mod errors;
 pub(crate) mod http_context;
 pub(super) mod linker;
 mod links;
+mod progress_hooks;
 pub(super) mod resolver;
 pub(super) mod response_progress;
 mod sandbox_egress;
