@@ -13,7 +13,10 @@ use std::{
 use arc_swap::ArcSwap;
 use http::Method;
 use ipnet::IpNet;
-use model::{id::NodeId, release::ReleaseReport};
+use model::{
+    id::{ComponentId, NodeId, RevisionNumber},
+    release::ReleaseReport,
+};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
@@ -236,9 +239,9 @@ impl Handle {
         self.shared.publisher.queue_starts()
     }
 
-    /// What this gateway has counted in the releases of its table.
-    pub fn release_reports(&self) -> Vec<ReleaseReport> {
-        self.shared.publisher.release_reports()
+    /// What this gateway has counted in the releases of its table. `crashes_of` gives the recent crashes of a program on this node.
+    pub fn release_reports(&self, crashes_of: impl Fn(&ComponentId, RevisionNumber) -> u32) -> Vec<ReleaseReport> {
+        self.shared.publisher.release_reports(&crashes_of)
     }
 
     /// Changes when those counts should be reported at once: with a verdict, and during a trial.

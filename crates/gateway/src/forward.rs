@@ -54,7 +54,18 @@ impl<S: BackendService> Service<AdmittedRequest> for Forward<S> {
         let trace = exchange.trace;
         let depth = request.extensions().get::<Link>().map_or(0, |link| link.depth);
         self.inner
-            .call(LocalRequest { request, target, request_id, scheme, trace, deadline, depth, waited, may_return })
+            .call(LocalRequest {
+                request,
+                target,
+                request_id,
+                scheme,
+                trace,
+                deadline,
+                timeout: route.rule.timeout,
+                depth,
+                waited,
+                may_return,
+            })
             .map_err(Refusal::Failed as fn(CallError) -> Refusal)
     }
 }

@@ -221,7 +221,20 @@ pub const STALL_REQUESTS: usize = 3;
 /// Paths of one component that are watched for a hang: more than an API has, when its ids do not count.
 pub const STALL_PATHS_MAX: usize = 256;
 
-/// Requests that have timed out, and that the old revision of one component gets at once to show whether it does better.
+/// Paths in the track record of one component, at 8 bytes each: the busy part of an API, when its ids do not count.
+pub const RECORDED_PATHS_MAX: usize = 128;
+
+/// A request that takes this long is recorded as slow: a client with a short timeout might have given up.
+pub const SLOW_AFTER: Duration = Duration::from_millis(400);
+
+/// A client that has waited this long has given up on a revision that serves alone. Twice [`SLOW_AFTER`], and below the common timeout of 1 s.
+pub const LOST_AFTER: Duration = Duration::from_millis(800);
+
+/// Time without a success on a path after which such clients count as failures. A rollback costs the program its memory, so a pause for
+/// a lazy import or a reconnect must not cause one.
+pub const HANG_AFTER: Duration = Duration::from_secs(10);
+
+/// Requests of one component that run at once without a client, to show whether the new revision hangs.
 pub const TIMEOUT_CONTROLS_MAX: usize = 3;
 
 /// The least time that a new revision has for a request that it has failed, once the old one has answered it.

@@ -495,7 +495,8 @@ fn prepare(
     let request = Request::from_parts(parts, body);
     let deadline = arrived + call.timeout;
     let waited = call.waited + exchange.started.saturating_duration_since(arrived);
-    (LocalRequest { request, target, request_id, scheme, trace, deadline, depth: call.depth, waited, may_return: false }, exchange)
+    let (timeout, depth) = (call.timeout, call.depth);
+    (LocalRequest { request, target, request_id, scheme, trace, deadline, timeout, depth, waited, may_return: false }, exchange)
 }
 
 pin_project! {

@@ -26,7 +26,7 @@ use crate::{
     clock,
     limits::{LEFTOVER_SWEEP_EVERY, LOAD_REPORTED_FOR},
     live_table::{AppBackends, LiveTable},
-    release::counts::ReleaseCounts,
+    release::counts::{CrashesOf, ReleaseCounts},
     table::{Instances, RoutingTable},
     target::{EndpointLocation, Target},
     telemetry::{component_metrics::LoadStats, metrics::Metrics},
@@ -108,9 +108,9 @@ impl Publisher {
         self.release_news.subscribe()
     }
 
-    /// The counts of the releases that had requests, in order of app.
-    pub(crate) fn release_reports(&self) -> Vec<ReleaseReport> {
-        let mut reports: Vec<_> = self.registry().releases.iter().filter_map(|(app, counts)| counts.report(app)).collect();
+    /// The counts of the releases that had requests or crashes, in order of app.
+    pub(crate) fn release_reports(&self, crashes_of: CrashesOf<'_>) -> Vec<ReleaseReport> {
+        let mut reports: Vec<_> = self.registry().releases.iter().filter_map(|(app, counts)| counts.report(app, crashes_of)).collect();
         reports.sort_by(|one, other| one.app.cmp(&other.app));
         reports
     }
@@ -167,9 +167,9 @@ impl Publisher {
         let backend = |instances: &Instances| {
             let mut backend = state.backend(instances, room_of, registry.cores, &self.metrics);
             if let Some(release) = release.filter(|release| release.rule.new == instances.revision) {
-                let new_counts = || ReleaseCounts::new(release.rule.id, release.rule.gate, self.release_news.clone());
+                let new_counts = || ReleaseCounts::new(&release.rule, self.release_news.clone());
                 let counts = registry.releases.entry(app.clone()).or_insert_with(new_counts);
-                let counter = counts.counter(&instances.component.component, backend.component.baseline.of(release.rule.old));
+                let counter = counts.counter(&instances.component.component, &backend.component.baseline, &backend.component.track_record);
                 counter.set_issuers(release.new_issuers(&instances.component));
                 backend.counter = Some(counter);
             }

@@ -171,6 +171,8 @@ pub struct LocalRequest {
     pub trace: RequestTrace,
     /// When the client receives a 504. The future is dropped then.
     pub deadline: Instant,
+    /// The `timeout` of the route; on another node, what was left of it.
+    pub timeout: Duration,
     /// The length of the chain of component calls that led to it: 0 for a request of a client.
     pub depth: u8,
     /// How much of `queue.wait` it has used, on all nodes.

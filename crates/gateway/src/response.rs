@@ -8,13 +8,14 @@ use std::{
     pin::Pin,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
-use model::Code;
+use model::{Code, gate::is_refusal};
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
 use tower::Service;
@@ -25,13 +26,14 @@ use crate::{
     error_response,
     exchange::Exchange,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
-    limits::ACCESS_PATH_BYTES_MAX,
+    limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX, SLOW_AFTER},
     policy::{
         ResponsePolicy, caching,
         compress::{self, GzipBody},
     },
     protocol::{grpc, trailers_only},
     refusal::{Refusal, Unauthorized},
+    release::{stall::PathKeys, track_record::Ending},
     request::ReceivedRequest,
     response_body::{ClientResponse, GuestBody, GuestBodyError, ResponseBody},
     telemetry::access::AccessRecord,
@@ -383,6 +385,15 @@ impl Recorder {
             (_, Some(code)) => Some(code.is_of_guest()),
         }
     }
+
+    /// `None` if the request says nothing about its path. A path that is refused quickly may be a long poll in the next revision.
+    fn ending(&self, elapsed: Duration) -> Option<Ending> {
+        match self.status.as_u16() {
+            499 => (elapsed >= ABANDONED_AFTER).then_some(Ending { has_failed: false, is_slow: true }),
+            status if is_refusal(status) || status == 405 => None,
+            _ => self.has_failed().map(|has_failed| Ending { has_failed, is_slow: elapsed >= SLOW_AFTER }),
+        }
+    }
 }
 
 impl Drop for Recorder {
@@ -401,6 +412,9 @@ impl Drop for Recorder {
             component.baseline.record(target.revision, failed);
         }
         let path = exchange.uri.path();
+        if let (Some(component), Some(target), Some(ending)) = (component, target, self.ending(elapsed)) {
+            component.track_record.record(target.revision, PathKeys::of(&exchange.method, path), ending);
+        }
         exchange.connection.gateway.access_log.record(&AccessRecord {
             time: exchange.time,
             request_id: exchange.id.text(),

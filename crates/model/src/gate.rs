@@ -3,6 +3,8 @@
 //! A failure is *confirmed* if the old revision answered the same request. Other requests, like a `POST`, cannot be
 //! sent twice. Too many failures of those make the release *suspect*: the gateway then uses the old revision, and its
 //! next answers show whether it fails too. While all failures are of one path, only that path is suspect.
+//!
+//! An old revision with `reuse.keepRunning` cannot be asked. Its track record from before the switch takes its place.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +14,9 @@ use crate::{id::Name, limits::TALLY_MAX, rollout::Gate};
 
 /// Failures without a success that condemn a revision, however few requests there are.
 pub const FAILURES_IN_A_ROW: u32 = 3;
+
+/// Crashes of a program with `reuse.keepRunning` that show a defect. A single crash may have had a rare cause.
+pub const CRASH_LOOP: u32 = 3;
 
 /// The chance of such a row at the tolerated share, at most.
 const ROW_CHANCE_MAX: f64 = 0.001;
@@ -56,6 +61,16 @@ pub struct Evidence {
     pub control: Tally,
     /// Failures that are not counted, because the old revision failed too.
     pub shared: u32,
+    /// Failures that are not counted, because the old revision had failed such requests before the switch. Unlike `shared`, they show no
+    /// outage, and so excuse no other failure.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub inherited: u32,
+    /// Recent crashes of the new revision, if it has `reuse.keepRunning`.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub crashes: u32,
+    /// The same of the old revision, before the switch.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub old_crashes: u32,
     /// All counted answers of the new revision.
     pub new_total: Tally,
     /// All answers of the old revision during the release.
@@ -145,6 +160,8 @@ pub enum Answer {
     },
     /// Both revisions failed the same request. The failure of the old one is an answer of its own.
     Shared,
+    /// The new revision failed a request, and fails its path no more often than the old revision did before the switch.
+    Inherited,
     /// The old revision answered or failed.
     Old {
         /// Whether it failed.
@@ -157,6 +174,10 @@ pub enum Answer {
 /// Whether `status` turns a client away. That may be the purpose of a release, so it is no failure.
 pub fn is_refusal(status: u16) -> bool {
     matches!(status, 401 | 403 | 404 | 429)
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 impl Tally {
@@ -207,7 +228,7 @@ impl Evidence {
         let failed_paths = match answer {
             Answer::Unconfirmed { .. } if is_only_path => FailedPaths::One(path),
             Answer::Unconfirmed { .. } | Answer::Confirmed { .. } => FailedPaths::Several,
-            Answer::New { .. } | Answer::Shared | Answer::Old { .. } => self.failed_paths,
+            Answer::New { .. } | Answer::Shared | Answer::Inherited | Answer::Old { .. } => self.failed_paths,
         };
         match answer {
             Answer::New { is_safe } => {
@@ -224,6 +245,7 @@ impl Evidence {
                 self.count_new(Tally { answered: u32::from(!was_counted || self.new.has_no_success()), failed: 1 });
             }
             Answer::Shared => self.shared = self.shared.saturating_add(1),
+            Answer::Inherited => self.inherited = self.inherited.saturating_add(1),
             Answer::Old { failed, is_safe } => self.count_old(path, failed, is_safe),
         }
         // Beside a suspect path, others have their tolerance.
@@ -309,7 +331,20 @@ impl Evidence {
             || (self.hung >= hung_max || self.fault.is_some()) && gate.errors.0 < 100
     }
 
+    /// A first crash prolongs the stage, so that further crashes can show.
+    fn judge_crashes(&mut self) {
+        match self.crashes {
+            _ if self.old_crashes >= CRASH_LOOP => {}
+            0 => {}
+            1..CRASH_LOOP => self.is_stalled = true,
+            crashes => self.fault = self.fault.take().or(Some(format!("crashed {crashes} times, and lost its memory each time"))),
+        }
+    }
+
     fn add(&mut self, other: &Self) {
+        self.inherited = self.inherited.saturating_add(other.inherited);
+        self.crashes = self.crashes.saturating_add(other.crashes);
+        self.old_crashes = self.old_crashes.saturating_add(other.old_crashes);
         self.new = self.new.plus(other.new);
         self.old = self.old.plus(other.old);
         self.control = self.control.plus(other.control);
@@ -340,6 +375,7 @@ pub fn combine(gate: &Gate, gateways: &[(&Name, &Evidence)]) -> BTreeMap<Name, E
     let fails_too = |control: Tally| control.failed > 0 && control.has_no_success();
     let is_excused = sums.values().any(|sum| sum.shared > 0 || fails_too(sum.control) || sum.control.exceeds(gate, sum.old));
     for (name, sum) in &mut sums {
+        sum.judge_crashes();
         let exceeds = sum.new.exceeds(gate, sum.old);
         let counts = |one: &Evidence| exceeds || one.new.answered >= gate.requests || sum.new.answered < gate.requests;
         let local = gateways.iter().filter(|(component, one)| *component == name && counts(one)).map(|(_, one)| one.verdict).max();

@@ -17,6 +17,7 @@ use wasmtime_wasi_http::WasiBody;
 use crate::{
     error::SandboxError,
     guest_task::GuestTask,
+    handler::GuestResponse,
     logs::SandboxLog,
     program::Program,
     request::Trace,
@@ -93,6 +94,21 @@ impl ResponseContext {
     /// nothing.
     pub(crate) fn log(&self) -> SandboxLog {
         SandboxLog::new(self.program.log(), Some(Arc::clone(&self.request_id)))
+    }
+
+    /// Counts and logs a guest that has given no response, unless a language runtime has closed a request whose client has left.
+    pub(crate) fn invalid_response_error(&self, answer: Option<GuestResponse>) -> SandboxError {
+        let log = self.log();
+        let error = match answer {
+            Some(Err(code)) => SandboxError::GuestError { reason: log.redact(&format!("{code:?}")) },
+            Some(Ok(_)) | None => SandboxError::NoResponse,
+        };
+        if self.program.lifecycle.is_none() || !self.client_left.as_ref().is_some_and(CancellationToken::is_cancelled) {
+            let counters = &self.program.shared.counters;
+            counters.count(&counters.bad_responses);
+            log.write_host_line(error.to_string());
+        }
+        error
     }
 
     fn bad_response(&self, mut reason: String) -> SandboxError {

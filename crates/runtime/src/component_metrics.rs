@@ -170,6 +170,11 @@ impl ComponentMetrics {
         }
     }
 
+    /// Grows whenever a guest does something for which its sandbox may be ended.
+    pub(crate) fn guest_faults(&self) -> u64 {
+        [&self.traps, &self.timeouts, &self.cpu_exhausted, &self.abandoned_ended].iter().map(|counter| counter.load(Relaxed)).sum()
+    }
+
     pub(crate) fn count(&self, counter: &AtomicU64) {
         counter.fetch_add(1, Relaxed);
     }

@@ -1,6 +1,6 @@
 //! Dispatches the requests of a program: each gets a new sandbox or a reused one.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{
@@ -8,7 +8,7 @@ use futures_util::{
     future::{Either, ready},
 };
 use http_body::Body;
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{sync::oneshot, time::timeout_at};
 
 use crate::{
     body::{ResponseContext, SandboxBody},
@@ -20,7 +20,7 @@ use crate::{
     pending_response::{PendingResponse, StartedRequest},
     preload::state::Attempt,
     program::Program,
-    request::{OwnSandbox, RequestContext},
+    request::{Deadline, OwnSandbox, Purpose, RequestContext},
     response_body::ResponseBody,
     reuse::{self, policy::SandboxMode},
     volumes::{
@@ -87,22 +87,22 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        if !context.is_check {
+        if context.purpose == Purpose::Client {
             self.metrics.count(&self.metrics.requests);
         }
+        let own = self.own_deadline();
+        let deadline = context.deadline.filter(|given| given.at < own.at).unwrap_or(own);
         // Only the language runtimes of Shoal wait for it.
         if let Some(trace) = context.trace.as_mut().filter(|_| self.lifecycle.is_some()) {
             trace.client_left.get_or_insert_default();
-            let timeout = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
-            trace.deadline = std::time::Instant::now().checked_add(timeout);
+            trace.deadline = Some(deadline.at);
         }
         if let Some(spin) = &self.spin {
             crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);
         }
-        let limit = context.timeout.map_or(self.timeout, |timeout| timeout.min(self.timeout));
         let begun = match self.attempt_to_await(context.ordinal) {
-            None => self.begin(request, context, limit),
-            Some(attempt) => Ok(StartedRequest::Pending(Box::pin(Arc::clone(self).handle_after(attempt, request, context, limit)))),
+            None => self.begin(request, context, deadline),
+            Some(attempt) => Ok(StartedRequest::Pending(Box::pin(Arc::clone(self).handle_after(attempt, request, context, deadline)))),
         };
         match begun.unwrap_or_else(|error| StartedRequest::Pending(Box::pin(ready(Err(error))))) {
             StartedRequest::InSandbox(pending) => Either::Left(pending.drive_to_response()),
@@ -110,25 +110,24 @@ impl Program {
         }
     }
 
-    /// Handles a request when `attempt` has ended. The top level takes from its `limit`, as in a plain start.
+    /// Handles a request when `attempt` has ended. The top level takes from its time, as in a plain start.
     async fn handle_after<B>(
         self: Arc<Self>,
         attempt: Attempt,
         request: http::Request<B>,
         context: RequestContext,
-        limit: Duration,
+        deadline: Deadline,
     ) -> Result<http::Response<SandboxBody>, SandboxError>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let begin = Instant::now();
-        let Ok(ended) = tokio::time::timeout(limit, attempt.ended()).await else {
+        let Ok(ended) = timeout_at(deadline.at, attempt.ended()).await else {
             let log = SandboxLog::for_request(self.log(), &context.request_id, context.trace.as_ref());
-            return Err(self.timeout_error(limit, context.is_check, &log));
+            return Err(self.timeout_error(deadline, &log));
         };
         ended?;
-        let begun = self.begin(request, context, limit.saturating_sub(begin.elapsed()))?;
+        let begun = self.begin(request, context, deadline)?;
         match begun {
             StartedRequest::InSandbox(pending) => pending.drive_to_response().await,
             StartedRequest::Pending(answering) => answering.await,
@@ -139,7 +138,7 @@ impl Program {
         self: &Arc<Self>,
         request: http::Request<B>,
         context: RequestContext,
-        limit: Duration,
+        deadline: Deadline,
     ) -> Result<StartedRequest, SandboxError>
     where
         B: Body<Data = Bytes> + Send + 'static,
@@ -157,8 +156,8 @@ impl Program {
             None => self.reuse.policy.mode,
         };
         match mode {
-            SandboxMode::Fresh => self.handle_fresh(request, context, limit),
-            SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, limit),
+            SandboxMode::Fresh => self.handle_fresh(request, context, deadline),
+            SandboxMode::Serial | SandboxMode::Concurrent => reuse::handle(self, request, context, deadline),
         }
     }
 
@@ -167,7 +166,7 @@ impl Program {
         self: &Arc<Self>,
         request: http::Request<B>,
         mut context: RequestContext,
-        limit: Duration,
+        deadline: Deadline,
     ) -> Result<StartedRequest, SandboxError>
     where
         B: Body<Data = Bytes> + Send + 'static,
@@ -178,22 +177,22 @@ impl Program {
             log.set_usage(usage);
         }
         if let Some(reservation) = self.memory_budget.try_reserve(context.ordinal, &self.metrics) {
-            return self.start_in_sandbox(request, context, (reservation, limit), limit, &log).map(StartedRequest::InSandbox);
+            return self.start_in_sandbox(request, context, reservation, deadline, &log).map(StartedRequest::InSandbox);
         }
         let program = Arc::clone(self);
         Ok(StartedRequest::Pending(Box::pin(async move {
-            let reservation = program.metrics.count_wait(program.reserve_memory(context.ordinal, limit, context.waited, &log)).await?;
-            program.start_in_sandbox(request, context, reservation, limit, &log)?.drive_to_response().await
+            let reservation = program.metrics.count_wait(program.reserve_memory(context.ordinal, deadline, context.waited, &log)).await?;
+            program.start_in_sandbox(request, context, reservation, deadline, &log)?.drive_to_response().await
         })))
     }
 
-    /// Inserts the request into a new sandbox, with the remaining time. The guest has not run yet.
+    /// Inserts the request into a new sandbox. The guest has not run yet.
     fn start_in_sandbox<B>(
         self: &Arc<Self>,
         request: http::Request<B>,
         context: RequestContext,
-        (reservation, left): (Reserved, Duration),
-        limit: Duration,
+        reservation: Reserved,
+        deadline: Deadline,
         log: &SandboxLog,
     ) -> Result<PendingResponse, SandboxError>
     where
@@ -221,13 +220,6 @@ impl Program {
             };
             GuestExit { result, sandbox: Some(sandbox), on_exit: None }
         };
-        Ok(PendingResponse {
-            guest: GuestTask::new(work, meter, self.share(), context.ordinal),
-            answer,
-            limit,
-            left,
-            is_check: context.is_check,
-            response_context,
-        })
+        Ok(PendingResponse { guest: GuestTask::new(work, meter, self.share(), context.ordinal), answer, deadline, response_context })
     }
 }

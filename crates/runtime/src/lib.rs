@@ -64,7 +64,7 @@ pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics};
 pub use program::Program;
 pub use program_config::ProgramConfig;
-pub use request::{OwnSandbox, RequestContext, Scheme, Started, Trace};
+pub use request::{Deadline, OwnSandbox, Purpose, RequestContext, Scheme, Started, TimeoutSetting, Trace};
 pub use response_body::ResponseBody;
 pub use room::{InstanceLimits, InstanceRoom, SandboxUsage};
 pub use runtime::{Code, Runtime};

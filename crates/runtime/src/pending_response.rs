@@ -4,16 +4,16 @@ use std::{
     future::poll_fn,
     pin::{Pin, pin},
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
-use tokio::{sync::oneshot, time::Instant};
+use tokio::sync::oneshot;
 
 use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
     guest_task::GuestTask,
     handler::GuestResponse,
+    request::Deadline,
     reuse::abandoned::Unread,
 };
 
@@ -21,12 +21,7 @@ use crate::{
 pub(crate) struct PendingResponse {
     pub(crate) guest: GuestTask,
     pub(crate) answer: oneshot::Receiver<GuestResponse>,
-    /// The whole time limit, for the error message.
-    pub(crate) limit: Duration,
-    /// The remaining time.
-    pub(crate) left: Duration,
-    /// The request is a health check.
-    pub(crate) is_check: bool,
+    pub(crate) deadline: Deadline,
     pub(crate) response_context: ResponseContext,
 }
 
@@ -56,7 +51,7 @@ impl Drop for AbandonOnDrop {
 }
 
 impl PendingResponse {
-    /// Polls the guest until the response starts or the time limit passes. Dropping the future abandons the request, even
+    /// Polls the guest until the response starts or the deadline passes. Dropping the future abandons the request, even
     /// before the first poll.
     pub(crate) fn drive_to_response(self) -> impl Future<Output = Result<http::Response<SandboxBody>, SandboxError>> + Send {
         AbandonOnDrop(Some(self)).drive()
@@ -65,8 +60,7 @@ impl PendingResponse {
 
 impl AbandonOnDrop {
     async fn drive(mut self) -> Result<http::Response<SandboxBody>, SandboxError> {
-        let PendingResponse { guest, answer, left, .. } = self.0.as_mut().expect("it is taken below");
-        let begin = Instant::now();
+        let PendingResponse { guest, answer, deadline, .. } = self.0.as_mut().expect("it is taken below");
         let mut timer = pin!(None);
         let driven = poll_fn(|context| {
             if let Poll::Ready(driven) = poll_guest(guest, answer, context) {
@@ -74,21 +68,21 @@ impl AbandonOnDrop {
             }
             // Created late, because most guests respond in their first turn.
             if timer.is_none() {
-                timer.set(Some(tokio::time::sleep(left.saturating_sub(begin.elapsed()))));
+                timer.set(Some(tokio::time::sleep_until(deadline.at)));
             }
             timer.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(context)).map(|()| None)
         });
         let driven = driven.await;
-        let PendingResponse { guest, answer: _answer, limit, is_check, response_context, .. } = self.0.take().expect("it is taken once");
+        let PendingResponse { guest, answer: _answer, deadline, response_context } = self.0.take().expect("it is taken once");
         match driven {
             Some(Ok(DriveOutcome { answer: Some(Ok(response)), ended })) => {
                 SandboxBody::from_response(response, (!ended).then_some(guest), response_context)
             }
-            Some(Ok(DriveOutcome { answer, .. })) => Err(response_context.program.invalid_response_error(answer, &response_context.log())),
+            Some(Ok(DriveOutcome { answer, .. })) => Err(response_context.invalid_response_error(answer)),
             Some(Err(error)) => Err(error),
             None => {
                 drop(guest);
-                Err(response_context.program.timeout_error(limit, is_check, &response_context.log()))
+                Err(response_context.program.timeout_error(deadline, &response_context.log()))
             }
         }
     }

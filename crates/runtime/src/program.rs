@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::Instant,
+    time::{Instant, timeout_at},
 };
 use wasmtime::component::InstancePre;
 
@@ -14,7 +14,7 @@ use crate::{
     error::{OpenError, SandboxError},
     failure_log::FailureLog,
     guest_task::{GuestExit, GuestShare, GuestTask},
-    handler::{GuestResponse, Handler},
+    handler::Handler,
     lifecycle::state::Lifecycle,
     limits,
     lingering::{LingeringSandboxes, PlaceWanted},
@@ -26,6 +26,7 @@ use crate::{
     node_memory::lease::Tenant,
     preload::{image::Preloadable, state::Preload},
     program_config::ProgramConfig,
+    request::{Deadline, TimeoutSetting},
     reuse::{event_streams::EventStreams, policy::ReusePolicy, pool::SandboxPool},
     sandbox::Sandbox,
     shared_state::SharedState,
@@ -168,10 +169,13 @@ impl Program {
             GuestExit { result, sandbox: Some(sandbox), on_exit: None }
         };
         let guest = GuestTask::new(start, self.meter(&log), &self.share, 0);
-        match tokio::time::timeout(self.timeout, guest).await {
-            Ok(started) => started,
-            Err(_) => Err(self.timeout_error(self.timeout, false, &log)),
-        }
+        let deadline = self.own_deadline();
+        timeout_at(deadline.at, guest).await.unwrap_or_else(|_| Err(self.timeout_error(deadline, &log)))
+    }
+
+    /// `resources.timeout` from now.
+    pub(crate) fn own_deadline(&self) -> Deadline {
+        Deadline::after(self.timeout, TimeoutSetting::Resources)
     }
 
     /// Creates an empty sandbox that uses the memory of `reservation`.
@@ -179,6 +183,9 @@ impl Program {
         let slot = self.take_slot()?;
         if let Some(lifecycle) = &self.lifecycle {
             lifecycle.sandbox_created(&log);
+            if self.keeps_running() {
+                lifecycle.crashes.note_start(self.metrics.guest_faults(), !self.is_on_standby());
+            }
         }
         let counters = Arc::clone(&self.shared.counters);
         let mut memory = MemoryLimit::new(self.memory.limit_bytes, reservation, log.clone(), counters, Arc::clone(&self.metrics));
@@ -204,23 +211,20 @@ impl Program {
         }
     }
 
-    /// Reserves memory for a sandbox, for a request that has `waited` before. Returns it with the remaining part of `limit`.
+    /// Reserves memory for a sandbox, for a request that has `waited` before.
     pub(crate) async fn reserve_memory(
         &self,
         ordinal: u32,
-        limit: Duration,
+        deadline: Deadline,
         waited: Duration,
         log: &SandboxLog,
-    ) -> Result<(Reserved, Duration), SandboxError> {
+    ) -> Result<Reserved, SandboxError> {
         if let Some(reservation) = self.memory_budget.try_reserve(ordinal, &self.metrics) {
-            return Ok((reservation, limit));
+            return Ok(reservation);
         }
-        let begin = Instant::now();
-        let wanted = PlaceWanted { ordinal, wait_max: self.memory_budget.wait_max.min(limit + waited), waited };
-        let wait = self.memory_budget.wait(ordinal, begin + wanted.wait_max.saturating_sub(waited), &self.metrics);
-        let reserved = Box::pin(self.lingering.displace_during(wanted, wait)).await.map_err(|shortage| self.memory_error(shortage, log))?;
-        // A task that has waited for its neighbors must not run out of time for that.
-        Ok((reserved, if log.is_task() { limit } else { limit.saturating_sub(begin.elapsed()) }))
+        let wanted = PlaceWanted { ordinal, wait_max: self.memory_budget.wait_max.min(deadline.remaining() + waited), waited };
+        let wait = self.memory_budget.wait(ordinal, Instant::now() + wanted.wait_max.saturating_sub(waited), &self.metrics);
+        Box::pin(self.lingering.displace_during(wanted, wait)).await.map_err(|shortage| self.memory_error(shortage, log))
     }
 
     pub(crate) fn memory_error(&self, shortage: Shortage, log: &SandboxLog) -> SandboxError {
@@ -274,21 +278,17 @@ impl Program {
         CpuMeter::new(self.cpu_time, Arc::clone(&self.metrics), log.clone())
     }
 
-    /// Logs the setting that `after` comes from: the program's own timeout, or a shorter one of the request.
-    pub(crate) fn timeout_error(&self, after: Duration, is_check: bool, log: &SandboxLog) -> SandboxError {
+    /// Counts a missed `deadline`, and logs the setting that it comes from.
+    pub(crate) fn timeout_error(&self, deadline: Deadline, log: &SandboxLog) -> SandboxError {
         let counters = &self.shared.counters;
         counters.count(&counters.timeouts);
         self.metrics.count(&self.metrics.timeouts);
-        let error = SandboxError::Timeout { after };
+        let error = SandboxError::Timeout { after: deadline.limit };
         if log.is_task() {
             log.write_host_line(error.task_message());
             return error;
         }
-        let setting = match (after < self.timeout, is_check) {
-            (false, _) => "`resources.timeout` of the component",
-            (true, false) => "`timeout` of its route",
-            (true, true) => "`health.http.timeout` of the component",
-        };
+        let setting = deadline.setting.describe();
         let may_continue = self.reuse.policy.keeps_running && matches!(self.handler, Handler::Wasi03(_));
         let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
         log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
@@ -301,17 +301,6 @@ impl Program {
         self.metrics.count(&self.metrics.timeouts);
         log.log_failure("a request timed out while it waited for a sandbox to start; raise its timeout, or shorten the start", "");
         SandboxError::Timeout { after }
-    }
-
-    pub(crate) fn invalid_response_error(&self, answer: Option<GuestResponse>, log: &SandboxLog) -> SandboxError {
-        let counters = &self.shared.counters;
-        counters.count(&counters.bad_responses);
-        let error = match answer {
-            Some(Err(code)) => SandboxError::GuestError { reason: log.redact(&format!("{code:?}")) },
-            Some(Ok(_)) | None => SandboxError::NoResponse,
-        };
-        log.write_host_line(error.to_string());
-        error
     }
 }
 

@@ -6,6 +6,7 @@ use std::{
 };
 
 use http::HeaderValue;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wasmtime::component::GuestTaskId;
 
@@ -18,8 +19,8 @@ pub struct RequestContext {
     pub request_id: Arc<str>,
     /// The client's scheme.
     pub scheme: Scheme,
-    /// Overrides the program's timeout if it is shorter.
-    pub timeout: Option<Duration>,
+    /// Applies if it is earlier than the end of the program's own timeout.
+    pub deadline: Option<Deadline>,
     /// How much of the program's `queue_wait` the request has used before.
     pub waited: Duration,
     /// The instance whose memory the sandbox uses.
@@ -28,8 +29,64 @@ pub struct RequestContext {
     pub trace: Option<Trace>,
     /// Records the resource usage of the request.
     pub usage: Option<Arc<RequestUsage>>,
-    /// True for a health check, which is not counted as a request.
-    pub is_check: bool,
+    /// Why the request is sent.
+    pub purpose: Purpose,
+}
+
+/// Why a request is sent. Only those of clients are counted as requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// For a client, a link or a trigger.
+    Client,
+    /// The `health.http` check of the component.
+    HealthCheck,
+    /// Keeps a sandbox running for `reuse.keepRunning`.
+    Wake,
+    /// Runs the top level of a program without a client.
+    Start,
+}
+
+/// When the response to a request must have started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Deadline {
+    /// The moment.
+    pub at: Instant,
+    /// The value of `setting`, for messages.
+    pub limit: Duration,
+    /// What a user has to raise.
+    pub setting: TimeoutSetting,
+}
+
+/// A setting that limits the time of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TimeoutSetting {
+    /// `resources.timeout`.
+    Resources,
+    /// `timeout` of a route.
+    Route,
+    /// `health.http.timeout`.
+    HealthCheck,
+}
+
+impl Deadline {
+    /// `limit` from now.
+    pub fn after(limit: Duration, setting: TimeoutSetting) -> Self {
+        Self { at: Instant::now() + limit, limit, setting }
+    }
+
+    pub(crate) fn remaining(self) -> Duration {
+        self.at.saturating_duration_since(Instant::now())
+    }
+}
+
+impl TimeoutSetting {
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Resources => "`resources.timeout` of the component",
+            Self::Route => "`timeout` of its route",
+            Self::HealthCheck => "`health.http.timeout` of the component",
+        }
+    }
 }
 
 /// Gives a request a new sandbox for itself, whatever its program reuses. An extension of the request.
@@ -67,7 +124,7 @@ pub struct Trace {
     /// Cancelled when nobody waits for the response any more. A guest can wait for that.
     pub client_left: Option<CancellationToken>,
     /// When the request times out. The runtime sets it.
-    pub deadline: Option<std::time::Instant>,
+    pub deadline: Option<Instant>,
 }
 
 /// The 32 hexadecimal digits of a trace id.

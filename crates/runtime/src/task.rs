@@ -73,8 +73,10 @@ impl Program {
         tokio::task::yield_now().await;
         self.metrics.count(&self.metrics.requests);
         let log = SandboxLog::with_output(self.log(), Some(task.id.into()), task.output.clone());
-        let reservation = self.reserve_memory(task.ordinal, self.timeout, Duration::ZERO, &log);
-        let (reservation, left) = self.metrics.count_wait(reservation).await?;
+        let reservation = self.reserve_memory(task.ordinal, self.own_deadline(), Duration::ZERO, &log);
+        let reservation = self.metrics.count_wait(reservation).await?;
+        // A task that has waited for its neighbors must not run out of time for that.
+        let deadline = self.own_deadline();
         let mut sandbox = self.create_sandbox(reservation, log.clone())?;
         let outputs = sandbox.store.data_mut().begin_task(task.env, task.args);
         let exit_code = Arc::new(OnceLock::new());
@@ -85,10 +87,10 @@ impl Program {
             drop(sandbox);
             GuestExit::from(ended.map(|code| _ = exited.set(code)))
         };
-        let ended = within(left, task.output.as_deref(), self.drive(work, &log, task.ordinal)).await;
+        let ended = within(deadline.limit, task.output.as_deref(), self.drive(work, &log, task.ordinal)).await;
         // The background pool drops an interrupted guest later.
         outputs.iter().for_each(|output| output.end_line());
-        ended.unwrap_or_else(|| Err(self.timeout_error(self.timeout, false, &log)))?;
+        ended.unwrap_or_else(|| Err(self.timeout_error(deadline, &log)))?;
         Ok(*exit_code.get().expect("a guest that did not fail has set it"))
     }
 

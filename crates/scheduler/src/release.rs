@@ -91,7 +91,7 @@ pub fn result_of(previous: RevisionNumber, evidence: &BTreeMap<Name, Evidence>) 
         failed: one.new_total.failed,
         old_answered: one.old_total.answered,
         old_failed: one.old_total.failed,
-        shared: one.shared,
+        shared: one.shared.saturating_add(one.inherited),
     };
     let failure = worst(evidence).and_then(|(name, one)| {
         let failure = one.failure.clone()?;

@@ -286,7 +286,8 @@ impl<E: Engine> Worker<E> {
         tasks.spawn(prober.run(node, endpoints.clone()));
         tasks.spawn(mesh::region_probes::RegionProber { client, gateway, pace, regions: regions.clone() }.run());
         tasks.spawn(reader.follow(self.control_plane.clone()));
-        let loads = LoadReporter { node, health: health.subscribe(), regions, gateway: self.gateway.clone(), engine: self.engine.clone() };
+        let (engine, programs) = (self.engine.clone(), self.programs.clone());
+        let loads = LoadReporter { node, health: health.subscribe(), regions, gateway: self.gateway.clone(), engine, programs };
         tasks.spawn(loads.run(self.control_plane.clone()));
         self.gateway.set_node(node);
         tasks.spawn(requests::rate_sharing::run(self.gateway.clone(), self.control_plane.clone(), endpoints.clone()));

@@ -15,8 +15,11 @@ http
       await Promise.all([fetch(`${process.env.PEER}/debit`), once(response, "close")]);
       await fetch(`${process.env.PEER}/credit`);
     }
+    // It never responds, and its timer keeps the program from becoming idle.
+    if (request.url === "/poll") return void (await fetch(`${process.env.PEER}/waiting`).finally(() => setInterval(() => {}, 1000)));
+    if (request.url === "/poll/patient") return;
     if (request.url === "/large") seen.push(`${responses++}`.padEnd(4 << 20));
-    if (request.url === "/scratch") fs.writeFileSync("/tmp/page.cache", "");
+    if (request.url === "/scratch") for (const file of ["/tmp/page.cache", "/tmp/scratch/notes"]) fs.writeFileSync(file, "");
     if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");
     if (request.url === "/calls") seen.push(...(await Promise.all([1, 2, 3].map(async () => (await fetch(`${process.env.PEER}`)).text()))));
     for (const name of ["end", "close"]) request.resume().on(name, () => seen.push(name));

@@ -18,7 +18,7 @@ use crate::{
     balance::endpoint::{EndpointSet, EndpointState},
     clock,
     limits::{QUEUE_ABANDONED_MIN, QUEUE_ANSWERED_MIN},
-    release::counts::Baseline,
+    release::{counts::Baseline, track_record::TrackRecord},
     telemetry::component_metrics::ComponentMetrics,
 };
 
@@ -36,6 +36,7 @@ pub(crate) struct ComponentState {
     pub(crate) id: ComponentId,
     pub(crate) metrics: ComponentMetrics,
     pub(crate) baseline: Baseline,
+    pub(crate) track_record: TrackRecord,
     /// A request has made it a part of the load statistics.
     pub(crate) is_reported: AtomicBool,
     /// Length of the queue, read without the lock at the start and end of every request.
@@ -121,6 +122,7 @@ impl ComponentState {
             id,
             metrics: ComponentMetrics::new(),
             baseline: Baseline::default(),
+            track_record: TrackRecord::default(),
             is_reported: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             queue: Mutex::default(),

@@ -196,11 +196,17 @@ impl Drop for Attempt {
             Outcome::Unserved if self.is_new && !is_safe && (self.lacks_room || self.exchange.endpoint().is_none()) => {
                 return counter.note_overload();
             }
+            Outcome::Abandoned if self.is_new => {
+                return counter.note_lost(self.path, is_safe, self.exchange.started, failed_request(&self.exchange, NO_ANSWER.to_owned()));
+            }
             Outcome::Abandoned | Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),
             Outcome::Failed(result) => failed_request(&self.exchange, result),
-            Outcome::TimedOut => failed_request(&self.exchange, NO_ANSWER.to_owned()),
+            Outcome::TimedOut => {
+                counter.note_timeout(self.path);
+                failed_request(&self.exchange, NO_ANSWER.to_owned())
+            }
         };
         counter.record(
             self.path,

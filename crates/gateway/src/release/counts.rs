@@ -11,12 +11,12 @@ use std::{
 
 use model::{
     gate::{Answer, Evidence, FailedRequest, Tally, Verdict},
-    id::{AppId, Index, Name, RevisionNumber},
-    release::ReleaseReport,
+    id::{AppId, ComponentId, Index, Name, RevisionNumber},
+    release::{ReleaseReport, ReleaseRule},
     rollout::Gate,
 };
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::Instant,
 };
 
@@ -25,18 +25,26 @@ use crate::{
     policy::issuer_keys::IssuerKeys,
     random,
     release::{
+        comparison::Comparison,
         overload::Overload,
         stall::{Drawn, PROBE_ONE_IN, PathKeys, Stalls},
+        track_record::TrackRecord,
     },
 };
 
 /// Each with its URL.
 pub(crate) type NewIssuers = Vec<(String, Arc<IssuerKeys>)>;
 
+/// The recent crashes of a program with `reuse.keepRunning` on this node.
+pub(crate) type CrashesOf<'a> = &'a dyn Fn(&ComponentId, RevisionNumber) -> u32;
+
 /// The counters of all components.
 #[derive(Debug)]
 pub(crate) struct ReleaseCounts {
     pub(crate) id: Index,
+    new: RevisionNumber,
+    old: RevisionNumber,
+    serves_alone: bool,
     shared: Arc<Shared>,
     components: BTreeMap<Name, Arc<Counter>>,
 }
@@ -55,7 +63,7 @@ struct Shared {
 pub(crate) struct Counter {
     shared: Arc<Shared>,
     counted: Mutex<Counted>,
-    /// For requests that the old revision gets after a timeout.
+    /// For requests that the old revision gets after a timeout, and for those that outlive their client.
     pub(crate) controls: Arc<Semaphore>,
 }
 
@@ -67,6 +75,8 @@ struct Counted {
     /// Requests to leave to the old revision before the next one is tried.
     trial_gap: usize,
     stalls: Stalls,
+    /// Set if the new revision serves alone.
+    comparison: Option<Comparison>,
     overload: Option<Overload>,
     /// The issuers that only the new revision has.
     issuers: NewIssuers,
@@ -96,25 +106,39 @@ pub(crate) struct Outstanding {
 pub(crate) struct Baseline(AtomicU64);
 
 impl ReleaseCounts {
-    pub(crate) fn new(id: Index, gate: Gate, news: watch::Sender<()>) -> Self {
-        Self { id, shared: Arc::new(Shared { gate, tripped: AtomicU32::new(0), news }), components: BTreeMap::new() }
+    pub(crate) fn new(rule: &ReleaseRule, news: watch::Sender<()>) -> Self {
+        let &ReleaseRule { id, new, old, gate, serves_alone, .. } = rule;
+        Self {
+            id,
+            new,
+            old,
+            serves_alone,
+            shared: Arc::new(Shared { gate, tripped: AtomicU32::new(0), news }),
+            components: BTreeMap::new(),
+        }
     }
 
-    /// `old` is used if the component has no counter yet.
-    pub(crate) fn counter(&mut self, component: &Name, old: Tally) -> Arc<Counter> {
-        let counted = || Mutex::new(Counted { evidence: Evidence::new(old), ..Counted::default() });
+    /// `baseline` and `record` are read if the component has no counter yet.
+    pub(crate) fn counter(&mut self, component: &Name, baseline: &Baseline, record: &TrackRecord) -> Arc<Counter> {
+        let counted = || {
+            let comparison = self.serves_alone.then(|| Comparison::new(record.of(self.old)));
+            Mutex::new(Counted { evidence: Evidence::new(baseline.of(self.old)), comparison, ..Counted::default() })
+        };
         let new = || {
             Arc::new(Counter { shared: self.shared.clone(), counted: counted(), controls: Arc::new(Semaphore::new(TIMEOUT_CONTROLS_MAX)) })
         };
         self.components.entry(component.clone()).or_insert_with(new).clone()
     }
 
-    /// `None` without a request.
-    pub(crate) fn report(&self, app: &AppId) -> Option<ReleaseReport> {
+    /// `None` without a request or a crash.
+    pub(crate) fn report(&self, app: &AppId, crashes_of: CrashesOf<'_>) -> Option<ReleaseReport> {
         let all = self.components.iter().map(|(name, counter)| {
+            let crashes = [self.new, self.old].map(|revision| crashes_of(&app.component(name.clone()), revision));
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
-            evidence.is_stalled = counted.stalls.is_undecided(Instant::now());
+            [evidence.crashes, evidence.old_crashes] = crashes;
+            evidence.is_stalled =
+                counted.stalls.is_undecided(Instant::now()) || counted.comparison.as_ref().is_some_and(Comparison::is_undecided);
             evidence.is_untested |= evidence.verdict == Verdict::Passing && counted.stalls.relies_on_old();
             let overload = counted.overload.filter(|overload| overload.is_recent(Instant::now()));
             evidence.is_overloaded = overload.is_some();
@@ -131,6 +155,7 @@ impl ReleaseCounts {
                 || one.is_untested
                 || one.is_overloaded
                 || [one.new_total.answered, one.old_total.answered, one.refused.answered, one.outstanding] != [0; 4]
+                || [one.inherited, one.crashes, one.old_crashes] != [0; 3]
         });
         let components: BTreeMap<_, _> = used.collect();
         (!components.is_empty()).then(|| ReleaseReport { app: app.clone(), id: self.id, components })
@@ -217,7 +242,37 @@ impl Counter {
     }
 
     pub(crate) fn record(&self, path: PathKeys, answer: Answer) {
-        self.change(&mut self.lock().evidence, |evidence| evidence.record(&self.shared.gate, path.own, answer));
+        let mut counted = self.lock();
+        let is_inherited = counted.comparison.as_mut().is_some_and(|comparison| match answer {
+            Answer::New { .. } => {
+                comparison.note_success(path);
+                false
+            }
+            Answer::Unconfirmed { .. } => comparison.note_failure(&self.shared.gate, path),
+            _ => false,
+        });
+        let answer = if is_inherited { Answer::Inherited } else { answer };
+        self.change(&mut counted.evidence, |evidence| evidence.record(&self.shared.gate, path.own, answer));
+    }
+
+    /// The client of a request has left before the new revision answered.
+    pub(crate) fn note_lost(&self, path: PathKeys, is_safe: bool, begun: Instant, failure: FailedRequest) {
+        let (gate, counted) = (&self.shared.gate, &mut *self.lock());
+        let Some(comparison) = &mut counted.comparison else { return };
+        for _ in 0..comparison.note_lost(gate, path, is_safe, begun, Instant::now()) {
+            let answer = Answer::Unconfirmed { failure: failure.clone(), is_safe, was_counted: false };
+            self.change(&mut counted.evidence, |evidence| evidence.record(gate, path.own, answer));
+        }
+    }
+
+    pub(crate) fn note_timeout(&self, path: PathKeys) {
+        self.lock().comparison.iter_mut().for_each(|comparison| comparison.note_timeout(path));
+    }
+
+    /// A permit for a safe request of the new revision to outlive its client, if that can show a hang.
+    pub(crate) fn admit_witness(&self, path: PathKeys) -> Option<OwnedSemaphorePermit> {
+        let is_needed = self.lock().comparison.as_ref().is_some_and(|comparison| comparison.needs_witness(path));
+        is_needed.then(|| self.controls.clone().try_acquire_owned().ok()).flatten()
     }
 
     /// Records a failure that fails the release regardless of the error rate.
@@ -302,8 +357,9 @@ mod tests {
 
     #[test]
     fn trial_takes_one_request_at_a_time_and_safe_ones_first() {
-        let mut counts = ReleaseCounts::new(Index(1), RolloutSpec::usual().gate, watch::Sender::new(()));
-        let (counter, start) = (counts.counter(&"web".parse().expect("a name"), Tally::default()), Instant::now());
+        let shared = Arc::new(Shared { gate: RolloutSpec::usual().gate, tripped: AtomicU32::new(0), news: watch::Sender::new(()) });
+        let (counter, start) =
+            (Arc::new(Counter { shared, counted: Mutex::default(), controls: Arc::new(Semaphore::new(0)) }), Instant::now());
         let path = PathKeys::of(&http::Method::GET, "/");
         let taken = |is_safe, now| (0..300).filter(|_| counter.try_trial(is_safe, path, now).is_some()).count();
         assert_eq!(taken(false, start), 0);

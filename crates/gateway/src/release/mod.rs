@@ -3,11 +3,13 @@
 
 mod attempt;
 pub(crate) mod choice;
+mod comparison;
 pub(crate) mod cookies;
 pub(crate) mod counts;
 pub(crate) mod mark;
 mod overload;
 pub(crate) mod stall;
+pub(crate) mod track_record;
 
 use std::{
     future::Future,
@@ -21,10 +23,16 @@ use futures_util::future::Either;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use model::Code;
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::OwnedSemaphorePermit,
+    time::{Instant, timeout_at},
+};
 use tower::{Service, ServiceExt as _};
 
-use self::attempt::{Attempt, Control, Outcome, Reply};
+use self::{
+    attempt::{Attempt, Control, Outcome, Reply},
+    stall::PathKeys,
+};
 use crate::{
     body::RequestBody,
     error::{CallError, CallErrorKind, Retry},
@@ -57,7 +65,11 @@ where
         let inner = self.inner.clone();
         Either::Right(Box::pin(async move {
             let exchange = routed.exchange.clone();
-            let response = serve(inner, routed, *choice).await?;
+            let counter = choice.counter.as_ref().filter(|_| choice.is_new && choice.is_safe);
+            let response = match counter.and_then(|counter| counter.admit_witness(PathKeys::of(&exchange.method, exchange.uri.path()))) {
+                Some(permit) => serve_as_witness(inner, routed, *choice, permit).await?,
+                None => serve(inner, routed, *choice).await?,
+            };
             response.body().endpoint().into_iter().for_each(|endpoint| exchange.set_endpoint(endpoint.clone()));
             Ok(response)
         }))
@@ -112,6 +124,20 @@ where
         return Ok(found);
     }
     reply
+}
+
+/// Runs the request until its response or its timeout, even if its client leaves.
+async fn serve_as_witness<S, B>(inner: S, routed: RoutedRequest, choice: Choice, permit: OwnedSemaphorePermit) -> Reply<B>
+where
+    S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal, Future: Send> + Clone + Send + 'static,
+    B: Send + 'static,
+{
+    let (abort, after) = (routed.exchange.connection.gateway.abort_all.clone(), routed.route.rule.timeout);
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        abort.run_until_cancelled(serve(inner, routed, choice)).await
+    });
+    task.await.ok().flatten().unwrap_or(Err(Refusal::Timeout { after }))
 }
 
 /// Whether the other revision may get a request after this `reply` of an upstream. No target gets what a target has

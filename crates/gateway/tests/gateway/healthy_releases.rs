@@ -91,7 +91,7 @@ async fn play(tables: &[Arc<RoutingTable>], calls: &[Call], gap_ms: u64) -> (Vec
     });
     let seen = join_all(clients).await;
     sleep(Duration::from_secs(60)).await;
-    for evidence in edge.handle.release_reports().iter().flat_map(|report| report.components.values()) {
+    for evidence in edge.handle.release_reports(|_, _| 0).iter().flat_map(|report| report.components.values()) {
         assert_eq!((evidence.verdict, evidence.new_total.failed), (Verdict::Passing, 0));
     }
     (seen, edge.calls())

@@ -9,6 +9,7 @@ mod framing;
 mod healthy_releases;
 mod https_redirect;
 mod limits;
+mod lone_releases;
 mod lost_nodes;
 mod memory;
 mod policies;

@@ -94,23 +94,28 @@ pub fn release(split: Split, revisions: [(Option<Arc<Policy>>, &str); 2]) -> Ben
 }
 
 pub fn release_table(split: Split, rules: [RouteRule; 2]) -> Arc<RoutingTable> {
-    let (old, new, gate, preview) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Some("token".to_owned()));
-    let mut builder = TableBuilder::new();
-    builder.release(
-        &"hello".parse().expect("an app"),
-        ReleaseRule {
-            id: Index(1),
-            new,
-            old,
-            split,
-            gate,
-            falls_back: true,
-            serves_alone: false,
-            preview,
-            same_triggers: Vec::new(),
-            same_volumes: Vec::new(),
-        },
-    );
+    table_with_release(ReleaseRule { preview: Some("token".to_owned()), ..release_rule(split) }, rules)
+}
+
+/// From r1 to r2, with the defaults of a manifest.
+pub fn release_rule(split: Split) -> ReleaseRule {
+    ReleaseRule {
+        id: Index(1),
+        new: RevisionNumber(2),
+        old: RevisionNumber(1),
+        split,
+        gate: RolloutSpec::usual().gate,
+        falls_back: true,
+        serves_alone: false,
+        preview: None,
+        same_triggers: Vec::new(),
+        same_volumes: Vec::new(),
+    }
+}
+
+pub fn table_with_release(release: ReleaseRule, rules: [RouteRule; 2]) -> Arc<RoutingTable> {
+    let (old, new, mut builder) = (release.old, release.new, TableBuilder::new());
+    builder.release(&"hello".parse().expect("an app"), release);
     for (revision, rule) in [old, new].into_iter().zip(rules) {
         let rule = RouteRule { revision, ..rule };
         let (component, endpoints) = (rule.component.clone(), one_endpoint(100));

@@ -4,13 +4,14 @@ use std::{sync::Arc, time::Duration};
 
 use gateway::{Instances, IssuerKeys, RemoteEndpoints, RemoteNode, RouteRule, TableBuilder};
 use model::{
-    id::{Index, NodeId, RevisionNumber},
+    id::{NodeId, RevisionNumber},
     release::ReleaseRule,
-    rollout::{RolloutSpec, Split},
+    rollout::Split,
 };
 
 use crate::{
     memory::{MemoryBench, after},
+    policies::release_rule,
     queue_wait::{WAIT, without_instance},
     retries::{FakeNode, ready_on},
     support::{Reply, one_endpoint, rule, table},
@@ -116,24 +117,8 @@ async fn a_route_in_a_region_that_the_cluster_has_lost_does_not_take_its_host_ou
 #[tokio::test(start_paused = true)]
 async fn a_canary_that_is_cut_off_gets_no_request() {
     let edge = with_nodes(&[]);
-    let (old, new, gate) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate);
-    let split = Split::Weight(100);
-    let mut builder = TableBuilder::new();
-    builder.release(
-        &"hello".parse().expect("an app"),
-        ReleaseRule {
-            id: Index(1),
-            new,
-            old,
-            split,
-            gate,
-            falls_back: false,
-            serves_alone: false,
-            preview: None,
-            same_triggers: Vec::new(),
-            same_volumes: Vec::new(),
-        },
-    );
+    let (old, new, mut builder) = (RevisionNumber(1), RevisionNumber(2), TableBuilder::new());
+    builder.release(&"hello".parse().expect("an app"), ReleaseRule { falls_back: false, ..release_rule(Split::Weight(100)) });
     let component = rule("hello/web", 1).component;
     builder.instances(Instances { component, revision: old, queue_length: 9, queue_wait: WAIT, endpoints: one_endpoint(9) });
     [1, 2].into_iter().for_each(|revision| builder.route(rule("hello/web", revision)).expect("a valid route"));

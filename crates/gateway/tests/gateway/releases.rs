@@ -11,13 +11,13 @@ use model::{
     gate::{Evidence, Verdict},
     id::{Index, RevisionNumber},
     release::ReleaseRule,
-    rollout::{RolloutSpec, Split},
+    rollout::Split,
 };
 use tokio::time::sleep;
 
 use crate::{
     memory::{MemoryBench, after, patient},
-    policies::release_table,
+    policies::{release_rule, release_table},
     support::{DEADLINE, Reply, one_endpoint, rule},
 };
 
@@ -36,20 +36,7 @@ impl Release {
     }
 
     fn publish(&self, split: Split, change: impl FnOnce(&mut ReleaseRule)) {
-        let (old, new, gate) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate);
-        let preview = Some("secret".to_owned());
-        let mut release = ReleaseRule {
-            id: Index(1),
-            new,
-            old,
-            split,
-            gate,
-            falls_back: true,
-            serves_alone: false,
-            preview,
-            same_triggers: Vec::new(),
-            same_volumes: Vec::new(),
-        };
+        let mut release = ReleaseRule { preview: Some("secret".to_owned()), ..release_rule(split) };
         change(&mut release);
         let mut builder = TableBuilder::new();
         builder.release(&"hello".parse().expect("an app"), release);
@@ -90,7 +77,7 @@ impl Release {
     fn evidence(&self) -> Evidence {
         self.edge
             .handle
-            .release_reports()
+            .release_reports(|_, _| 0)
             .pop()
             .and_then(|mut report| report.components.pop_first())
             .unwrap_or_else(|| ("web".parse().expect("a name"), Evidence::default()))
@@ -272,7 +259,7 @@ async fn only_the_token_shows_a_hidden_revision_and_its_failures_are_not_counted
     assert_eq!(page.header("set-cookie"), Some("shoal-preview=secret; Path=/; HttpOnly; SameSite=Lax"));
     let left = release.send("GET /?shoal-preview=\nCookie: shoal-preview=secret").await;
     assert!(left.body.ends_with("r1") && left.header("set-cookie").is_some_and(|cookie| cookie.contains("Max-Age=0")), "{left:?}");
-    assert_eq!(release.edge.handle.release_reports(), []);
+    assert_eq!(release.edge.handle.release_reports(|_, _| 0), []);
 }
 
 /// Its health checks would pass or fail by the code of the old revision.
@@ -281,23 +268,8 @@ async fn a_hidden_revision_waits_for_its_own_callee() {
     let edge = MemoryBench::with(patient(|_| {}));
     let (callee, old, new) = (rule("hello/web", 1).component, RevisionNumber(1), RevisionNumber(2));
     let publish = |is_new_ready: bool| {
-        let (split, gate, mut builder) = (Split::Weight(0), RolloutSpec::usual().gate, TableBuilder::new());
-        let same_triggers = Vec::new();
-        builder.release(
-            &callee.app,
-            ReleaseRule {
-                id: Index(1),
-                new,
-                old,
-                split,
-                gate,
-                falls_back: true,
-                serves_alone: false,
-                preview: None,
-                same_triggers,
-                same_volumes: Vec::new(),
-            },
-        );
+        let mut builder = TableBuilder::new();
+        builder.release(&callee.app, release_rule(Split::Weight(0)));
         for revision in [old, new] {
             let endpoints = if revision == old || is_new_ready { one_endpoint(1) } else { Vec::new() };
             builder.instances(Instances { component: callee.clone(), revision, queue_length: 2, queue_wait: DEADLINE, endpoints });

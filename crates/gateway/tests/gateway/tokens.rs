@@ -169,7 +169,7 @@ async fn only_a_new_issuer_without_keys_fails_a_release() {
     let benches = [fetched_keys(), broken.clone()]
         .map(|old| release(Split::Weight(100), [(with_issuer(&old), "/who"), (with_issuer(&broken), "/who")]));
     let has_fault = |index: usize| {
-        benches[index].handle.release_reports().iter().flat_map(|report| report.components.values()).any(|one| one.fault.is_some())
+        benches[index].handle.release_reports(|_, _| 0).iter().flat_map(|report| report.components.values()).any(|one| one.fault.is_some())
     };
     for _ in 0..ISSUER_FAILURES_OF_A_RELEASE {
         assert!(!has_fault(0));

@@ -7,7 +7,7 @@ use std::{
 
 use gateway::{Attendance, CallError, Instances, Link, LocalRequest};
 use http::Response;
-use http_body_util::{BodyExt as _, Full, channel::Channel};
+use http_body_util::{BodyExt as _, Full, StreamBody, channel::Channel};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -22,6 +22,10 @@ pub async fn commit(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<Stu
         started.get_or_init(|| ());
     }
     stub.gate.as_ref().expect("the test gave a gate").acquire().await.expect("gates are not closed").forget();
+    if local.request.uri().query() == Some("events") {
+        let endless = StreamBody::new(futures_util::stream::pending());
+        return Ok(Response::builder().header("content-type", "text/event-stream").body(endless.boxed_unsync()).expect("a response"));
+    }
     let record = move |step| stub.commits.lock().expect("the lock is not poisoned").push(step);
     let read = local.request.into_body().collect().await;
     record(read.map_or_else(|_| "read error".to_owned(), |whole| format!("read {}", whole.to_bytes().len())));
@@ -77,6 +81,15 @@ async fn it_ends_at_its_timeout_and_with_its_instance() {
         after(expected, wait_until("a free slot", || bench.handle.in_flight(&bench_target()) == 0)).await;
         assert!(outcomes(&bench).is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_ends_at_the_head_of_an_event_stream() {
+    let bench = MemoryBench::with(patient(|_| {}));
+    leave(&bench, &request("POST", "/commit?events", 4)).await;
+    assert_eq!(bench.handle.in_flight(&bench_target()), 1);
+    bench.open_gate(1);
+    wait_until("a free slot long before the timeout", || bench.handle.in_flight(&bench_target()) == 0).await;
 }
 
 #[tokio::test(start_paused = true)]

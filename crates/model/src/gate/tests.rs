@@ -12,7 +12,8 @@ fn tally(failed: u32, answered: u32) -> Tally {
 }
 
 /// Lower case is the old revision. `.` and `o` are successes, `P` and `p` failed `POST`s, `,` and `g` successful `GET`s; `G` is
-/// a confirmed failure, `H` a confirmed timeout, `S` a shared failure and `B` a body that broke off. `X` is a failed `POST` to another path.
+/// a confirmed failure, `H` a confirmed timeout, `S` a shared and `I` an inherited failure, and `B` a body that broke off.
+/// `X` is a failed `POST` to another path.
 fn evidence(old: Tally, answers: &str) -> Evidence {
     let failure = || FailedRequest { id: "id".into(), request: "GET /".into(), result: "500".into() };
     let mut evidence = Evidence::new(old);
@@ -23,6 +24,7 @@ fn evidence(old: Tally, answers: &str) -> Evidence {
             'G' | 'H' => Answer::Confirmed { failure: failure(), has_hung: letter == 'H' },
             'P' | 'X' | 'B' => Answer::Unconfirmed { failure: failure(), is_safe: letter == 'B', was_counted: letter == 'B' },
             'S' => Answer::Shared,
+            'I' => Answer::Inherited,
             _ => Answer::Old { failed: letter == 'p', is_safe: letter == 'g' },
         };
         evidence.record(&gate(), path, answer);
@@ -163,4 +165,30 @@ fn chance_condemns_no_release_and_excuses_none() {
     assert_eq!(rollbacks(2, 2), 0);
     assert_eq!(rollbacks(2, 20), 1_000);
     assert_eq!(rollbacks(2, 100), 1_000);
+}
+
+#[test]
+fn an_inherited_failure_neither_counts_nor_excuses_others() {
+    let web: Name = "web".parse().expect("a name");
+    for (answers, expected) in [(",III,III", Verdict::Passing), (",IIIXXX", Verdict::Suspect)] {
+        assert_eq!(combine(&gate(), &[(&web, &evidence(tally(0, 0), answers))])[&web].verdict, expected, "{answers}");
+    }
+}
+
+/// The revisions run on different nodes.
+#[test]
+fn a_crash_loop_condemns_a_revision_unless_the_old_one_had_it_too() {
+    let web: Name = "web".parse().expect("a name");
+    for (crashes, old_crashes, verdict, is_stalled) in [
+        (0, 0, Verdict::Passing, false),
+        (2, 0, Verdict::Passing, true),
+        (3, 0, Verdict::Bad, false),
+        (3, 2, Verdict::Bad, false),
+        (1, 3, Verdict::Passing, false),
+        (9, 3, Verdict::Passing, false),
+    ] {
+        let nodes = [Evidence { crashes, ..Evidence::default() }, Evidence { old_crashes, ..Evidence::default() }];
+        let sum = &combine(&gate(), &[(&web, &nodes[0]), (&web, &nodes[1])])[&web];
+        assert_eq!((sum.verdict, sum.is_stalled), (verdict, is_stalled), "{crashes} {old_crashes}");
+    }
 }

@@ -16,11 +16,7 @@ use super::{
     limits::{RECHECK_INTERVAL, RESTART_DELAY_MAX, STANDBY_GRACE, WAKE_INTERVAL_MAX, WAKE_INTERVAL_MIN},
     wake::wake,
 };
-use crate::{
-    error::SandboxError,
-    program::Program,
-    reuse::{shared_sandbox::BACKGROUND_REQUEST_ID, standby::Duty},
-};
+use crate::{error::SandboxError, program::Program, request::Purpose, reuse::standby::Duty};
 
 impl Program {
     /// Whether the program has `reuse.keepRunning`.
@@ -61,6 +57,9 @@ async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<
             *until = until.filter(|until| ordinals.is_empty() && Instant::now() < *until);
             until.is_some()
         };
+        if !ordinals.is_empty() {
+            lifecycle.crashes.forget_old();
+        }
         let others = if is_checked { Duty::Checked } else { Duty::Standby };
         let duty = |ordinal| if ordinals.contains(&ordinal) { Duty::Serves } else { others };
         program.reuse.end_unused(duty, STANDBY_GRACE, program.timeout);
@@ -86,7 +85,7 @@ async fn keep_awake(program: Arc<Program>, ordinal: u32) {
             sleep(RECHECK_INTERVAL).await;
             continue;
         }
-        let delay = match wake(&program, ordinal, BACKGROUND_REQUEST_ID).await {
+        let delay = match wake(&program, ordinal, Purpose::Wake).await {
             Ok(wanted) => {
                 restarts.reset();
                 wanted.unwrap_or(WAKE_INTERVAL_MAX).clamp(WAKE_INTERVAL_MIN, WAKE_INTERVAL_MAX)

@@ -25,3 +25,9 @@ pub(super) const STANDBY_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a checked sandbox waits for its revision to serve. The switch usually follows at once, so startup work is not interrupted.
 pub(super) const SWITCH_GRACE: Duration = Duration::from_secs(5);
+
+/// Longer than the default watch of a release with its extension.
+pub(super) const CRASHES_KEPT_FOR: Duration = Duration::from_secs(300);
+
+/// Far more than a release needs for its verdict. Each request may cause a crash.
+pub(super) const CRASHES_KEPT_MAX: usize = 100;

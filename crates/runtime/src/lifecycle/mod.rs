@@ -1,5 +1,6 @@
 //! Starts a program without a client, and keeps it running between requests. See docs/design/lifecycle.md.
 
+mod crashes;
 mod keep_running;
 mod limits;
 pub(crate) mod start_check;

@@ -4,12 +4,8 @@ use std::sync::{Arc, PoisonError};
 
 use tokio::time::Instant;
 
-use super::{
-    limits::SWITCH_GRACE,
-    start_record::StartRecord,
-    wake::{START_REQUEST_ID, wake},
-};
-use crate::{error::SandboxError, program::Program};
+use super::{limits::SWITCH_GRACE, start_record::StartRecord, wake::wake};
+use crate::{error::SandboxError, program::Program, request::Purpose};
 
 /// A program did not start.
 #[derive(Debug)]
@@ -56,7 +52,7 @@ impl Program {
         lifecycle.begin_check();
         // Preloading runs the whole top level, whereas the wake request is answered as soon as the program listens.
         let result = match self.check_top_level(ordinal).await {
-            Ok(()) => wake(self, ordinal, START_REQUEST_ID).await,
+            Ok(()) => wake(self, ordinal, Purpose::Start).await,
             Err(error) => Err(error),
         };
         let record = lifecycle.end_check().map(|log| log.start_record()).unwrap_or_default();

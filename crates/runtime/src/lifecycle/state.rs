@@ -10,6 +10,7 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
+use super::crashes::Crashes;
 use crate::logs::SandboxLog;
 
 /// Tells the language runtime that the host keeps waking it.
@@ -23,6 +24,7 @@ pub(crate) struct Lifecycle {
     pub(super) running: OnceLock<watch::Sender<BTreeSet<u32>>>,
     /// Until then the sandbox of the start check stays, so that it can serve without another start.
     pub(super) checked_until: Mutex<Option<Instant>>,
+    pub(crate) crashes: Crashes,
     is_checking: AtomicBool,
     /// The log of the newest sandbox of the start check.
     checked: Mutex<Option<SandboxLog>>,

@@ -9,7 +9,7 @@ use crate::{
     body::SandboxBody,
     error::SandboxError,
     program::Program,
-    request::{RequestContext, Scheme},
+    request::{Purpose, RequestContext, Scheme},
 };
 
 const METHOD: &str = "SHOAL-WAKE";
@@ -20,27 +20,30 @@ const WAKE_AFTER: &str = "shoal-wake-after";
 /// The id of a wake request that starts a sandbox.
 pub(crate) const START_REQUEST_ID: &str = "start";
 
+/// The id of the other wake requests.
+const BACKGROUND_REQUEST_ID: &str = "background";
+
 pub(crate) fn request() -> http::Request<Empty<Bytes>> {
     let request = http::Request::builder().method(METHOD).header(http::header::HOST, "localhost").body(Empty::new());
     request.expect("its parts are valid constants")
 }
 
-pub(crate) fn context(ordinal: u32, request_id: &str) -> RequestContext {
+pub(crate) fn context(ordinal: u32, purpose: Purpose) -> RequestContext {
     RequestContext {
-        request_id: request_id.into(),
+        request_id: if purpose == Purpose::Start { START_REQUEST_ID } else { BACKGROUND_REQUEST_ID }.into(),
         scheme: Scheme::Http,
-        timeout: None,
+        deadline: None,
         waited: Duration::ZERO,
         ordinal,
         trace: None,
         usage: None,
-        is_check: true,
+        purpose,
     }
 }
 
 /// Returns when the guest wants to be woken again.
-pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, request_id: &str) -> Result<Option<Duration>, SandboxError> {
-    Ok(read_response(program.dispatch(request(), context(ordinal, request_id)).await?, program.timeout).await)
+pub(super) async fn wake(program: &Arc<Program>, ordinal: u32, purpose: Purpose) -> Result<Option<Duration>, SandboxError> {
+    Ok(read_response(program.dispatch(request(), context(ordinal, purpose)).await?, program.timeout).await)
 }
 
 /// Returns when the guest wants to be woken again.

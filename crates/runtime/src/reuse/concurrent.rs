@@ -1,6 +1,6 @@
 //! Sends a request to a sandbox that handles several at once, and waits for its response.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tokio::{
     sync::oneshot,
@@ -17,14 +17,14 @@ use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
     program::Program,
-    request::RequestContext,
+    request::{Deadline, Purpose, RequestContext},
 };
 
 pub(super) async fn handle(
     program: Arc<Program>,
     request: http::Request<WasiBody>,
     mut context: RequestContext,
-    limit: Duration,
+    mut deadline: Deadline,
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
     let response_context = ResponseContext::new(
@@ -35,27 +35,28 @@ pub(super) async fn handle(
         context.trace.as_ref(),
     );
     let (answer, answered) = oneshot::channel();
-    let pending = PendingRequest::new(Arc::clone(&context.request_id), context.trace.take());
-    let is_background = context.is_check && pending.is_background();
+    let pending = PendingRequest::new(Arc::clone(&context.request_id), context.purpose, context.trace.take());
     let waiter = ResponseWaiter::new(&pending);
     let request = Box::new(SharedRequest { request, scheme: context.scheme, answer, pending });
-    let ticket = enqueue(&program, Request::Shared(request), &context, limit, arrived);
+    let ticket = enqueue(&program, Request::Shared(request), &context, deadline, arrived);
     let mut queued = Queued { pool: &program.reuse, ticket, answer: answered };
     // Most requests are answered in the first turn of their sandbox, and need no timer.
     let mut waited =
-        if queued.answer.is_empty() { timeout_at(arrived + limit, &mut queued.answer).await } else { Ok((&mut queued.answer).await) };
+        if queued.answer.is_empty() { timeout_at(deadline.at, &mut queued.answer).await } else { Ok((&mut queued.answer).await) };
     // The timeout of a health check would end every start.
-    if waited.is_err() && context.is_check && program.starts_slowly() && waiter.sandbox().is_none_or(|sandbox| sandbox.is_starting()) {
-        waited = timeout_at(arrived + program.timeout, &mut queued.answer).await;
+    let is_starting = || program.starts_slowly() && waiter.sandbox().is_none_or(|sandbox| sandbox.is_starting());
+    if waited.is_err() && context.purpose == Purpose::HealthCheck && is_starting() {
+        deadline = Deadline { at: arrived + program.timeout, ..program.own_deadline() };
+        waited = timeout_at(deadline.at, &mut queued.answer).await;
     }
     match waited {
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),
-        Ok(Ok(answer)) => Err(program.invalid_response_error(Some(answer), &response_context.log())),
+        Ok(Ok(answer)) => Err(response_context.invalid_response_error(Some(answer))),
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
         Err(_) => {
-            let error = program.timeout_error(limit, context.is_check, &response_context.log());
+            let error = program.timeout_error(deadline, &response_context.log());
             if let Some(sandbox) = waiter.sandbox() {
-                sandbox.request_timed_out(is_background);
+                sandbox.request_timed_out(context.purpose);
             }
             Err(error)
         }

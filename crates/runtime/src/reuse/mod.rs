@@ -21,7 +21,6 @@ use std::{
     pin::pin,
     sync::{Arc, Weak},
     task::{Context, Poll, Waker},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -37,8 +36,15 @@ use self::{
     start_gate::CpuClaim,
 };
 use crate::{
-    error::SandboxError, handler::HandlerInstance, logs::SandboxLog, memory_limit::Reserved, meter::CpuMeter,
-    pending_response::StartedRequest, program::Program, request::RequestContext, sandbox::Sandbox,
+    error::SandboxError,
+    handler::HandlerInstance,
+    logs::SandboxLog,
+    memory_limit::Reserved,
+    meter::CpuMeter,
+    pending_response::StartedRequest,
+    program::Program,
+    request::{Deadline, Purpose, RequestContext},
+    sandbox::Sandbox,
 };
 
 type Actions = Vec<Action<SandboxPool>>;
@@ -51,12 +57,12 @@ enum FirstTurn {
     InOwnTask,
 }
 
-/// Handles a request in a sandbox that may have handled others. Its response must start within `limit`.
+/// Handles a request in a sandbox that may have handled others.
 pub(crate) fn handle<B>(
     program: &Arc<Program>,
     request: http::Request<B>,
     context: RequestContext,
-    limit: Duration,
+    deadline: Deadline,
 ) -> Result<StartedRequest, SandboxError>
 where
     B: Body<Data = Bytes> + Send + 'static,
@@ -64,9 +70,9 @@ where
 {
     if program.reuse.policy.mode == SandboxMode::Concurrent {
         let request = shared_driver::box_body(request);
-        return Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), request, context, limit))));
+        return Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), request, context, deadline))));
     }
-    serial::handle(program, request, context, limit)
+    serial::handle(program, request, context, deadline)
 }
 
 /// Keeps a started sandbox that holds memory of the instance `ordinal` for the next request, if there is room for it.
@@ -88,11 +94,11 @@ pub(crate) fn adopt(program: &Arc<Program>, ordinal: u32, sandbox: Sandbox, inst
     }
 }
 
-fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, limit: Duration, now: Instant) -> Ticket {
+fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, deadline: Deadline, now: Instant) -> Ticket {
     let pool = &*program.reuse;
-    let mut deadlines = Deadlines::new(now, limit, pool.policy.queue_timeout, context.waited);
+    let mut deadlines = Deadlines::new(now, deadline.at.saturating_duration_since(now), pool.policy.queue_timeout, context.waited);
     // The timeout of a health check does not apply to a start.
-    if context.is_check {
+    if context.purpose != Purpose::Client {
         deadlines.spare_timeout = now + program.timeout;
     }
     let (ticket, actions) =

@@ -3,7 +3,7 @@
 //! A sandbox is kept only if its guest returns after a finished response. Any other may hold half a request, such as an
 //! open transaction. With `reuse.keepRunning` it is enough that the guest returns, as the program would otherwise lose its state.
 
-use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
+use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use http_body::Body;
@@ -31,7 +31,7 @@ use crate::{
     meter::CpuMeter,
     pending_response::{PendingResponse, StartedRequest},
     program::Program,
-    request::RequestContext,
+    request::{Deadline, Purpose, RequestContext},
 };
 
 /// Returns a sandbox to its pool if the client leaves between the grant and the next poll.
@@ -57,7 +57,7 @@ pub(super) fn handle<B>(
     program: &Arc<Program>,
     request: http::Request<B>,
     context: RequestContext,
-    limit: Duration,
+    deadline: Deadline,
 ) -> Result<StartedRequest, SandboxError>
 where
     B: Body<Data = Bytes> + Send + 'static,
@@ -68,19 +68,20 @@ where
     execute(program, expired, FirstTurn::InRequest);
     if let Some(mut sandbox) = idle {
         claim_cpu(program, &mut sandbox);
-        return insert_request(program, sandbox, request, context, limit, limit).map(StartedRequest::InSandbox);
+        return insert_request(program, sandbox, request, context, deadline).map(StartedRequest::InSandbox);
     }
     let program = Arc::clone(program);
     Ok(StartedRequest::Pending(Box::pin(async move {
         let arrived = Instant::now();
         let (sender, answer) = oneshot::channel();
         let log = SandboxLog::for_request(program.log(), &context.request_id, context.trace.as_ref());
-        let ticket = enqueue(&program, Request::Serial(sender, log), &context, limit, arrived);
+        let ticket = enqueue(&program, Request::Serial(sender, log), &context, deadline, arrived);
         let mut grant = Grant { program: &program, queued: Queued { pool: &program.reuse, ticket, answer } };
         let sandbox = (&mut grant.queued.answer).await.expect("the machine answers every request whose client waits")?;
         // A health check may have waited for a start, which can take longer than its timeout.
-        let left = if context.is_check && program.starts_slowly() { limit } else { limit.saturating_sub(arrived.elapsed()) };
-        insert_request(&program, sandbox, request, context, limit, left)?.drive_to_response().await
+        let starts_over = context.purpose != Purpose::Client && program.starts_slowly();
+        let deadline = if starts_over { Deadline::after(deadline.limit, deadline.setting) } else { deadline };
+        insert_request(&program, sandbox, request, context, deadline)?.drive_to_response().await
     })))
 }
 
@@ -95,7 +96,7 @@ pub(super) fn claim_cpu(program: &Program, sandbox: &mut Reusable) {
 pub(super) async fn run_spare(program: Arc<Program>, sandbox: Box<Reusable>) {
     let (id, timeout) = (sandbox.id, program.timeout);
     let start = async {
-        let pending = insert_request(&program, sandbox, wake::request(), wake::context(id.home, wake::START_REQUEST_ID), timeout, timeout)?;
+        let pending = insert_request(&program, sandbox, wake::request(), wake::context(id.home, Purpose::Start), program.own_deadline())?;
         Ok(wake::read_response(pending.drive_to_response().await?, timeout).await)
     };
     match program.shared.ending.run_until_cancelled(start).await {
@@ -110,35 +111,33 @@ fn return_unused(program: &Arc<Program>, mut sandbox: Box<Reusable>) {
     free(program, sandbox);
 }
 
-/// Inserts a request that has `left` of its time `limit`. The guest has not run for it yet.
+/// Inserts a request. The guest has not run for it yet.
 fn insert_request<B>(
     program: &Arc<Program>,
     mut sandbox: Box<Reusable>,
     request: http::Request<B>,
     context: RequestContext,
-    limit: Duration,
-    left: Duration,
+    deadline: Deadline,
 ) -> Result<PendingResponse, SandboxError>
 where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let RequestContext { request_id, scheme, ordinal, is_check, trace, .. } = context;
+    let RequestContext { request_id, scheme, ordinal, purpose, trace, .. } = context;
     let is_new = sandbox.instance.is_none();
     // The timeout of a health check would end every start.
-    let (limit, left) = if is_check && is_new && program.starts_slowly() { (program.timeout, program.timeout) } else { (limit, left) };
+    let deadline = if purpose == Purpose::HealthCheck && is_new && program.starts_slowly() { program.own_deadline() } else { deadline };
     let mut response_context =
         ResponseContext::new(request.method(), Arc::clone(program), Arc::clone(&request_id), sandbox.id.home, trace.as_ref());
     let request = Upload::wrap(request);
     // A failed health check must end its sandbox, and a request that may not wait could not displace this request.
-    if !is_check && !program.reuse.policy.queue_timeout.is_zero() {
+    if purpose == Purpose::Client && !program.reuse.policy.queue_timeout.is_zero() {
         let has_left = request.body().has_left.clone();
         let started = is_new.then_some(sandbox.born);
-        response_context.continuation =
-            Some(Box::new(Continuation { ordinal: sandbox.id.home, deadline: Instant::now() + left, has_left, started }));
+        response_context.continuation = Some(Box::new(Continuation { ordinal: sandbox.id.home, deadline: deadline.at, has_left, started }));
     }
     // The start of a sandbox does not count towards `reuse.maxRequests`.
-    let is_counted = !is_check || &*request_id != wake::START_REQUEST_ID;
+    let is_counted = purpose != Purpose::Start;
     let meter = Arc::clone(&sandbox.meter);
     meter.log().set_request(Some(request_id), trace.as_ref());
     let (sender, answer) = oneshot::channel();
@@ -167,7 +166,7 @@ where
             (GuestTask::new(work, meter, program.share(), ordinal), forwarded)
         }
     };
-    Ok(PendingResponse { guest, answer, limit, left, is_check, response_context })
+    Ok(PendingResponse { guest, answer, deadline, response_context })
 }
 
 async fn run(program: Arc<Program>, mut reusable: Box<Reusable>, incoming: IncomingRequest) -> GuestExit {

@@ -44,7 +44,7 @@ use crate::{
     limits,
     lingering::Displaced,
     program::Program,
-    request::Scheme,
+    request::{Purpose, Scheme},
     volumes::turn::unless_interrupted,
 };
 
@@ -221,12 +221,13 @@ impl DriverRun {
     /// Starts the program of a spare sandbox with the wake request, so that no client is bound to this start.
     async fn run_top_level(&self, service: &Service, accessor: &Accessor<HostState>) -> wasmtime::Result<()> {
         let (answer, answered) = oneshot::channel();
-        let pending = PendingRequest::new(wake::START_REQUEST_ID.into(), None);
+        let pending = PendingRequest::new(wake::START_REQUEST_ID.into(), Purpose::Start, None);
         let log = self.shared_sandbox.meter.log();
         log.set_request(Some(Arc::clone(&pending.request_id)), None);
         let job = SharedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
         let Some(request) = self.begin_request(service, accessor, job)? else { return Ok(()) };
         let answered = futures_util::future::try_join(request, async { Ok(answered.await.is_ok()) });
+        let deadline = self.program.own_deadline();
         // `drain` wakes the driver.
         let drained = poll_fn(|_| if self.shared_sandbox.is_draining() { Poll::Ready(()) } else { Poll::Pending });
         tokio::select! {
@@ -234,7 +235,7 @@ impl DriverRun {
             answered = answered => return answered.map(drop),
             () = drained => {}
             () = self.program.shared.ending.cancelled() => {}
-            () = tokio::time::sleep(self.program.timeout) => drop(self.program.timeout_error(self.program.timeout, true, log)),
+            () = tokio::time::sleep_until(deadline.at) => drop(self.program.timeout_error(deadline, log)),
         }
         self.shared_sandbox.drain();
         Ok(())

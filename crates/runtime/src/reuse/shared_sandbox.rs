@@ -17,11 +17,8 @@ use crate::{
     error::SandboxError,
     limits,
     meter::CpuMeter,
-    request::{Trace, TraceLookup},
+    request::{Purpose, Trace, TraceLookup},
 };
-
-/// The ID of the requests that wake a sandbox for `reuse.keepRunning`.
-pub(crate) const BACKGROUND_REQUEST_ID: &str = "background";
 
 const NOT_SUMMONED: u64 = u64::MAX;
 
@@ -143,14 +140,14 @@ impl SharedSandbox {
     }
 
     /// Ends the sandbox once its other clients are served, unless it keeps running and can still take requests.
-    pub(super) fn request_timed_out(&self, is_background: bool) {
+    pub(super) fn request_timed_out(&self, purpose: Purpose) {
         if self.last_use.is_none() {
             return self.drain();
         }
         // The client of this request has not left yet.
         let cause = match self.abandoned() + 1 {
             _ if self.is_draining() => return,
-            _ if is_background => "the program does not respond".to_owned(),
+            _ if purpose == Purpose::Wake => "the program does not respond".to_owned(),
             abandoned if abandoned > self.abandoned_max() => format!("{abandoned} abandoned requests have not finished"),
             _ => return,
         };
@@ -175,7 +172,7 @@ impl SharedSandbox {
     pub(super) fn begin(&self, task: GuestTaskId, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
         self.tasks().push((task, Arc::clone(request)));
-        if self.last_use.is_some() && !request.is_background() {
+        if self.last_use.is_some() && request.purpose != Purpose::Wake {
             let mut last = self.last_use();
             last.client = Some(Instant::now());
             last.needed = last.client;
@@ -275,6 +272,7 @@ impl TraceLookup for SharedSandbox {
 pub(super) struct PendingRequest {
     state: Mutex<RequestState>,
     pub(super) request_id: Arc<str>,
+    purpose: Purpose,
     /// The trace of the request.
     pub(super) trace: Option<Trace>,
 }
@@ -292,8 +290,8 @@ enum RequestState {
 pub(crate) struct ResponseWaiter(Arc<PendingRequest>);
 
 impl PendingRequest {
-    pub(super) fn new(request_id: Arc<str>, trace: Option<Trace>) -> Arc<Self> {
-        Arc::new(Self { state: Mutex::new(RequestState::Waiting), request_id, trace })
+    pub(super) fn new(request_id: Arc<str>, purpose: Purpose, trace: Option<Trace>) -> Arc<Self> {
+        Arc::new(Self { state: Mutex::new(RequestState::Waiting), request_id, purpose, trace })
     }
 
     /// Assigns the request to a sandbox. False when the client is gone.
@@ -305,10 +303,6 @@ impl PendingRequest {
             *state = RequestState::Assigned(Arc::clone(sandbox));
         }
         is_waiting
-    }
-
-    pub(super) fn is_background(&self) -> bool {
-        &*self.request_id == BACKGROUND_REQUEST_ID
     }
 
     /// Fails a request that no sandbox took, or that is invalid.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode},
-    support::{TestRuntime, fetch, get, read, request_context, sample, settings},
+    support::{TestRuntime, fetch, get, read, request_context, sample, settings, within},
 };
 
 const MOMENT: Duration = Duration::from_millis(100);
@@ -345,7 +345,7 @@ async fn a_concurrent_sandbox_that_is_full_of_abandoned_requests_makes_way() {
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_request_ends_at_its_timeout_and_with_its_program() {
     let service = Service::new("keeper", ReuseMode::Serial, 1);
-    let context = RequestContext { timeout: Some(Duration::from_secs(1)), ..request_context("request-1") };
+    let context = RequestContext { deadline: within(Duration::from_secs(1)), ..request_context("request-1") };
     assert!(timeout(MOMENT, service.program.handle(get("/sleep?ms=2000"), context)).await.is_err());
     assert_eq!(service.outcome().await, (1, 1, 0));
     service.give_up("/sleep?ms=2000").await;

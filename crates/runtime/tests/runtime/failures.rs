@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::redaction::Redactor;
-use runtime::{LogSource, ProgramConfig, SandboxError};
+use runtime::{Deadline, LogSource, ProgramConfig, SandboxError, TimeoutSetting};
 
 use crate::support::{SLOTS, TestRuntime, config, fetch, get, handler, request_context};
 
@@ -113,12 +113,16 @@ async fn times_out_endless_loop() {
 
 #[tokio::test]
 async fn request_timeout_overrides_program_timeout() {
-    for (is_check, setting) in [(false, "`timeout` of its route"), (true, "`health.http.timeout` of the component")] {
+    for (setting, name) in
+        [(TimeoutSetting::Route, "`timeout` of its route"), (TimeoutSetting::HealthCheck, "`health.http.timeout` of the component")]
+    {
         let bench = TestRuntime::new();
-        let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), is_check, ..request_context("request-1") };
-        let error = bench.sample("slow").handle(get("/?ms=60000"), call).await.err().unwrap();
+        let program = bench.sample("slow");
+        let call =
+            runtime::RequestContext { deadline: Some(Deadline::after(Duration::from_millis(20), setting)), ..request_context("request-1") };
+        let error = program.handle(get("/?ms=60000"), call).await.err().unwrap();
         assert_eq!(error, SandboxError::Timeout { after: Duration::from_millis(20) });
-        assert_eq!(bench.lines.of(LogSource::Host), [format!("{error}; the sandbox was terminated; the limit is {setting}")]);
+        assert_eq!(bench.lines.of(LogSource::Host), [format!("{error}; the sandbox was terminated; the limit is {name}")]);
     }
 }
 

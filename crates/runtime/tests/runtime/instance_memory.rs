@@ -4,7 +4,7 @@ use std::{pin::Pin, sync::Arc, task::Poll, time::Duration};
 
 use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, ResponseBody, SandboxError};
 
-use crate::support::{TestRuntime, config, fetch, get, request_context};
+use crate::support::{TestRuntime, config, fetch, get, request_context, within};
 
 const MIB: u64 = 1 << 20;
 
@@ -167,6 +167,6 @@ async fn zero_timeout_does_not_wait_for_memory() {
     fetch(&program, "/grow").await.unwrap();
     let _first = start_sleeping_request(&program, 0).await;
     let error =
-        program.handle(get("/"), RequestContext { timeout: Some(Duration::ZERO), ..request_context("request-1") }).await.err().unwrap();
+        program.handle(get("/"), RequestContext { deadline: within(Duration::ZERO), ..request_context("request-1") }).await.err().unwrap();
     assert_eq!(error.code(), "E0311");
 }

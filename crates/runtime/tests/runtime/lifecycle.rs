@@ -6,7 +6,7 @@ use model::{
     app::{Reuse, ReuseMode},
     redaction::Redactor,
 };
-use runtime::{ProgramConfig, RequestContext};
+use runtime::{Deadline, ProgramConfig, Purpose, RequestContext, TimeoutSetting};
 use tokio::time::{sleep, timeout};
 
 use crate::support::{TestRuntime, config, fetch, get, request_context};
@@ -63,6 +63,7 @@ async fn a_sandbox_outlasts_the_idle_timeout_only_while_its_instance_serves() {
         program.set_running_instances(BTreeSet::from_iter(ordinals));
         sleep(Duration::from_secs(seconds)).await;
         assert_eq!((bench.live_sandboxes(), metrics.read().instantiations, metrics.read().requests), (live, starts, 0));
+        assert_eq!(program.recent_crashes(), 0);
     }
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
 }
@@ -75,6 +76,13 @@ async fn a_program_that_crashes_is_restarted_with_backoff() {
     program.set_running_instances(BTreeSet::from([0]));
     sleep(Duration::from_secs(100)).await;
     assert_eq!(metrics.read().instantiations, 7, "after 0, 2, 6, 14, 30, 60 and 90 s");
+    assert_eq!(program.recent_crashes(), 6);
+    program.set_running_instances(BTreeSet::new());
+    sleep(Duration::from_secs(1_000)).await;
+    assert_eq!(program.recent_crashes(), 6, "a standby keeps its history");
+    program.set_running_instances(BTreeSet::from([0]));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(program.recent_crashes(), 1);
 }
 
 /// Code that waits for `seconds` in the request whose response has `status`.
@@ -95,7 +103,8 @@ async fn the_timeout_of_a_health_check_does_not_apply_to_a_start() {
     let bench = TestRuntime::new();
     let program = bench.program_from_wat_with(&guest(&(wait_in(211, 3) + &wait_in(221, 3))), serial());
     for is_start in [true, false] {
-        let check = RequestContext { timeout: Some(Duration::from_secs(1)), is_check: true, ..request_context("health") };
+        let deadline = Some(Deadline::after(Duration::from_secs(1), TimeoutSetting::HealthCheck));
+        let check = RequestContext { deadline, purpose: Purpose::HealthCheck, ..request_context("health") };
         assert_eq!(program.handle(get("/"), check).await.is_ok(), is_start);
     }
 }

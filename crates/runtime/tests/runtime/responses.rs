@@ -7,7 +7,7 @@ use http_body::Body;
 use http_body_util::{BodyExt, Channel, Full};
 use runtime::{LogSource, ProgramConfig, Scheme};
 
-use crate::support::{TestRuntime, config, fetch, get, next, request_context};
+use crate::support::{TestRuntime, config, fetch, get, next, request_context, within};
 
 #[tokio::test]
 async fn hello_responds() {
@@ -125,7 +125,7 @@ async fn denied_outbound_request_logs_suggested_rule() {
 async fn accepts_https_scheme() {
     let bench = TestRuntime::new();
     let program = bench.sample("hello");
-    let call = runtime::RequestContext { scheme: Scheme::Https, timeout: Some(Duration::from_secs(5)), ..request_context("request-1") };
+    let call = runtime::RequestContext { scheme: Scheme::Https, deadline: within(Duration::from_secs(5)), ..request_context("request-1") };
     assert_eq!(program.handle(get("/"), call).await.unwrap().status(), 200);
 }
 

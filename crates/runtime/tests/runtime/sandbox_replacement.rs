@@ -10,7 +10,7 @@ use runtime::{LogSource, ProgramConfig, SandboxError};
 
 use crate::{
     sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode, wait_for_live_sandboxes, wait_for_number},
-    support::{TestRuntime, config, fetch, get, next, read, request_context},
+    support::{TestRuntime, config, fetch, get, next, read, request_context, within},
 };
 
 /// For requests that must share a sandbox. By default, a sandbox that stalls for a few milliseconds causes the start of a second sandbox.
@@ -225,7 +225,7 @@ async fn serial_sandbox_outlasts_the_missing_body_of_head() {
 async fn serial_sandbox_that_timed_out_is_dropped() {
     let bench = TestRuntime::new();
     let program = bench.sample_with("hostile", config_with_reuse(reuse_with_mode(ReuseMode::Serial)));
-    let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), ..request_context("request-1") };
+    let call = runtime::RequestContext { deadline: within(Duration::from_millis(20)), ..request_context("request-1") };
     assert_eq!(program.handle(get("/sleep"), call).await.err().unwrap(), SandboxError::Timeout { after: Duration::from_millis(20) });
     assert_eq!(bench.live_sandboxes(), 0);
 }
@@ -248,7 +248,7 @@ async fn timeout_drains_sandbox() {
     let program = bench.sample_with("keeper", single_sandbox());
     let mut meeting = Box::pin(fetch(&program, "/meet?wanted=2"));
     assert!(futures_util::poll!(&mut meeting).is_pending());
-    let call = runtime::RequestContext { timeout: Some(Duration::from_millis(20)), ..request_context("request-2") };
+    let call = runtime::RequestContext { deadline: within(Duration::from_millis(20)), ..request_context("request-2") };
     let late = program.handle(get("/sleep?ms=60000"), call);
     let (late, met) = tokio::join!(late, async {
         // It enters the same sandbox before the other request times out.

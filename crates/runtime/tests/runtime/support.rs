@@ -16,7 +16,8 @@ use model::{
     id::{Digest, RevisionNumber},
 };
 use runtime::{
-    Code, LogRecord, LogSink, LogSource, Program, ProgramConfig, RequestContext, ResponseBody, Runtime, SandboxError, Scheme, Settings,
+    Code, Deadline, LogRecord, LogSink, LogSource, Program, ProgramConfig, Purpose, RequestContext, ResponseBody, Runtime, SandboxError,
+    Scheme, Settings, TimeoutSetting,
     code_store::CodeStore,
     compile::{Threads, compile, compile_module},
 };
@@ -147,13 +148,18 @@ pub fn request_context(request_id: &str) -> RequestContext {
     RequestContext {
         request_id: request_id.into(),
         scheme: Scheme::Http,
-        timeout: None,
+        deadline: None,
         waited: Duration::ZERO,
         ordinal: 0,
         trace: None,
         usage: None,
-        is_check: false,
+        purpose: Purpose::Client,
     }
+}
+
+/// The deadline of a route whose `timeout` starts now.
+pub fn within(timeout: Duration) -> Option<Deadline> {
+    Some(Deadline::after(timeout, TimeoutSetting::Route))
 }
 
 pub fn get(path: &str) -> http::Request<Empty<Bytes>> {

@@ -203,6 +203,11 @@ impl<E: Engine> Programs<E> {
         true
     }
 
+    /// See [`runtime::Program::recent_crashes`].
+    pub fn crashes(&self, key: &ProgramKey) -> u32 {
+        self.shard(key).load().get(key).and_then(|slot| slot.guest()).map_or(0, |guest| guest.recent_crashes())
+    }
+
     /// Updates the reasons why programs are not preloaded in the reports of this node.
     pub fn report_preloading(&self) {
         for slot in self.slots().iter().filter(|slot| slot.has_preload_state()) {

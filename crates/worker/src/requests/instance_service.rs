@@ -17,7 +17,9 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
 use model::Code;
 use pin_project_lite::pin_project;
-use runtime::{Program, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Started, Trace};
+use runtime::{
+    Deadline, Program, Purpose, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Started, TimeoutSetting, Trace,
+};
 use tokio::time::Instant;
 use tower::Service;
 
@@ -215,14 +217,13 @@ impl RequestHandler for Program {
         ordinal: u32,
         usage: Option<Arc<RequestUsage>>,
     ) -> impl Future<Output = Result<Response<Self::Body>, CallError>> + Send {
-        let LocalRequest { mut request, request_id, scheme, trace, deadline, depth, waited, .. } = request;
+        let LocalRequest { mut request, request_id, scheme, trace, deadline, timeout, depth, waited, .. } = request;
         let client_left = request.extensions_mut().remove().map(|Attendance { started, client_left }| {
             request.extensions_mut().insert(Started(started));
             client_left
         });
         let scheme = if scheme == http::uri::Scheme::HTTPS { Scheme::Https } else { Scheme::Http };
-        let left = deadline.saturating_duration_since(Instant::now());
-        let left = left - limits::SANDBOX_TIMEOUT_LEAD.min(left / 10);
+        let at = deadline - limits::SANDBOX_TIMEOUT_LEAD.min(timeout / 10);
         // The gateway forwards `tracestate` only with the `traceparent` of the client.
         let state = trace.client_span.and_then(|_| tracestate(request.headers()));
         let trace = request.headers().get("traceparent").map(|parent| Trace {
@@ -236,12 +237,12 @@ impl RequestHandler for Program {
         let call = RequestContext {
             request_id: request_id.text().clone(),
             scheme,
-            timeout: Some(left),
+            deadline: Some(Deadline { at, limit: timeout, setting: TimeoutSetting::Route }),
             waited,
             ordinal,
             trace,
             usage,
-            is_check: false,
+            purpose: Purpose::Client,
         };
         let fail: fn(SandboxError) -> CallError = sandbox_error;
         self.handle(request, call)

@@ -30,8 +30,9 @@ use model::{
     upstream::UPSTREAM_DIGEST,
 };
 use runtime::{
-    ComponentMetrics, ComponentMetricsSnapshot, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError, ProgramConfig,
-    RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, SharedVolume, StartError, VolumeMounts, code_store::CodeStore,
+    ComponentMetrics, ComponentMetricsSnapshot, Deadline, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError,
+    ProgramConfig, Purpose, RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, SharedVolume, StartError,
+    TimeoutSetting, VolumeMounts, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
 
@@ -451,12 +452,12 @@ impl Engine for SandboxEngine {
         let call = RequestContext {
             request_id,
             scheme: Scheme::Http,
-            timeout: Some(timeout),
+            deadline: Some(Deadline::after(timeout, TimeoutSetting::HealthCheck)),
             waited: std::time::Duration::ZERO,
             ordinal,
             trace: None,
             usage: None,
-            is_check: true,
+            purpose: Purpose::HealthCheck,
         };
         let begin = tokio::time::Instant::now();
         let how = match program.handle(request, call).await {

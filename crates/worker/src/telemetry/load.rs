@@ -18,11 +18,12 @@ use runtime::SandboxUsage;
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
+    assignment::state::ProgramKey,
     clock::now,
     control_plane::{ControlPlaneClient, heartbeat},
     limits::{LOAD_INTERVAL_MIN, LOAD_LONG, LOAD_SHORT, PRESSURE_SHARE_MIN},
     mesh::region_probes::FarRegions,
-    programs::engine::Engine,
+    programs::{Programs, engine::Engine},
     telemetry::{counter_window::CounterWindow, entered::EnteredAverages, sandbox_load::CapacityMeter},
 };
 
@@ -159,6 +160,7 @@ pub struct LoadReporter<E: Engine> {
     pub regions: watch::Receiver<FarRegions>,
     pub gateway: gateway::Handle,
     pub engine: Arc<E>,
+    pub programs: Arc<Programs<E>>,
 }
 
 impl<E: Engine> LoadReporter<E> {
@@ -195,7 +197,9 @@ impl<E: Engine> LoadReporter<E> {
                 sequence,
                 components,
                 entered,
-                releases: self.gateway.release_reports(),
+                releases: self
+                    .gateway
+                    .release_reports(|id, revision| self.programs.crashes(&ProgramKey { component: id.clone(), revision })),
                 pressure,
                 memory: self.engine.used_memory(),
                 kept: averages.kept_memory(),

@@ -39,14 +39,14 @@ pub(super) fn is_client_watch(request: &Request<WasiBody>) -> bool {
 
 /// Answers 410 with the milliseconds until the deadline when the client has left, or 404 at once if the caller has no client.
 pub(super) async fn watch_client(
-    watched: Option<(CancellationToken, Option<std::time::Instant>)>,
+    watched: Option<(CancellationToken, Option<tokio::time::Instant>)>,
 ) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
     let mut response = Response::new(WasiBody::default());
     *response.status_mut() = StatusCode::NOT_FOUND;
     if let Some((client_left, deadline)) = watched {
         client_left.cancelled().await;
         *response.status_mut() = StatusCode::GONE;
-        let left = deadline.map(|deadline| deadline.saturating_duration_since(std::time::Instant::now()).as_millis() as u64);
+        let left = deadline.map(|deadline| deadline.saturating_duration_since(tokio::time::Instant::now()).as_millis() as u64);
         response.headers_mut().extend(left.map(|millis| (http::HeaderName::from_static("millis-left"), http::HeaderValue::from(millis))));
     }
     Ok((response, Box::new(async { Ok(()) })))

@@ -35,7 +35,7 @@ impl Peer {
     }
 
     /// Returns the call of `path`, once the gateway has seen the client of `request` leave.
-    async fn leave_during(&self, node: &Node, app: &str, request: &str, path: &str) -> TcpStream {
+    pub async fn leave_during(&self, node: &Node, app: &str, request: &str, path: &str) -> TcpStream {
         let mut client = TcpStream::connect(&node.http).await.unwrap();
         client.write_all(format!("{request} HTTP/1.1\r\nhost: {app}.localhost\r\ncontent-length: 0\r\n\r\n").as_bytes()).await.unwrap();
         let call = self.next_call(path).await;

@@ -256,6 +256,13 @@ async fn limits_are_reported() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_process_is_rolled_back_if_it_fails_crashes_or_hangs() {
+    if project_with(&[]).is_some() {
+        super::lifecycle::check_rollbacks(&parity::node_with_code("javascript").await).await;
+    }
+}
+
 #[test]
 fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     let addon = ["node_modules/sqlite3/package.json", "node_modules/sqlite3/index.js", "node_modules/sqlite3/binding.gyp"];

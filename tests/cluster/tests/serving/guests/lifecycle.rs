@@ -81,6 +81,49 @@ async fn check_waiting_sibling(node: &Node, project: &Path) {
     }
 }
 
+/// No standby can be asked, and no request need fail.
+pub async fn check_rollbacks(node: &Node) {
+    const HOST: &str = "faulty.localhost";
+    const KEPT: &str = "{mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}";
+    let project = parity::directory_with(&[("app.ts", include_str!("../../../../parity/javascript/faulty.ts"))]);
+    shoal(project.path(), "componentize app.ts").expect(0);
+    let source = project.path().join("app.wasm");
+    let apply = |fault: &str, reuse: &str| {
+        let settings = format!("scale: {{replicas: 1}}, reuse: {reuse}, env: {{FAULT: {fault}}}, routes: [{{host: {HOST}}}]");
+        let spec = format!("{{components: {{web: {{source: {}, {settings}}}}}}}", source.display());
+        node.apply_with_permissions(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: faulty}}, spec: {spec}}}"))
+    };
+    let until_served_by = async |fault: &str| {
+        let visit = || timeout(Duration::from_secs(2), raw::get(&node.http, HOST, "/"));
+        eventually(fault, || async { visit().await.ok()?.ok().filter(|answer| answer.body == fault) }).await
+    };
+    let assert_rolled_back = |reason: &str| {
+        let waited = node.run("wait app/faulty --for stable");
+        assert!(waited.code == 3 && format!("{}{}", waited.out, waited.err).contains(reason), "{waited:?}");
+    };
+    apply("healthy", KEPT).expect(0);
+    until_served_by("healthy").await;
+
+    // The new revision has several sandboxes, but the old revision must not answer beside it.
+    apply("error", "{mode: concurrent}").expect(0);
+    assert_eq!(until_served_by("error").await.status, 500);
+    until_served_by("healthy").await;
+    assert_rolled_back("GET / (500)");
+
+    apply("crash", KEPT);
+    assert_rolled_back("lost its memory each time");
+    // A slow start must not make it a slow path.
+    for _ in 0..100 {
+        until_served_by("healthy").await;
+    }
+
+    apply("hang", KEPT).expect(0);
+    let visit = || timeout(Duration::from_secs(2), raw::get(&node.http, HOST, "/"));
+    eventually("a request that hangs", || async { visit().await.err() }).await;
+    until_served_by("healthy").await;
+    assert_rolled_back("GET / (no answer in time)");
+}
+
 /// The next connection on which `key` keeps arriving.
 async fn ticking(database: &TcpListener, key: u8) -> TcpStream {
     let accept = async {

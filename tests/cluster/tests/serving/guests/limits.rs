@@ -77,11 +77,12 @@ pub async fn check_javascript(node: &Node) {
     }
     assert_eq!(get(node, "/order").await, r#"["end","close"]"#);
     let peer = Peer::start().await;
-    deploy(node, project.path(), &format!("{ONE_SANDBOX}, {}", peer.settings()));
+    deploy(node, project.path(), &format!("{}, {}", ONE_SANDBOX.replace("maxRequests", "maxConcurrent: 4, maxRequests"), peer.settings()));
     // The program continues only after the event `close`.
     for method in ["POST", "GET"] {
         peer.check_transfer(node, "limits", method).await;
     }
+    check_unanswered_posts_are_freed(node, &peer).await;
     for (declared, expected) in [(4, "HTTP/1.1 200"), (5, "HTTP/1.1 408")] {
         let request = format!("POST /late HTTP/1.1\r\nhost: {HOST}\r\ncontent-length: {declared}\r\n\r\nfour");
         let answer = raw::exchange(&node.http, request.as_bytes(), expected.len()).await.unwrap();
@@ -100,6 +101,17 @@ pub async fn check_go(node: &Node) {
     peer.check_transfer(node, "limits", "POST").await;
     check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
+}
+
+/// If the requests stayed open after their timeout, the last round would fill the sandbox, and restart it.
+async fn check_unanswered_posts_are_freed(node: &Node, peer: &Peer) {
+    for _ in 0..3 {
+        let mut call = peer.leave_during(node, "limits", "POST /poll", "/waiting").await;
+        call.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+        assert_eq!(raw::get(&node.http, HOST, "/poll/patient").await.unwrap().status, 504);
+    }
+    let log = node.run("logs limits --tail 500").out;
+    assert!(!log.contains("abandoned requests have not finished") && !log.contains("InternalError"), "{log}");
 }
 
 /// One sandbox sends more bytes than its memory can hold. Each response has 4 MiB, and contains the number of earlier responses.
@@ -125,8 +137,8 @@ async fn check_kept_files(node: &Node) {
 fn deploy(node: &Node, project: &Path, settings: &str) {
     let source = project.join("app.wasm");
     let resources = "{memory: 256Mi, cpuTime: 2m, timeout: 3m, queue: {wait: 3m}}";
-    let web =
-        format!("{{source: {}, scale: {{replicas: 1}}, resources: {resources}, routes: [{{host: {HOST}}}], {settings}}}", source.display());
+    let routes = format!("[{{host: {HOST}}}, {{host: {HOST}, path: /poll, timeout: 5s}}]");
+    let web = format!("{{source: {}, scale: {{replicas: 1}}, resources: {resources}, routes: {routes}, {settings}}}", source.display());
     let spec = format!("{{rollout: {{autoRollback: false}}, components: {{web: {web}}}}}");
     node.apply_with_permissions(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: limits}}, spec: {spec}}}")).expect(0);
 }
