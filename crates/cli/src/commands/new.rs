@@ -186,7 +186,8 @@ mod tests {
             let component = app.spec.components.values().next().expect("one component");
             assert_eq!(app.id().to_string(), "shop");
             let build = component.build.as_ref().expect("it is built");
-            assert!(build.watch.iter().all(|path| project.join(path).exists()), "{build:?}");
+            let watched = crate::input::watch_list::WatchList::new(&build.watch, |entry| project.join(entry)).expand();
+            assert!(watched.len() >= build.watch.len() && watched.iter().all(|path| path.exists()), "{build:?}");
             for (path, _) in language.files("shop") {
                 let text = fs::read_to_string(project.join(path)).expect("written");
                 assert!(!text.contains(PLACEHOLDER), "{path}");

@@ -12,6 +12,8 @@ use std::{
 use model::id::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::watch_list::{WatchList, may_be_source};
+
 /// Files and directories below the watched paths that are compared.
 const ENTRIES_MAX: usize = 200_000;
 
@@ -21,15 +23,18 @@ const READ_BYTES_MAX: u64 = 256 << 20;
 /// A checkout writes sources and a committed component in any order.
 const CHECKOUT_SPAN: Duration = Duration::from_secs(1);
 
-/// Written by tools, also by the build itself and by tests.
-const GENERATED: [&str; 2] = ["node_modules", "__pycache__"];
+/// Package managers update these in a build, and then use the result.
+const LOCK_FILE_ENDS: [&str; 4] = [".lock", "-lock.json", "-lock.yaml", "go.sum"];
+
+/// The digests of files.
+pub(super) type Contents = BTreeMap<PathBuf, Digest>;
 
 /// What a build makes, and from what. The paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Product {
     /// A component, or the directory of a site.
     pub output: PathBuf,
-    pub watch: Vec<PathBuf>,
+    pub watch: WatchList,
 }
 
 /// Why a product is outdated.
@@ -46,25 +51,80 @@ pub(super) enum Difference {
 #[derive(Serialize, Deserialize)]
 struct Record {
     command: String,
-    output: BTreeMap<PathBuf, Digest>,
-    sources: BTreeMap<PathBuf, Digest>,
+    output: Contents,
+    sources: Contents,
+    /// The sources that the build itself changes in every run.
+    rewritten: BTreeSet<PathBuf>,
+}
+
+/// What the runs of one build have seen of its sources. A file that changes during a run was saved by a person or written by the build,
+/// and only another run tells which.
+pub(super) struct Runs {
+    /// At the start of the last run.
+    before: Contents,
+    /// The files that changed in every run so far.
+    rewritten: Option<BTreeSet<PathBuf>>,
+    /// The same from the previous record.
+    known: BTreeSet<PathBuf>,
+    /// Those of the last run that the build is not known to write.
+    unexplained: BTreeSet<PathBuf>,
+    after: Contents,
+}
+
+impl Runs {
+    pub(super) fn new(product: &Product, records: Option<&Path>) -> Self {
+        let known = product.recorded(records).map(|record| record.rewritten).unwrap_or_default();
+        Self { before: Contents::new(), rewritten: None, known, unexplained: BTreeSet::new(), after: Contents::new() }
+    }
+
+    pub(super) fn start(&mut self, product: &Product) {
+        self.before = contents(&product.sources());
+    }
+
+    /// Returns a source that the run may have read before it changed. `outputs` are those of all builds.
+    pub(super) fn end(&mut self, product: &Product, outputs: &[&Path]) -> Option<PathBuf> {
+        self.after = contents(&product.sources());
+        let is_generated = |path: &Path| {
+            outputs.iter().any(|output| path.starts_with(output)) || LOCK_FILE_ENDS.iter().any(|end| path.to_string_lossy().ends_with(end))
+        };
+        let paths = self.before.keys().chain(self.after.keys());
+        let changed: BTreeSet<_> =
+            paths.filter(|path| self.before.get(*path) != self.after.get(*path) && !is_generated(path)).cloned().collect();
+        self.unexplained = &changed - &self.known;
+        self.rewritten = Some(self.rewritten.as_ref().map_or_else(|| changed.clone(), |earlier| earlier & &changed));
+        self.unexplained.first().cloned()
+    }
+
+    /// Call it after `command` has succeeded for the last time. `records` is their directory.
+    pub(super) fn record(self, product: &Product, command: &str, records: &Path) -> io::Result<()> {
+        let (mut sources, rewritten) = (self.after, self.rewritten.unwrap_or_default());
+        // An edit during the last run leaves the product outdated. Files that come and go in every run have generated names.
+        for path in self.unexplained.difference(&rewritten) {
+            if let Some((digest, earlier)) = sources.get_mut(path).zip(self.before.get(path)) {
+                *digest = *earlier;
+            }
+        }
+        let record = Record { command: command.to_owned(), output: contents(&product.outputs()), sources, rewritten };
+        fs::create_dir_all(records)?;
+        atomic_file::write(&product.record_path(records)?, &serde_json::to_vec(&record)?)
+    }
 }
 
 impl Product {
-    /// Call it after `command` has succeeded. `records` is their directory.
-    pub(super) fn record(&self, command: &str, records: &Path) -> io::Result<()> {
-        let record = Record { command: command.to_owned(), output: contents(&self.outputs()), sources: contents(&files(&self.watch)) };
-        fs::create_dir_all(records)?;
-        atomic_file::write(&self.record_path(records)?, &serde_json::to_vec(&record)?)
+    /// Whether no source was written after the recorded build of `command`, not even with the same contents.
+    pub(super) fn is_untouched(&self, command: &str, records: &Path) -> bool {
+        let Ok(recorded_at) = self.record_path(records).and_then(|path| path.metadata()?.modified()) else { return false };
+        self.sources().values().all(|file| file.modified().is_ok_and(|at| at <= recorded_at))
+            && self.recorded(Some(records)).is_some_and(|record| record.output == contents(&self.outputs()))
+            && self.difference(&[command], &BTreeSet::new(), Some(records)).is_none()
     }
 
     /// `commands` are those that make the product now. No path at or below `ignored` is a source.
     pub(super) fn difference(&self, commands: &[&str], ignored: &BTreeSet<PathBuf>, records: Option<&Path>) -> Option<Difference> {
         let is_source = |path: &Path| !path.ancestors().any(|above| ignored.contains(above));
-        let (outputs, mut sources) = (self.outputs(), files(&self.watch));
+        let (outputs, mut sources) = (self.outputs(), self.sources());
         sources.retain(|path, _| is_source(path));
-        let record = records.and_then(|records| serde_json::from_slice::<Record>(&fs::read(self.record_path(records).ok()?).ok()?).ok());
-        let Some(record) = record.filter(|record| !outputs.is_empty() && record.output == contents(&outputs)) else {
+        let Some(record) = self.recorded(records).filter(|record| !outputs.is_empty() && record.output == contents(&outputs)) else {
             let built_at = outputs.values().filter_map(|file| file.modified().ok()).max()?;
             let (changed_at, path) = sources.into_iter().filter_map(|(path, file)| Some((file.modified().ok()?, path))).max()?;
             return (changed_at > built_at + CHECKOUT_SPAN).then_some(Difference::Newer(path));
@@ -79,7 +139,15 @@ impl Product {
     }
 
     fn outputs(&self) -> BTreeMap<PathBuf, Metadata> {
-        files(std::slice::from_ref(&self.output))
+        files(vec![self.output.clone()], &WatchList::default())
+    }
+
+    fn sources(&self) -> BTreeMap<PathBuf, Metadata> {
+        files(self.watch.expand(), &self.watch)
+    }
+
+    fn recorded(&self, records: Option<&Path>) -> Option<Record> {
+        serde_json::from_slice(&fs::read(self.record_path(records?).ok()?).ok()?).ok()
     }
 
     fn record_path(&self, records: &Path) -> io::Result<PathBuf> {
@@ -87,31 +155,24 @@ impl Product {
     }
 }
 
-/// The files at or below `paths`, without hidden and generated ones.
-fn files(paths: &[PathBuf]) -> BTreeMap<PathBuf, Metadata> {
-    let (mut open, mut found, mut visited) = (paths.to_vec(), BTreeMap::new(), BTreeSet::new());
+/// The files at or below the paths in `open`, without hidden and generated files, and without those that `watch` excludes.
+fn files(mut open: Vec<PathBuf>, watch: &WatchList) -> BTreeMap<PathBuf, Metadata> {
+    let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
     for _ in 0..ENTRIES_MAX {
         let Some(path) = open.pop() else { break };
         let Ok(metadata) = path.metadata() else { continue };
         if metadata.is_file() {
             found.insert(path, metadata);
-        } else if metadata.is_dir() && !is_cache(&path) && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
-            let is_source = |name: &str| !name.starts_with('.') && !name.ends_with('~') && !GENERATED.contains(&name);
-            let entries =
-                fs::read_dir(&path).into_iter().flatten().flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_source));
+        } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
+            let entries = fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path());
             // In order, so that the limit and the links always leave out the same files.
-            open.extend(entries.map(|entry| entry.path()).collect::<BTreeSet<_>>());
+            open.extend(entries.filter(|path| may_be_source(path) && !watch.excludes(path)).collect::<BTreeSet<_>>());
         }
     }
     found
 }
 
-/// Cargo marks its output, so a module named `target` is a source.
-fn is_cache(directory: &Path) -> bool {
-    directory.join("CACHEDIR.TAG").exists() || directory.ends_with("target") && directory.with_file_name("Cargo.toml").exists()
-}
-
-fn contents(files: &BTreeMap<PathBuf, Metadata>) -> BTreeMap<PathBuf, Digest> {
+fn contents(files: &BTreeMap<PathBuf, Metadata>) -> Contents {
     let digest = |path: &Path, size: u64| {
         Digest::of(&(size <= READ_BYTES_MAX).then(|| fs::read(path).ok()).flatten().unwrap_or_else(|| size.to_be_bytes().into()))
     };
@@ -132,17 +193,22 @@ mod tests {
             fs::write(at(name), text).unwrap();
             fs::File::open(at(name)).unwrap().set_modified(SystemTime::now() - Duration::from_secs(age_seconds)).unwrap();
         };
-        let (product, records) = (Product { output: at("a.wasm"), watch: vec![root.path().to_owned()] }, at(".records"));
+        let (product, records) = (Product { output: at("a.wasm"), watch: WatchList::new(&[String::new()], at) }, at(".records"));
         let difference = |command| product.difference(&[command], &[at("a.wasm"), at("app.yaml")].into(), Some(&records));
         write("main.rs", "one", 900);
         assert_eq!(difference("make"), None, "a missing output has its own error");
         write("a.wasm", "built", 600);
-        product.record("make", &records).unwrap();
+        let mut runs = Runs::new(&product, None);
+        runs.start(&product);
+        assert_eq!(runs.end(&product, &[]), None);
+        runs.record(&product, "make", &records).unwrap();
+        assert!(product.is_untouched("make", &records));
 
         write("main.rs", "one", 0);
         write("app.yaml", "edited", 0);
         write(".main.rs.swp", "", 0);
         assert_eq!(difference("make"), None);
+        assert!(!product.is_untouched("make", &records));
         assert_eq!(difference("make release"), Some(Difference::Command));
         write("main.rs", "two", 900);
         assert_eq!(difference("make"), Some(Difference::Changed(at("main.rs"))));

@@ -18,14 +18,18 @@ use model::{
 use tokio::process::Command;
 
 use super::{
-    build_record::{Difference, Product},
+    build_record::{Difference, Product, Runs},
     documents::Documents,
+    watch_list::WatchList,
 };
 use crate::{
     failure::{Exit, Failure},
     output::style::Style,
     terminal::Terminal,
 };
+
+/// A source that changes in each of this many runs of a build is written by that build.
+const RUNS_MAX: usize = 3;
 
 /// Glue that `shoal new` of 0.2 has copied into a project. It builds components that give wrong results.
 struct CopiedTools {
@@ -66,6 +70,17 @@ pub struct BuildCommand {
     product: Option<Product>,
 }
 
+impl BuildCommand {
+    /// Whether the last build has seen every write to its sources, its own writes included.
+    pub fn is_current(&self) -> bool {
+        self.product.as_ref().zip(records()).is_some_and(|(product, records)| product.is_untouched(&self.command, &records))
+    }
+
+    fn is_same_run(&self, other: &Self) -> bool {
+        (&self.command, &self.directory) == (&other.command, &other.directory)
+    }
+}
+
 /// The arguments of commands that use components which are built already.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct PrebuiltArgs {
@@ -99,7 +114,7 @@ pub fn of(documents: &Documents) -> impl Iterator<Item = (ComponentId, BuildComm
 fn build_of(component: &Component, manifest_directory: &Path) -> Option<BuildCommand> {
     let build = component.build.as_ref()?;
     let directory = manifest_directory.join(&build.dir);
-    let watch = build.watch.iter().map(|path| resolved(&directory.join(path))).collect();
+    let watch = WatchList::new(&build.watch, |entry| resolved(&directory.join(entry)));
     let product = output_of(component, manifest_directory).map(|output| Product { output, watch });
     Some(BuildCommand { command: build.command.clone(), directory, product })
 }
@@ -120,20 +135,39 @@ fn records() -> Option<PathBuf> {
     Some(registry::cache_directory()?.join("builds"))
 }
 
-/// Runs `builds` in their order; a command that several components share runs once.
+/// Runs `builds` in their order; a command that several components share runs once. A build runs again if its sources
+/// have changed meanwhile.
 ///
 /// # Errors
 /// The first command that cannot start or fails. It has printed the reason itself.
 pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal) -> Result<(), Failure> {
-    for (index, (name, work)) in builds.iter().enumerate() {
-        if builds[..index].iter().all(|(_, earlier)| (&earlier.command, &earlier.directory) != (&work.command, &work.directory)) {
-            run(name, work, terminal).await?;
+    run_recorded(builds, records().as_deref(), terminal).await
+}
+
+async fn run_recorded(builds: &[(ComponentId, BuildCommand)], records: Option<&Path>, terminal: &Terminal) -> Result<(), Failure> {
+    let products = builds.iter().filter_map(|(name, work)| Some((name, work, work.product.as_ref()?)));
+    let outputs: Vec<&Path> = products.clone().map(|(.., product)| product.output.as_path()).collect();
+    let mut observed: Vec<_> = products.map(|(name, work, product)| (name, work, product, Runs::new(product, records))).collect();
+    let mut due: Vec<_> = builds.iter().map(|(name, work)| (name, work)).collect();
+    for count in 1..=RUNS_MAX {
+        for (index, (name, work)) in due.iter().enumerate() {
+            if !due[..index].iter().any(|(_, earlier)| earlier.is_same_run(work)) {
+                observed.iter_mut().filter(|(_, other, ..)| other.is_same_run(work)).for_each(|(.., product, runs)| runs.start(product));
+                run(name, work, terminal).await?;
+            }
+        }
+        // After all builds, because a build may write among the sources of another.
+        let ran = std::mem::take(&mut due);
+        for (name, work, product, runs) in observed.iter_mut().filter(|(_, work, ..)| ran.iter().any(|(_, one)| one.is_same_run(work))) {
+            if let Some(path) = runs.end(product, &outputs).filter(|_| count < RUNS_MAX) {
+                terminal.hint(format!("{} has changed during the build of {name}, so it runs again", path.display()));
+                due.push((*name, *work));
+            }
         }
     }
-    // After all builds, because a build may write among the sources of another.
-    for (name, work) in builds {
-        if let (Some(product), Some(records)) = (&work.product, records())
-            && let Err(error) = product.record(&work.command, &records)
+    for (name, work, product, runs) in observed {
+        if let Some(records) = records
+            && let Err(error) = runs.record(product, &work.command, records)
         {
             terminal.hint(format!("cannot record the sources of {name} in {}, so their times are compared: {error}", records.display()));
         }
@@ -177,7 +211,8 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
     for (id, _, product) in &builds {
         let commands: Vec<_> = builds.iter().filter(|(.., other)| other == product).map(|(_, command, _)| command.as_str()).collect();
         // What `watch` names is a source, even if it is also an input or contains the output.
-        let ignored = generated.iter().filter(|path| !product.watch.iter().any(|watched| watched.starts_with(path))).cloned().collect();
+        let ignored =
+            generated.iter().filter(|path| !product.watch.paths.iter().any(|watched| watched.starts_with(path))).cloned().collect();
         let change = match product.difference(&commands, &ignored, records().as_deref()) {
             None => continue,
             Some(Difference::Changed(path)) => format!("{} has changed since the build of", shown(&path)),
@@ -195,6 +230,33 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_source_that_changes_during_a_build_is_never_recorded_as_built() {
+        // `step` comes after the source was read, and `$run` counts from 1. The runs are those of two builds.
+        for (step, runs, is_current) in [
+            ("true", [1, 2], true),
+            ("echo $run > src/Cargo.lock", [1, 2], true),
+            ("[ $run != 1 ] || echo saved >> src/main", [2, 3], true),
+            ("echo same > src/generated", [2, 3], true),
+            ("echo $run > src/stamp", [3, 4], true),
+            ("echo $run > src/stamp; [ $run != 3 ] || echo saved >> src/main", [3, 4], false),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let (at, records) = (|name: &str| root.path().join(name), root.path().join("records"));
+            fs::create_dir(at("src")).and_then(|()| fs::write(at("src/main"), "")).unwrap();
+            let product = Product { output: at("out"), watch: WatchList::new(&["src".to_owned()], at) };
+            let command = format!("echo >> log; run=$(($(wc -l < log))); cp src/main out; {step}");
+            let work = BuildCommand { command: command.clone(), directory: root.path().into(), product: Some(product.clone()) };
+            let builds = [("shop/web".parse().unwrap(), work)];
+            for (runs, is_current) in runs.into_iter().zip([is_current, true]) {
+                assert!(run_recorded(&builds, Some(&records), &Terminal::detect(true)).await.is_ok());
+                assert_eq!(fs::read(at("log")).unwrap().len(), runs, "{step}");
+                assert_eq!(fs::read(at("out")).unwrap() == fs::read(at("src/main")).unwrap(), is_current, "{step}");
+                assert_eq!(product.difference(&[&command], &BTreeSet::new(), Some(&records)).is_none(), is_current, "{step}");
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_shared_command_runs_once_and_a_failure_ends_the_builds() {

@@ -18,3 +18,4 @@ pub mod sources;
 pub mod static_site;
 pub mod target;
 pub mod temporary_app;
+pub mod watch_list;

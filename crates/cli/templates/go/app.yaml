@@ -7,7 +7,7 @@ spec:
       source: ./app.wasm
       build:
         command: shoal componentize ./src
-        watch: [src, go.mod]
+        watch: [src, go.*]
       # Like a process, a sandbox answers many requests and keeps its connections.
       reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
       env: {GREETING: Hello}

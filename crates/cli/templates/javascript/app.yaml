@@ -8,7 +8,7 @@ spec:
       build:
         # With --preload, the top level runs once on each node, and sandboxes start from a copy of its memory.
         command: shoal componentize src/app.js --preload
-        watch: [src, package.json]
+        watch: [src, package*.json]
       # Like a Node.js process, a sandbox answers many requests and keeps its connections.
       reuse: {mode: concurrent, sandboxes: 2, maxConcurrent: 50, maxRequests: 0}
       env: {NODE_ENV: production, GREETING: Hello}

@@ -7,7 +7,7 @@ spec:
       source: ./target/wasm32-wasip2/release/NAME.wasm
       build:
         command: sh build.sh
-        watch: [src, Cargo.toml]
+        watch: [src, Cargo.*]
       env: {GREETING: Hello}
       links:
         store:

@@ -86,7 +86,7 @@ record! {
         "command": Shape::Text; required() => command: String,
         /// The working directory, relative to the manifest.
         "dir": Shape::Text; default(".") => dir: String,
-        /// Files and directories whose change starts a build, relative to `dir`.
+        /// The sources, relative to `dir`: files, directories, and patterns for the last name, such as `*.py` or `*/`. `!PATH` excludes a path.
         "watch": Shape::List(&Shape::Text); default("[src]") => watch: Vec<String>,
     }
 }

@@ -50,7 +50,7 @@ pub use print::{
 };
 pub use resources::complete;
 pub use route_review::{harmful_routes, open_below_guards_of};
-pub use temporary_paths::keeps_data_in_tmp;
+pub use temporary_paths::{DATABASE_SUFFIXES, keeps_data_in_tmp};
 pub use warnings::{open_secret, warnings, written_without_effect};
 pub use wording::near;
 

@@ -4,8 +4,14 @@
 use super::field_path::component_path;
 use crate::{Code, app::App, problem::Problem};
 
-/// A setting with one of these words in its name or path holds files that the program can do without.
-const DISPENSABLE: [&str; 8] = ["tmp", "temp", "cache", "scratch", "pid", "lock", "sock", "log"];
+/// A database with one of these words in its path is disposable. The language runtimes have the same list.
+const DISPOSABLE: [&str; 4] = ["tmp", "temp", "cache", "scratch"];
+
+/// Other files are disposable also with one of these words, and also if the word is in the name of their setting.
+const OPERATIONAL: [&str; 4] = ["pid", "lock", "sock", "log"];
+
+/// How the names of SQLite databases end.
+pub const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
 
 /// A stored revision may have such settings. A Job is exempt: its files last for its whole task.
 pub(super) fn lost_data(app: &App) -> Vec<Problem> {
@@ -36,13 +42,19 @@ pub fn keeps_data_in_tmp(name: &str, value: &str) -> bool {
     // In `https://tmp/` the name is a host.
     let is_root = (start.is_empty() || start.ends_with(['=', ':'])) && !before.ends_with(":/");
     let path = after.split('?').next().unwrap_or_default();
-    let words = format!("{name} {before} {path}").to_lowercase();
-    let is_dispensable = words.split(|letter: char| !letter.is_ascii_alphabetic()).any(is_dispensable);
-    is_root && (after.is_empty() || after.starts_with('/')) && !is_dispensable
+    let is_disposable = if before.contains("sqlite") || DATABASE_SUFFIXES.iter().any(|suffix| path.ends_with(suffix)) {
+        path.contains("/tmp") || has_word(path, &DISPOSABLE)
+    } else {
+        has_word(&format!("{name} {before} {path}"), &[DISPOSABLE, OPERATIONAL].concat())
+    };
+    is_root && (after.is_empty() || after.starts_with('/')) && !is_disposable
 }
 
-fn is_dispensable(word: &str) -> bool {
-    DISPENSABLE.iter().filter_map(|start| word.strip_prefix(start)).any(|rest| ["", "s", "dir", "file", "et", "orary"].contains(&rest))
+fn has_word(text: &str, stems: &[&str]) -> bool {
+    let is_listed = |word: &str| {
+        stems.iter().filter_map(|stem| word.strip_prefix(stem)).any(|rest| ["", "s", "dir", "file", "et", "orary"].contains(&rest))
+    };
+    text.to_lowercase().split(|letter: char| !letter.is_ascii_alphabetic()).any(is_listed)
 }
 
 #[cfg(test)]
@@ -56,6 +68,8 @@ mod tests {
             ("env: {BLOG_DIR: /tmp/templates/}", "env.BLOG_DIR"),
             ("env: {DATABASE_URL: 'sqlite:////tmp/app.db'}", "env.DATABASE_URL"),
             ("env: {DSN: 'file:/tmp/app.db?cache=shared'}", "env.DSN"),
+            ("env: {A: /tmp/audit_log.db, B: 'sqlite:////tmp/locks', LOG_DB: /tmp/a.sqlite3}", "env.A env.B env.LOG_DB"),
+            ("env: {CACHE: /tmp/a.db, B: /tmp/cache.db, C: 'sqlite:////tmp/scratch/log.db'}", "env.CACHE"),
             ("args: [serve, --dir=/tmp/data]", "args[1]"),
             ("args: [--cache, /tmp/a, --data, /tmp/b]", "args[3]"),
             ("args: [--log=off, /tmp/data]", "args[1]"),

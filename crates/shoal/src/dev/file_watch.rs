@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::Context;
+use cli::input::watch_list::NamePattern;
 use model::id::ComponentId;
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher, event::ModifyKind};
 use tokio::{sync::watch, time::Instant};
@@ -28,6 +29,8 @@ pub enum WatchedPath {
     Component(ComponentId),
     /// A source file, or a directory with everything in it.
     Sources(ComponentId),
+    /// A directory in which names that match the pattern may appear.
+    NewSources(ComponentId, NamePattern),
     /// Another file or directory of the manifest, with its display name.
     Other(String),
 }
@@ -53,7 +56,7 @@ impl Changes {
         match subject {
             WatchedPath::Manifest => self.manifest = true,
             WatchedPath::Component(name) => drop(self.components.insert(name.clone())),
-            WatchedPath::Sources(name) => drop(self.sources.insert(name.clone())),
+            WatchedPath::Sources(name) | WatchedPath::NewSources(name, _) => drop(self.sources.insert(name.clone())),
             WatchedPath::Other(name) => drop(self.others.insert(name.clone())),
         }
     }
@@ -179,6 +182,7 @@ fn matching_subjects<'a>(path: &'a Path, subjects: &'a [(WatchedPath, PathBuf)])
         .iter()
         .filter(move |(subject, watched)| match subject {
             WatchedPath::Manifest => path == watched,
+            WatchedPath::NewSources(_, pattern) => path.parent() == Some(watched) && pattern.matches(path),
             // Hidden files of a web site are not served, except for this directory.
             WatchedPath::Component(_) => is_within(watched, path, |name| name.starts_with('.') && name != ".well-known"),
             // The node writes there constantly.
@@ -204,7 +208,8 @@ fn directories_to_watch(subjects: &[(WatchedPath, PathBuf)]) -> Vec<(PathBuf, Re
     let mut places: Vec<(PathBuf, RecursiveMode)> = Vec::new();
     for (subject, path) in subjects {
         let (directory, mode) = if !matches!(subject, WatchedPath::Manifest) && path.is_dir() {
-            (path.clone(), RecursiveMode::Recursive)
+            let is_flat = matches!(subject, WatchedPath::NewSources(..));
+            (path.clone(), if is_flat { RecursiveMode::NonRecursive } else { RecursiveMode::Recursive })
         } else {
             let existing = path.ancestors().skip(1).find(|directory| directory.is_dir());
             (existing.unwrap_or(Path::new("/")).to_owned(), RecursiveMode::NonRecursive)
@@ -305,6 +310,16 @@ mod tests {
         std::fs::create_dir(at("other")).expect("made");
         std::fs::write(at("db/other"), "").expect("written");
         assert!(tokio::time::timeout(DEBOUNCE * 4, watch.changed()).await.is_err(), "other files are not watched");
+    }
+
+    #[tokio::test]
+    async fn detects_a_new_name_that_matches_a_pattern() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = |path: &str| directory.path().join(path);
+        let pattern = cli::input::watch_list::WatchList::new(&["*.py".to_owned()], at).patterns.remove(0);
+        let subjects = [(WatchedPath::NewSources(web(), pattern), directory.path().to_owned())];
+        check(&subjects, "sources of hello/web", || std::fs::write(at("utils.py"), "").expect("written")).await;
+        assert_eq!(matching_subjects(&at("dev.log"), &subjects).count(), 0);
     }
 
     /// A node in the directory of its own web site must not trigger endless deployments.

@@ -13,6 +13,7 @@ use cli::{
         documents::{Documents, FileArgs},
         manifests::{self, DEFAULT_MANIFEST},
         static_site, temporary_app,
+        watch_list::WatchList,
     },
     session::Session,
 };
@@ -104,7 +105,10 @@ impl Project {
                 }
                 if let Some(build) = &component.build {
                     let directory = loaded.directory.join(&build.dir);
-                    watched.extend(build.watch.iter().map(|path| (WatchedPath::Sources(id.clone()), directory.join(path))));
+                    let list = WatchList::new(&build.watch, |entry| directory.join(entry));
+                    watched.extend(list.expand().into_iter().map(|path| (WatchedPath::Sources(id.clone()), path)));
+                    let patterns = list.patterns.iter().map(|pattern| (pattern.clone(), pattern.directory.clone()));
+                    watched.extend(patterns.map(|(pattern, directory)| (WatchedPath::NewSources(id.clone(), pattern), directory)));
                 }
             }
         }
@@ -118,7 +122,10 @@ impl Project {
         {
             self.documents = documents;
         }
-        let is_due = |(id, work): &(ComponentId, BuildCommand)| changes.sources.contains(id) || self.last_builds.get(id) != Some(work);
+        // A build may write among its own sources.
+        let is_due = |(id, work): &(ComponentId, BuildCommand)| {
+            changes.sources.contains(id) && !work.is_current() || self.last_builds.get(id) != Some(work)
+        };
         let due: Vec<_> = builds::of(&self.documents).filter(is_due).collect();
         self.last_builds.extend(due.iter().cloned());
         due

@@ -9,25 +9,21 @@ use toolchains::Language;
 use super::{
     dockerfile,
     form::Form,
-    project::{names_in, shell_word},
+    project::{names_in, shell_word, watch_list},
 };
 use crate::failure::Failure;
 
 /// What programs read while they run, unless they embed it.
 const USUAL_FILES: [&str; 5] = ["public", "static", "views", "templates", "migrations"];
 
-/// What builds write, and other tools install.
-const OUTPUTS: [&str; 4] = ["bin", "dist", "node_modules", "tmp"];
+/// What builds write.
+const OUTPUTS: [&str; 3] = ["bin", "dist", "tmp"];
 
 /// Which of several programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
 
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
-    let is_source = |name: &String| {
-        let is_code = directory.join(name).is_dir() || name.ends_with(".go") || name == "go.mod";
-        is_code && !name.starts_with('.') && !OUTPUTS.contains(&name.as_str())
-    };
     let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
     // A program that does not read it would listen on another port than the node expects.
     let reads_port = super::project::sources(directory, Language::Go)
@@ -43,7 +39,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
         rollout = form.rollout(),
         reuse = form.settings(Language::Go),
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
-        watch = json!(names_in(directory).into_iter().filter(is_source).collect::<Vec<_>>()),
+        watch = watch_list(directory, &["*.go", "go.*"], &OUTPUTS),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
         env = json!(env),
     ))

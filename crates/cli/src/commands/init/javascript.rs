@@ -23,7 +23,11 @@ const START_SCRIPTS: [&str; 2] = ["start:prod", "start"];
 const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migrations", "drizzle"];
 
 /// What builds and tests write.
-const OUTPUTS: [&str; 5] = ["node_modules", "build", "dist", "out", "coverage"];
+const OUTPUTS: [&str; 4] = ["build", "dist", "out", "coverage"];
+
+/// The files at the top of the project whose change calls for a build.
+const SOURCES: [&str; 9] =
+    ["*.[jt]s", "*.[cm][jt]s", "*.[jt]sx", "*.html", "*.vue", "package*.json", "tsconfig*.json", "*.lock", "*-lock.yaml"];
 
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
@@ -59,7 +63,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
         rollout = form.rollout(),
         reuse = form.settings(Language::Javascript),
         command = json!(command),
-        watch = json!(sources(directory, &files).context("listing the project")?),
+        watch = project::watch_list(directory, &SOURCES, &[&OUTPUTS[..], &files].concat()),
         files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
         env = json!(env),
         args = args.unwrap_or_default(),
@@ -156,23 +160,8 @@ fn is_script(file: &str) -> bool {
 }
 
 fn is_built(entry: &str, package: &Value) -> bool {
-    let is_output = |(first, _): (&str, &str)| OUTPUTS[1..].contains(&first) || first == ".output";
+    let is_output = |(first, _): (&str, &str)| OUTPUTS.contains(&first) || first == ".output";
     package["scripts"]["build"].is_string() && entry.trim_start_matches("./").split_once('/').is_some_and(is_output)
-}
-
-/// The names at the top of the project whose change calls for a build.
-fn sources(directory: &Path, files: &[&str]) -> std::io::Result<Vec<String>> {
-    let mut names = vec!["package.json".to_owned()];
-    for entry in fs::read_dir(directory)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        let is_code = directory.join(&name).is_dir()
-            || name.rsplit_once('.').is_some_and(|(_, extension)| ["vue", "html"].contains(&extension) || EXTENSIONS.contains(&extension));
-        if is_code && !name.starts_with('.') && !OUTPUTS.iter().chain(files).any(|other| *other == name) {
-            names.push(name);
-        }
-    }
-    names.sort();
-    Ok(names)
 }
 
 #[cfg(test)]

@@ -160,8 +160,10 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
             "the Dockerfile has secrets, paths or computed values in {omitted}; add what the app needs as `secrets` or `env`"
         ));
     }
-    let Some(stored) = stored else { return Ok(text) };
-    let (text, hints) = stored.add_to(&text, directory, &name);
+    let (text, hints) = match stored {
+        Some(stored) => stored.add_to(&text, directory, &name),
+        None => stored_files::add_read_only_databases(&text, directory, language),
+    };
     hints.iter().for_each(|hint| session.terminal.hint(hint));
     Ok(text)
 }

@@ -35,6 +35,9 @@ const SKIPPED: [&str; 20] = [
 /// The commands that serve an application in Python.
 pub const SERVERS: [&str; 5] = ["gunicorn", "uvicorn", "hypercorn", "daphne", "granian"];
 
+/// Files that a program may import or embed.
+const DATA_SUFFIXES: [&str; 9] = [".json", ".yaml", ".yml", ".toml", ".ini", ".cfg", ".csv", ".sql", ".html"];
+
 /// Larger files are generated.
 const SOURCE_BYTES_MAX: u64 = 256 << 10;
 
@@ -87,6 +90,15 @@ pub fn names_in(directory: &Path) -> Vec<String> {
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
     names
+}
+
+/// `build.watch` as JSON: the files that match `patterns`, every directory except `outputs`, and the present data files. A pattern
+/// for data files would also match what commands print into the project.
+pub fn watch_list(project: &Path, patterns: &[&str], outputs: &[&str]) -> serde_json::Value {
+    let is_listed = |name: &str| patterns.iter().any(|pattern| glob::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(name)));
+    let is_data = |name: &String| !name.starts_with('.') && DATA_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_listed(name);
+    let listed = patterns.iter().chain(&["*/"]).map(|pattern| (*pattern).to_owned());
+    listed.chain(names_in(project).into_iter().filter(is_data)).chain(outputs.iter().map(|name| format!("!{name}"))).collect()
 }
 
 /// `text` as one word of a command of `sh`.

@@ -1,8 +1,7 @@
 //! The app.yaml of a project in Python.
 
-use std::{collections::BTreeMap, fs, io, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
-use anyhow::Context as _;
 use model::id::Name;
 use serde_json::json;
 use toolchains::Language;
@@ -24,10 +23,11 @@ const FRAMEWORKS: [&str; 4] = ["django", "flask", "fastapi", "sqlmodel"];
 const USUAL_ENTRIES: [&str; 9] =
     ["wsgi.py", "asgi.py", "app.py", "main.py", "server.py", "app/main.py", "src/app.py", "src/main.py", "app/__init__.py"];
 
-const DEPENDENCY_FILES: [&str; 5] = ["requirements.txt", "pyproject.toml", "uv.lock", "poetry.lock", "Pipfile.lock"];
+/// The files at the top of the project whose change calls for a build.
+const SOURCES: [&str; 4] = ["*.py", "requirements*.txt", "*.toml", "*.lock"];
 
 /// What tools write.
-const OUTPUTS: [&str; 6] = ["__pycache__", "node_modules", "build", "dist", "htmlcov", "staticfiles"];
+const OUTPUTS: [&str; 4] = ["build", "dist", "htmlcov", "staticfiles"];
 
 /// How a server is started.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
         rollout = form.rollout(),
         reuse = form.settings(Language::Python),
         command = json!(format!("shoal componentize {}{}{}", shell_word(&entry), unlisted_packages(directory), form.preload_flag())),
-        watch = json!(sources(directory).context("listing the project")?),
+        watch = project::watch_list(directory, &SOURCES, &OUTPUTS),
         memory = memory_limits(directory),
         env = json!(settings),
     ))
@@ -126,22 +126,6 @@ fn only_application(directory: &Path) -> Option<String> {
     found.pop().filter(|_| found.is_empty()).map(|source| source.path)
 }
 
-/// The names at the top of the project whose change calls for a build.
-fn sources(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let is_source_directory = path.is_dir() && !path.join("pyvenv.cfg").exists() && !OUTPUTS.contains(&name.as_str());
-        let is_module = path.extension().is_some_and(|extension| extension == "py");
-        if (is_source_directory || is_module || DEPENDENCY_FILES.contains(&name.as_str())) && !name.starts_with('.') {
-            names.push(name);
-        }
-    }
-    names.sort();
-    Ok(names)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,7 +180,7 @@ mod tests {
                 documents.apps[0].app.spec.components.values().next()?.build.clone()
             });
             assert_eq!(build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")), expected);
-            assert!(build.is_none_or(|build| !build.watch.is_empty() && !format!("{:?}", build.watch).contains("venv")));
+            assert!(build.is_none_or(|build| ["*.py", "*/", "*.lock"].iter().all(|one| build.watch.contains(&(*one).to_owned()))));
         }
     }
 }

@@ -1,15 +1,24 @@
 //! Recognizes programs that keep a SQLite database or uploads in files, and writes their Volume.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
-use model::{Code, id::Name, manifest::keeps_data_in_tmp, problem::Problem};
+use model::{
+    Code,
+    id::Name,
+    manifest::{DATABASE_SUFFIXES, keeps_data_in_tmp},
+    problem::Problem,
+};
+use serde_json::json;
 use toolchains::Language;
 
 use super::project::{Source, code_lines, names_in, shell_word, sources};
 use crate::failure::Failure;
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
-const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
+const READ_ONLY_SIGNS: [&str; 4] = ["mode=ro", "immutable=1", "readonly:true", "open_readonly"];
 const UPLOAD_SIGNS: [&str; 7] = ["UPLOAD_FOLDER", "UPLOAD_DIR", "MEDIA_ROOT", "multer(", "diskStorage(", "uploadDir", "SaveUploadedFile("];
 
 /// With one of these words, files are usually only the fallback for development.
@@ -55,6 +64,9 @@ impl StoredFiles {
                 has_django_database |= is_django;
                 let upload = literals().last().filter(|_| is_upload).map(|directory| format!("{}/", directory.trim_end_matches('/')));
                 paths.extend(database.map(str::to_owned).or(upload));
+                if is_read_only(line) {
+                    continue;
+                }
                 let finding = if is_upload { "keeps uploads in files" } else { "keeps a SQLite database in a file" };
                 evidence.get_or_insert_with(|| format!("{}:{number} {finding}", path.escape_debug()));
             }
@@ -136,6 +148,35 @@ impl StoredFiles {
     }
 }
 
+/// Adds the databases that the program only reads to `files` of an App without a Volume, because no build contains a database.
+/// Also returns hints for the user.
+pub fn add_read_only_databases(app: &str, directory: &Path, language: Language) -> (String, Vec<String>) {
+    let sources = sources(directory, language);
+    let lines = sources.iter().flat_map(|source| code_lines(&source.text)).filter(|(line, _)| is_read_only(line));
+    let named: BTreeSet<&str> = lines.flat_map(|(line, _)| paths_in(line)).filter(|path| is_database(path)).collect();
+    let (mut entries, mut hints) = (BTreeSet::new(), Vec::new());
+    for path in named {
+        let found = existing_data(directory, path.trim_start_matches("/app/"));
+        if found.is_empty() {
+            hints.push(format!("the program reads the database `{}`; add it to `files`", path.escape_debug()));
+        }
+        let unlisted = found.iter().filter(|file| file.split_once('/').is_none_or(|(top, _)| !app.contains(&format!("to: /app/{top}}}"))));
+        entries.extend(unlisted.map(|file| format!("{{from: {}, to: {}}}", json!(format!("./{file}")), json!(format!("/app/{file}")))));
+    }
+    let list = Vec::from_iter(entries).join(", ");
+    let text = match app.split_once("      files: [") {
+        _ if list.is_empty() => app.to_owned(),
+        Some((before, rest)) => format!("{before}      files: [{list}{}{rest}", if rest.starts_with(']') { "" } else { ", " }),
+        None => app.replacen("      routes:", &format!("      files: [{list}]\n      routes:"), 1),
+    };
+    (text, hints)
+}
+
+fn is_read_only(line: &str) -> bool {
+    let line = line.to_lowercase().replace(' ', "");
+    READ_ONLY_SIGNS.iter().any(|sign| line.contains(sign))
+}
+
 /// A Volume cannot be mounted in `/tmp`, so only a change of the program can keep a database that is there.
 pub fn refuse_temporary_database(directory: &Path, language: Language, scope: Scope) -> Result<(), Failure> {
     let Some((place, path)) = temporary_database(&sources(directory, language), scope) else { return Ok(()) };
@@ -181,7 +222,7 @@ fn existing_data(project: &Path, path: &str) -> Vec<String> {
 
 /// The `volume` line of a component or a Job.
 fn volume_line(name: &Name, mounts: &BTreeMap<Name, String>) -> String {
-    let paths: Vec<_> = mounts.iter().map(|(key, path)| format!("\"{key}\": {}", serde_json::json!(path))).collect();
+    let paths: Vec<_> = mounts.iter().map(|(key, path)| format!("\"{key}\": {}", json!(path))).collect();
     format!("volume: {{to: \"{name}\", paths: {{{}}}}}", paths.join(", "))
 }
 
@@ -244,10 +285,31 @@ mod tests {
     }
 
     #[test]
+    fn a_read_only_database_is_added_to_the_files() {
+        let project = tempfile::tempdir().unwrap();
+        fs::write(project.path().join("app.py"), "connect('file:places.db?mode=ro')\nconnect('file:gone.db?immutable=1')").unwrap();
+        fs::write(project.path().join("places.db"), "").unwrap();
+        let entry = r#"{from: "./places.db", to: "/app/places.db"}"#;
+        for (app, expected) in [
+            ("      routes: []", format!("      files: [{entry}]\n      routes: []")),
+            ("      files: []", format!("      files: [{entry}]")),
+            ("      files: [a]", format!("      files: [{entry}, a]")),
+        ] {
+            let hint = "the program reads the database `gone.db`; add it to `files`".to_owned();
+            assert_eq!(add_read_only_databases(app, project.path(), Language::Python), (expected, vec![hint]));
+        }
+    }
+
+    #[test]
     fn a_database_in_tmp_is_refused_unless_it_is_disposable() {
-        for (path, is_refused) in
-            [("/tmp/notes.db", true), ("sqlite:////tmp/notes.db", true), ("/tmp/scratch/notes.db", false), ("/data/notes.db", false)]
-        {
+        for (path, is_refused) in [
+            ("/tmp/notes.db", true),
+            ("/tmp/audit_log.db", true),
+            ("/tmp/lock.db", true),
+            ("sqlite:////tmp/notes.db", true),
+            ("/tmp/scratch/notes.db", false),
+            ("/data/notes.db", false),
+        ] {
             let sources = [Source { path: "app".to_owned(), text: format!("require('node:sqlite');\nnew DatabaseSync(\"{path}\")") }];
             assert_eq!(
                 temporary_database(&sources, Scope::WithoutFallbacks).map(|(place, _)| place),
@@ -271,6 +333,9 @@ mod tests {
             ("sql.Open(\"sqlite\", \"file:app.db?_pragma=busy_timeout(5)\")", &["templates"], Some("")),
             ("multer({dest: 'public/uploads/'})", &["public"], Some("")),
             ("sqlite3.connect('/tmp/cache.db')", &[], None),
+            ("sqlite3.connect('file:places.db?mode=ro', uri=True)", &[], None),
+            ("require('better-sqlite3')('places.db', { readonly: true })", &[], None),
+            ("sqlite3.connect('file:a.db?mode=ro', uri=True)\nsqlite3.connect('a.db')", &[], Some("project=/app")),
             ("sqlite3.connect(':memory:')", &[], None),
             ("# sqlite3.connect('old.db')", &[], None),
             ("# Use PostgreSQL one day.\nsqlite3.connect('app.db')", &[], Some("project=/app")),
