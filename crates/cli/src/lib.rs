@@ -18,6 +18,7 @@ pub mod node_autoscaler;
 mod oidc;
 mod older_nodes;
 pub mod output;
+mod previous_release;
 pub mod progress_bar;
 pub mod reconnect;
 mod release_verdict;

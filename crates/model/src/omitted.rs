@@ -26,11 +26,15 @@ const CLUSTER: [Setting; 5] = [
     Setting { path: "storage", removal: "{}" },
 ];
 
-const NAMESPACE: [Setting; 7] = [
+/// The default `resources` of a Namespace.
+pub const LIMITS: Setting = Setting { path: "limits", removal: "{}" };
+
+const NAMESPACE: [Setting; 8] = [
     Setting { path: "quota.memory", removal: UNRESTRICTED },
     Setting { path: "quota.cpu", removal: UNRESTRICTED },
     Setting { path: "quota.instances", removal: UNRESTRICTED },
     Setting { path: "quota.apps", removal: UNRESTRICTED },
+    LIMITS,
     Setting { path: "hosts", removal: UNRESTRICTED },
     Setting { path: "egress", removal: UNRESTRICTED },
     Setting { path: "interfaces", removal: UNRESTRICTED },
@@ -62,6 +66,11 @@ impl Omitted {
         Self { omitted, written }
     }
 
+    /// Whether the document leaves `setting` out.
+    pub fn contains(&self, setting: Setting) -> bool {
+        self.omitted.contains(&setting)
+    }
+
     /// Puts the values of `stored` in place of the omitted settings of `spec`. Returns the settings that had a value to keep.
     pub fn keep<T: Serialize + DeserializeOwned>(&self, spec: &mut T, stored: &T) -> Vec<Setting> {
         let (mut merged, mut stored, mut kept) = (json!(spec), json!(stored), Vec::new());
@@ -83,7 +92,11 @@ impl Omitted {
     pub(crate) fn write_removals(&self, spec: &mut Value) {
         for setting in &self.written {
             let (fields, name) = parent(spec, setting);
-            fields.entry(name).or_insert_with(|| if setting.removal == "[]" { json!([]) } else { Value::Null });
+            fields.entry(name).or_insert_with(|| match *setting {
+                LIMITS => json!({}),
+                Setting { removal: "[]", .. } => json!([]),
+                _ => Value::Null,
+            });
         }
     }
 }
@@ -121,6 +134,9 @@ mod tests {
             ("Namespace", limited, "{quota: {apps: 3}}", "{hosts: [a.test], egress: {allowed: []}, quota: {apps: 3, cpu: 1}}"),
             ("Namespace", limited, "{hosts: [], quota: {cpu: unrestricted}}", "{hosts: [], egress: {allowed: []}, quota: {apps: 2}}"),
             ("Namespace", limited, "{hosts: unrestricted, egress: unrestricted, quota: unrestricted}", "{}"),
+            ("Namespace", "{limits: {timeout: 5s}}", "{hosts: []}", "{limits: {timeout: 5s}, hosts: []}"),
+            ("Namespace", "{limits: {timeout: 5s}}", "{limits: {maxInFlight: 2}}", "{limits: {maxInFlight: 2}}"),
+            ("Namespace", "{limits: {timeout: 5s}}", "{limits: {}}", "{}"),
             ("Namespace", "{}", limited, limited),
             ("Cluster", proxied, "{storage: {}}", "{trustedProxies: [10.0.0.0/8], acme: {email: a@a.test}, storage: {}}"),
             ("Cluster", proxied, "{trustedProxies: [], acme: {}}", "{acme: {}}"),

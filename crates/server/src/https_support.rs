@@ -6,7 +6,7 @@ use api::{
 };
 use control::admission::documents::ValidatedRequest;
 use futures_util::future::join_all;
-use model::{Code, manifest::Document, problem::Problem};
+use model::{Code, id::AppId, manifest::Document, problem::Problem};
 use state::{State, command::PRIVATE_BY_DEFAULT_SCHEMA};
 use tokio::time::timeout;
 
@@ -18,30 +18,53 @@ use crate::{
 };
 
 /// # Errors
-/// E0513 for the first such route of `request`, if no gateway could serve it. `shoal dev` serves it over plain HTTP.
+/// E0513 for the first such route of `request` that a gateway would refuse. A host that serves already is refused only if no gateway
+/// can serve it, so that one new node blocks no release. `shoal dev` serves such routes over plain HTTP.
 pub(crate) async fn check(context: &ServerContext, state: &State, request: &ValidatedRequest) -> Result<(), ApiError> {
-    let Some(refusal) = refusal(request) else { return Ok(()) };
+    let routes = request.apps.iter().flat_map(|one| one.app.routes().map(move |route| (one, route)));
+    let routes: Vec<_> = routes.filter(|(_, (.., route))| route.is_tls_only()).collect();
     let requested = request.values.iter().find_map(|(_, one)| if let Document::Cluster(one) = one { Some(one.spec.clone()) } else { None });
-    let has_proxies = !requested.unwrap_or_else(|| state.cluster_spec()).trusted_proxies.is_empty();
-    if has_proxies || !context.settings.orders_certificates {
+    let has_proxies = || !requested.unwrap_or_else(|| state.cluster_spec()).trusted_proxies.is_empty();
+    if routes.is_empty() || has_proxies() || !context.settings.orders_certificates {
         return Ok(());
     }
     let answers = ask_gateways(context, state).await;
-    if answers.is_empty() || answers.iter().any(|(_, lacks_https)| *lacks_https != Some(true)) {
-        return Ok(());
-    }
-    Err(ApiError::problems(vec![refusal]))
+    let Some(lack) = Lack::of(answers.iter().map(|(gateway, lacks_https)| (gateway.name.as_str(), *lacks_https))) else { return Ok(()) };
+    let is_new = |id: &AppId, host: &str| {
+        let serving = state.app(id).and_then(|record| state.revision(id, record.routed_revision()?)).filter(|one| !state.is_exempt(one));
+        let serving = serving.and_then(|revision| context.apps.get(revision));
+        serving.is_none_or(|app| !app.routes().any(|(.., route)| route.host == host && route.is_tls_only()))
+    };
+    let refused = routes.into_iter().find(|(one, (.., route))| lack == Lack::Everywhere || is_new(&one.app.id(), &route.host));
+    let Some((one, (name, index, route))) = refused else { return Ok(()) };
+    let (reason, remedy) = match lack {
+        Lack::Everywhere => ("no node has an HTTPS port".to_owned(), "start the nodes with   --https 0.0.0.0:443   or"),
+        Lack::On(node) => {
+            (format!("node {node} has no HTTPS port"), "start every node with   --https 0.0.0.0:443   or   --no-ingress   or")
+        }
+    };
+    let message = format!("`{}{}` of component `{name}` needs HTTPS, and {reason}", route.host, route.path);
+    let help = format!(
+        "{remedy} list the proxy that terminates TLS in `trustedProxies` of the Cluster; to accept plain HTTP, write   https: both"
+    );
+    let problem = Problem::new(Code::E0513, message).at(format!("spec.components.{name}.routes[{index}]")).help(help);
+    Err(ApiError::problems(vec![(one.document, problem)]))
 }
 
-/// For the first route of `request` that takes no plain request, with the index of its document.
-fn refusal(request: &ValidatedRequest) -> Option<(usize, Problem)> {
-    let mut routes = request.apps.iter().flat_map(|one| one.app.routes().map(|route| (one.document, route)));
-    let (document, (name, index, route)) = routes.find(|(_, (.., route))| route.is_tls_only())?;
-    let message = format!("`{}{}` of component `{name}` needs HTTPS, and no node has an HTTPS port", route.host, route.path);
-    let help = "start the nodes with   --https 0.0.0.0:443   or list the proxy that terminates TLS in `trustedProxies` of the Cluster; \
-                to accept plain HTTP, write   https: both";
-    let problem = Problem::new(Code::E0513, message).at(format!("spec.components.{name}.routes[{index}]")).help(help);
-    Some((document, problem))
+/// Which gateways can receive no HTTPS request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lack<'a> {
+    Everywhere,
+    /// The first of them.
+    On(&'a str),
+}
+
+impl<'a> Lack<'a> {
+    /// A gateway whose answer is unknown excuses no other.
+    fn of(mut answers: impl Iterator<Item = (&'a str, Option<bool>)> + Clone) -> Option<Self> {
+        let (node, _) = answers.clone().find(|(_, lacks_https)| *lacks_https == Some(true))?;
+        Some(if answers.all(|(_, lacks_https)| lacks_https == Some(true)) { Self::Everywhere } else { Self::On(node) })
+    }
 }
 
 /// The name of a node that can receive no HTTPS request, neither itself nor through a proxy.
@@ -64,4 +87,23 @@ async fn lacks_https(context: &ServerContext, state: &State, gateway: &WorkerNod
     let answer = timeout(WARNINGS_MAX, context.worker_client.read(gateway, WHY_PATH, "url=https://localhost/")).await.ok()?.ok()?;
     let why: WhyAnswer = serde_json::from_slice(&answer).ok()?;
     Some(why.steps.iter().any(|step| step.name == "https" && step.state == WhyState::Blocks))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_gateway_without_https_is_enough() {
+        for (answers, expected) in [
+            ([Some(false), Some(false)], None),
+            ([None, Some(false)], None),
+            ([None, None], None),
+            ([Some(false), Some(true)], Some(Lack::On("two"))),
+            ([Some(true), None], Some(Lack::On("one"))),
+            ([Some(true), Some(true)], Some(Lack::Everywhere)),
+        ] {
+            assert_eq!(Lack::of(["one", "two"].into_iter().zip(answers)), expected, "{answers:?}");
+        }
+    }
 }

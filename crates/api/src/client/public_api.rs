@@ -239,8 +239,8 @@ impl Client {
     }
 
     /// Promotes, pauses, resumes or aborts the release of `app`. A server of 0.1 answers 404.
-    pub async fn steer(&self, app: &AppId, request: &SteerRequest) -> Result<Steered, ClientError> {
-        self.post(&app_path(app, "/rollout"), request).await
+    pub async fn steer(&self, app: &AppId, request: &SteerRequest, check: DataCheck) -> Result<Steered, ClientError> {
+        self.post(&query::append(&app_path(app, "/rollout"), &check), request).await
     }
 
     /// The cron triggers of `app`, with their last runs.

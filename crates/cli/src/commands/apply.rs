@@ -34,7 +34,13 @@ use crate::{
         manifests::ManifestArgs,
         sources,
     },
-    output::{age::parse_span, plan_text, sanitize::sanitize_line, style::Style},
+    output::{
+        age::parse_span,
+        plan_text,
+        sanitize::sanitize_line,
+        style::Style,
+        urls::{self, Url},
+    },
     rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal, RolloutEnd},
     session::{self, Session},
@@ -231,7 +237,7 @@ async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &
                 }
                 answer
             };
-            announce::send_announced(apply, desired.confirm_data_changes, &session.terminal).await
+            announce::send_announced(apply, desired.confirm_data_changes, session).await
         };
         let written =
             send_with_permission_prompt(send, desired.accept_permissions, |gained| confirm_permissions(gained, &session.terminal))
@@ -405,6 +411,10 @@ async fn print_verdict(object: &ObjectAnswer, ended: &RolloutEnd, session: &Sess
     }
     if let (Verdict::Done { .. }, Some(app)) = (&ended.verdict, &ended.app) {
         app.status.urls.iter().for_each(|url| terminal.print(url));
+        let mut urls = app.status.urls.iter().filter_map(|url| Url::parse(url));
+        urls.find_map(|url| urls::remote_note(&url, &session.gateway_host()))
+            .iter()
+            .for_each(|note| terminal.hint(format!("note: {note}")));
     }
     let sentence = match (&ended.verdict, object.outcome) {
         (Verdict::Done { ready, .. }, Written::Unchanged) => format!("{} {} is unchanged: {ready} ready", object.app, object.revision),

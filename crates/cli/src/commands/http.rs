@@ -68,7 +68,9 @@ pub async fn run(args: HttpArgs, session: &Session) -> Outcome {
     let gateway = session.gateway_host();
     let start = Instant::now();
     let response = send(request, &gateway, url.port).await?;
-    print(response, args.include, &app.component(component), start, session).await
+    let help = format!("give `{}` a route with another host, or run this on a node:   {}", args.target, urls::curl(&url));
+    let out_of_reach = urls::remote_note(&url, &gateway).map(|note| Problem::new(Code::E0501, note).help(help));
+    print(response, args.include, &app.component(component), start, out_of_reach, session).await
 }
 
 fn method_and_path(words: &[String]) -> Result<(Method, String), Failure> {
@@ -96,7 +98,8 @@ fn url_for(app: &AppView, component: &Name, method: &Method, path: &str, within:
         |route: &Route| (route.methods.is_empty() || route.methods.iter().any(|name| name == method.as_str())) && is_below(path, route);
     let view = own.clone().find(|view| fits(&view.route)).or_else(|| own.next()).ok_or_else(|| {
         let (what, help) = if known {
-            ("has no route", format!("to try it, add a route and apply the manifest:   routes: [{{host: {component}.localhost}}]"))
+            let route = format!("routes: [{{host: {component}.localhost}}]");
+            ("has no route", format!("add a route and apply the manifest; this one answers only on a node's own machine:   {route}"))
         } else {
             ("does not exist", format!("`shoal get routes {}{within}` lists the routes", app.metadata.name))
         };
@@ -152,7 +155,15 @@ async fn send(request: Request<Full<Bytes>>, host: &str, port: u16) -> Result<Re
     sender.send_request(request).await.map_err(|error| unreachable(error.to_string()))
 }
 
-async fn print(response: Response<Incoming>, include: bool, component: &ComponentId, start: Instant, session: &Session) -> Outcome {
+/// `out_of_reach` is the error if the gateway finds no route. A node with `--public-localhost` finds it, so only the response tells.
+async fn print(
+    response: Response<Incoming>,
+    include: bool,
+    component: &ComponentId,
+    start: Instant,
+    out_of_reach: Option<Problem>,
+    session: &Session,
+) -> Outcome {
     let terminal = &session.terminal;
     let (head, mut body) = response.into_parts();
     if include {
@@ -165,6 +176,10 @@ async fn print(response: Response<Incoming>, include: bool, component: &Componen
     let mut ends_line = true;
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.context("reading the body").map_err(Failure::from)?.into_data() {
+            if let Some(problem) = out_of_reach.as_ref().filter(|_| head.status == 404 && String::from_utf8_lossy(&data).contains("E0501"))
+            {
+                return Err(Failure::from_problem(problem.clone()));
+            }
             ends_line = data.ends_with(b"\n");
             terminal.print_bytes(&data);
         }

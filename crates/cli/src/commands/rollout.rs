@@ -96,6 +96,9 @@ enum RolloutCommand {
         /// Submit the change and return without waiting for the result.
         #[arg(long)]
         detach: bool,
+        /// Do not ask if the old revision lacks a protection of the new revision. Without a terminal, such an abort requires it.
+        #[arg(short, long)]
+        yes: bool,
         /// How long to wait for the result [default: 5m].
         #[arg(long, value_name = "TIME", value_parser = parse_span)]
         timeout: Option<Duration>,
@@ -134,7 +137,9 @@ pub async fn run(args: RolloutArgs, session: &Session) -> Outcome {
         }
         RolloutCommand::Pause { app } => steer::pause_or_resume(&app, RolloutAction::Pause, session).await,
         RolloutCommand::Resume { app } => steer::pause_or_resume(&app, RolloutAction::Resume, session).await,
-        RolloutCommand::Abort { app, detach, timeout } => steer::abort(&app, (!detach).then(|| Deadline::after(timeout)), session).await,
+        RolloutCommand::Abort { app, detach, yes, timeout } => {
+            steer::abort(&app, (!detach).then(|| Deadline::after(timeout)), yes, session).await
+        }
         RolloutCommand::Undo { app, to, detach, yes, timeout } => undo(&app, to, (!detach).then_some(timeout), yes, session).await,
     }
 }
@@ -192,7 +197,7 @@ async fn undo(app: &str, to: Option<RevisionNumber>, timeout: Option<Duration>, 
     let id = Target::app(app, &session.namespace())?;
     let request = UndoRequest { to, by: session.by() };
     let client = session.client().await?;
-    let object = announce::send_announced(async |check| client.undo_with(&id, &request, check).await, !yes, &session.terminal).await?;
+    let object = announce::send_announced(async |check| client.undo_with(&id, &request, check).await, !yes, session).await?;
     session.terminal.hint(format!("{} is rolled back as {}; the scale does not change", object.app, object.revision));
     let unannounced = object.warnings.iter().filter(|warning| warning.code != model::Code::E0433);
     unannounced.for_each(|warning| announce::warn_about_app(&object.app, warning, &session.terminal));

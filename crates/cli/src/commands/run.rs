@@ -32,6 +32,9 @@ pub struct RunArgs {
     /// The app's name [default: the file's name and the process id].
     #[arg(long)]
     name: Option<Name>,
+    /// The host of its route, which anybody who reaches a gateway can then call [default: NAME.localhost, only for a node's own machine].
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
     /// An environment variable of the guest; can be repeated.
     #[arg(short, long, value_name = "NAME=VALUE")]
     env: Vec<String>,
@@ -71,7 +74,7 @@ async fn desired_objects(args: &RunArgs, session: &Session) -> Result<DesiredObj
             .unwrap_or_else(|_| temporary_app::name_for_file(&args.file))
     };
     let name = args.name.clone().unwrap_or_else(default);
-    let text = temporary_app::manifest(&name, &args.file);
+    let text = temporary_app::manifest_with_host(&name, &args.file, &args.host.clone().unwrap_or_else(|| format!("{name}.localhost")));
     let mut documents = Documents::from_text(text, format!("(the app of {})", args.file.display()), session.globals.namespace.as_ref())?;
     for pair in &args.env {
         let (name, value) =
@@ -91,7 +94,11 @@ async fn serve(desired: &DesiredObjects, id: &AppId, session: &Session) -> Outco
     }
     let url = answer.objects.first().and_then(|object| object.urls.first()).and_then(|url| urls::Url::parse(url));
     if let Some(url) = url {
-        session.terminal.hint(format!("{}\nCtrl-C deletes it", urls::curl(&url)));
+        let gateway = session.gateway_host();
+        if let Some(note) = urls::remote_note(&url, &gateway) {
+            session.terminal.eprint(format!("note: {note}; to call it from here, run it with --host {}.test", id.name));
+        }
+        session.terminal.hint(format!("{}\nCtrl-C deletes it", urls::curl_via(&url, &gateway)));
     }
     inline_logs::show(id, inline_logs::AccessFilter::All, since, session).await
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use api::v1::{AppView, ApplyAnswer, EventQuery, ObjectAnswer, Outcome as Written, ReleaseStage, RolloutAction, SteerRequest, Steered};
+use api::v1::{
+    AppView, ApplyAnswer, DataCheck, EventQuery, ObjectAnswer, Outcome as Written, ReleaseStage, RolloutAction, SteerRequest, Steered,
+};
 use futures_util::{StreamExt, stream};
 use model::{Code, id::Index, problem::Problem};
 
+use super::data::announce;
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
@@ -25,7 +28,7 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// `action` is `Promote` or `PromoteFull`. Waits for the next stage if there is a `deadline`.
 pub async fn promote(app: &str, action: RolloutAction, deadline: Option<Deadline>, session: &Session) -> Outcome {
     let before = read(app, session).await?;
-    let steered = send(&before, action, session).await?;
+    let steered = send(&before, action, false, session).await?;
     let said = match (steered.changed, action) {
         (false, _) => "has no stage to skip",
         (true, RolloutAction::PromoteFull) => "is promoted without further checks",
@@ -43,7 +46,7 @@ pub async fn promote(app: &str, action: RolloutAction, deadline: Option<Deadline
 
 /// `action` is `Pause` or `Resume`.
 pub async fn pause_or_resume(app: &str, action: RolloutAction, session: &Session) -> Outcome {
-    let steered = send(&read(app, session).await?, action, session).await?;
+    let steered = send(&read(app, session).await?, action, false, session).await?;
     let said = match (action, steered.changed) {
         (RolloutAction::Pause, true) => "is paused",
         (RolloutAction::Pause, false) => "is paused already",
@@ -61,14 +64,14 @@ pub async fn pause_or_resume(app: &str, action: RolloutAction, session: &Session
 }
 
 /// Ends with 0 when the old revision serves, also if it did before. Waits for that if there is a `deadline`.
-pub async fn abort(app: &str, deadline: Option<Deadline>, session: &Session) -> Outcome {
+pub async fn abort(app: &str, deadline: Option<Deadline>, yes: bool, session: &Session) -> Outcome {
     let before = read(app, session).await?;
     let (id, revision) = (before.id(), before.status.wanted);
     let min_index = if release::is_rolled_back(&before.status) {
         session.terminal.hint(format!("{id} {revision} is rolled back already"));
         Index::default()
     } else {
-        let steered = send(&before, RolloutAction::Abort, session).await?;
+        let steered = send(&before, RolloutAction::Abort, !yes, session).await?;
         if deadline.is_none() {
             return Ok(print_detached(&steered, "is aborted", session));
         }
@@ -103,7 +106,7 @@ pub async fn skip_gates(answer: &mut ApplyAnswer, session: &Session) -> Result<(
     let client = session.client().await?;
     let skips = answer.objects.iter().filter(|object| object.outcome != Written::Created && !object.is_job).map(|object| async move {
         let request = SteerRequest { action: RolloutAction::PromoteFull, revision: Some(object.revision) };
-        (&object.app, client.steer(&object.app, &request).await)
+        (&object.app, client.steer(&object.app, &request, DataCheck::default()).await)
     });
     let mut results = stream::iter(skips).buffered(CONCURRENT_REQUESTS_MAX);
     while let Some((app, result)) = results.next().await {
@@ -143,10 +146,11 @@ async fn read(app: &str, session: &Session) -> Result<AppView, Failure> {
     Ok(session.client().await?.app(&id).await?)
 }
 
-/// Steers the revision that `app` showed, and never a later one.
-async fn send(app: &AppView, action: RolloutAction, session: &Session) -> Result<Steered, Failure> {
+/// Steers the revision that `app` showed, and never a later one. With `ask`, the end of a protection needs a confirmation.
+async fn send(app: &AppView, action: RolloutAction, ask: bool, session: &Session) -> Result<Steered, Failure> {
     let (id, client) = (app.id(), session.client().await?);
-    match client.steer(&id, &SteerRequest { action, revision: Some(app.status.wanted) }).await {
+    let request = SteerRequest { action, revision: Some(app.status.wanted) };
+    match announce::send_announced(async |check| client.steer(&id, &request, check).await, ask, session).await {
         // It lacks the endpoint.
         Err(error) if error.code() == Code::E0402 && client.version().await.is_ok_and(|server| server.version.starts_with("0.1.")) => {
             let undo = format!("shoal rollout undo app/{}{}", id.name, session.namespace_flag(&id.namespace));

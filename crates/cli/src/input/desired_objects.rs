@@ -102,6 +102,7 @@ impl DesiredObjects {
     pub async fn resolve(mut documents: Documents, session: &Session) -> Result<Self, Failure> {
         documents.warn_of_skipped(&session.terminal);
         read_values::read(&mut documents)?;
+        crate::previous_release::refuse_omitted_settings(&documents, session).await?;
         let limits = namespace_limits(documents.namespaces_without_limits(), session).await?;
         documents.apply_limits(limits)?;
         for (app, warning) in documents.written_without_effect() {

@@ -301,14 +301,14 @@ impl Documents {
 
     /// The namespaces of the apps for which no document has limits.
     pub fn namespaces_without_limits(&self) -> BTreeSet<Name> {
-        let declared: BTreeSet<&Name> = self.namespaces().map(|namespace| &namespace.metadata.name).collect();
+        let declared: BTreeSet<&Name> = self.namespaces_with_limits().map(|namespace| &namespace.metadata.name).collect();
         let homes = self.apps.iter().map(|loaded| &loaded.app.metadata.namespace);
         homes.filter(|home| !declared.contains(home)).cloned().collect()
     }
 
-    /// Applies the limits of the namespaces to the apps. A Namespace document overrides `limits`.
+    /// Applies the limits of the namespaces to the apps. The limits in a Namespace document override `limits`.
     pub fn apply_limits(&mut self, mut limits: BTreeMap<Name, Limits>) -> Result<(), Failure> {
-        limits.extend(self.namespaces().map(|namespace| (namespace.metadata.name.clone(), namespace.spec.limits.clone())));
+        limits.extend(self.namespaces_with_limits().map(|namespace| (namespace.metadata.name.clone(), namespace.spec.limits.clone())));
         let mut problems = Vec::new();
         for (number, LoadedApp { app, places, .. }) in (self.objects.len()..).zip(&mut self.apps) {
             let limits = limits.get(&app.metadata.namespace).cloned().unwrap_or_default();
@@ -318,9 +318,9 @@ impl Documents {
         if problems.is_empty() { Ok(()) } else { Err(self.failure(problems)) }
     }
 
-    fn namespaces(&self) -> impl Iterator<Item = &Namespace> {
+    fn namespaces_with_limits(&self) -> impl Iterator<Item = &Namespace> {
         self.objects.iter().filter_map(|object| match &object.document {
-            Document::Namespace(namespace) => Some(namespace),
+            Document::Namespace(namespace) if !namespace.omitted.contains(model::omitted::LIMITS) => Some(namespace),
             _ => None,
         })
     }

@@ -15,10 +15,15 @@ pub fn name_for_file(file: &Path) -> Name {
 
 /// Runs `file` as component `web` of the app `name` under `name.localhost`.
 pub fn manifest(name: &Name, file: &Path) -> String {
+    manifest_with_host(name, file, &format!("{name}.localhost"))
+}
+
+pub fn manifest_with_host(name: &Name, file: &Path, host: &str) -> String {
+    let host = json!(host);
     let source = json!(file.display().to_string());
     format!(
         "apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: {name}}}\nspec:\n  components:\n    web:\n      source: {source}\n      \
-         routes: [{{host: {name}.localhost}}]\n"
+         routes: [{{host: {host}}}]\n"
     )
 }
 

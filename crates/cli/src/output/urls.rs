@@ -1,6 +1,8 @@
 //! URLs of routes, curl commands for them, and the address of the gateway. Pure.
 
-use model::app::Route;
+use std::net::IpAddr;
+
+use model::{app::Route, routing::route::is_local_host};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url {
@@ -72,6 +74,18 @@ pub fn gateway_host(api_host: Option<&str>) -> String {
     }
 }
 
+/// Why `url` may be out of reach from this machine, if the gateway is at `gateway_host`.
+pub fn remote_note(url: &Url, gateway_host: &str) -> Option<String> {
+    let is_here = is_local_name(gateway_host) || gateway_host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    (is_local_host(&url.host) && !is_here)
+        .then(|| format!("{} answers only clients on a node's own machine, and the cluster is at {gateway_host}", url.host))
+}
+
+/// A curl command for this machine.
+pub fn curl_via(url: &Url, gateway_host: &str) -> String {
+    if is_local_name(&url.host) { curl(url) } else { curl(url).replacen("127.0.0.1", gateway_host, 1) }
+}
+
 /// curl and browsers resolve `*.localhost` to loopback.
 fn is_local_name(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost") || host == "127.0.0.1"
@@ -80,6 +94,17 @@ fn is_local_name(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_localhost_route_is_out_of_reach_on_another_machine() {
+        let [local, public] = ["http://a.localhost:8080/", "http://a.test:8080/"].map(|text| Url::parse(text).expect("a URL"));
+        for (gateway, is_remote) in
+            [("127.0.0.1", false), ("127.0.0.2", false), ("[::1]", false), ("192.0.2.1", true), ("shoal.test", true)]
+        {
+            assert_eq!((remote_note(&local, gateway).is_some(), remote_note(&public, gateway)), (is_remote, None), "{gateway}");
+        }
+        assert_eq!(curl_via(&public, "192.0.2.1"), "curl -H 'Host: a.test' http://192.0.2.1:8080/");
+    }
 
     #[test]
     fn urls_are_read_and_printed() {

@@ -8,11 +8,12 @@ use model::{
     Code,
     data_parts::{DataKind, LOSES_DATA, counted, dropped_backlog},
     frozen::MovedLink,
-    id::{AppId, ObjectId, RevisionNumber, Timestamp},
+    id::{AppId, Name, ObjectId, RevisionNumber, Timestamp},
     problem::Problem,
     quantity::Millis,
     queue::TopicId,
     store::BucketId,
+    volume::VolumeMount,
 };
 use scheduler::cutover;
 use state::State;
@@ -105,6 +106,45 @@ pub fn moved_link_warnings(after: &State, id: &AppId) -> Vec<(Cause, Problem)> {
         (Cause::App(id.clone()), problem.label(LOSES_DATA))
     };
     cutover::moved_links(after, app).filter(|link| cutover::is_running(after, app, link.component)).map(warning).collect()
+}
+
+/// E0433 for each directory of a Volume that the program of `id` has in `before`, and that another directory replaces in `after`.
+pub fn moved_mount_warnings(before: &State, after: &State, parsed: ParseRevision<'_>, id: &AppId) -> Vec<(Cause, Problem)> {
+    let apps = before.app(id).zip(after.app(id)).filter(|(old, new)| old.wanted != new.wanted).and_then(|(old, new)| {
+        let old = before.revision(id, old.serving.filter(|_| !before.is_job(old)).unwrap_or(old.wanted))?;
+        (!old.frozen.volumes().is_empty()).then(|| parsed(old).zip(parsed(after.revision(id, new.wanted)?)))?
+    });
+    let Some((old, new)) = apps else { return Vec::new() };
+    let mut warnings = Vec::new();
+    for (name, earlier) in old.spec.components.iter().filter_map(|(name, one)| Some((name, one.volume.as_ref()?))) {
+        let mounts = || new.spec.components.iter().filter_map(|(name, one)| Some((name, one.volume.as_ref()?)));
+        // A renamed component is known by its Volume.
+        let successor = mounts().find(|(other, _)| *other == name).or_else(|| mounts().find(|(_, mount)| mount.to == earlier.to));
+        let Some((name, later)) = successor else { continue };
+        let field = if new.spec.job.is_some() { "spec.volume".to_owned() } else { format!("spec.components.{name}.volume") };
+        for (key, path, other) in replaced_directories(earlier, later) {
+            let (from, to) = (format!("{}:/{key}", earlier.to), format!("{}:/{other}", later.to));
+            let message =
+                format!("`{}/{name}` gets the directory {to} in place of {from}, and no longer finds its files in {path}", id.name);
+            let help = format!(
+                "`to` and the key in `paths` name the directory, so keep both; the files stay:   shoal volume ls {from}{}",
+                id.namespace.within()
+            );
+            warnings.push((Cause::App(id.clone()), Problem::new(Code::E0433, message).at(field.clone()).help(help).label(LOSES_DATA)));
+        }
+    }
+    warnings
+}
+
+/// The keys and paths of `earlier`, each with the key of `later` that takes its place. A directory that only moves keeps its files,
+/// and a program notices a mount that is only removed.
+fn replaced_directories<'a>(earlier: &'a VolumeMount, later: &'a VolumeMount) -> impl Iterator<Item = (&'a Name, &'a String, &'a Name)> {
+    let is_in_both = move |key: &Name| earlier.to == later.to && earlier.paths.contains_key(key) && later.paths.contains_key(key);
+    earlier.paths.iter().filter_map(move |(key, path)| {
+        let at_path = later.paths.iter().find(|(_, other)| *other == path).map(|(key, _)| key);
+        let other = at_path.or_else(|| later.paths.keys().find(|other| !is_in_both(key) && !is_in_both(other)))?;
+        (other != key || earlier.to != later.to).then_some((key, path, other))
+    })
 }
 
 /// The topics that `revisions` of `app` consume, each with its consumer.
@@ -310,6 +350,28 @@ mod tests {
         check(vec![delete("mail")], true, &[]);
         check(vec![delete("mail"), delete("stats")], true, &[]);
         check(vec![deploy("stats", &format!("{CONSUMES}, env: {{A: b}}"))], false, &[]);
+    }
+
+    #[test]
+    fn a_directory_of_a_volume_is_lost_only_if_another_takes_its_place() {
+        let mount = |text: &str| {
+            let (to, paths) = text.split_once(' ').unwrap();
+            let paths = paths.split(' ').filter_map(|pair| pair.split_once('=')).map(|(key, path)| (key.parse().unwrap(), path.to_owned()));
+            VolumeMount { to: to.parse().unwrap(), paths: paths.collect() }
+        };
+        for (later, expected) in [
+            ("v a=/a b=/b c=/c", ""),
+            ("v a=/moved b=/b", ""),
+            ("v a=/a", ""),
+            ("v c=/a b=/b", "a>c"),
+            ("v c=/c b=/b", "a>c"),
+            ("v a=/b b=/a", "a>b b>a"),
+            ("other a=/a b=/b", "a>a b>b"),
+        ] {
+            let mounts = ["v a=/a b=/b", later].map(mount);
+            let found: Vec<_> = replaced_directories(&mounts[0], &mounts[1]).map(|(key, _, other)| format!("{key}>{other}")).collect();
+            assert_eq!(found.join(" "), expected, "{later}");
+        }
     }
 
     #[test]

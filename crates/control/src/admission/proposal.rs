@@ -12,7 +12,7 @@ use model::{
 };
 use state::{
     Applied, Command, DeployOutcome, PutOutcome, Refused, State,
-    command::{Change, CommandV1, Deploy, DeployScaled, RecordIntent, UserCommand},
+    command::{Change, CommandV1, Deploy, DeployScaled, PutLimits, RecordIntent, UserCommand},
 };
 
 use crate::admission::{caller::Caller, storage_memory, volumes};
@@ -25,6 +25,8 @@ pub struct ChangeRequest {
     documents: Option<Vec<usize>>,
     /// The desired revision of each app when its permissions were checked.
     expected_revisions: Option<Vec<Option<RevisionNumber>>>,
+    /// The state from which a Cluster or a Namespace has its omitted settings.
+    read_at: Option<Index>,
     /// The namespace of the caller's token.
     bound_namespace: Option<Name>,
 }
@@ -51,6 +53,7 @@ impl ChangeRequest {
             commands: commands.collect(),
             documents: None,
             expected_revisions: None,
+            read_at: None,
             bound_namespace: caller.principal.namespace.clone(),
         }
     }
@@ -105,6 +108,12 @@ impl ChangeRequest {
     pub fn expecting_revisions(self, held: Option<Vec<Option<RevisionNumber>>>) -> Self {
         Self { expected_revisions: held, ..self }
     }
+
+    /// Rejects the request if its Cluster or one of its Namespaces has changed after `index`. An expected version in the command
+    /// would make a retry under the same idempotency key another request.
+    pub fn read_at(self, index: Index) -> Self {
+        Self { read_at: Some(index), ..self }
+    }
 }
 
 /// One result per command, in order.
@@ -156,7 +165,7 @@ impl Proposal {
 /// # Errors
 /// All problems with the indices of their documents. One problem rejects the whole request.
 pub fn prepare(state: &State, request: &ChangeRequest) -> Result<Proposal, Vec<(usize, Problem)>> {
-    let mut problems = revision_conflicts(state, request);
+    let mut problems = [revision_conflicts(state, request), setting_conflicts(state, request)].concat();
     let first = first_applied(state, request);
     let mut trial = DryRun { state: state.dry_run(), commands: Vec::new() };
     let count = request.commands.len();
@@ -320,6 +329,23 @@ fn revision_conflicts(state: &State, request: &ChangeRequest) -> Vec<(usize, Pro
         Problem::new(Code::E0403, message).help("apply it again")
     };
     changed.map(|((number, _, deploy), _)| (request.document(number), problem(deploy))).collect()
+}
+
+/// E0403 for a Cluster or a Namespace that has changed since its omitted settings were read.
+fn setting_conflicts(state: &State, request: &ChangeRequest) -> Vec<(usize, Problem)> {
+    let Some(read_at) = request.read_at else { return Vec::new() };
+    let conflict = |(number, command): (usize, &UserCommand)| {
+        let version = match &command.change {
+            Change::PutCluster(_) | Change::PutClusterWithLogins(..) => state.settings()?.version,
+            Change::PutNamespace(put) | Change::PutLimits(PutLimits { put, .. }) => state.namespace(&put.name)?.version,
+            _ => return None,
+        };
+        (version > read_at && !state.was_applied(command)).then(|| {
+            let message = format!("{} was changed by another request while its settings were compared", command.change.object());
+            (request.document(number), Problem::new(Code::E0403, message).help("apply it again"))
+        })
+    };
+    request.commands.iter().enumerate().filter_map(conflict).collect()
 }
 
 /// The results of the written commands, which start at `first` of the batch.

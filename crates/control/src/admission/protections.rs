@@ -115,9 +115,8 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
                 effects.extend(routes.map(|object| removed(object, protection.field())));
             }
             earlier_urls.extend(trigger_paths::hidden_urls(&earlier).into_iter().map(|(_, url)| (url, before.is_exempt(revision))));
-            // Unlike the own path of a new trigger, `/` has clients.
-            earlier_urls
-                .extend(earlier.routes().filter(|(.., route)| route.path == "/").map(|(.., route)| (format!("{}/", route.host), true)));
+            // Unlike the own path of a new trigger, the path of a route has clients.
+            earlier_urls.extend(earlier.routes().map(|(.., route)| (format!("{}{}", route.host, route.path), true)));
             if !before.is_exempt(revision) {
                 effects.extend(
                     trigger_paths::uncovered_urls(&earlier, &app).into_iter().map(|url| removed(format!("the path {url}"), "triggers")),
@@ -134,6 +133,30 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
                 effects.insert(Effect::TriggerPathHidden { component, url, was_public: was_public.is_some() });
             }
         }
+    }
+    effects.into_iter().collect()
+}
+
+/// The protections that end if the release of `id` is aborted. `auth` holds from the start of a release, and the others from its switch.
+pub fn of_abort(state: &State, id: &AppId) -> Vec<Effect> {
+    let revisions = state.app(id).and_then(|record| {
+        let [new, old] = [record.wanted, record.fallback()?].map(|number| state.revision(id, number));
+        Some((record.serving == Some(record.wanted), new?, old?))
+    });
+    let Some((has_switched, new, old)) = revisions else { return Vec::new() };
+    let Some((aborted, restored)) = new.frozen.app().zip(old.frozen.app()) else { return Vec::new() };
+    let of_route = |route: &Route, field| removed(format!("the route {}{}", route.host, route.path), field);
+    let mut effects = BTreeSet::new();
+    for protection in Protection::ALL.into_iter().filter(|one| has_switched || *one == Protection::Auth) {
+        effects.extend(replacement::lost(protection, &aborted, &restored).map(|(.., route)| of_route(route, protection.field())));
+    }
+    if has_switched && !state.is_exempt(new) {
+        let mut paths = trigger_paths::uncovered_urls(&aborted, &restored);
+        if state.is_exempt(old) {
+            paths.extend(trigger_paths::hidden_urls(&restored).into_iter().map(|(_, url)| url));
+            effects.extend(restored.routes().filter(|(.., route)| route.is_local()).map(|(.., route)| of_route(route, "localhost")));
+        }
+        effects.extend(paths.into_iter().map(|url| removed(format!("the path {url}"), "triggers")));
     }
     effects.into_iter().collect()
 }

@@ -64,6 +64,10 @@ fn of_app(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways, record:
     if let Some((revision, app)) = routed.filter(|revision| state.is_exempt(revision)).and_then(|one| Some((one, parsed(one)?))) {
         let exposed = exposures(state, gateways, revision, &app).into_iter();
         findings.extend(exposed.map(|exposure| finding(format!("{} is exposed: {exposure}", revision.number), help)));
+    } else if let Some((node, app)) = gateways.without_https.as_ref().and_then(|node| Some((node, parsed(routed?)?))) {
+        let help = "start that node with --https or --no-ingress, or list the proxy that terminates TLS in `trustedProxies`";
+        let refused = app.routes().find(|(.., route)| route.is_tls_only());
+        findings.extend(refused.map(|(.., route)| finding(format!("node {node} has no HTTPS port, and refuses {}", route.host), help)));
     }
     findings
 }
@@ -133,7 +137,23 @@ mod tests {
             fixture::apply(&mut state, CommandV1::UpdateNode(UpdateNode { at: Timestamp(1), node: FOUNDER, facts }));
             assert_eq!(messages(&state, gateways), Vec::from_iter(expected.map(|text| format!("r1 is exposed: {text}"))), "{fields}");
             fixture::apply(&mut state, fixture::user_command(deploy));
-            assert_eq!(messages(&state, gateways), [""; 0], "{fields}");
+            let is_refused = expected.is_some_and(|text| text.contains("HTTPS"));
+            let refused = Vec::from_iter(is_refused.then_some("node one has no HTTPS port, and refuses a.test"));
+            assert_eq!(messages(&state, gateways), refused, "{fields}");
+        }
+    }
+
+    #[test]
+    fn names_a_worker_of_the_previous_release_if_a_route_keeps_something_private() {
+        for (host, schema, count) in [("a.test", OLDEST_PEER_SCHEMA, 0), ("a.localhost", OLDEST_PEER_SCHEMA, 1), ("a.localhost", SCHEMA, 0)]
+        {
+            let mut state = fixture::founded_with(SCHEMA);
+            fixture::join(&mut state, fixture::worker("two", 3, schema));
+            fixture::apply(&mut state, fixture::deploy("shop", &format!("routes: [{{host: {host}}}]")));
+            fixture::apply_plan(&mut state);
+            let found = all(&state, &|revision| revision.frozen.app().map(Arc::new), &Gateways::default());
+            assert_eq!(found.len(), count, "{host} {schema}: {found:?}");
+            assert!(found.iter().all(|one| one.subject == "node two" && one.message.ends_with("those of app shop")), "{found:?}");
         }
     }
 

@@ -6,11 +6,11 @@ use super::{
 };
 
 record! {
-    /// Quota, default limits and allowlists of a namespace. An omitted quota or allowlist keeps its stored value, and `unrestricted` removes it.
+    /// Quota, default limits and allowlists of a namespace. An omitted field keeps its stored value. `unrestricted` removes a quota or an allowlist.
     pub NAMESPACE "NamespaceSpec" {
         /// Limits on the total resources of its apps.
         "quota": record_of!(QUOTA); removable(),
-        /// Default `resources`, for fields that neither a component nor `defaults` of its app sets.
+        /// Default `resources`, for fields that neither a component nor `defaults` of its app sets. `{}` removes them.
         "limits": record_of!(RESOURCES),
         /// Hosts its routes may use, including hosts of other namespaces: `shop.example`, or `*.shop.example` for all its subdomains.
         "hosts": Shape::List(&Shape::Text); removable(),

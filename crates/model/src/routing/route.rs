@@ -200,7 +200,7 @@ impl Route {
 
     /// Whether its host is `localhost`, or a name below it.
     pub fn is_local(&self) -> bool {
-        self.host.rsplit('.').next() == Some("localhost")
+        is_local_host(&self.host)
     }
 
     /// Whether no plain request may reach its component. `tls: auto` gets no certificate for a local host.
@@ -266,4 +266,9 @@ impl Https {
             Self::Both => "both",
         }
     }
+}
+
+/// Whether `host` is `localhost` or a name below it.
+pub fn is_local_host(host: &str) -> bool {
+    host.rsplit('.').next() == Some("localhost")
 }

@@ -19,8 +19,8 @@ pub fn hidden(app: &App, component: &Component, route: &Route) -> Vec<String> {
         app.spec.components.values().filter(is_same_program).flat_map(|one| {
             one.cron_triggers().iter().map(|trigger| &trigger.path).chain(one.message_trigger().map(|trigger| &trigger.path))
         });
-    let paths: BTreeSet<&str> = paths.map(|path| path.split('?').next().unwrap_or_default()).collect();
-    paths.into_iter().filter(|path| route.redirect.is_none() && !names(route, path)).map(str::to_owned).collect()
+    let unnamed = paths.filter(|target| route.redirect.is_none() && !names(route, target));
+    unnamed.map(|target| without_query(target).to_owned()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// The URLs without a scheme that would lead a POST to a [`hidden`] path, each with the component of its route.
@@ -47,10 +47,16 @@ pub fn uncovered_urls(before: &App, after: &App) -> Vec<String> {
     kept.into_iter().filter(|url| !url.ends_with('/') && earlier.contains(url) && !now.contains(url)).collect()
 }
 
-/// A route without a `path` has `/` too, so it needs `exact` or `auth` to name that path.
-fn names(route: &Route, path: &str) -> bool {
-    let own = route.rewrite.as_ref().unwrap_or(&route.path);
-    below(path, own).is_some_and(|rest| rest.len() <= 1) && (path != "/" || route.exact || route.auth().is_some())
+/// `target` is the path of a trigger with its query. A route without a `path` has `/` too, and a query usually selects one of many
+/// handlers of a path. So a route needs `exact` or `auth` to name such a target.
+fn names(route: &Route, target: &str) -> bool {
+    let (own, path) = (route.rewrite.as_ref().unwrap_or(&route.path), without_query(target));
+    let is_shared = path == "/" || path != target;
+    below(path, own).is_some_and(|rest| rest.len() <= 1) && (!is_shared || route.exact || route.auth().is_some())
+}
+
+fn without_query(target: &str) -> &str {
+    target.split_once('?').map_or(target, |(path, _)| path)
 }
 
 /// What a client asks `route` for, so that its component sees `path`.
@@ -76,6 +82,9 @@ mod tests {
             ("/tick", "|path: /tick", &[]),
             ("/tick/", "|AUTH, path: /tick", &[]),
             ("/tick", "path: /run, rewrite: /tick", &[]),
+            ("/api?job=purge", "path: /api", &["a.test/api"]),
+            ("/api?job=purge", "AUTH, path: /api", &[]),
+            ("/api?job=purge", "path: /api|path: /api, exact: true", &[]),
             ("/", "", &["a.test/"]),
             ("/", "auth: none", &["a.test/"]),
             ("/", "AUTH", &[]),

@@ -102,7 +102,8 @@ async fn write_documents(
     providers::authorize(&caller.principal, &state, validated)?;
     let change_set = change_set::build(&context.cluster_key, &state, validated)?;
     super::stores::check_reduced_parts(context, &state, validated).await?;
-    let change_request = ChangeRequest::from_documents(caller, by, now, change_set.changes.clone()).expecting_revisions(revisions);
+    let change_request = ChangeRequest::from_documents(caller, by, now, change_set.changes.clone());
+    let change_request = change_request.expecting_revisions(revisions).read_at(state.index());
     let parsed = |revision: &_| context.apps.get(revision);
     CertificateChecker { state: &state, parsed: &parsed, key: &context.cluster_key, now }
         .check(validated, &change_request.applied_documents(&state))?;

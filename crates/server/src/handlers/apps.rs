@@ -208,10 +208,16 @@ pub(crate) async fn steer(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
     AppPath(app): AppPath,
+    Query(check): Query<DataCheck>,
     Json(SteerRequest { action, revision }): Json<SteerRequest>,
 ) -> Result<JsonResponse<Steered>, ApiError> {
     if let Some(problem) = older_nodes::unsupported_steering(&context.state()) {
         return Err(ErrorDetail::problems(vec![(0, problem)]).into());
+    }
+    let state = context.state();
+    // The write refuses another revision.
+    if action == RolloutAction::Abort && state.app(&app).is_some_and(|record| revision.is_none_or(|number| number == record.wanted)) {
+        DataWarnings::default().refuse_if(check, None, control::admission::protections::of_abort(&state, &app))?;
     }
     let action = match action {
         RolloutAction::Promote => SteerAction::Promote,

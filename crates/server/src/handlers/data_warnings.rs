@@ -20,9 +20,11 @@ impl DataWarnings {
     /// For a change of `apps`, and of any Store or Queue, that leads from `before` to `after`.
     pub(super) async fn between(context: &ServerContext, before: &State, after: &State, apps: &[AppId]) -> Self {
         let member = &context.stores.member;
-        let changes = data_changes::between(before, after, &|revision| context.apps.get(revision), apps);
+        let parsed = |revision: &_| context.apps.get(revision);
+        let changes = data_changes::between(before, after, &parsed, apps);
         let (provided, embedded): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| before.provider_of(change.id).is_some());
         let mut warnings: Vec<_> = apps.iter().flat_map(|app| data_changes::moved_link_warnings(after, app)).collect();
+        warnings.extend(apps.iter().flat_map(|app| data_changes::moved_mount_warnings(before, after, &parsed, app)));
         if !embedded.is_empty() && member.is_established() {
             let stored = member.current_within(STORAGE_BARRIER_MAX).await.ok().map(|consensus| consensus.state());
             let now = clock::now();

@@ -89,6 +89,7 @@ fn app_endpoints() -> Vec<Endpoint> {
             .response(Json(shape::<v1::ObjectAnswer>())),
         endpoint(Method::POST, "/v1/namespaces/{namespace}/apps/{app}/rollout", DEPLOYER, Write, State, apps::steer)
             .summary("Promote, pause, resume or abort a release")
+            .query(shape::<v1::DataCheck>())
             .request(Json(shape::<v1::SteerRequest>()))
             .response(Json(shape::<v1::Steered>())),
         endpoint(Method::GET, TRIGGERS, VIEWER, Read, State, triggers::list)

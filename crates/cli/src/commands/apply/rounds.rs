@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use api::v1::{ApplyAnswer, Direction, Outcome as Written, PlanAnswer, PlanRequest};
 use model::{
     Code,
-    data_parts::LOSES_DATA,
     id::{AppId, Index},
     problem::Problem,
 };
@@ -17,7 +16,7 @@ use super::{
     submit,
 };
 use crate::{
-    commands::job,
+    commands::{data::announce, job},
     failure::{Exit, Failure},
     input::{desired_objects::DesiredObjects, sources},
     session::Session,
@@ -103,7 +102,7 @@ async fn order<'a>(desired: &'a DesiredObjects, session: &Session) -> Result<Ord
             refuse_gained_permissions(&plan)?;
         }
         if desired.confirm_data_changes {
-            refuse_losses(&plan)?;
+            refuse_losses(&plan, session).await?;
         }
     }
     Ok(order)
@@ -119,11 +118,9 @@ async fn keep_moved_routes_together(order: &mut Order<'_>, desired: &DesiredObje
     Ok(())
 }
 
-fn refuse_losses(plan: &PlanAnswer) -> Result<(), Failure> {
+async fn refuse_losses(plan: &PlanAnswer, session: &Session) -> Result<(), Failure> {
     let warnings = plan.objects.iter().flat_map(|object| &object.warnings).chain(plan.values.iter().flat_map(|value| &value.warnings));
-    let of_data = warnings.filter(|warning| warning.label == LOSES_DATA).map(|warning| warning.message.clone());
-    let mut losses = of_data.chain(plan.effects.iter().filter(|effect| effect.needs_confirmation()).map(ToString::to_string));
-    let Some(loss) = losses.next() else { return Ok(()) };
+    let Some(loss) = announce::first_loss(&warnings.collect::<Vec<_>>(), &plan.effects, session).await else { return Ok(()) };
     let message = format!("nothing was changed: there is no terminal to confirm this: {loss}");
     Err(Failure::from_problem(Problem::new(Code::E0433, message).help("`shoal plan` lists the changes; confirm with --yes")))
 }

@@ -17,6 +17,7 @@ use model::{
 use crate::{
     failure::{Exit, Failure},
     output::{plan_text, volumes},
+    previous_release,
     session::Session,
     terminal::Terminal,
 };
@@ -29,8 +30,9 @@ use crate::{
 pub async fn send_announced<A>(
     send: impl AsyncFn(DataCheck) -> Result<A, ClientError>,
     ask: bool,
-    terminal: &Terminal,
+    session: &Session,
 ) -> Result<A, ClientError> {
+    let terminal = &session.terminal;
     let (status, error) = match send(DataCheck { refuse_data_changes: true, refuse_effects: true }).await {
         Err(ClientError::Refused { status, error }) if error.code == Code::E0433 => (status, error),
         ended => return ended,
@@ -40,12 +42,24 @@ pub async fn send_announced<A>(
     if ask && terminal.interactive && !terminal.confirm("Continue?") {
         return Err(ClientError::Refused { status, error });
     }
-    let loses_data = error.details.problems.iter().any(|found| found.problem.label == LOSES_DATA);
-    if ask && !terminal.interactive && (loses_data || error.details.effects.iter().any(Effect::needs_confirmation)) {
+    let warnings: Vec<_> = error.details.problems.iter().map(|found| &found.problem).collect();
+    if ask && !terminal.interactive && first_loss(&warnings, &error.details.effects, session).await.is_some() {
         let message = "nothing was changed: there is no terminal to confirm what this change takes away";
         return Err(ClientError::Refused { status, error: Box::new(ErrorDetail::new(Code::E0433, message, "confirm with --yes")) });
     }
     send(DataCheck::default()).await
+}
+
+/// The first of `warnings` and `effects` that a script must confirm. A server of 0.5 does not mark the losses among its warnings, so
+/// all of them count.
+pub async fn first_loss(warnings: &[&Problem], effects: &[Effect], session: &Session) -> Option<String> {
+    let mut of_data = warnings.iter().filter(|warning| warning.code == Code::E0433);
+    let loss = match of_data.clone().find(|warning| warning.label == LOSES_DATA) {
+        None if of_data.clone().next().is_some() && previous_release::server(session).await.is_some() => of_data.next(),
+        marked => marked,
+    };
+    let of_effects = || effects.iter().find(|effect| effect.needs_confirmation()).map(ToString::to_string);
+    loss.map(|warning| warning.message.clone()).or_else(of_effects)
 }
 
 pub fn warn(warning: &Problem, terminal: &Terminal) {
@@ -144,6 +158,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn every_warning_of_the_previous_release_about_data_is_a_loss() {
+        for (version, code, is_loss) in [("0.5.0", Code::E0433, true), ("0.5.0", Code::E0402, false), ("0.6.0", Code::E0433, false)] {
+            let session =
+                crate::mock_server::session("/version", json!({"version": version, "api": [], "node": "a", "artifactBytesMax": 1}));
+            assert_eq!(first_loss(&[&Problem::new(code, "a warning")], &[], &session).await.is_some(), is_loss, "{version} {code:?}");
+        }
+    }
 
     #[test]
     fn only_the_last_consumers_keep_their_backlog() {

@@ -225,3 +225,21 @@ fn stores_and_queues_grow_only_within_the_smallest_server() {
         assert!(refused(&state, &accepted).is_none(), "{accepted:?}");
     }
 }
+
+#[test]
+fn a_namespace_is_not_written_with_settings_that_were_read_before_another_write() {
+    let put = |spec: &str| {
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: Namespace, metadata: {{name: team}}, spec: {spec}}}");
+        let Some(Document::Namespace(team)) = manifest::parse(&text, "", &Default::default()).expect("valid").pop() else {
+            panic!("{text}")
+        };
+        [crate::admission::objects::put_namespace(&team)]
+    };
+    let mut state = founded();
+    let [first, second] = [("first", "{hosts: [a.test]}"), ("second", "{limits: {timeout: 5s}}")]
+        .map(|(key, spec)| request(key, &put(spec)).read_at(state.index()));
+    write(&mut state, &first);
+    assert_eq!(prepare(&state, &second).expect_err("it would remove `hosts`")[0].1.code, Code::E0403);
+    assert!(prepare(&state, &first).is_ok(), "a retry gets the recorded answer");
+    assert!(prepare(&state, &second.read_at(state.index())).is_ok());
+}

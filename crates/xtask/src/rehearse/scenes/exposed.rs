@@ -33,7 +33,7 @@ pub fn ensure_open(stage: &Stage, position: usize) -> Result<()> {
     requests().iter().try_for_each(|request| stage::ask(&stage.servers[position], request))
 }
 
-/// Applies the unchanged manifest with the current release, and then deletes the app.
+/// Applies the manifest with the current release, without the route that needs HTTPS, and then deletes the app.
 pub fn close(stage: &Stage, position: usize) -> Result<()> {
     let server = &stage.servers[position];
     let doctor = || server.shell.command("doctor").output();
@@ -42,6 +42,9 @@ pub fn close(stage: &Stage, position: usize) -> Result<()> {
     let is_reported = !before.status.success() && ROUTES.iter().all(|(_, words)| report.contains(words));
     stage.check(is_reported, format!("`shoal doctor` does not fail for every exposed route: {report}"));
 
+    stage.check(stage.laptop.run("apply -f exposed.yaml --yes").is_err(), "a route was accepted that a node answers with 403");
+    let manifest = std::fs::read_to_string(stage.laptop.directory.join("exposed.yaml"))?;
+    stage.laptop.write("exposed.yaml", manifest.replace("{host: secured.test, https: redirect}, ", ""))?;
     stage.check(stage.laptop.run("apply -f exposed.yaml").is_err(), "the path of a trigger was closed without --yes");
     stage.laptop.run("apply -f exposed.yaml --yes")?;
     for request in requests() {

@@ -53,6 +53,21 @@ async fn keeps_files_through_releases_a_job_and_a_restart(backend: &mut Backend)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn another_directory_in_place_of_the_mounted_directory_needs_a_confirmation() {
+    let node = Node::start().await;
+    node.apply(&format!("{}---\n{}", volume(""), app(PATIENT))).expect(0);
+    assert_eq!(request(&node.http, "PUT", "/note", "kept").await.unwrap().status, 200);
+    let renamed = app(PATIENT).replace("{data: /data}", "{other: /data}");
+    let refused = node.apply_with_permissions(&renamed).expect(1).err;
+    assert!(refused.contains("files:/other in place of files:/data") && refused.contains("--yes"), "{refused}");
+    assert_eq!(read(&node.http, "/note").await, "kept");
+    node.write("renamed.yaml", &renamed);
+    node.run("apply renamed.yaml --accept-permissions --yes").expect(0);
+    assert!(node.run("volume ls files:/data").expect(0).out.contains("note"));
+    assert!(node.run("rollout undo app/files").expect(1).err.contains("files:/data in place of files:/other"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_app_serves_while_a_scheduled_job_waits_for_its_retry() {
     let node = Node::start().await;
     let nightly = job("exit, '1'").replace("spec: {", "spec: {schedule: {cron: '0 3 1 1 *'}, retries: 20, ");

@@ -185,7 +185,7 @@ async fn warns_of_a_redirect_to_a_host_without_a_certificate() {
 async fn only_requests_that_need_a_secret_wait_for_the_server_of_a_restarted_node() {
     const KEY: &str = "k123456789abcdef0123456789abcdef";
     let (authority, flags) = (Authority::new(), ["--https", "127.0.0.1:0"]);
-    let mut cluster = Cluster::start(1, 0).await;
+    let mut cluster = Cluster::start_with(1, &flags).await;
     cluster.join_worker_with("worker", &flags).await;
     let (worker, server) = (cluster.nodes.remove(1), &cluster.nodes[0]);
     let keys =

@@ -306,7 +306,10 @@ async fn auth_holds_while_either_revision_of_a_release_has_it() {
     assert_eq!(until_release(&node, "gateFailed", true).await["serving"], 4);
     check_guarded(&node, "reopened").await;
     assert!(run(&node, "events").expect(0).out.contains("the rollback waits for"));
-    run(&node, "rollout abort app/api").expect(0);
+    let refused = run(&node, "rollout abort app/api").expect(1);
+    assert!(refused.err.contains("loses the protection of `auth`") && refused.err.contains("--yes"), "{refused:?}");
+    check_guarded(&node, "reopened").await;
+    run(&node, "rollout abort app/api --yes").expect(0);
     assert_eq!(until_answered(&node, &[], 200).await.body, "reopened");
 
     run(&node, "rollout undo app/api --to 2").expect(0);
@@ -333,7 +336,7 @@ async fn a_route_that_a_canary_has_closed_does_not_open_by_itself() {
     run(&node, "apply --detach -f next.yaml").expect(0);
     node.until_says("why api", "r3").await;
     check_guarded(&node, "open").await;
-    run(&node, "rollout abort app/api").expect(0);
+    run(&node, "rollout abort app/api --yes").expect(0);
     until_answered(&node, &[], 200).await;
     assert!(node.json("get app api")["status"]["rollout"]["message"].to_string().contains("are open again"));
 }

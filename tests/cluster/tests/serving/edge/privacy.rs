@@ -1,6 +1,7 @@
 //! Only what a manifest makes public is public, and no protection ends because a manifest leaves it out.
 
 use cluster_tests::{
+    cluster::Cluster,
     eventually, guest,
     node::{CommandOutput, Node},
     raw,
@@ -96,6 +97,18 @@ async fn a_route_with_tls_passes_on_no_plain_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_route_with_tls_needs_https_on_every_gateway() {
+    let mut cluster = Cluster::start_with(1, &["--https", "127.0.0.1:0"]).await;
+    let secured = |host: &str, turn: u8| app("shop", &format!("routes: [{{host: {host}, https: redirect}}], env: {{TURN: '{turn}'}}"));
+    cluster.nodes[0].apply(&secured("shop.test", 1)).expect(0);
+    cluster.join_worker("plain").await;
+    let node = &cluster.nodes[0];
+    node.until_says("doctor", "node plain has no HTTPS port").await;
+    assert_refused(node.apply(&secured("other.test", 2)), &["E0513", "node plain has no HTTPS port", "--no-ingress"]);
+    node.apply(&secured("shop.test", 2)).expect(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn auth_ends_only_where_that_is_written_and_confirmed() {
     let node = Node::start().await;
     let admin = format!("{{host: shop.test, path: /admin, {AUTH}}}");
@@ -136,6 +149,13 @@ async fn a_short_cluster_or_namespace_keeps_its_restrictions() {
     assert_eq!(spec(), json!({"quota": {"apps": 3}, "hosts": ["team.test"]}));
     assert_refused(node.apply(&team("{hosts: unrestricted}")), &["loses the protection of `hosts`", "--yes"]);
     apply(&node, &team("{hosts: unrestricted}"), "--yes").expect(0);
+    assert_eq!(spec(), json!({"quota": {"apps": 3}}));
+
+    node.apply(&team("{limits: {maxInFlight: 7}}")).expect(0);
+    let in_team = app("limited, namespace: team", "env: {}");
+    assert!(node.apply(&format!("{}\n---\n{in_team}", team("{}"))).expect(0).err.contains("keeps `limits`"));
+    assert!(node.run("describe app limited -n team").out.contains("7 at once"));
+    node.apply(&team("{limits: {}}")).expect(0);
     assert_eq!(spec(), json!({"quota": {"apps": 3}}));
 
     let key = "-----BEGIN PUBLIC KEY-----\nMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEKEY\n-----END PUBLIC KEY-----";
