@@ -364,9 +364,9 @@ pub struct AssignedProgram {
     /// The `Host` of the health checks of an upstream, whose servers may accept only the hosts that clients use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_host: Option<String>,
-    /// A host of its routes that is not `localhost`. A language runtime refuses settings for development there.
+    /// A host whose clients reach it; `localhost` only if there is no other. A language runtime refuses settings for development on a public host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub public_host: Option<String>,
+    pub client_host: Option<String>,
     /// The artifacts of the component in the last revisions before this one. A site still serves their fingerprinted files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<Digest>,

@@ -54,6 +54,12 @@ pub fn uses_fetch_event(bytes: &[u8]) -> bool {
     has("FetchEvent#respondWith") && !has("export_incomingHandler")
 }
 
+/// Whether a component has Django in the index of its packages, and a Python runtime that does not check Django's settings.
+pub fn has_unchecked_django(bytes: &[u8]) -> bool {
+    let has = |text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+    has(r#""django":{"__init__.py":["#) && !has("serve/django_safety.py")
+}
+
 /// The language that the producer names in `notes` indicate.
 pub(crate) fn guess(notes: &[String]) -> Option<String> {
     let notes: Vec<String> = notes.iter().map(|note| note.to_lowercase()).collect();

@@ -30,7 +30,7 @@ pub use error::{CoreModule, InspectError, NotWasm};
 pub use features::WASM_FEATURES;
 pub use inspection::{Export, ExternKind, Handler, Import, Inspection};
 pub use interface::{Interface, Version};
-pub use language::uses_fetch_event;
+pub use language::{has_unchecked_django, uses_fetch_event};
 pub use requirements::SandboxRequirements;
 
 /// Stands for the exports of a site. No component can have a name with a space.

@@ -162,7 +162,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         health: None,
         idle_health: None,
         health_host: None,
-        public_host: None,
+        client_host: None,
         earlier: Vec::new(),
         volume: None,
         placements: vec![AssignedPlacement {

@@ -125,7 +125,7 @@ async fn run_sandboxes(config: Config, stop: CancellationToken) -> Result<(), Ru
         memory_bytes: config.memory.total_bytes(),
         ..runtime::Settings::for_size(procfs::size_factor())
     };
-    let engine = SandboxEngine::start(&settings, &directories, logs.clone())?;
+    let engine = SandboxEngine::start(&settings, &directories, logs.clone(), config.settings.privacy_exceptions.public_localhost)?;
     let runtime = engine.runtime().clone();
     let _capacity = AbortOnDropHandle::new(tokio::spawn(memory_capacity::follow(config.memory.clone(), runtime.clone())));
     let mut registry = Registry::with_prefix("shoal");
@@ -179,8 +179,9 @@ where
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
     tasks.spawn(memory_capacity::pause_uploads(memory, engine.clone(), gateway.clone()));
-    let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
-    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster }));
+    let (broadcaster, is_private) =
+        (Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry), settings.privacy_exceptions.is_dev());
+    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster, is_private }));
     let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 

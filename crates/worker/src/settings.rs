@@ -23,6 +23,13 @@ pub struct PrivacyExceptions {
     pub plain_http: bool,
 }
 
+impl PrivacyExceptions {
+    /// Whether the node is `shoal dev`, and answers only its developer.
+    pub(crate) fn is_dev(self) -> bool {
+        self.plain_http && !self.public_localhost
+    }
+}
+
 /// Settings of a worker as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -202,19 +202,22 @@ fn health_host(component: &Component) -> Option<String> {
     component.routes.iter().find(|route| !route.host.contains('*') && route.policy().redirect.is_none()).map(|route| route.host.clone())
 }
 
-fn public_host(app: &App, name: &Name) -> Option<String> {
-    let (mut callers, mut known) = (vec![name], BTreeSet::from([name]));
+/// A host whose clients reach the component `name`, directly or through links of its app. A `localhost` host is the last choice.
+pub fn client_host(app: &App, name: &Name) -> Option<String> {
+    let (mut callers, mut known, mut local) = (vec![name], BTreeSet::from([name]), None);
     while let Some(callee) = callers.pop() {
-        let mut routes = app.spec.components.get(callee)?.routes.iter();
-        if let Some(route) = routes.find(|route| !route.is_local() && route.redirect.is_none()) {
-            return Some(route.host.clone());
+        for route in app.spec.components.get(callee)?.routes.iter().filter(|route| route.redirect.is_none()) {
+            if !route.is_local() {
+                return Some(route.host.clone());
+            }
+            local.get_or_insert(&route.host);
         }
         // A component that links to it may pass its responses on.
         let id = app.id().component(callee.clone());
         let linking = app.spec.components.iter().filter(|(_, one)| one.links.http.values().any(|link| link.to.of(&id.app) == id));
         callers.extend(linking.map(|(caller, _)| caller).filter(|caller| known.insert(*caller)));
     }
-    None
+    local.cloned()
 }
 
 /// Whether `placement` stops only because it has moved, so that nothing waits for its end.
@@ -397,7 +400,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         health: spec.health.clone(),
         idle_health: None,
         health_host: health_host(spec),
-        public_host: public_host(&app, &component.component),
+        client_host: client_host(&app, &component.component),
         earlier: earlier_artifacts(state, revision, &component.component),
         placements: Vec::new(),
     })

@@ -55,15 +55,19 @@ impl ControlPlane {
 
     /// Founds a cluster that writes the newest schema.
     pub(super) async fn start_with_newest_schema(data: &Path) -> Self {
+        Self::start_with_schema(data, state::command::SCHEMA).await
+    }
+
+    pub(super) async fn start_with_schema(data: &Path, schema: u32) -> Self {
         Self::start_with(data, |data| {
-            let introduction = Introduction { schema: state::command::SCHEMA, ..introduction() };
+            let introduction = Introduction { schema, ..introduction() };
             cluster::create_cluster(data, &introduction, true, clock::now()).expect("a directory of ours");
             Settings { introduction, ..settings(data) }
         })
         .await
     }
 
-    async fn start_with(data: &Path, settings: fn(&Path) -> Settings) -> Self {
+    async fn start_with(data: &Path, settings: impl Fn(&Path) -> Settings) -> Self {
         std::fs::create_dir_all(data.join("worker")).expect("a directory of ours");
         let bind = |name: &str| {
             let path = data.join(name);

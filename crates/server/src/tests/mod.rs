@@ -3,6 +3,7 @@
 mod bad_input;
 mod divergence;
 mod endpoints;
+mod findings;
 pub(crate) mod fixture;
 mod history;
 mod idempotency;

@@ -51,7 +51,7 @@ class IncomingHandler(exports.IncomingHandler):
             self.application = self.application or app().serve()
             exchange = Exchange(request, response_out)
             try:
-                django_safety.check_request(exchange.authority)
+                django_safety.check_request(exchange.authority, exchange.headers)
                 self.application(exchange)
             except (Exception, CancelledError) as failure:
                 program.report(failure)

@@ -466,7 +466,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         earlier: Vec::new(),
         provided: None,
         // It is fixed for a revision, but servers before 0.6 omit it.
-        public_host: None,
+        client_host: None,
         ..program.clone()
     };
     own(one) == own(other)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gateway::{BackendService, Broadcast, Link, Payload};
-use http::{HeaderValue, Request};
+use http::{HeaderName, HeaderValue, Request};
 use http_body_util::combinators::BoxBody;
 use model::id::{AppId, ComponentId, Name};
 use runtime::{BoxError, BroadcastError, LinkCall, ResponseFuture};
@@ -13,15 +13,24 @@ use tokio::sync::watch;
 
 use crate::{assignment::endpoints::Endpoints, requests::broadcasts::Broadcaster};
 
+/// Tells the callee that its response may reach a public host that its own manifest does not show. A forged header only adds checks.
+const INDIRECT_HEADER: HeaderName = HeaderName::from_static("shoal-indirect");
+
 pub struct GatewayLinks<S> {
     pub gateway: gateway::LinkService<S>,
     pub endpoints: watch::Receiver<Endpoints>,
     pub broadcaster: Broadcaster,
+    /// No client of this node is public.
+    pub is_private: bool,
 }
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
-    fn call(&self, call: LinkCall, request: Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
+    fn call(&self, call: LinkCall, mut request: Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
         let LinkCall { to, depth, from } = call;
+        // The first call of a chain may have come from another app.
+        if !self.is_private && (from.0 != to.app || depth > 1) {
+            request.headers_mut().insert(INDIRECT_HEADER, HeaderValue::from_static("1"));
+        }
         Box::pin(self.gateway.call(Link { to, depth, from: Some(from) }, request))
     }
 

@@ -60,6 +60,7 @@ pub struct SandboxEngine {
     /// They are known before a component has a program.
     bookings: Mutex<BTreeMap<ComponentId, Booking>>,
     codes_max: usize,
+    is_localhost_public: bool,
     files: GuestFiles,
     sites: SiteFiles,
     upstreams: Upstreams,
@@ -117,7 +118,12 @@ impl gateway::Room for SandboxRoom {
 
 impl SandboxEngine {
     /// Starts the runtime. Guests log to `logs`.
-    pub fn start(settings: &Settings, directories: &Directories, logs: Arc<LogStore>) -> Result<Self, StartError> {
+    pub fn start(
+        settings: &Settings,
+        directories: &Directories,
+        logs: Arc<LogStore>,
+        is_localhost_public: bool,
+    ) -> Result<Self, StartError> {
         let upstreams = Upstreams::new(logs.clone());
         let runtime = Arc::new(Runtime::start(settings, Arc::new(GuestLogSink { logs }))?);
         let codes_max = usize::try_from(settings.codes).unwrap_or(usize::MAX);
@@ -130,6 +136,7 @@ impl SandboxEngine {
             sites: SiteFiles::new(directories.sites()),
             upstreams,
             codes_max,
+            is_localhost_public,
             components: Mutex::default(),
             bookings: Mutex::default(),
             stores: OnceLock::new(),
@@ -296,9 +303,9 @@ impl Engine for SandboxEngine {
             own.iter().map(|(name, value)| (name.clone(), value.clone())).chain(secrets).collect()
         };
         let mut env: BTreeMap<_, _> = with(&assigned.env);
-        env.extend(
-            assigned.public_host.clone().filter(|_| code.has_language_runtime()).map(|host| (PUBLIC_HOST_VARIABLE.to_owned(), host)),
-        );
+        let public_host =
+            assigned.client_host.clone().filter(|host| self.is_localhost_public || !model::routing::route::is_local_host(host));
+        env.extend(public_host.filter(|_| code.has_language_runtime()).map(|host| (PUBLIC_HOST_VARIABLE.to_owned(), host)));
         let config = ProgramConfig {
             component: assigned.component.clone(),
             revision: assigned.revision,

@@ -5,15 +5,19 @@ import functools
 import os
 import re
 import sys
+from collections.abc import Iterable
 from typing import Any
 
 from ..patching import after_import, replace
 
-# The node sets it to a host of the component's routes that is not `localhost`.
+# The node sets it to a host through which other machines reach the component.
 PUBLIC_HOST = "SHOAL_PUBLIC_HOST"
 
 # Links and triggers use the domain `internal`.
 PRIVATE_AUTHORITY = re.compile(r"(localhost|.+\.localhost|.+\.internal)\.?(:\d*)?", re.IGNORECASE)
+
+# The node sets it on a call that may come from another app, whose routes it does not know.
+INDIRECT_HEADER = "shoal-indirect"
 
 GENERATED_KEY = "django-insecure-"
 
@@ -29,25 +33,34 @@ def dangers(settings: Any) -> list[str]:
     return found
 
 
-def refusal(host: str | None) -> str | None:
-    if not host or "django.core.handlers.base" not in sys.modules:
+def public_host(host: str | None) -> str | None:
+    if host and PRIVATE_AUTHORITY.fullmatch(host):
+        return f"the host {host!r}, which --public-localhost opens to other machines"
+    return f"the public host {host!r}" if host else None
+
+
+def refusal(clients: str | None) -> str | None:
+    if not clients or "django.core.handlers.base" not in sys.modules:
         return None
     settings = sys.modules["django.conf"].settings
     found = dangers(settings) if settings.configured else []
-    return f"E0318: Django must not serve the public host {host!r}; {'; '.join(found)}" if found else None
+    return f"E0318: Django must not serve {clients}; {'; '.join(found)}" if found else None
 
 
 def check_start() -> None:
     """Ends the program, which fails its deployment."""
-    if reason := refusal(os.environ.get(PUBLIC_HOST)):
+    if reason := refusal(public_host(os.environ.get(PUBLIC_HOST))):
         sys.exit(reason)
 
 
-def check_request(authority: str) -> None:
-    """Settings can change after the start, and a node before 0.6 names no host."""
+def check_request(authority: str, headers: Iterable[tuple[str, bytes]]) -> None:
+    """Settings can change after the start, another app can link to it later, and a node before 0.6 names no host."""
     if "django.core.handlers.base" not in sys.modules:
         return
-    if reason := refusal(os.environ.get(PUBLIC_HOST) or (None if PRIVATE_AUTHORITY.fullmatch(authority) else authority)):
+    clients = public_host(os.environ.get(PUBLIC_HOST) or (None if PRIVATE_AUTHORITY.fullmatch(authority) else authority))
+    if not clients and any(name == INDIRECT_HEADER for name, _ in headers):
+        clients = "a call from another app or over several links, which may have a public host"
+    if reason := refusal(clients):
         raise RuntimeError(reason)
 
 
