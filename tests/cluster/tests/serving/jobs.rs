@@ -90,6 +90,12 @@ async fn an_app_waits_for_the_jobs_of_its_directory() {
     let refused = node.apply(&format!("{with_egress}---\n{}", job("unwritten", "task", "args: [print, three]"))).expect(7);
     says(&refused.err, "add --accept-permissions");
     node.run("get job unwritten").expect(6);
+
+    node.apply(&app("shop", 2).replace("{name: shop}", "{name: shop, protected: true}")).expect(0);
+    let unprotected = format!("{}---\n{}", app("shop", 3), job("unwritten", "task", "args: [print, three]"));
+    says(&node.apply(&unprotected).expect(1).err, "confirm with --yes");
+    node.run("get job unwritten").expect(6);
+    node.apply_confirmed(&unprotected).expect(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -85,6 +85,18 @@ fn state_hash(output: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_without_an_artifact_of_an_app_is_written_and_fails() {
+    let node = Node::start().await;
+    node.apply(&hello(&guest("hello"), "")).expect(0);
+    let digest = model::id::Digest::of(&fs::read(guest("hello")).expect("the guest"));
+    fs::remove_file(node.data().join(format!("control/artifacts/{}.wasm", digest.hex()))).expect("the server has the artifact");
+    let file = node.data().with_file_name("incomplete");
+    let error = node.shoal(&["snapshot", "save", text(&file), "--with-keys", "--data-dir", text(&node.data())]).expect(8).err;
+    assert!(error.contains("E0623") && error.contains(&digest.to_string()), "{error}");
+    assert!(file.exists() && !node.data().join("control/backed-up").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn restores_a_snapshot_on_another_machine() {
     let before = Node::start_in(tempfile::tempdir().expect("a directory"), &["--name", "node-a"]).await;
     before.apply(&hello(&guest("hello"), "")).expect(0);

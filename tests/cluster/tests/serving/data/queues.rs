@@ -284,3 +284,25 @@ async fn failed_messages_are_kept_unless_the_consumer_drops_them(backend: &mut B
     .await;
     until_logged(&node, "and is dropped").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_messages_are_not_retried_into_a_consumer_that_a_release_removes() {
+    let node = Node::start().await;
+    let manifest = orders("{replicas: 1}", "").replace("deadLetter: dead,", "");
+    let until_failed = async |count: u64| {
+        eventually("a failed message", || async { queue::topic(&node, "orders").filter(|topic| topic["totals"]["deadLettered"] == count) })
+            .await
+    };
+    node.apply(&manifest).expect(0);
+    node.shoal(&["queue", "publish", "shop/orders", "bad 0 400"]).expect(0);
+    until_failed(1).await;
+    let renamed = manifest.replace("    consumer:", "    worker:").replace("  components:", "  rollout: {watch: 1h}\n  components:");
+    node.write("renamed.yaml", &renamed);
+    node.run("apply renamed.yaml --accept-permissions --yes").expect(0);
+    for flags in ["", "--to orders/consumer"] {
+        let refused = node.run(&format!("queue retry shop/orders {flags}"));
+        assert!(refused.code != 0 && refused.err.contains("removes the consumer `orders/consumer`"), "{refused:?}");
+    }
+    assert_eq!(node.run("queue retry shop/orders --to orders/worker").expect(0).out, "shop/orders: 1 message requeued\n");
+    assert_eq!(until_failed(2).await["failed"]["messages"], 1);
+}
