@@ -2,12 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs,
     path::Path,
 };
 
 use serde_json::Value;
 use toolchains::Language;
+
+use super::project::read_text;
 
 const PYTHON_LOCK_FILES: [&str; 3] = ["uv.lock", "poetry.lock", "pdm.lock"];
 const PYTHON_LISTS: [&str; 4] = ["requirements.txt", "requirements/base.txt", "requirements/production.txt", "requirements/prod.txt"];
@@ -57,9 +58,9 @@ pub fn normalized(python_name: &str) -> String {
     python_name.to_lowercase().replace(['_', '.'], "-")
 }
 
-/// Empty if the file is missing. Every text that matters here is ASCII, so dropping zeros also reads UTF-16.
+/// Empty if the file is missing.
 fn read(project: &Path, name: impl AsRef<Path>) -> String {
-    String::from_utf8_lossy(&fs::read(project.join(name)).unwrap_or_default()).replace(['\0', '\u{feff}', '\u{fffd}'], "")
+    read_text(project.join(name)).unwrap_or_default()
 }
 
 fn of_go(module: &str) -> BTreeMap<String, Dependency> {

@@ -1,13 +1,13 @@
 //! Recognizes a project of Django, and its settings that are only for development.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use toolchains::Language;
 
-use super::project::{Source, code_lines, sources};
+use super::project::{Source, code_lines, read_text, sources};
 
 pub fn is_project(directory: &Path) -> bool {
-    fs::read_to_string(directory.join("manage.py")).is_ok_and(|script| script.contains("django"))
+    read_text(directory.join("manage.py")).is_ok_and(|script| script.contains("django"))
 }
 
 /// Each setting that must change before the project gets a public host, with its line and the remedy.

@@ -1,6 +1,8 @@
 //! The settings that a project's Dockerfile gives to its container. Without them, programs often fall back to their development mode.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
+
+use super::project::read_text;
 
 /// A name with one of these parts holds a secret.
 const SECRET_PARTS: [&str; 8] = ["PASS", "PW", "PWD", "KEYS", "AUTH", "SALT", "DSN", "PIN"];
@@ -40,7 +42,7 @@ pub struct Environment {
 }
 
 pub fn environment(directory: &Path) -> Environment {
-    fs::read(directory.join("Dockerfile")).map(|bytes| parse(&String::from_utf8_lossy(&bytes))).unwrap_or_default()
+    read_text(directory.join("Dockerfile")).map(|text| parse(&text)).unwrap_or_default()
 }
 
 fn parse(text: &str) -> Environment {
@@ -71,7 +73,7 @@ fn is_secret(name: &str, value: &str) -> bool {
 
 /// The variables of the last stage, including the variables of the stage that it is based on.
 fn last_stage(text: &str) -> BTreeMap<String, String> {
-    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let joined: String =
         lines.map(|line| line.strip_suffix('\\').map_or_else(|| format!("{line}\n"), |start| format!("{start} "))).collect();
     let (mut stages, mut name, mut variables) = (BTreeMap::new(), String::new(), BTreeMap::new());
@@ -104,7 +106,7 @@ mod tests {
     #[test]
     fn the_variables_of_the_last_stage_are_taken_except_secrets() {
         for (text, values, omitted) in [
-            ("\u{feff}FROM python\r\nenv MODE=live \\\r\n  # why\r\n  TITLE=\"My shop\"\r\n", "MODE=live TITLE=My shop", ""),
+            ("FROM python\r\nenv MODE=live \\\r\n  # why\r\n  TITLE=\"My shop\"\r\n", "MODE=live TITLE=My shop", ""),
             ("FROM node\nENV TITLE My shop\nENV TITLE_KEYWORD=a PATH=/bin PYTHONUNBUFFERED=1", "TITLE=My shop TITLE_KEYWORD=a", ""),
             ("FROM node AS base\nENV A=1\nFROM base AS build\nENV B=2\nFROM --platform=x Base\nENV C=3", "A=1 C=3", ""),
             ("FROM node AS build\nENV B=2\nFROM node", "", ""),

@@ -1,11 +1,14 @@
 //! Decides whether a program runs as one process or in several sandboxes, and writes the settings of each form. No search of the sources
 //! can prove that a program keeps no state in memory, so only its owner or its way of being deployed can tell.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use toolchains::Language;
 
-use super::{django, project::SERVERS};
+use super::{
+    django,
+    project::{SERVERS, read_text},
+};
 
 /// How a program runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,8 +27,7 @@ impl Form {
         if language == Language::Python && django::is_project(directory) {
             return Self::Stateless("Django is made for several processes".to_owned());
         }
-        let has_workers =
-            |file: &&str| fs::read_to_string(directory.join(file)).is_ok_and(|text| starts_workers(&commands_in(file, &text)));
+        let has_workers = |file: &&str| read_text(directory.join(file)).is_ok_and(|text| starts_workers(&commands_in(file, &text)));
         let file = ["Procfile", "Dockerfile", "package.json"].into_iter().find(has_workers);
         file.map_or(Self::OneProcess, |file| Self::Stateless(format!("the start command in {file} has several workers")))
     }
@@ -92,7 +94,7 @@ impl Form {
 /// The part of `file` that starts the server.
 fn commands_in(file: &str, text: &str) -> String {
     if file == "package.json" {
-        let package: serde_json::Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+        let package: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
         return ["start:prod", "start"].iter().find_map(|script| package["scripts"][script].as_str()).unwrap_or_default().to_owned();
     }
     text.replace("\r\n", "\n").replace("\\\n", " ")
@@ -117,6 +119,8 @@ fn starts_workers(commands: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

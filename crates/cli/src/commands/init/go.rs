@@ -1,6 +1,6 @@
 //! The app.yaml of a project in Go.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use model::id::Name;
 use serde_json::json;
@@ -9,7 +9,7 @@ use toolchains::Language;
 use super::{
     dockerfile,
     form::Form,
-    project::{names_in, shell_word, watch_list},
+    project::{names_in, read_text, shell_word, watch_list},
 };
 use crate::failure::Failure;
 
@@ -64,13 +64,15 @@ fn find_entry(directory: &Path) -> Result<String, Failure> {
 /// Generators are often main packages that `go build` ignores.
 fn is_main_package(directory: &Path) -> bool {
     let sources = names_in(directory).into_iter().filter(|name| name.ends_with(".go") && !name.ends_with("_test.go"));
-    let mut texts = sources.filter_map(|name| fs::read_to_string(directory.join(name)).ok());
+    let mut texts = sources.filter_map(|name| read_text(directory.join(name)).ok());
     let is_clause = |line: &str| line.split_whitespace().take(2).eq(["package", "main"]);
     texts.any(|text| text.lines().any(is_clause) && !text.contains("//go:build ignore"))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -11,7 +11,7 @@ use super::{
     dockerfile,
     form::Form,
     frameworks::{self, Framework},
-    project::{self, shell_word},
+    project::{self, read_text, shell_word},
 };
 use crate::failure::Failure;
 
@@ -30,14 +30,16 @@ const SOURCES: [&str; 9] =
     ["*.[jt]s", "*.[cm][jt]s", "*.[jt]sx", "*.html", "*.vue", "package*.json", "tsconfig*.json", "*.lock", "*-lock.yaml"];
 
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
-    let text = fs::read_to_string(directory.join("package.json")).context("reading package.json")?;
-    let package: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).context("reading package.json")?;
+    let text = fs::read(directory.join("package.json"))
+        .and_then(|bytes| Ok(model::syntax::text::decode(bytes)?))
+        .context("reading package.json")?;
+    let package: Value = serde_json::from_str(&text).context("reading package.json")?;
     let framework = frameworks::of(&package);
     let entry = entry.or_else(|| Some(framework_entry(framework?, directory, &package))).or_else(|| find_entry(directory, &package));
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
     // A server of the project's own can still serve the files of its framework.
     let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
-    let outputs = outputs_named_by(&fs::read_to_string(directory.join(&entry)).unwrap_or_default(), &package);
+    let outputs = outputs_named_by(&read_text(directory.join(&entry)).unwrap_or_default(), &package);
     let needs_build = framework.is_some() || is_built(&entry, &package) || !outputs.is_empty();
     let script = Framework::build_script(&package).filter(|_| needs_build);
     let build = script.map(|script| format!(" --run {}", shell_word(script))).unwrap_or_default();
@@ -105,7 +107,7 @@ fn find_entry(directory: &Path, package: &Value) -> Option<String> {
     }
     let usual: Vec<String> = package["main"].as_str().into_iter().chain(USUAL_ENTRIES).filter_map(resolve).collect();
     let listens = |text: &str| [".listen(", " serve(", "\nserve("].iter().any(|call| text.contains(call));
-    let is_server = |file: &&String| is_built(file, package) || fs::read_to_string(directory.join(file)).is_ok_and(|text| listens(&text));
+    let is_server = |file: &&String| is_built(file, package) || read_text(directory.join(file)).is_ok_and(|text| listens(&text));
     if let Some(server) = usual.iter().find(is_server) {
         return Some(server.clone());
     }
@@ -143,7 +145,7 @@ fn started_by(script: &str, directory: &Path, package: &Value) -> Vec<String> {
         .filter(|word| !word.starts_with(['-', '/']) && !["", "."].contains(word));
     let entry_of = |word: &str| {
         let is_process_file = command.contains("pm2") && (word.contains(".config.") || !is_script(word));
-        if is_process_file { pm2_script(&fs::read_to_string(directory.join(word)).ok()?) } else { Some(word.to_owned()) }
+        if is_process_file { pm2_script(&read_text(directory.join(word)).ok()?) } else { Some(word.to_owned()) }
     };
     words.filter_map(entry_of).collect()
 }

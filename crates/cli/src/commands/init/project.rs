@@ -73,16 +73,21 @@ pub fn files_with(project: &Path, extensions: &[&str]) -> Vec<Source> {
             if metadata.is_dir() && !SKIPPED.contains(&name.as_str()) && !absolute.join("pyvenv.cfg").exists() {
                 directories.push_back(path);
             } else if metadata.is_file() && is_source && metadata.len() <= SOURCE_BYTES_MAX {
-                found.extend(fs::read_to_string(absolute).ok().map(|text| Source { path: path.to_string_lossy().into_owned(), text }));
+                found.extend(read_text(absolute).ok().map(|text| Source { path: path.to_string_lossy().into_owned(), text }));
             }
         }
     }
     found
 }
 
+/// A file of the project, for searching it. A character in another encoding must not hide the rest of the file.
+pub fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
+    Ok(model::syntax::text::decode_lossy(&fs::read(path)?).into_owned())
+}
+
 /// The lines that are not comments, with their numbers.
 pub fn code_lines(text: &str) -> impl Iterator<Item = (&str, u32)> {
-    text.trim_start_matches('\u{feff}').lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with(['/', '#', '*']))
 }
 
 pub fn names_in(directory: &Path) -> Vec<String> {
@@ -105,4 +110,20 @@ pub fn watch_list(project: &Path, patterns: &[&str], outputs: &[&str]) -> serde_
 pub fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._/:-".contains(letter));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_found_in_any_encoding() {
+        let project = tempfile::tempdir().unwrap();
+        let of_powershell = "\u{feff}import a\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [of_powershell, "\u{feff}import a\r\n".into(), b"# K\xf6ln\nimport a\n".to_vec()] {
+            fs::write(project.path().join("app.py"), bytes).unwrap();
+            let found = files_with(project.path(), &[".py"]);
+            assert_eq!(code_lines(&found[0].text).map(|(line, _)| line).collect::<Vec<_>>(), ["import a"]);
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The app.yaml of a project in Python.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use model::id::Name;
 use serde_json::json;
@@ -9,7 +9,7 @@ use toolchains::Language;
 use super::{
     dependencies, dockerfile,
     form::Form,
-    project::{self, SERVERS, shell_word},
+    project::{self, SERVERS, read_text, shell_word},
     verdict,
 };
 use crate::failure::Failure;
@@ -38,7 +38,7 @@ struct Start {
 
 pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
     let Start { application, settings } =
-        COMMAND_FILES.iter().find_map(|file| start_in(&fs::read_to_string(directory.join(file)).ok()?)).unwrap_or_default();
+        COMMAND_FILES.iter().find_map(|file| start_in(&read_text(directory.join(file)).ok()?)).unwrap_or_default();
     let settings: BTreeMap<_, _> =
         static_files(directory).into_iter().chain(dockerfile::environment(directory).values).chain(settings).collect();
     let entry = entry.or(Some(application).filter(|named| !named.is_empty())).or_else(|| find_entry(directory));
@@ -105,7 +105,7 @@ fn application_in(word: &str) -> Option<String> {
 
 fn find_entry(directory: &Path) -> Option<String> {
     let of_django = || {
-        let script = fs::read_to_string(directory.join("manage.py")).ok()?;
+        let script = read_text(directory.join("manage.py")).ok()?;
         let settings = script.split_once("DJANGO_SETTINGS_MODULE")?.1.split(['"', '\'']).nth(2)?;
         let package = settings.split('.').next()?;
         directory.join(package).join("wsgi.py").is_file().then(|| format!("{package}.wsgi:application"))
@@ -128,6 +128,8 @@ fn only_application(directory: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
     use crate::input::documents::{Documents, FileArgs};
 

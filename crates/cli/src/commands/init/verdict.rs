@@ -143,7 +143,7 @@ mod tests {
             &[app, ("requirements.txt", "NumPy\r\npydantic[email] == 1.9.0\r\n")],
             &["app.py:1: numpy has", "app.py:2: pydantic 1.9.0 is"],
         );
-        check(&[app, ("requirements.txt", "n\0u\0m\0p\0y\0\r\0\n\0")], &["app.py:1: numpy has"]);
+        check(&[app, ("requirements.txt", "\u{feff}numpy\r\n")], &["app.py:1: numpy has"]);
         check(&[app, ("pyproject.toml", "[project]\ndependencies = [\"pydantic==2.12\", \"numpy>2\"]")], &["app.py:1: numpy has"]);
         let lock = "package = [{name = 'fastapi', dependencies = [{name = 'pydantic'}]}, {name = 'pydantic', version = '2.11.7'}, {name = 'numpy'}]";
         let description = "project.dependencies = ['fastapi']\ndependency-groups.dev = ['numpy']";
