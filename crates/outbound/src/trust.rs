@@ -288,10 +288,14 @@ mod tests {
                 ("db.example", 2010, "not valid yet"),
             ] {
                 let issued = params(IsCa::NoCa, name, None).signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
-                // An exact match needs no valid signature, so the version field can be overwritten.
                 let mut der = issued.der().to_vec();
-                let field = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
-                der[field + 4] = version - 1;
+                if version == 1 {
+                    // Removes the version field, and shortens the two sequences around it. An exact match needs no valid signature.
+                    let field = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+                    der.drain(field..field + 5);
+                    der[3] -= 5;
+                    der[field - 1] -= 5;
+                }
                 let certificate = CertificateDer::from(der);
                 check(Verification::Full(TrustStore::empty().with_certificates([certificate.clone()])), &certificate, year, expected);
                 check(Verification::Full(TrustStore::empty()), &certificate, 2030, "certificate");
