@@ -179,8 +179,7 @@ where
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
     tasks.spawn(memory_capacity::pause_uploads(memory, engine.clone(), gateway.clone()));
-    let (broadcaster, is_private) =
-        (Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry), settings.privacy_exceptions.is_dev());
+    let (broadcaster, is_private) = (Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry), settings.is_dev());
     engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster, is_private }));
     let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());

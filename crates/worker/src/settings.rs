@@ -23,13 +23,6 @@ pub struct PrivacyExceptions {
     pub plain_http: bool,
 }
 
-impl PrivacyExceptions {
-    /// Whether the node is `shoal dev`, and answers only its developer.
-    pub(crate) fn is_dev(self) -> bool {
-        self.plain_http && !self.public_localhost
-    }
-}
-
 /// Settings of a worker as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -73,6 +66,13 @@ pub struct Settings {
     /// How the workers before this one have ended, if they keep dying.
     #[serde(default)]
     pub crash_loop: Option<String>,
+}
+
+impl Settings {
+    /// Whether the node is `shoal dev`, and answers only its developer.
+    pub(crate) fn is_dev(&self) -> bool {
+        self.privacy_exceptions.plain_http && !self.privacy_exceptions.public_localhost
+    }
 }
 
 /// Settings, sockets and descriptors of a worker.

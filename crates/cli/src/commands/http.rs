@@ -176,8 +176,8 @@ async fn print(
     let mut ends_line = true;
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame.context("reading the body").map_err(Failure::from)?.into_data() {
-            if let Some(problem) = out_of_reach.as_ref().filter(|_| head.status == 404 && String::from_utf8_lossy(&data).contains("E0501"))
-            {
+            let has_no_route = || head.status == 404 && String::from_utf8_lossy(&data).contains(Code::E0501.as_str());
+            if let Some(problem) = out_of_reach.as_ref().filter(|_| has_no_route()) {
                 return Err(Failure::from_problem(problem.clone()));
             }
             ends_line = data.ends_with(b"\n");
