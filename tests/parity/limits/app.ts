@@ -6,6 +6,7 @@ import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 let responses = 0;
+const timers: NodeJS.Timeout[] = [];
 
 http
   .createServer({ requestTimeout: 2000 }, async (request, response) => {
@@ -16,8 +17,10 @@ http
       await fetch(`${process.env.PEER}/credit`);
     }
     // It never responds, and its timer keeps the program from becoming idle.
-    if (request.url === "/poll") return void (await fetch(`${process.env.PEER}/waiting`).finally(() => setInterval(() => {}, 1000)));
+    if (request.url === "/poll")
+      return void timers.push(await fetch(`${process.env.PEER}/waiting`).then(() => setInterval(() => {}, 1000)));
     if (request.url === "/poll/patient") return;
+    if (request.url === "/large") timers.splice(0).forEach(clearInterval);
     if (request.url === "/large") seen.push(`${responses++}`.padEnd(4 << 20));
     if (request.url === "/scratch") for (const file of ["/tmp/page.cache", "/tmp/scratch/notes"]) fs.writeFileSync(file, "");
     if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");
