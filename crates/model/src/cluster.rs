@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::kinds::{
-    app::COMPONENT,
     common::Metadata,
     shape::{Shape, record, record_of},
 };
@@ -19,9 +18,6 @@ pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Where Let's Encrypt publishes the terms to which an account agrees.
 pub const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
-
-/// Marks a Cluster from which a server has removed `logins` for a client that cannot read them. Such a Cluster cannot be applied.
-pub const INCOMPLETE_ANNOTATION: &str = "shoal.dev/incomplete";
 
 /// What holds for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -50,12 +46,6 @@ record! {
         "logins": Shape::List(&Shape::Record(&LOGIN_RULE)) => optional logins: Vec<LoginRule>,
         /// The limit of the data that the servers hold.
         "storage": record_of!(STORAGE) => optional storage: Option<StorageSpec>,
-        /// Registries by host.
-        "registries": Shape::Map(&Shape::Record(&REGISTRY)); retired("remove it: the command line pulls `source: oci://…`, with the login of `docker login`"),
-        /// Where logs and traces are sent.
-        "drains": record_of!(DRAINS); retired("remove it; start each node with `--otlp URL` for traces, and read logs with   shoal logs"),
-        /// Merged into every component of every app.
-        "defaults": Shape::Partial(&COMPONENT); retired("write `limits` in a Namespace, or `defaults` in an App"),
     }
 }
 
@@ -75,34 +65,6 @@ record! {
     pub STORAGE "Storage" as StorageSpec {
         /// The limit of their combined `maxBytes`: 1Mi to 4Gi. Every server holds all this data in memory, and needs twice as much while it catches up.
         "maxBytes": Shape::Size; default("1Gi") => max_bytes: Bytes,
-    }
-}
-
-record! {
-    /// A registry.
-    pub REGISTRY "Registry" {
-        /// The Secret with its credentials.
-        "secret": Shape::Name; required(),
-    }
-}
-
-record! {
-    /// Where logs and traces are sent.
-    pub DRAINS "Drains" {
-        /// For logs.
-        "logs": Shape::List(&Shape::Record(&DRAIN)),
-        /// For traces.
-        "traces": Shape::List(&Shape::Record(&DRAIN)),
-    }
-}
-
-record! {
-    /// A receiver.
-    pub DRAIN "Drain" {
-        /// Its address.
-        "url": Shape::Text; required(),
-        /// The Secret with its credentials.
-        "secret": Shape::Name,
     }
 }
 

@@ -48,7 +48,7 @@ codes! {
     E0104 "duplicate key"
     E0105 "missing field"
     E0106 "invalid value"
-    E0107 "not supported yet, or retired"
+    E0107 "not supported yet"
     E0108 "manifest too large"
     E0109 "a Kubernetes kind"
     E0110 "unknown kind or apiVersion"

@@ -22,12 +22,8 @@ record! {
         "http": Shape::Names(&Shape::Record(&HTTP_LINK)) => optional http: BTreeMap<Name, HttpLink>,
         /// Buckets of a Store, which the guest reaches as `http://NAME.internal/KEY` or opens as NAME with a key-value interface.
         "store": Shape::Names(&Shape::Record(&STORE_LINK)) => optional store: BTreeMap<Name, StoreLink>,
-        /// Another name for `store`.
-        "wasi:keyvalue": Shape::Map(&Shape::Record(&STORE_LINK)); retired("write `store` instead"),
         /// Topics of a Queue, which the guest publishes to with `POST http://NAME.internal/TOPIC`.
         "queue": Shape::Names(&Shape::Record(&QUEUE_LINK)) => optional queue: BTreeMap<Name, QueueLink>,
-        /// Another name for `queue`.
-        "shoal:messaging": Shape::Map(&Shape::Record(&QUEUE_LINK)); retired("write `queue` instead"),
     }
 }
 

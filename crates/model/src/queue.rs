@@ -40,10 +40,6 @@ record! {
         "topics": Shape::Names(&Shape::Record(&TOPIC)); required() => topics: BTreeMap<Name, Topic>,
         /// Keep the messages in PostgreSQL. If omitted, the servers hold them in memory.
         "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
-        /// What happens to the messages when the Queue is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete queue NAME --with-data` deletes the messages"),
-        /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text); retired("remove it: links stay within a namespace; share the messages through a component with a route, which checks a key from `secrets`"),
     }
 }
 
@@ -86,8 +82,6 @@ record! {
         "topic": Shape::Name; required() => topic: Name,
         /// The path of the request.
         "path": Shape::Text; default("/") => path: String,
-        /// Instances of one group share the messages.
-        "group": Shape::Text; retired("remove it: the instances of a component share its messages, and every component gets each message"),
         /// Messages that one instance handles at once.
         "maxInFlight": Shape::Integer { min: 1, max: MESSAGES_IN_FLIGHT_MAX as u64 }; default("16") => max_in_flight: u32,
         /// How many times a failed message is retried. The delay starts at 1 s and doubles up to 5 minutes.

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    kinds::shape::{RetiredWord, Shape, record, record_of},
+    kinds::shape::{Shape, record, record_of},
     limits::GATE_REQUESTS_MAX,
     quantity::{Millis, Percent},
 };
@@ -14,7 +14,7 @@ record! {
     /// How a new revision takes over. If omitted, it is tried on real requests, watched after the switch, and rolled back if it fails them.
     pub ROLLOUT "Rollout" as RolloutSpec {
         /// `rolling` switches all traffic at once, `canary` in `steps`, and `blueGreen` after `shoal rollout promote`. With `steps` the default is `canary`.
-        "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") retired_word(RECREATE) => strategy: Strategy,
+        "strategy": Shape::Word(&["rolling", "canary", "blueGreen"]); default("rolling") => strategy: Strategy,
         /// The steps of a canary. If omitted, 10 and 50 percent, for a minute each.
         "steps": Shape::List(&Shape::Record(&STEP)) => optional steps: Vec<Step>,
         /// How long the old revision stays ready after the switch, to take the traffic back.
@@ -23,17 +23,6 @@ record! {
         "gate": record_of!(GATE); default("{}") => gate: Gate,
         /// With `false` a failed gate only pauses the steps and records an event, and no request is sent to the old revision in place of the new one. With a `volume`, the default is `false`.
         "autoRollback": Shape::Boolean; default("true") => auto_rollback: bool,
-        /// Instances above the desired number during a rollout, at least 1.
-        "maxSurge": Shape::CountOrPercent; default("25%") retired("remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity")
-            misleading("a new revision starts all its instances at once, beside the old ones"),
-        /// Instances that may be unavailable during a rollout.
-        "maxUnavailable": Shape::CountOrPercent; default("0") retired("remove it: the old instances serve until the new ones are ready, and a rollout needs no extra capacity"),
-        /// How long an instance must be healthy before it counts as ready.
-        "healthyAfter": Shape::Duration; default("1s") retired("remove it: a new revision is judged by real requests; `rollout.gate` and `rollout.watch` set how strictly and how long")
-            misleading("an instance counts as soon as it is ready"),
-        /// How long without progress until the rollout has failed; compiling, holding and pausing do not count.
-        "deadline": Shape::Duration; default("5m") retired("remove it; limit the wait with   shoal apply --timeout 5m   and give up with   shoal rollout abort")
-            misleading("a rollout that makes no progress keeps waiting, and does not fail"),
     }
 }
 
@@ -85,11 +74,6 @@ pub enum Split {
     Watch,
 }
 
-const RECREATE: RetiredWord = RetiredWord {
-    word: "recreate",
-    instead: "write   strategy: rolling   which needs no extra capacity: on a full node a new instance takes over the memory of an old one",
-};
-
 const CANARY_STEPS: [Step; 2] = [Step { weight: 10, hold: Some(Millis(60_000)) }, Step { weight: 50, hold: Some(Millis(60_000)) }];
 
 impl RolloutSpec {
@@ -99,7 +83,7 @@ impl RolloutSpec {
         &USUAL
     }
 
-    /// Whether it is left out of the canonical form, which earlier versions then read.
+    /// Whether it is left out of the canonical form.
     pub fn is_usual(&self) -> bool {
         self == Self::usual()
     }

@@ -38,10 +38,6 @@ record! {
         "buckets": Shape::Names(&Shape::Record(&BUCKET)); required() => buckets: BTreeMap<Name, Bucket>,
         /// Keep the data in PostgreSQL. If omitted, the servers hold it in memory.
         "provider": record_of!(PROVIDER) => optional provider: Option<Provider>,
-        /// What happens to the data when the Store is deleted.
-        "onDelete": Shape::Word(&["retain", "delete"]); default("retain") retired("remove it: only `shoal delete store NAME --with-data` deletes the data"),
-        /// Apps of other namespaces that may link to it.
-        "allowFrom": Shape::List(&Shape::Text); retired("remove it: links stay within a namespace; share the data through a component with a route, which checks a key from `secrets`"),
     }
 }
 

@@ -102,13 +102,8 @@ record! {
         "max": Shape::Integer { min: 1, max: REPLICAS_MAX as u64 }; default("100"),
         /// The autoscaling target.
         "target": record_of!(TARGET),
-        /// The deviation from the target that causes no scaling.
-        "tolerance": Shape::Percent; default("10%") retired("remove it: the number of instances has a margin built in, and `stabilize.down` delays scaling down")
-            misleading("the margin around the target is built in, and is not a fixed percentage"),
         /// The stabilization window before the number of instances changes.
         "stabilize": record_of!(STABILIZE),
-        /// The idle time after which the last instance stops.
-        "idleAfter": Shape::Duration; default("60s") retired("write `stabilize.down` instead: with `min: 0` a component is idle after that time"),
         /// One instance on every node.
         "perNode": Shape::Boolean; default("false"),
     }
@@ -119,22 +114,12 @@ record! {
     pub TARGET "Target" [["concurrency"], ["rps"], ["cpu"], ["queueLag"], ["p95Latency"]] {
         /// Concurrent requests per instance, or a percentage of `maxInFlight`.
         "concurrency": Shape::CountOrPercent; default("70%"),
-        /// Requests per second per instance.
-        "rps": Shape::AT_LEAST_ONE; retired("write `concurrency` instead: requests per second times the duration of a request in seconds"),
-        /// Percentage of the reserved CPU.
-        "cpu": Shape::Percent; retired("remove it: CPU usage always scales a component that has `min` and `max`"),
-        /// Messages waiting per instance.
-        "queueLag": Shape::AT_LEAST_ONE; retired("remove it: the lag of `triggers.messages` scales the component by itself"),
-        /// The 95th percentile of the time until response headers.
-        "p95Latency": Shape::Duration; retired("write `concurrency` instead: slower responses raise it, and more instances do not fix a slow database"),
     }
 }
 
 record! {
     /// How long the load must stay low before scaling down.
     pub STABILIZE "Stabilize" {
-        /// The delay before scaling up.
-        "up": Shape::Duration; default("0s") retired("remove it: instances start in milliseconds, so they are added at once; `scale.max` limits how many"),
         /// The delay before scaling down. Scaling up is immediate.
         "down": Shape::Duration; default("60s"),
     }

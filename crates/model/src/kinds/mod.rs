@@ -16,7 +16,7 @@ pub use data::SECRET;
 pub use grants::SecretReference;
 pub use kind::Kind;
 pub use namespace::QUOTA;
-pub use shape::{Field, Record, RetiredWord, Shape};
+pub use shape::{Field, Record, Shape};
 
 /// The `apiVersion` of every document.
 pub const API_VERSION: &str = "shoal.dev/v1";

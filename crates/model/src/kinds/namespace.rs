@@ -18,8 +18,6 @@ record! {
         "egress": record_of!(ALLOWED_EGRESS); removable(),
         /// An allowlist of imported interfaces: `wasi:keyvalue/store`, or `wasi:keyvalue` for all of a package.
         "interfaces": record_of!(ALLOWED); removable(),
-        /// Registries its sources may come from: none so far, because sources are files and digests.
-        "registries": Shape::List(&Shape::Text); retired("remove it: sources are files and digests, and come from no registry"),
     }
 }
 

@@ -88,14 +88,6 @@ pub struct Field {
     pub required: bool,
     /// Its value when it is left out, as YAML.
     pub default: Option<&'static str>,
-    /// Whether it will not be built: it is refused unless it holds its default, and is not shown.
-    pub retired: bool,
-    /// What to do instead of writing a refused value; a way that works in this version.
-    pub instead: &'static str,
-    /// What happens in place of what its accepted default promises.
-    pub misleading: Option<&'static str>,
-    /// A word that it no longer takes.
-    pub retired_word: Option<RetiredWord>,
     /// Whether a printed manifest has it also where it holds its default.
     pub printed: bool,
     /// Whether the canonical form leaves it out where it holds its default.
@@ -104,21 +96,7 @@ pub struct Field {
     pub removable: bool,
 }
 
-/// A value of a field that will not be built.
-#[derive(Debug, Clone, Copy)]
-pub struct RetiredWord {
-    /// The value.
-    pub word: &'static str,
-    /// What to do instead, and why.
-    pub instead: &'static str,
-}
-
 impl Record {
-    /// The fields that are shown to users: all but the retired ones.
-    pub fn listed(&self) -> impl Iterator<Item = &'static Field> + use<> {
-        self.fields.iter().filter(|field| !field.retired)
-    }
-
     /// The field called `name`.
     pub fn field(&self, name: &str) -> Option<&'static Field> {
         self.fields.iter().find(|field| field.name == name)
@@ -131,22 +109,9 @@ impl Record {
 }
 
 impl Field {
-    /// A field in effect that may be left out.
+    /// A field that may be left out.
     pub const fn new(name: &'static str, doc: &'static [&'static str], shape: Shape) -> Self {
-        Self {
-            name,
-            doc,
-            shape,
-            required: false,
-            default: None,
-            retired: false,
-            instead: "",
-            misleading: None,
-            retired_word: None,
-            printed: false,
-            omit_default: false,
-            removable: false,
-        }
+        Self { name, doc, shape, required: false, default: None, printed: false, omit_default: false, removable: false }
     }
 
     /// It must be there.
@@ -171,30 +136,6 @@ impl Field {
     pub const fn removable(mut self) -> Self {
         self.removable = true;
         self
-    }
-
-    /// It will not be built. Anything but its default is refused, with `instead` as the help: what to do, and why.
-    pub const fn retired(mut self, instead: &'static str) -> Self {
-        self.retired = true;
-        self.instead = instead;
-        self
-    }
-
-    /// Its default is accepted with a warning, because `fact` holds and not what the default promises.
-    pub const fn misleading(mut self, fact: &'static str) -> Self {
-        self.misleading = Some(fact);
-        self
-    }
-
-    /// It refuses this word with a reason, and not as an unknown one.
-    pub const fn retired_word(mut self, word: RetiredWord) -> Self {
-        self.retired_word = Some(word);
-        self
-    }
-
-    /// Whether its value does something and is part of the canonical form.
-    pub const fn is_in_effect(&self) -> bool {
-        !self.retired
     }
 
     /// A printed manifest has it also where it holds its default.
@@ -260,8 +201,8 @@ impl Shape {
 
 /// The first fields of `record`: all of them would make a long sentence.
 fn names(record: &Record) -> String {
-    let mut names: Vec<&str> = record.listed().map(|field| field.name).take(4).collect();
-    if record.listed().count() > names.len() {
+    let mut names: Vec<&str> = record.fields.iter().map(|field| field.name).take(4).collect();
+    if record.fields.len() > names.len() {
         names.push("…");
     }
     names.join(", ")
@@ -279,7 +220,7 @@ fn text(lines: &[&str]) -> String {
 /// ```
 ///
 /// With `as Type` behind the name it also declares the struct of a parsed manifest, with a member for each field that has a `=> member: Type`. Its serde form is the
-/// canonical JSON, so the order of members must stay. Write a new one as `=> optional member: Type`: older servers read apps that do not use it.
+/// canonical JSON, so the order of members must stay. Write a new one as `=> optional member: Type`: an app that does not use it then keeps its identity.
 macro_rules! record {
     ($(#[doc = $doc:literal])+ pub $static:ident $name:literal $([$($group:expr),+])? { $($fields:tt)* }) => {
         $crate::kinds::shape::record!(@fields { [$($doc),+] $static $name [$($(&$group),+)?] } [] [] $($fields)*);

@@ -289,8 +289,7 @@ pub(super) fn complete(record: &'static Record, values: &Json) -> Map<String, Js
         Some(value) => canonical(field.shape, value),
         None => field.required.then(|| placeholder(field.shape)),
     };
-    let fields = record.fields.iter().filter(|field| field.is_in_effect());
-    fields.filter_map(|field| Some((field.name.to_owned(), value(field)?))).collect()
+    record.fields.iter().filter_map(|field| Some((field.name.to_owned(), value(field)?))).collect()
 }
 
 /// The canonical form of a value; none for one that means the same as leaving it out.

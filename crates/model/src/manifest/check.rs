@@ -439,7 +439,7 @@ impl Check {
         let mut owners: HashMap<RouteKeyV1, String> = HashMap::new();
         for (name, component) in &app.spec.components {
             for (index, route) in component.routes.iter().enumerate() {
-                // A route with a word in the place of the parameter would win, and so would any wider one on an older node.
+                // A route with a word in the place of the parameter would win.
                 let admits_others = |other: &Route| other.redirect.is_none() && other.auth() != route.auth();
                 if route.parameters && route.auth().is_some() && component.routes.iter().any(admits_others) {
                     let message =

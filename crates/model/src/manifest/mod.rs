@@ -1,6 +1,7 @@
 //! Manifest text to apps and back. Owns the way from YAML to the canonical form: read, lay overlays over, put variables in, merge `defaults`, hold against
 //! the tables, build, check. All problems are reported together. Must never touch a file or a server: the caller brings the texts.
 
+mod alternatives;
 mod build;
 mod check;
 mod data;

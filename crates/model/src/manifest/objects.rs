@@ -111,10 +111,6 @@ pub(super) fn cluster(cluster: &Cluster) -> Vec<Finding> {
     if metadata.namespace.as_str() != DEFAULT_NAMESPACE {
         wrong("metadata.namespace".to_owned(), "the Cluster cannot have a namespace".to_owned(), "remove `namespace`");
     }
-    if metadata.annotations.contains_key(cluster::INCOMPLETE_ANNOTATION) {
-        let message = "this Cluster was read by a client older than 0.4, and applying it would remove `logins`".to_owned();
-        wrong("metadata.annotations".to_owned(), message, "upgrade the client, and start from   shoal get cluster -o yaml");
-    }
     let directory = spec.acme_directory();
     if !Url::parse(directory).is_some_and(|url| url.is_secure()) || directory.len() > limits::PATH_BYTES_MAX {
         let help = "write the https:// address that the issuer names for ACME clients";

@@ -64,6 +64,7 @@ fn routed(routes: &str) -> String {
     hello(&format!("{{source: ./hello.wasm, routes: {routes}}}"))
 }
 
+mod alternatives;
 mod egress_warnings;
 mod form;
 mod jobs;
@@ -75,7 +76,6 @@ mod policies;
 mod properties;
 mod refusals;
 mod resource_defaults;
-mod retired;
 mod rollout;
 mod routes;
 mod schedules;

@@ -16,7 +16,7 @@ use crate::{
     id::{Digest, InvalidId, Name},
     kinds::{
         self, METADATA,
-        shape::{Field, Record, RetiredWord, Shape},
+        shape::{Field, Record, Shape},
     },
     links::LinkTarget,
     omitted::UNRESTRICTED,
@@ -75,9 +75,6 @@ impl Walk {
             if entry.node.is_null() && !field.required {
                 continue;
             }
-            if self.retired(field, entry, &path) {
-                continue;
-            }
             let is_removed = field.removable && entry.node.text() == Some(UNRESTRICTED);
             let value = if is_removed { Some(Json::Null) } else { self.entry(field.shape, entry, &path) };
             values.extend(value.map(|value| (entry.key.clone(), value)));
@@ -89,26 +86,6 @@ impl Walk {
         }
         self.exclusive(record, node, path);
         Json::Object(values)
-    }
-
-    /// Whether `entry` has a retired field or word. Refuses it unless it holds the default.
-    fn retired(&mut self, field: &'static Field, entry: &Entry, path: &str) -> bool {
-        if let Some(RetiredWord { word, instead }) = field.retired_word.filter(|retired| entry.node.text() == Some(retired.word)) {
-            let problem = Problem::new(Code::E0107, format!("the value `{word}` of {} is retired", object(path)));
-            self.report(problem.label("no longer part of the format").help(instead), path, &entry.node.place);
-            return true;
-        }
-        if !field.retired {
-            return false;
-        }
-        // What else is wrong with the value is left out: mending it would only lead to this refusal.
-        let mut inner = Self::default();
-        let value = inner.entry(field.shape, entry, path);
-        if !(inner.problems.is_empty() && value.is_some_and(|value| is_default(field, &value))) {
-            let problem = Problem::new(Code::E0107, format!("{} is retired", object(path)));
-            self.report(problem.label("no longer part of the format").help(field.instead), path, &entry.key_place);
-        }
-        true
     }
 
     fn map(&mut self, inner: Shape, entries: &[Entry], path: &str) -> Json {
@@ -251,7 +228,9 @@ impl Walk {
             _ => format!("one of {}", words.join(", ")),
         };
         let problem = Problem::new(Code::E0106, format!("{} is `{text}`, and it must be {choice}", object(path)));
-        let help = near(text, words.iter().copied()).map_or_else(|| format!("write {choice}"), |word| format!("did you mean `{word}`?"));
+        let guess =
+            || near(text, words.iter().copied()).map_or_else(|| format!("write {choice}"), |word| format!("did you mean `{word}`?"));
+        let help = super::alternatives::of_word(words, text).map_or_else(guess, str::to_owned);
         self.report(problem.label("not an allowed value").help(help), path, &node.place);
         None
     }
@@ -365,15 +344,15 @@ impl Walk {
     fn unknown(&mut self, record: &Record, entry: &Entry, path: &str) {
         let key = entry.key.as_str();
         let problem = Problem::new(Code::E0102, format!("unknown field `{key}` in {}", object(path)));
-        // Advice must not lead to a field that is refused next.
-        let in_effect = |field: &&Field| field.is_in_effect();
-        let has_it = |field: &&Field| field.shape.record().and_then(|inner| inner.field(key)).is_some_and(Field::is_in_effect);
-        let inside = record.fields.iter().filter(in_effect).find(has_it);
-        let names = || record.listed().map(|field| field.name);
+        let has_it = |field: &&Field| field.shape.record().is_some_and(|inner| inner.field(key).is_some());
+        let inside = record.fields.iter().find(has_it);
+        let names = || record.fields.iter().map(|field| field.name);
         let problem = if key == "<<" {
             merge_key(problem, path)
         } else if let Some((_, name)) = false_space(key) {
             problem.label(format!("it contains {name}")).help(FALSE_SPACE_HELP)
+        } else if let Some(help) = super::alternatives::of_field(record.name, key) {
+            problem.label("unknown field").help(help)
         } else if let Some(name) = super::wording::foreign(key).filter(|name| record.field(name).is_some()) {
             problem.label(format!("here it is called `{name}`")).help(format!("write `{name}`"))
         } else if let Some(name) = near(key, names()) {
@@ -383,7 +362,7 @@ impl Walk {
         } else if record.fields.is_empty() {
             problem.label("no fields are allowed here").help("remove it")
         } else {
-            let known = record.fields.iter().filter(in_effect).map(|field| field.name).collect::<Vec<_>>().join(", ");
+            let known = names().collect::<Vec<_>>().join(", ");
             problem.label("unknown field").help(format!("the fields are {known}"))
         };
         self.report(problem, &join(path, key), &entry.key_place);
@@ -433,21 +412,6 @@ pub(super) fn merge_key(problem: Problem, path: &str) -> Problem {
     problem.label("merge keys are not supported").help(help)
 }
 
-/// Whether `value` means the same as leaving the field out.
-fn is_default(field: &'static Field, value: &Json) -> bool {
-    if default_of(field).is_some_and(|default| default == value) {
-        return true;
-    }
-    match (value, field.shape.record()) {
-        (Json::Object(values), Some(record)) if !field.shape.is_map() => {
-            values.iter().all(|(name, value)| record.field(name).is_some_and(|field| is_default(field, value)))
-        }
-        (Json::Object(values), _) => values.is_empty(),
-        (Json::Array(values), _) => values.is_empty() && field.default.is_none(),
-        _ => false,
-    }
-}
-
 /// `field` with something in place of its value.
 fn line_of(field: &Field) -> String {
     let value = match field.shape {
@@ -460,9 +424,9 @@ fn line_of(field: &Field) -> String {
     format!("{}: {value}", field.name)
 }
 
-/// `record` with its first field that is in effect.
+/// `record` with its first field.
 fn example(record: &Record) -> String {
-    let field = record.fields.iter().find(|field| field.is_in_effect());
+    let field = record.fields.first();
     format!("{{{}}}", field.map(line_of).unwrap_or_default())
 }
 

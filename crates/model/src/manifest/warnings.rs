@@ -1,21 +1,7 @@
 //! What a manifest may say and better would not: what does nothing, and secrets in it. Owns the words of these warnings; must never refuse anything.
 
-use super::{
-    field_path::{component_path, join},
-    places::Places,
-    wording::object,
-};
-use crate::{
-    Code,
-    app::App,
-    egress::NoEffect,
-    kinds::{COMPONENT, Record, Shape},
-    limits::TIMEOUT_DEFAULT,
-    object::Secret,
-    problem::Problem,
-    rollout::ROLLOUT,
-    scale::{AutoScale, Scale},
-};
+use super::{field_path::component_path, places::Places};
+use crate::{Code, app::App, egress::NoEffect, limits::TIMEOUT_DEFAULT, object::Secret, problem::Problem};
 
 /// Rules of `app` without effect, and routes that are stricter than they seem. `closed` are the cluster's own sockets, each a `HOST:PORT`; none where no server was asked.
 pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
@@ -43,8 +29,7 @@ pub fn warnings(app: &App, closed: &[String]) -> Vec<Problem> {
     warnings
 }
 
-/// Timeouts that are written in the manifest with `places`, while another one counts, and written defaults of retired fields that promise
-/// what does not happen.
+/// Timeouts that are written in the manifest with `places`, while another one counts.
 pub fn written_without_effect(app: &App, places: &Places) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (name, component) in &app.spec.components {
@@ -70,47 +55,7 @@ pub fn written_without_effect(app: &App, places: &Places) -> Vec<Problem> {
             }
         }
     }
-    warnings.extend(misleading_defaults(app, places));
     warnings
-}
-
-/// The manifest was accepted, so a retired field that is written in it holds its default.
-fn misleading_defaults(app: &App, places: &Places) -> Vec<Problem> {
-    let mut warnings = Vec::new();
-    misleading_fields(&ROLLOUT, "spec.rollout", places, &mut warnings);
-    for (name, component) in &app.spec.components {
-        misleading_fields(&COMPONENT, &join("spec.components", name.as_str()), places, &mut warnings);
-        // Both have the same default, so `idleAfter` is true until `stabilize.down` is changed.
-        let path = component_path(name.as_str(), "scale.idleAfter");
-        if let Scale::Auto(AutoScale { down_after, .. }) = component.scale
-            && down_after != AutoScale::default().down_after
-            && places.is_written(&path)
-        {
-            warnings.push(without_effect(path, &format!("`stabilize.down` applies instead, which is {down_after}"), "remove it"));
-        }
-    }
-    warnings
-}
-
-fn misleading_fields(record: &Record, path: &str, places: &Places, warnings: &mut Vec<Problem>) {
-    for field in record.fields {
-        let path = join(path, field.name);
-        match (field.misleading, field.shape) {
-            _ if !places.is_written(&path) => {}
-            (Some(fact), _) => warnings.push(without_effect(path, fact, field.instead)),
-            (None, Shape::Record(inner)) => misleading_fields(inner, &path, places, warnings),
-            (None, Shape::List(Shape::Record(inner))) => {
-                for item in (0..).map(|index: usize| format!("{path}[{index}]")).take_while(|item| places.is_written(item)) {
-                    misleading_fields(inner, &item, places, warnings);
-                }
-            }
-            (None, _) => {}
-        }
-    }
-}
-
-fn without_effect(path: String, fact: &str, help: &str) -> Problem {
-    Problem::new(Code::E0107, format!("{} is retired and has no effect: {fact}", object(&path))).at(path).help(help)
 }
 
 /// Which values of `secret` stand in its manifest. To be asked before the others are read and put beside them.

@@ -35,9 +35,6 @@ record! {
         "idleTimeout": Shape::Duration; default("5m") => idle_timeout: Millis,
         /// Largest request body. For an upstream the default is 1Gi.
         "maxBody": Shape::Size; default("10Mi") => max_body: Bytes,
-        /// When a request is tried again.
-        "retry": record_of!(RETRY); retired("remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client")
-            misleading("the gateway retries by fixed rules, with a different number of attempts and no retry budget"),
         /// Who may call it. The component gets the caller in `x-shoal-caller`. `none` makes it public where another route has `auth`.
         "auth": Shape::WordOr(&["none"], &AUTH) => optional auth: RouteAuth,
         /// How many requests a client may make, at all gateways together.
@@ -56,10 +53,6 @@ record! {
         "hashBy": Shape::Text => optional hash_by: Option<String>,
         /// Accept WebSockets. The gateway holds the connections, and the component gets one POST for each event.
         "websocket": Shape::Boolean; default("false") => optional websocket: bool,
-        /// Keep a client on one instance.
-        "sticky": Shape::Word(&["cookie"]); retired("write   hashBy: cookie:NAME   with the cookie of your session"),
-        /// Breaks ties between overlapping routes and orders shedding; higher first.
-        "priority": Shape::Integer { min: 0, max: 1_000 }; default("0") retired("remove it: the most specific route answers; narrow one with `path`, `exact`, `methods` or `headers`"),
         /// Its certificate: `auto` gets and renews one by ACME.
         "tls": Shape::WordOr(&["off", "auto"], &TLS); default("off") => optional tls: Option<RouteTls>,
         /// How plain HTTP is handled: `redirect` answers 308 with the same URL under `https://`, and `both` serves the request. Defaults to `redirect` if this route or another route of the app for its host has `tls`.
@@ -68,24 +61,10 @@ record! {
 }
 
 record! {
-    /// When a request is tried again.
-    pub RETRY "Retry" {
-        /// The total number of attempts.
-        "attempts": Shape::Integer { min: 1, max: 10 }; default("2"),
-        /// Which failures are retried; `5xx` only for idempotent methods or with an Idempotency-Key.
-        "on": Shape::List(&Shape::Word(&["connect", "refused", "5xx"])); default("[connect, refused]"),
-        /// The percentage of requests that may be retries.
-        "budget": Shape::Percent; default("20%"),
-    }
-}
-
-record! {
     /// A certificate from a Secret.
-    pub TLS "Tls" [["secret"], ["acme"]] as TlsSecret {
+    pub TLS "Tls" as TlsSecret {
         /// The Secret that holds it.
         "secret": Shape::Name => secret: Name,
-        /// The issuer in the Cluster that gets it.
-        "acme": Shape::Name; retired("write   tls: auto   and name the issuer in `acme` of the Cluster"),
     }
 }
 

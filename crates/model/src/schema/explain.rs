@@ -28,9 +28,6 @@ pub fn explain(path: &str) -> Option<String> {
     at.path = format!("{}.{top}", at.path);
     while let Some(segment) = rest.pop() {
         at.step(segment)?;
-        if let Some(field) = at.field.filter(|field| field.retired) {
-            return Some(format!("{}\n\n  retired; {}\n", at.path, field.instead));
-        }
     }
     Some(at.text())
 }
@@ -94,9 +91,9 @@ fn explain_kind(kind: Kind) -> String {
 }
 
 fn fields(out: &mut String, record: &Record) {
-    let width = record.listed().map(|field| field.name.len()).max().unwrap_or(0);
+    let width = record.fields.iter().map(|field| field.name.len()).max().unwrap_or(0);
     let _ = writeln!(out, "\nfields");
-    for field in record.listed() {
+    for field in record.fields {
         let mut notes = Vec::new();
         if field.required {
             notes.push("required".to_owned());
@@ -161,23 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn explains_what_replaces_a_retired_or_planned_field() {
-        check(
-            "app.spec.components.scale.idleAfter",
-            expect![[r#"
-            app.spec.components.scale.idleAfter
-
-              retired; write `stabilize.down` instead: with `min: 0` a component is idle after that time
-        "#]],
-        );
-        check(
-            "app.spec.components.routes.retry.attempts",
-            expect![[r#"
-            app.spec.components.routes.retry
-
-              retired; remove it: requests that are safe to repeat are retried already; retrying a 5xx multiplies load, and is left to the client
-        "#]],
-        );
+    fn explains_a_field_of_a_list() {
         check(
             "app.spec.components.routes.hashBy",
             expect![[r#"

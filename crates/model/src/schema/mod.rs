@@ -95,12 +95,7 @@ fn property(field: &Field) -> Value {
     if field.removable {
         schema = json!({"anyOf": [schema, {"const": crate::omitted::UNRESTRICTED}]});
     }
-    let mut description = field.text();
-    if field.retired {
-        description = format!("Retired; {}", field.instead);
-        schema["deprecated"] = true.into();
-    }
-    schema["description"] = description.into();
+    schema["description"] = field.text().into();
     if let Some(default) = field.default {
         schema["default"] = match default.strip_prefix('[').and_then(|list| list.strip_suffix(']')) {
             Some(list) => list.split(", ").collect(),
@@ -168,17 +163,6 @@ mod tests {
         assert_eq!(component["additionalProperties"], json!(false));
         assert_eq!(component["properties"]["routes"]["items"]["$ref"], "#/$defs/Route");
         assert!(schema["$defs"]["ComponentDefaults"].get("required").is_none());
-    }
-
-    #[test]
-    fn json_schema_marks_retired_fields_as_deprecated() {
-        let schema = json_schema();
-        let rollout = &schema["$defs"]["Rollout"]["properties"];
-        assert_eq!(rollout["deadline"]["deprecated"], true);
-        assert_eq!(rollout["watch"].get("deprecated"), None);
-        let route = &schema["$defs"]["Route"]["properties"];
-        assert_eq!(route["retry"]["deprecated"], true);
-        assert_eq!(route["compress"].get("deprecated"), None);
     }
 
     #[test]

@@ -46,7 +46,7 @@ fn section(out: &mut String, path: &str, record: &'static Record, written: &mut 
     written.push(record.name);
     let _ = writeln!(out, "\n### {}\n\n`{path}`: {}", record.name, record.text());
     table(out, record);
-    for field in record.listed() {
+    for field in record.fields {
         if let Some(inner) = field.shape.record() {
             let step = match field.shape {
                 Shape::List(_) => format!("{path}.{}[]", field.name),
@@ -63,7 +63,7 @@ fn section(out: &mut String, path: &str, record: &'static Record, written: &mut 
 
 fn table(out: &mut String, record: &Record) {
     let _ = writeln!(out, "\n| field | type | default | what |\n|---|---|---|---|");
-    for field in record.listed() {
+    for field in record.fields {
         let default = match field.default {
             Some(default) => format!("`{default}`"),
             None if field.required => "required".to_owned(),

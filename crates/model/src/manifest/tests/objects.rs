@@ -260,11 +260,11 @@ fn parses_namespace_quota_and_allowlists() {
               |                                                         ^^^
               = help: one sandbox may have 1Mi to 256Mi, which is the memory limit of its instance by default: also raise `instanceMemory`
 
-            error[E0107]: `spec.registries` is retired
+            error[E0102]: unknown field `registries` in `spec`
              --> app.yaml:4:63
               |
             4 | spec: {hosts: ["https://a", b_c.test], limits: {memory: 1Gi}, registries: [ghcr.io], interfaces: {allowed: [wasi]}}
-              |                                                               ^^^^^^^^^^ no longer part of the format
+              |                                                               ^^^^^^^^^^ unknown field
               = help: remove it: sources are files and digests, and come from no registry
 
             error[E0106]: `wasi` is not an interface
@@ -425,26 +425,19 @@ fn rejects_invalid_config_and_secret_references() {
                |                                                                                         ^ `secret` is missing here
                = help: add   secret: NAME
 
-            error[E0107]: `routes[0].tls.acme` of component `web` is retired
+            error[E0102]: unknown field `acme` in `routes[0].tls` of component `web`
               --> app.yaml:11:36
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                    ^^^^ no longer part of the format
+               |                                    ^^^^ unknown field
                = help: write   tls: auto   and name the issuer in `acme` of the Cluster
 
-            error[E0107]: `routes[1].tls.acme` of component `web` is retired
+            error[E0102]: unknown field `acme` in `routes[1].tls` of component `web`
               --> app.yaml:11:79
                |
             11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                                                               ^^^^ no longer part of the format
+               |                                                                               ^^^^ unknown field
                = help: write   tls: auto   and name the issuer in `acme` of the Cluster
-
-            error[E0112]: `secret` and `acme` of `routes[1].tls` of component `web` are mutually exclusive
-              --> app.yaml:11:79
-               |
-            11 |       routes: [{host: a.com, tls: {acme: le}}, {host: b.com, tls: {secret: s, acme: le}}, {host: c.com, tls: on}]
-               |                                                                               ^^^^ `secret` is set on line 11
-               = help: keep one of them
 
             error[E0106]: `routes[2].tls` of component `web` is `on`, and it must be off, auto or {secret: NAME}
               --> app.yaml:11:110

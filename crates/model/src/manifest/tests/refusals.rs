@@ -176,12 +176,6 @@ fn help_never_suggests_unsupported_fields() {
         let refused = outcome(&document(version, kind), None, &[]);
         assert!(refused.contains(expected), "{refused}");
     }
-    // The replacement named for a Kubernetes kind is supported, or marked as not supported yet.
-    let fields = crate::kinds::COMPONENT.fields.iter().filter(|field| !field.is_in_effect()).map(|field| format!("`{}`", field.name));
-    for word in fields {
-        let leads = crate::kinds::KUBERNETES.iter().find(|(_, ours)| ours.contains(&word) && !ours.contains("not supported yet"));
-        assert!(leads.is_none(), "{word}: {leads:?}");
-    }
 }
 
 #[test]

@@ -133,13 +133,13 @@ fn rejects_other_strategies() {
     check_refused(
         &["{strategy: recreate}", "{strategy: recreat}", "{strategy: bluegreen}"],
         expect![[r#"
-        E0107 the value `recreate` of `spec.rollout.strategy` is retired
-          write   strategy: rolling   which needs no extra capacity: on a full node a new instance takes over the memory of an old one
-        E0106 `spec.rollout.strategy` is `recreat`, and it must be one of rolling, canary, blueGreen
-          write one of rolling, canary, blueGreen
-        E0106 `spec.rollout.strategy` is `bluegreen`, and it must be one of rolling, canary, blueGreen
-          did you mean `blueGreen`?
-    "#]],
+            E0106 `spec.rollout.strategy` is `recreate`, and it must be one of rolling, canary, blueGreen
+              write   strategy: rolling   which needs no extra capacity: on a full node a new instance takes over the memory of an old one
+            E0106 `spec.rollout.strategy` is `recreat`, and it must be one of rolling, canary, blueGreen
+              write one of rolling, canary, blueGreen
+            E0106 `spec.rollout.strategy` is `bluegreen`, and it must be one of rolling, canary, blueGreen
+              did you mean `blueGreen`?
+        "#]],
     );
 }
 

@@ -3,12 +3,12 @@
 use super::*;
 
 #[test]
-fn rejects_unsupported_fields_unless_default() {
+fn accepts_defaults_and_rejects_unsupported_fields() {
     check(
         &hello(
             "\n      source: ./a.wasm\n      resources: {memory: 64Mi, cpu: 0.1, queue: {length: 1024}, timeout: 30s}\n      reuse: {mode: fresh}\n      \
              egress: {allow: []}\n      links: {http: {}}\n      scale: {min: 0, max: 100}\n      placement: {spread: [node, zone]}\n      \
-             routes: [{host: a.com, compress: false, tls: \"off\", retry: {attempts: 2, on: [connect, refused]}}]\n",
+             routes: [{host: a.com, compress: false, tls: \"off\"}]\n",
         ),
         expect![[r#"
             apiVersion: shoal.dev/v1
@@ -36,11 +36,11 @@ fn rejects_unsupported_fields_unless_default() {
              routes: [{host: a.com, compress: true, tls: {acme: le}}]\n",
         ),
         expect![[r#"
-            error[E0107]: `routes[0].tls.acme` of component `web` is retired
+            error[E0102]: unknown field `acme` in `routes[0].tls` of component `web`
               --> app.yaml:13:52
                |
             13 |       routes: [{host: a.com, compress: true, tls: {acme: le}}]
-               |                                                    ^^^^ no longer part of the format
+               |                                                    ^^^^ unknown field
                = help: write   tls: auto   and name the issuer in `acme` of the Cluster
         "#]],
     );
@@ -56,7 +56,7 @@ fn rejects_invalid_scale_with_help() {
         ("{min: 7, max: 6}", "`scale.min` of component `web` is 7, above its `max` of 6"),
         ("{min: 1, target: {concurrency: 500}}", "`scale.target.concurrency` of component `web` is 500"),
         ("{replicas: 2, min: 1}", "`replicas` and `min` of `scale` of component `web` are mutually exclusive"),
-        ("{min: 1, target: {rps: 50}}", "`scale.target.rps` of component `web` is retired"),
+        ("{min: 1, target: {rps: 50}}", "unknown field `rps` in `scale.target` of component `web`"),
         ("{perNode: true}", ""),
     ] {
         let output = outcome(&hello(&format!("{{source: ./a.wasm, scale: {scale}}}")), None, &[]);
@@ -94,46 +94,46 @@ fn validates_then_rejects_unsupported_kinds() {
 fn large_manifest_reports_unsupported_fields() {
     let text = include_str!("drones.yaml");
     expect![[r#"
-        error[E0107]: `spec.rollout.maxSurge` is retired
+        error[E0102]: unknown field `maxSurge` in `spec.rollout`
          --> app.yaml:6:13
           |
         6 |   rollout: {maxSurge: 1, autoRollback: true}
-          |             ^^^^^^^^ no longer part of the format
+          |             ^^^^^^^^ unknown field
           = help: remove it: on a full node a new instance takes over the memory of an old one, so a rollout needs no extra capacity
 
-        error[E0107]: `links.wasi:keyvalue` of component `api` is retired
+        error[E0102]: unknown field `wasi:keyvalue` in `links` of component `api`
           --> app.yaml:18:9
            |
         18 |         wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: read}}
-           |         ^^^^^^^^^^^^^ no longer part of the format
+           |         ^^^^^^^^^^^^^ unknown field
            = help: write `store` instead
 
-        error[E0107]: `links.shoal:messaging` of component `api` is retired
+        error[E0102]: unknown field `shoal:messaging` in `links` of component `api`
           --> app.yaml:19:9
            |
         19 |         shoal:messaging: {telemetry: {to: telemetry, topics: [positions]}}
-           |         ^^^^^^^^^^^^^^^ no longer part of the format
+           |         ^^^^^^^^^^^^^^^ unknown field
            = help: write `queue` instead
 
-        error[E0107]: `triggers.messages.group` of component `processor` is retired
+        error[E0102]: unknown field `group` in `triggers.messages` of component `processor`
           --> app.yaml:27:64
            |
         27 |       triggers: {messages: {from: telemetry, topic: positions, group: processors, maxInFlight: 32, retries: 5, deadLetter: dead}}
-           |                                                                ^^^^^ no longer part of the format
+           |                                                                ^^^^^ unknown field
            = help: remove it: the instances of a component share its messages, and every component gets each message
 
-        error[E0107]: `links.wasi:keyvalue` of component `processor` is retired
+        error[E0102]: unknown field `wasi:keyvalue` in `links` of component `processor`
           --> app.yaml:28:15
            |
         28 |       links: {wasi:keyvalue: {tracks: {to: tracks, bucket: tracks, access: write}}}
-           |               ^^^^^^^^^^^^^ no longer part of the format
+           |               ^^^^^^^^^^^^^ unknown field
            = help: write `store` instead
 
-        error[E0107]: `scale.target.queueLag` of component `processor` is retired
+        error[E0102]: unknown field `queueLag` in `scale.target` of component `processor`
           --> app.yaml:29:41
            |
         29 |       scale: {min: 1, max: 30, target: {queueLag: 500}}
-           |                                         ^^^^^^^^ no longer part of the format
+           |                                         ^^^^^^^^ unknown field
            = help: remove it: the lag of `triggers.messages` scales the component by itself
     "#]].assert_eq(&outcome(text, None, &[]));
 }
