@@ -72,17 +72,6 @@ install -D -m 644 completions/shoal.zsh "$root/usr/local/share/zsh/site-function
 install -D -m 644 completions/shoal.fish "$root/usr/local/share/fish/vendor_completions.d/shoal.fish"
 [ -d "$root/etc/shoal" ] || install -d -m 755 "$root/etc/shoal"
 
-# The drop-ins of release 0.1 replace the command line, and so cancel each other. Unchanged ones are known by their checksum.
-for file in "$root"/etc/systemd/system/shoal.service.d/*.conf; do
-    [ -f "$file" ] || continue
-    case $(cksum < "$file") in
-        "2154875947 319") install -m 644 tls.conf "$file" ;;
-        "472188390 617") install -m 644 form.conf "$file" ;;
-        *) if grep -q '^ExecStart=' "$file"; then
-            echo "warning: $file replaces the command line; its flags override /etc/shoal/shoal.env and other drop-ins" >&2
-        fi ;;
-    esac
-done
 if [ -n "$root" ]; then
     exit 0
 fi

@@ -24,7 +24,7 @@ groups:
           summary: "Stores, Queues and Volumes are unavailable: shoal member list"
 
       - alert: ShoalNodeDown
-        expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full|duplicated|isolated|stale"})
+        expr: max by (node) (shoal_node_state{state=~"silent|unreachable|crashing|disk-full|duplicated|isolated"})
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -30,7 +30,7 @@ pub struct LoadReport {
     /// As [`ComponentLoad::pressure`], for all components together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pressure: Option<f64>,
-    /// The bytes that its sandboxes hold. Older workers omit it.
+    /// The bytes that its sandboxes hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
     /// As [`ComponentLoad::memory`], for components without requests whose sandboxes are kept.
@@ -56,7 +56,7 @@ pub struct EnteredLoad {
     pub open: u32,
 }
 
-/// What a worker has found out about its node, and about those that it probes. Older workers omit it.
+/// What a worker has found out about its node, and about those that it probes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeHealth {
@@ -87,9 +87,6 @@ pub struct NodeHealth {
     /// The first process that ran with this data directory at that address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_process: Option<ProcessId>,
-    /// Set by the server that receives the heartbeat, so that all servers know it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub stale: Option<crate::node::StaleWorker>,
 }
 
 /// Distinguishes the worker processes of one node, also on different machines. Ordered by their start times.
@@ -121,15 +118,14 @@ pub struct ComponentLoad {
     /// CPU pressure from 0 to 1: the CPU time of the component divided by that time plus the idle time of the node. 0
     /// below a tenth of the node.
     pub pressure: f64,
-    /// Cores in use, averaged over the last second. Older workers omit it.
+    /// Cores in use, averaged over the last second.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub cpu: f64,
     /// Requests that one instance can work on at once, where its sandboxes or its memory allow fewer than
     /// `maxInFlight`. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
-    /// Cores that one instance can use, where it has fewer sandboxes than the node has cores. Not summed. Older workers
-    /// omit it.
+    /// Cores that one instance can use, where it has fewer sandboxes than the node has cores. Not summed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance_cores: Option<u32>,
     /// The most bytes that it has needed in the last seconds, for each of its instances on this node. Not summed.

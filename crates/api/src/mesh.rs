@@ -17,7 +17,7 @@ use crate::{
 
 /// `GET`, NDJSON of log entries.
 pub const LOGS_PATH: &str = "/mesh/v1/logs";
-/// `GET`, JSON: the [`Millis`] since the worker sent its last heartbeat that a server accepted, or null. Since release 0.4.
+/// `GET`, JSON: the [`Millis`] since the worker sent its last heartbeat that a server accepted, or null.
 pub const CONTACT_PATH: &str = "/mesh/v1/contact";
 /// `GET`, Prometheus text.
 pub const METRICS_PATH: &str = "/mesh/v1/metrics";
@@ -29,10 +29,10 @@ pub const STATUS_PATH: &str = "/mesh/v1/status";
 /// `GET`, JSON of [`WorkerFigures`].
 pub const FIGURES_PATH: &str = "/mesh/v1/figures";
 
-/// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`]. Earlier releases answer 404.
+/// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`].
 pub const TRAFFIC_PATH: &str = "/mesh/v1/traffic";
 
-/// `POST` with a [`crate::peer::ServerAddress`], at which a worker that has lost its servers finds one. Earlier releases answer 404.
+/// `POST` with a [`crate::peer::ServerAddress`], at which a worker that has lost its servers finds one.
 pub const RECALL_PATH: &str = "/mesh/v1/recall";
 
 /// `POST` with a [`CronCall`] as its query; JSON of [`CronProgress`], when the call has ended or after two seconds.
@@ -132,7 +132,7 @@ pub struct WorkerFigures {
     pub at: Time,
     /// Totals of the worker.
     pub worker: WorkerUsage,
-    /// Its process; absent from earlier releases.
+    /// Its process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<ProcessUsage>,
     /// In order of id.

@@ -1,6 +1,6 @@
 //! Messages between control plane and worker, over `control.sock` on one node and over the network between nodes.
 
-mod older_nodes;
+mod nested_forms;
 mod query;
 mod report;
 mod scope;
@@ -22,7 +22,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use self::{older_nodes::*, query::*, report::*, scope::*, volume::*};
+pub use self::{nested_forms::GuardedRoutes, query::*, report::*, scope::*, volume::*};
 
 /// `GET`, NDJSON of [`AssignmentPart`]: the complete assignment, or the changes since an [`AssignmentPosition`]; then changes.
 pub const ASSIGNMENTS_PATH: &str = "/node/v1/assignments";
@@ -104,7 +104,7 @@ pub struct AssignedCluster {
     pub trusted_proxies: Vec<String>,
     /// Of the account at the issuer of certificates.
     pub acme_thumbprint: Option<String>,
-    /// The cluster cannot return to release 0.2 any more, so a node may write files that 0.2 refuses.
+    /// Always set. Without it, a worker of 0.5 rewrites its files for every change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allows_journals: bool,
     /// The timeline that the generation of the assignment belongs to.
@@ -117,7 +117,7 @@ pub struct AssignedCluster {
 
 /// The part of an app that one worker needs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", remote = "Self")]
 pub struct AssignedApp {
     /// The app.
     pub app: AppId,
@@ -143,8 +143,8 @@ pub struct AssignedApp {
     /// The targets behind its routes, for a worker that receives no routes. A drain continues the transfers to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
-    /// Holds `routes` and `release` of an app with `auth` or an upstream; see [`AssignedApp::guard`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Always `None` after deserialization, which moves its content to `routes` and `release`.
+    #[serde(default, skip_serializing)]
     pub guarded: Option<GuardedRoutes>,
 }
 
@@ -325,7 +325,7 @@ pub struct AssignedProgram {
     /// Whether the leader may ask this node to call it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_cron: bool,
-    /// Its `resources.reserve`, which older workers would refuse there.
+    /// Its `resources.reserve`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserve: Option<Bytes>,
     /// It belongs to a Job: it runs tasks, and answers no request.
@@ -343,10 +343,10 @@ pub struct AssignedProgram {
     /// The component has never started, so its instances are ready only after the program has started once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_start: bool,
-    /// How a failed check is repeated. Servers of release 0.4 omit it.
+    /// How a failed check is repeated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_retries: Option<model::start::StartRetries>,
-    /// `reuse.keepRunning`. It is not in `reuse`, because a worker of 0.3 refuses a whole assignment for an unknown field there.
+    /// `reuse.keepRunning`. Workers of 0.5 read it here, and not in `reuse`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_running: bool,
     /// Read-only files.

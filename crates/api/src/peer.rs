@@ -36,12 +36,8 @@ pub const REPORTS_PATH: &str = "/peer/v1/reports";
 
 /// `POST`, JSON of a list of [`crate::node::UnchangedReport`]; answers the nodes whose complete report the server needs.
 pub const UNCHANGED_PATH: &str = "/peer/v1/unchanged";
-/// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to every other server, also when it is empty; answers
-/// 204 with [`QUIET_NODES_HEADER`].
+/// `POST`, JSON list of [`crate::load::LoadReport`], forwarded to every other server, also when it is empty.
 pub const LOADS_PATH: &str = "/peer/v1/loads";
-/// The ids of the nodes that the server finds quiet, separated by commas. For servers that get no load reports
-/// unless they lead.
-pub const QUIET_NODES_HEADER: &str = "x-shoal-quiet-nodes";
 /// `GET`, followed by `/DIGEST`: the bytes of the artifact, for servers. `POST`: fetch it from the caller, and answer
 /// when it is on disk.
 pub const ARTIFACTS_PATH: &str = "/peer/v1/artifacts";

@@ -16,7 +16,6 @@ pub mod interrupt;
 mod mock_server;
 pub mod node_autoscaler;
 mod oidc;
-mod older_nodes;
 pub mod output;
 mod previous_release;
 pub mod progress_bar;

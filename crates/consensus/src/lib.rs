@@ -36,7 +36,6 @@ mod membership_change;
 mod message;
 mod network;
 mod observations;
-mod older_nodes;
 mod parts;
 mod proposal_tracker;
 mod propose;
@@ -62,7 +61,6 @@ pub use crate::{
     machine::{Checkpoint, RestoreError, StateMachine},
     message::{is_vote_request, leader_of_message, reply_without_log},
     network::{Network, NoNetwork, TrafficClass},
-    older_nodes::is_optional,
     recovery::{RecoverError, RecoveredState, StateExport, last_log_index},
     settings::{Config, MemberIdentity, Tuning},
     snapshot::SnapshotError,

@@ -67,8 +67,6 @@ pub(crate) struct LogGuard {
 struct Exchange {
     /// This member's log has been compared with the other member's record.
     is_compared: bool,
-    /// The member runs release 0.4. After its upgrade it starts the next exchange.
-    is_unsupported: bool,
     delivered: Option<Acknowledgments>,
     is_running: bool,
     next_at: Duration,
@@ -76,7 +74,6 @@ struct Exchange {
 
 pub(crate) enum ExchangeOutcome {
     Delivered(Acknowledgments),
-    Unsupported,
     Failed,
 }
 
@@ -121,7 +118,6 @@ impl LogGuard {
         self.note_contact(now);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.is_compared = true;
-            peer.is_unsupported = false;
         }
     }
 
@@ -132,7 +128,7 @@ impl LogGuard {
 
     /// Whether this member may vote for a candidate whose log ends at `candidate_last`. The candidate can be this member.
     pub(crate) fn may_vote_for(&self, candidate_last: Option<LogId>, now: Duration) -> bool {
-        let has_asked_all = self.peers.values().all(|peer| peer.is_compared || peer.is_unsupported);
+        let has_asked_all = self.peers.values().all(|peer| peer.is_compared);
         let has_waited = self.first_contact_at.is_some_and(|at| now >= at + Duration::from_millis(RECORD_WAIT_MS));
         let awaits_longer = self.longest.is_some_and(|(last, at)| candidate_last < Some(last) && now < at + self.precedence);
         // A voter has had entries before its promotion. A member that knows no other member has lost them, and cannot ask.
@@ -144,7 +140,7 @@ impl LogGuard {
     pub(crate) fn start_exchanges(&mut self, now: Duration) -> Vec<u64> {
         let mut due = Vec::new();
         for (id, peer) in &mut self.peers {
-            if !peer.is_running && !peer.is_unsupported && now >= peer.next_at && peer.delivered.as_ref() != Some(&self.record) {
+            if !peer.is_running && now >= peer.next_at && peer.delivered.as_ref() != Some(&self.record) {
                 peer.is_running = true;
                 peer.next_at = now + Duration::from_millis(RECORD_EXCHANGE_MS);
                 due.push(*id);
@@ -153,15 +149,11 @@ impl LogGuard {
         due
     }
 
-    pub(crate) fn finish_exchange(&mut self, id: u64, outcome: ExchangeOutcome, now: Duration) {
+    pub(crate) fn finish_exchange(&mut self, id: u64, outcome: ExchangeOutcome) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.is_running = false;
         match outcome {
             ExchangeOutcome::Delivered(record) => peer.delivered = Some(record),
-            ExchangeOutcome::Unsupported => {
-                peer.is_unsupported = true;
-                self.note_contact(now);
-            }
             ExchangeOutcome::Failed => {}
         }
     }
@@ -232,7 +224,7 @@ mod tests {
         guard.merge(2, &LogReport { record: Acknowledgments([(3, LogId { term: 2, index: 9 })].into()), last: None }, LATER);
         assert!(!guard.may_vote_for(at(2, 9), LATER));
         assert!(guard.may_vote_for(at(2, 9), 2 * LATER), "member 3 is down");
-        guard.finish_exchange(3, ExchangeOutcome::Unsupported, LATER);
+        guard.merge(3, &LogReport { record: Acknowledgments::default(), last: None }, LATER);
         assert!(guard.may_vote_for(at(2, 9), LATER));
         assert!(!guard.may_vote_for(at(2, 8), LATER), "the candidate lacks a committed entry");
     }
@@ -260,8 +252,8 @@ mod tests {
     fn idle_group_exchanges_nothing() {
         let mut guard = guard();
         assert_eq!(guard.start_exchanges(START), [2, 3]);
-        guard.finish_exchange(2, ExchangeOutcome::Delivered(guard.record().clone()), START);
-        guard.finish_exchange(3, ExchangeOutcome::Failed, START);
+        guard.finish_exchange(2, ExchangeOutcome::Delivered(guard.record().clone()));
+        guard.finish_exchange(3, ExchangeOutcome::Failed);
         assert!(guard.start_exchanges(START).is_empty());
         assert_eq!(guard.start_exchanges(LATER), [3]);
         guard.acknowledge(1, at(1, 1), at(1, 1));

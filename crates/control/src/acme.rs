@@ -10,7 +10,7 @@ use model::{
 };
 use state::{
     AppFeature, SecretRecord, State,
-    command::{AcmeFailureCause, EDGE_SCHEMA, ObjectMetadata, SecretKind},
+    command::{AcmeFailureCause, ObjectMetadata, SecretKind},
     record::AcmeFailure,
 };
 
@@ -95,10 +95,7 @@ pub fn serves_plain(state: &State, app: &AppId, route: &Route) -> bool {
 
 /// Why this cluster orders nothing.
 pub fn obstacle(state: &State) -> Option<&'static str> {
-    if state.is_drill() {
-        return Some("this cluster is a drill, which orders no certificates");
-    }
-    state.cluster().is_none_or(|cluster| cluster.schema < EDGE_SCHEMA).then_some("a server is too old to order certificates")
+    state.is_drill().then_some("this cluster is a drill, which orders no certificates")
 }
 
 /// The hosts whose challenges the gateways answer, by their Secrets.

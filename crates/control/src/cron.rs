@@ -9,7 +9,7 @@ use model::{
 };
 use state::{
     AppFeature, AppRecord, State,
-    command::{AdvanceTimer, Availability, CRON_SCHEMA, TimerStep},
+    command::{AdvanceTimer, Availability, TimerStep},
     record::{CronRun, RunPhase, Timer},
 };
 
@@ -113,9 +113,6 @@ impl Planner {
     /// One step at most for each timer. Calls avoid the nodes in `unfit`.
     pub fn decide(&mut self, state: &State, unfit: &BTreeSet<NodeId>, now: Timestamp) -> Decision {
         let mut decision = Decision::default();
-        if state.cluster().is_none_or(|cluster| cluster.schema < CRON_SCHEMA) {
-            return decision;
-        }
         let mut wanted: BTreeMap<_, _> = state.apps_with(AppFeature::Cron).flat_map(|app| triggers(state, app)).collect();
         self.next_times.retain(|id| wanted.contains_key(id));
         for (id, _) in state.timers() {
@@ -169,7 +166,7 @@ fn attempt(state: &State, id: &TimerId, timer: &Timer, unfit: &BTreeSet<NodeId>,
     let placed = state.placements_of(&id.component.app).filter(|one| one.instance.component == id.component && one.stopping.is_none());
     let hosts: BTreeSet<NodeId> = placed.map(|placement| placement.node).collect();
     let rank = |node: &state::NodeRecord| (unfit.contains(&node.id), !hosts.contains(&node.id), node.availability == Availability::Drained);
-    let workers = || state.nodes().filter(|node| node.is_worker() && node.schema >= CRON_SCHEMA);
+    let workers = || state.nodes().filter(|node| node.is_worker());
     let best = workers().map(rank).min()?;
     let nodes: Vec<NodeId> = workers().filter(|node| rank(node) == best).map(|node| node.id).collect();
     let node = nodes[((run.id.0 + u64::from(run.attempt)) % nodes.len() as u64) as usize];

@@ -15,7 +15,7 @@ use model::{
 use scheduler::job_work::{self, Work};
 use state::{
     AppFeature, AppRecord, Placement, Rollout, State,
-    command::{JOB_SCHEMA, JobStep, POSTPONE_SCHEMA, PlacementPhase, RUN_NOTES_SCHEMA, RunOutcome, RunShape, StopCause},
+    command::{JobStep, POSTPONE_SCHEMA, PlacementPhase, RunOutcome, RunShape, StopCause},
     limits::OPEN_RUNS_MAX,
     record::{Binding, JobRecord, Run, RunCause, Slot},
 };
@@ -113,9 +113,6 @@ pub fn size(state: &State, app: &AppRecord) -> u32 {
 impl Planner {
     pub fn decide(&mut self, state: &State, workers: &Workers, now: Timestamp) -> Decision {
         let mut decision = Decision::default();
-        if state.cluster().is_none_or(|cluster| cluster.schema < JOB_SCHEMA) {
-            return decision;
-        }
         self.next_times.retain(|id| state.job(id).is_some());
         for app in state.apps_with(AppFeature::Job) {
             let Some(job) = state.job(&app.id) else {
@@ -179,10 +176,10 @@ impl Planner {
 fn start_or_pass_revision(state: &State, app: &AppRecord, job: &JobRecord, steps: &mut Vec<JobStep>) {
     let revision = app.wanted;
     let Some(spec) = spec(state, &app.id, revision).filter(|_| job.done_revision != Some(revision)) else { return };
-    let (is_due, has_notes) = (spec.runs_on_apply() && job_work::is_undecided(state, app), state.has_schema(RUN_NOTES_SCHEMA));
+    let is_due = spec.runs_on_apply() && job_work::is_undecided(state, app);
     let cancel = |run, why: String| JobStep::Stop { run, outcome: RunOutcome::Cancelled(why), failure: None };
     match Work::of(state, app) {
-        Work::Done(_) if has_notes => steps.push(JobStep::PassRevision { revision, is_done: true }),
+        Work::Done(_) => steps.push(JobStep::PassRevision { revision, is_done: true }),
         _ if !is_due => {}
         Work::Open(earlier) => {
             if let Some(number) = earlier.filter(|run| run.outcome.is_none()).map(|run| run.number) {
@@ -191,8 +188,7 @@ fn start_or_pass_revision(state: &State, app: &AppRecord, job: &JobRecord, steps
             }
             steps.push(JobStep::RunRevision { shape: shape(revision, spec) });
         }
-        _ if has_notes => steps.push(JobStep::PassRevision { revision, is_done: false }),
-        _ => steps.push(JobStep::RunRevision { shape: shape(revision, spec) }),
+        Work::UnderWay(_) => steps.push(JobStep::PassRevision { revision, is_done: false }),
     }
 }
 
@@ -346,7 +342,7 @@ impl RunPlanner<'_> {
         };
         if let Some(why) = failed.filter(|_| self.run.outcome.is_none()) {
             lost = None;
-            let lines = own.map(|own| own.last_lines.clone()).filter(|lines| !lines.is_empty() && self.state.has_schema(RUN_NOTES_SCHEMA));
+            let lines = own.map(|own| own.last_lines.clone()).filter(|lines| !lines.is_empty());
             self.steps.extend(lines.map(|lines| JobStep::KeepLines { run, lines }));
             self.steps.push(JobStep::Stop { run, outcome: RunOutcome::Failed(why), failure });
         }

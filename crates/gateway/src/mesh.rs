@@ -104,7 +104,7 @@ pub const STREAMS_MAX: u32 = limits::MESH_STREAMS_MAX;
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The value of [`CALL_HEADER`] for `request` to another node. A sender that gives an `id` must handle
-/// [`LENGTH_HEADER`], [`UPLOAD_CLOSED_HEADER`] and [`error_from_trailers`]; 0.3 and earlier give none.
+/// [`LENGTH_HEADER`], [`UPLOAD_CLOSED_HEADER`] and [`error_from_trailers`].
 pub fn call_header(request: &LocalRequest, id: Option<CallId>) -> HeaderValue {
     let Target { component, revision, .. } = Target::clone(&request.target);
     let timeout = request.deadline.saturating_duration_since(Instant::now());

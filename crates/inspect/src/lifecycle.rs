@@ -16,7 +16,7 @@ pub const MARKER: &str = "shoal-lifecycle";
 pub(crate) fn problem(inspection: &Inspection, component: &Component, name: &Name) -> Option<Problem> {
     let reuse = component.reuse.as_ref().filter(|reuse| reuse.keeps_running())?;
     let (reason, help) = if !inspection.exports.iter().any(|export| export.name == MARKER) {
-        ("its build does not support it", "build it with `shoal componentize` of Shoal 0.4 or later, or use `triggers.cron`")
+        ("its build does not support it", "build it with the current `shoal componentize`, or use `triggers.cron`")
     } else if inspection.handler == Handler::Http03 && reuse.mode == Some(ReuseMode::Serial) {
         ("its timers would block requests in the mode `serial`", "set `reuse.mode` to `concurrent`")
     } else {

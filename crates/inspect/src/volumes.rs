@@ -17,7 +17,7 @@ pub(crate) fn problem(inspection: &Inspection, component: &Component, name: &Nam
     Some(problem.help("build it again with `shoal componentize` of this version"))
 }
 
-/// The language, if `shoal componentize` has built the component. Version 0.3 left no marker, but other tools do not export both an HTTP
+/// The language, if `shoal componentize` has built the component. Some builds have no marker, but other tools do not export both an HTTP
 /// handler and a command.
 fn shoal_runtime(inspection: &Inspection) -> Option<&str> {
     let language = inspection.language.as_deref()?;

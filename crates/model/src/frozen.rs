@@ -296,15 +296,7 @@ pub struct ComponentSpecV1 {
     pub imports: Vec<String>,
 }
 
-/// The entry of [`ComponentSpecV1::imports`] for a site with `files`, which its node must add to the site. No interface has a space in its name.
-pub const SITE_FILES_IMPORT: &str = "site files";
-
 impl ComponentSpecV1 {
-    /// Whether it is a site with `files`. Recorded since schema 17.
-    pub fn has_site_files(&self) -> bool {
-        self.imports == [SITE_FILES_IMPORT]
-    }
-
     /// Whether it is an upstream, whose targets are then in `egress`.
     pub fn is_upstream(&self) -> bool {
         self.digest == UPSTREAM_DIGEST
@@ -409,7 +401,7 @@ impl ScaleV1 {
     }
 }
 
-/// Milliseconds without a request until an instance counts as idle: the default of the retired `idleAfter`.
+/// Milliseconds without a request until an instance counts as idle.
 const IDLE_MILLIS: u64 = 60_000;
 
 /// The scale of each component of `app` that sets one.

@@ -12,7 +12,7 @@ pub struct TimelineId(pub u64);
 /// One log entry. Two states that contain the same position have the same history up to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
-    /// Absent if it is unknown, as in data of release 0.3. Then only the index can be compared.
+    /// Absent if it is unknown. Then only the index can be compared.
     pub timeline: Option<TimelineId>,
     /// The index of the entry.
     pub index: Index,

@@ -28,7 +28,6 @@ pub mod machine_name;
 pub mod manifest;
 pub mod node_fault;
 pub mod object;
-mod older_nodes;
 pub mod omitted;
 pub mod placement;
 pub mod policy;

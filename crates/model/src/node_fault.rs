@@ -3,8 +3,6 @@
 /// A node with several faults is shown with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultKind {
-    /// Its worker keeps state that the cluster has lost.
-    Stale,
     /// Its worker keeps dying.
     Crashing,
     /// Other gateways get no answer from its mesh port.
@@ -26,7 +24,6 @@ impl FaultKind {
             Self::DiskFull => "disk-full",
             Self::Duplicated => "duplicated",
             Self::Isolated => "isolated",
-            Self::Stale => "stale",
         }
     }
 
@@ -45,9 +42,6 @@ impl FaultKind {
             Self::DiskFull => "free some space in its data directory",
             Self::Duplicated => "keep one of the machines; stop the others, and join them under new names with empty data directories",
             Self::Isolated => "allow its outgoing connections to the mesh ports of the other nodes",
-            Self::Stale => {
-                "stop and upgrade the node, delete worker/assignment.json and worker/endpoints.json in its data directory, and start it again"
-            }
         }
     }
 }

@@ -12,12 +12,36 @@ use crate::{
     quantity::Millis,
 };
 
+/// `auth` in an assignment. Release 0.5 sends and saves the complete value as `wholeAuth`, beside a reduced `auth`.
+mod sent_auth {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::Auth;
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Fields<T> {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        auth: Option<T>,
+        #[serde(skip_serializing)]
+        whole_auth: Option<T>,
+    }
+
+    pub(super) fn serialize<S: Serializer>(auth: &Option<Auth>, serializer: S) -> Result<S::Ok, S::Error> {
+        Fields { auth: auth.as_ref(), whole_auth: None }.serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Auth>, D::Error> {
+        Fields::deserialize(deserializer).map(|fields| fields.whole_auth.or(fields.auth))
+    }
+}
+
 /// The policies of one route. The default does nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RoutePolicy {
     /// Who may call it.
-    #[serde(flatten, with = "crate::older_nodes::sent_auth")]
+    #[serde(flatten, with = "sent_auth")]
     pub auth: Option<Auth>,
     /// How many requests a client may make.
     #[serde(skip_serializing_if = "is_empty")]

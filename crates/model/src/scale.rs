@@ -98,7 +98,7 @@ impl From<Scale> for ScaleForm {
         match scale {
             Scale::Unset => Self { replicas: Some(1), ..Self::default() },
             Scale::PerNode => Self { per_node: Some(true), ..Self::default() },
-            // In the form that older command lines read, where it is equivalent.
+            // `replicas: 1` already stands for an omitted scale, and is part of the identity of revisions.
             Scale::Fixed { instances: 1 } => Self { instances: Some(1), ..Self::default() },
             Scale::Fixed { instances } => Self { replicas: Some(instances), ..Self::default() },
             Scale::Auto(auto) => Self { auto: Some(auto), ..Self::default() },

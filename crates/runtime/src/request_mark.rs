@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::{limits, request::TraceId};
 
-/// Tells a guest that marks are removed from its output. Nodes before 0.4 would log them.
+/// Tells a guest that marks are removed from its output.
 pub(crate) const REQUEST_MARKS_VARIABLE: &str = "SHOAL_REQUEST_MARKS";
 
 const PREFIX: &[u8] = b"\x1b_shoal-request";

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use model::{id::NodeId, node_fault::FaultKind};
 use state::{NodeRecord, Placement, State, command::PlacementPhase};
 
-use crate::{observed_state::ObservedState, pending::Exclusion, rules::can_run, workload::Workload};
+use crate::{observed_state::ObservedState, pending::Exclusion, rules::is_eligible, workload::Workload};
 
 /// The nodes that faults leave to one component.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Usable {
         // Also one that is drained or stalls: its instances must not give way to some that cannot serve.
         let is_refuge = |node: &NodeRecord| {
             let is_healthy = !observed.faults.contains_key(&node.id) && !observed.silent.contains(&node.id);
-            is_healthy && node.is_worker() && can_run(state, node, workload)
+            is_healthy && node.is_worker() && is_eligible(node, workload.rules())
         };
         match () {
             () if !holding.is_empty() => {

@@ -1,7 +1,7 @@
 //! Whether a Job still has to do the work of its wanted revision. The leader and `plan` ask it which runs a change
 //! starts, and a release asks it whether its migration has succeeded.
 
-use state::{AppRecord, State, command::RUN_NOTES_SCHEMA, command::RunOutcome, record::Run};
+use state::{AppRecord, State, command::RunOutcome, record::Run};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work<'a> {
@@ -13,18 +13,17 @@ pub enum Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// Goes back through the revisions, up to one that has done other work. While a server of 0.2 may lead, each revision is new work, as it is there.
+    /// Goes back through the revisions, up to one that has done other work.
     pub fn of(state: &'a State, app: &AppRecord) -> Self {
         let (job, wanted) = (state.job(&app.id), state.revision(&app.id, app.wanted));
         let (mut runs, mut is_done, mut follows_same_work) = (Vec::new(), false, false);
-        let is_compared = state.has_schema(RUN_NOTES_SCHEMA);
         // A Volume that was created again under its name, or whose data was replaced, has not had the work of earlier runs.
         let volumes = wanted.into_iter().flat_map(|wanted| wanted.frozen.volumes().values());
         let data_since = volumes.filter_map(|name| state.volume_in(&app.id.namespace, name)).map(|volume| volume.bucket_since).max();
         let has_same_data = |run: &Run| data_since.is_none_or(|since| run.index > since);
         let last_success = job.and_then(|job| job.runs.iter().rfind(|run| run.outcome == Some(RunOutcome::Succeeded)));
         let is_record_void = last_success.is_some_and(|run| !has_same_data(run));
-        for revision in state.revisions(&app.id).rev().filter(|revision| is_compared || revision.number == app.wanted) {
+        for revision in state.revisions(&app.id).rev() {
             let Some(spec) = revision.frozen.job() else { break };
             if spec.schedule.is_some() {
                 is_done |= follows_same_work && runs.is_empty();

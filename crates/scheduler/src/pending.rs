@@ -105,8 +105,6 @@ pub enum Exclusion {
     Fault(String, model::node_fault::FaultKind),
     /// It may be what crashes workers.
     Suspect,
-    /// The release of the node does not know upstreams.
-    OlderRelease,
 }
 
 /// A wait that ends when some instances have stopped.
@@ -172,7 +170,6 @@ impl PendingCause {
 }
 
 impl PriorityWait {
-    /// Below schema 17, servers recognize the wait by these words.
     fn text(self) -> &'static str {
         match self {
             Self::Preempts => "waits for instances that stop to make room for it, by `placement.priority`",
@@ -188,7 +185,6 @@ impl fmt::Display for Exclusion {
             Self::AntiAffinity(other) => write!(out, "`placement.antiAffinity` keeps it apart from {other}"),
             Self::Fault(node, kind) => write!(out, "{node} is {}", kind.word()),
             Self::Suspect => write!(out, "it may be what crashes workers, and stays on the nodes that it has"),
-            Self::OlderRelease => write!(out, "it needs a node with a newer release of shoal"),
             Self::OnePerNode => write!(out, "`placement.antiAffinity` allows one of its instances per node"),
         }
     }
@@ -287,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_servers_derive_the_same_kind_from_the_message() {
+    fn a_reason_has_the_kind_of_its_cause() {
         let scaled = |cause| PendingReason::Instances { missing: 1, size: 1, cause, excluded: None };
         for (reason, kind) in [
             (PendingReason::Memory { need: 2, node: "a".into(), free: 1 }, PendingKind::Memory),
@@ -296,7 +292,7 @@ mod tests {
             (PendingReason::Priority(PriorityWait::Held), PendingKind::Held),
             (scaled(PendingCause::Cpu { need_millis: 1, memory: None }), PendingKind::Other),
         ] {
-            assert_eq!((reason.kind(), PendingKind::from_sentence(&reason.to_string())), (kind, kind), "{reason}");
+            assert_eq!(reason.kind(), kind, "{reason}");
         }
     }
 

@@ -240,7 +240,11 @@ impl<'a> Claims<'a> {
         let is_outranked = Workload::of(self.state, victim).is_some_and(|own| own.rules().priority < priority);
         let right = if is_outranked { format!("has priority {priority}") } else { "is a service".to_owned() };
         self.capacity.planned.stopped.insert(victim.id);
-        self.steps.push(self.state.stop_step(victim.id, StopCause::Preempted, format!("preempted by {who}, which {right}")));
+        self.steps.push(PlanStep::StopFor {
+            placement: victim.id,
+            cause: StopCause::Preempted,
+            why: format!("preempted by {who}, which {right}"),
+        });
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::id::{AppId, ComponentId, Index, NodeId, Timestamp};
 use state::{
     State,
-    command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
+    command::{Availability, PlacementPhase},
 };
 
 use self::survey::Survey;
@@ -62,14 +62,7 @@ impl Rebalancer {
             moves.retain(|one| self.goes_on(state, observed, one, now));
             self.moves.extend((!moves.is_empty()).then_some((app, moves)));
         }
-        // Servers of an older schema would let the streams of a moved instance be cut.
-        let is_supported = state.cluster().is_some_and(|cluster| cluster.schema >= REBALANCE_SCHEMA);
-        if is_supported
-            && !observed.mass_silence
-            && !observed.has_backlog
-            && observed.steady.len() > 1
-            && self.is_search_due(state, observed, now)
-        {
+        if !observed.mass_silence && !observed.has_backlog && observed.steady.len() > 1 && self.is_search_due(state, observed, now) {
             let search = |survey: &mut Survey| search::find_moves(state, observed, &self.moves, &self.failed, survey, now);
             let found = search(&mut self.survey);
             assert!(!self.checks_searches || found == search(&mut Survey::default()), "the search has left out an app that can move");

@@ -15,7 +15,7 @@ use state::{AppRecord, NodeRecord, Placement, State, command::Availability};
 use crate::{
     limits::REGION_MOVE_FACTOR,
     observed_state::{ObservedState, RegionDemand},
-    rules::can_run,
+    rules::is_eligible,
     workload::Workload,
 };
 
@@ -97,7 +97,7 @@ pub fn open_nodes<'a>(
     region: &str,
 ) -> impl Iterator<Item = &'a NodeRecord> + use<'a> {
     state.workers_in(region).filter(move |node| {
-        node.availability == Availability::Active && !observed.silent.contains(&node.id) && can_run(state, node, &workload)
+        node.availability == Availability::Active && !observed.silent.contains(&node.id) && is_eligible(node, workload.rules())
     })
 }
 

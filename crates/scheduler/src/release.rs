@@ -15,7 +15,7 @@ use model::{
 };
 use state::{
     AppFeature, AppRecord, Placement, Release, State,
-    command::{ComponentResult, FailedRequestV1, PlacementPhase, RELEASE_SCHEMA, ReleaseResult, ReleaseStep, Stage},
+    command::{ComponentResult, FailedRequestV1, PlacementPhase, ReleaseResult, ReleaseStep, Stage},
 };
 
 use crate::{
@@ -64,13 +64,9 @@ pub(crate) fn is_ungated(state: &State, app: &AppRecord) -> bool {
         _ => {
             // Only one revision can hold a Volume, so the two cannot share the traffic.
             let has_volume = state.revision(&app.id, app.wanted).is_some_and(|wanted| !wanted.frozen.volumes().is_empty());
-            app.serving.is_none() || !is_supported(state) || has_volume || cutover::stopped_writers(state, app).next().is_some()
+            app.serving.is_none() || has_volume || cutover::stopped_writers(state, app).next().is_some()
         }
     }
-}
-
-fn is_supported(state: &State) -> bool {
-    state.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) && state.node_below(RELEASE_SCHEMA).is_none()
 }
 
 /// How long `stage` lasts. `None` for a step that waits for a promotion, and for stages that do not end by time.

@@ -22,7 +22,6 @@
 mod booking;
 mod handover;
 mod moves;
-mod older_nodes;
 mod scaled;
 mod standby;
 mod surplus;
@@ -280,17 +279,15 @@ impl<'a> AppPlanner<'a> {
         }
     }
 
-    /// Stops revisions that are neither wanted nor serving, except where they still serve because `serving` is not
-    /// ready on that node.
+    /// Stops revisions that are neither wanted nor serving.
     fn stop_unneeded(&mut self, targets: &[RevisionNumber], serving: RevisionNumber) {
         let wanted = self.app.wanted;
-        let lagging = self.lagging(serving);
         let why = |placement: &Placement| match placement.revision {
             earlier if earlier < serving => format!("{serving} has the traffic"),
             revision if revision == wanted => format!("{wanted} failed"),
             _ => format!("{wanted} was deployed instead"),
         };
-        self.stop_where(|placement| !targets.contains(&placement.revision) && !lagging.contains(&placement.id), why);
+        self.stop_where(|placement| !targets.contains(&placement.revision), why);
     }
 
     /// Stops failed instances that are retried: after a new deployment, or when their delay has passed.
@@ -378,7 +375,7 @@ impl<'a> AppPlanner<'a> {
         for (instance, reason) in pending {
             let message = reason.to_string();
             if self.app.pending.get(&instance).is_none_or(|recorded| recorded.reason != message) || placed.contains(&instance) {
-                self.steps.push(self.state.pending_step(instance, reason.kind(), message));
+                self.steps.push(PlanStep::MarkPendingFor { instance, kind: reason.kind(), reason: message });
             }
         }
     }
@@ -387,7 +384,7 @@ impl<'a> AppPlanner<'a> {
         let stopped: Vec<_> = self.running.iter().filter(|(_, placement)| which(placement)).map(|(key, _)| key.clone()).collect();
         for key in stopped {
             if let Some(placement) = self.running.remove(&key) {
-                self.steps.push(self.state.stop_step(placement.id, StopCause::Unwanted, why(placement)));
+                self.steps.push(PlanStep::StopFor { placement: placement.id, cause: StopCause::Unwanted, why: why(placement) });
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The rules that keep a component off a node: `nodeSelector`, taints, `antiAffinity` and the release of the node.
+//! The rules that keep a component off a node: `nodeSelector`, taints and `antiAffinity`.
 //!
 //! `antiAffinity` holds in both directions, between instances that do not stop. Within an app it holds only between
 //! instances of one revision, or a new revision could not start beside the old one.
@@ -9,12 +9,7 @@ use model::{
     id::{AppId, ComponentId, NodeId, PlacementId, RevisionNumber},
     placement::{Constraints, Taint},
 };
-use state::{
-    NodeRecord, Placement, State,
-    command::{Availability, SCHEDULING_SCHEMA},
-    limits::PLACEMENTS_PER_NODE_MAX,
-    older_nodes::requirements::{self, Enforcement},
-};
+use state::{NodeRecord, Placement, State, command::Availability, limits::PLACEMENTS_PER_NODE_MAX};
 
 use crate::{
     capacity::{CapacityError, offered},
@@ -35,11 +30,8 @@ pub fn admits(state: &State, node: &NodeRecord, workload: &Workload<'_>, others:
     if !node.matches_constraints(workload.rules()) {
         return Err(PendingCause::Labels { constraints: Box::new(workload.rules().clone()) });
     }
-    if let Some(taint) = untolerated_taint(state, node, workload.rules()) {
+    if let Some(taint) = untolerated_taint(node, workload.rules()) {
         return Err(PendingCause::Rule(Exclusion::Taint(taint.to_string())));
-    }
-    if node.schema < required_schema(workload) {
-        return Err(PendingCause::Rule(Exclusion::OlderRelease));
     }
     if let Some(other) = opponent(workload, others) {
         return Err(PendingCause::Rule(if other.is(&id) { Exclusion::OnePerNode } else { Exclusion::AntiAffinity(other.id()) }));
@@ -59,24 +51,12 @@ pub(crate) fn opponent<'a, 'b>(workload: &Workload<'_>, others: &'a [Workload<'b
 }
 
 /// Whether `nodeSelector` and the taints let a component with `rules` run on `node`.
-pub fn is_eligible(state: &State, node: &NodeRecord, rules: &Constraints) -> bool {
-    node.matches_constraints(rules) && untolerated_taint(state, node, rules).is_none()
+pub fn is_eligible(node: &NodeRecord, rules: &Constraints) -> bool {
+    node.matches_constraints(rules) && untolerated_taint(node, rules).is_none()
 }
 
-/// As [`is_eligible`], and the node is new enough.
-pub(crate) fn can_run(state: &State, node: &NodeRecord, workload: &Workload<'_>) -> bool {
-    node.schema >= required_schema(workload) && is_eligible(state, node, workload.rules())
-}
-
-/// Admission checks the release of all nodes, but a worker can join or be downgraded later.
-fn required_schema(workload: &Workload<'_>) -> u32 {
-    requirements::required_schema(&workload.revision.frozen, workload.spec, Enforcement::Placement)
-}
-
-/// Taints count once every server knows them: a leader that does not would place instances there again.
-fn untolerated_taint<'a>(state: &State, node: &'a NodeRecord, rules: &Constraints) -> Option<Taint<'a>> {
-    let taint = Taint::among(&node.labels).find(|taint| !rules.tolerates(*taint))?;
-    state.cluster().is_some_and(|cluster| cluster.schema >= SCHEDULING_SCHEMA).then_some(taint)
+fn untolerated_taint<'a>(node: &'a NodeRecord, rules: &Constraints) -> Option<Taint<'a>> {
+    Taint::among(&node.labels).find(|taint| !rules.tolerates(*taint))
 }
 
 /// Whether rules between components count the instances of this revision for `workload`.
@@ -87,9 +67,7 @@ pub(crate) fn meets(workload: &Workload<'_>, app: &AppId, revision: RevisionNumb
 /// Which nodes the rules allow for one component of a revision.
 #[derive(Debug)]
 pub(crate) struct NodeFilter<'a> {
-    state: &'a State,
     rules: &'a Constraints,
-    required_schema: u32,
     /// Nodes with an instance of another component that it must not meet.
     conflicts: BTreeMap<NodeId, ComponentId>,
     /// The same for instances of Jobs that give way to it.
@@ -100,14 +78,7 @@ pub(crate) struct NodeFilter<'a> {
 
 impl<'a> NodeFilter<'a> {
     pub(crate) fn new(state: &'a State, workload: &Workload<'a>, planned: &Planned) -> Self {
-        let mut filter = Self {
-            state,
-            rules: workload.rules(),
-            required_schema: required_schema(workload),
-            conflicts: BTreeMap::new(),
-            runs: BTreeMap::new(),
-            occupied: None,
-        };
+        let mut filter = Self { rules: workload.rules(), conflicts: BTreeMap::new(), runs: BTreeMap::new(), occupied: None };
         if !state.has_anti_affinity() {
             return filter;
         }
@@ -148,10 +119,7 @@ impl<'a> NodeFilter<'a> {
 
     /// Whether `node` may have an instance, apart from those of the component itself.
     pub(crate) fn allows_one(&self, node: &NodeRecord) -> bool {
-        node.schema >= self.required_schema
-            && is_eligible(self.state, node, self.rules)
-            && !self.conflicts.contains_key(&node.id)
-            && !self.runs.contains_key(&node.id)
+        is_eligible(node, self.rules) && !self.conflicts.contains_key(&node.id) && !self.runs.contains_key(&node.id)
     }
 
     /// The rule beside `nodeSelector` that keeps a further instance off `node`.
@@ -161,10 +129,7 @@ impl<'a> NodeFilter<'a> {
 
     /// The rule that an instance on `node` breaks.
     fn objection(&self, node: &NodeRecord) -> Option<Exclusion> {
-        if node.schema < self.required_schema {
-            return Some(Exclusion::OlderRelease);
-        }
-        let taint = untolerated_taint(self.state, node, self.rules).map(|taint| Exclusion::Taint(taint.to_string()));
+        let taint = untolerated_taint(node, self.rules).map(|taint| Exclusion::Taint(taint.to_string()));
         taint.or_else(|| self.conflicts.get(&node.id).or(self.runs.get(&node.id)).cloned().map(Exclusion::AntiAffinity))
     }
 
@@ -182,9 +147,7 @@ impl<'a> NodeFilter<'a> {
 
 /// Whether [`displaced`] can find anything in `state`.
 pub(crate) fn can_displace(state: &State) -> bool {
-    requirements::excludes_any_node(state)
-        || state.has_anti_affinity()
-        || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
+    state.has_anti_affinity() || state.nodes().any(|node| Taint::among(&node.labels).next().is_some())
 }
 
 /// The running instances of `app` that break a rule, and have to leave their node: it has got a taint, or two plans that did

@@ -102,7 +102,7 @@ impl<'a> Spares<'a> {
         node.is_worker()
             && (self.count.is_none() || node.availability == Availability::Active)
             && !self.running.contains(&node.id)
-            && rules::is_eligible(self.state, node, self.rules)
+            && rules::is_eligible(node, self.rules)
     }
 }
 

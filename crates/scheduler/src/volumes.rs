@@ -73,7 +73,7 @@ impl<'a> VolumePlanner<'a> {
         if let Some(holder) = self.state.volume_holder(self.volume) {
             if holder.should_run() && !self.stopped.contains(&holder.id) {
                 let Some((cause, why)) = self.reason_to_stop(holder, successor) else { return };
-                steps.push(self.state.stop_step(holder.id, cause, why));
+                steps.push(PlanStep::StopFor { placement: holder.id, cause, why });
             }
             if !self.has_let_go(holder) {
                 return;

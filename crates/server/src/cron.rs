@@ -22,7 +22,7 @@ use tokio::{
 use crate::{
     clock,
     context::ServerContext,
-    leading::while_leading,
+    leading::while_deciding,
     limits::{CRON_BATCH_MAX, CRON_IDLE_EVERY, CRON_PAUSE, CRON_SILENCE_MAX},
     streams::app_scan_pause,
     workers::worker_client::WorkerNode,
@@ -33,7 +33,7 @@ type Attempt = (Index, u32);
 
 /// Runs until the process stops.
 pub(crate) async fn run(context: Arc<ServerContext>) {
-    while_leading(&context.replica, || lead(&context)).await;
+    while_deciding(&context.replica, || lead(&context)).await;
 }
 
 async fn lead(context: &Arc<ServerContext>) {

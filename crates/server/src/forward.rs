@@ -28,7 +28,7 @@ use crate::{
     context::ServerContext,
     current_state,
     deadline::{Handler, remaining_time},
-    limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX},
+    limits::{KNOWN_MAX, NEW_LEADER_ANSWER_MAX, OWN_UPGRADE_WAIT_MAX},
     listener::request_source::RequestSource,
     raft::{quorum_contact, replica::Replica},
 };
@@ -41,6 +41,9 @@ pub(crate) async fn route(context: &Arc<ServerContext>, consistency: Consistency
     let mode = ReadMode::from_query(query);
     if let Some(uri) = strip_consistency(request.uri()) {
         *request.uri_mut() = uri;
+    }
+    if request.method() != Method::GET {
+        await_own_upgrade(&context.replica).await;
     }
     let answer = match target {
         RequestTarget::Local if mode == ReadMode::Stale => Ok(serve_stale(context, request, next).await),
@@ -63,6 +66,12 @@ pub(crate) async fn route(context: &Arc<ServerContext>, consistency: Consistency
         }
     };
     answer.into_response()
+}
+
+/// A server that starts on old data pauses the cluster until it has recorded its own release, which takes a moment.
+async fn await_own_upgrade(replica: &Replica) {
+    let is_recorded = |_: &u64| replica.consensus.state().0.node(replica.node).is_none_or(|own| own.is_supported());
+    let _ = tokio::time::timeout(OWN_UPGRADE_WAIT_MAX, replica.consensus.applied_index().wait_for(is_recorded)).await;
 }
 
 /// How a request reaches the leader.

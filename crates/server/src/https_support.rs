@@ -82,7 +82,7 @@ async fn ask_gateways(context: &ServerContext, state: &State) -> Vec<(WorkerNode
 }
 
 async fn lacks_https(context: &ServerContext, state: &State, gateway: &WorkerNode) -> Option<bool> {
-    // An older gateway does not say whether it trusts a proxy.
+    // A gateway of 0.5 does not say whether it trusts a proxy.
     state.node(gateway.id).filter(|node| node.schema >= PRIVATE_BY_DEFAULT_SCHEMA)?;
     let answer = timeout(WARNINGS_MAX, context.worker_client.read(gateway, WHY_PATH, "url=https://localhost/")).await.ok()?.ok()?;
     let why: WhyAnswer = serde_json::from_slice(&answer).ok()?;

@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     clock,
     context::ServerContext,
-    leading::while_leading,
+    leading::while_deciding,
     limits::{CRON_IDLE_EVERY, JOB_PAUSE, JOB_PROGRESS_EVERY, JOB_STEPS_MAX},
     streams::app_scan_pause,
     workers::worker_client::WorkerNode,
@@ -42,7 +42,7 @@ struct Heard {
 
 /// Runs until the process stops.
 pub(crate) async fn run(context: Arc<ServerContext>) {
-    while_leading(&context.replica, || lead(&context)).await;
+    while_deciding(&context.replica, || lead(&context)).await;
 }
 
 async fn lead(context: &Arc<ServerContext>) {

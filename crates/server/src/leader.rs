@@ -5,12 +5,13 @@ use std::sync::Arc;
 use consensus::Leadership;
 use control::{
     reconcile::{Cause, Decision, Reconciler, status_commands},
+    version_gate,
     views::{live_reports::LiveReports, liveness::pace_of, load::ClusterLoad},
 };
 use model::{id::Digest, problem::chain};
 use state::{
     Applied, Command,
-    command::{CLOCK_STEP_SCHEMA, ClockStep, CommandV1, LINKS_SCHEMA, RecordEvents},
+    command::{ClockStep, CommandV1, RecordEvents},
 };
 use tokio::{
     sync::watch,
@@ -116,6 +117,9 @@ impl LeaderLoop {
                 changed = reported.changed() => match changed { Ok(()) => Wake::Reported, Err(_) => return },
                 Ok(()) = async { sleep_until(load_due).await; loaded.changed().await } => Wake::LoadChanged,
             };
+            if version_gate::is_paused(&self.replica.state()) {
+                continue;
+            }
             self.follow_clock(&mut loop_state, wake).await;
             // The decision sees all of these.
             if wake != Wake::LoadChanged {
@@ -149,9 +153,6 @@ impl LeaderLoop {
         };
         loop_state.reconciler.follow_clock(&step);
         let state = self.replica.state();
-        if !state.has_schema(CLOCK_STEP_SCHEMA) {
-            return;
-        }
         let command = Command::V1(CommandV1::ClockStep(step));
         let is_needed =
             computing(&state, || state.dry_run().apply(state.index().next(), &command)) == Ok(Applied::ClockFollowed { changed: true });
@@ -166,10 +167,8 @@ impl LeaderLoop {
         loaded: &mut watch::Receiver<u64>,
     ) -> Option<Decision> {
         let (state, now) = (self.replica.state(), clock.checked_at);
-        if wake == Wake::Tick && state.cluster().is_some_and(|cluster| cluster.schema >= LINKS_SCHEMA) {
+        if wake == Wake::Tick {
             self.live.record_silence_events(&state, now);
-        }
-        if wake == Wake::Tick && state.has_schema(state::command::NODE_FAULT_SCHEMA) {
             self.live.record_fault_events(&state, now);
         }
         let cause = match wake {
@@ -197,7 +196,7 @@ impl LeaderLoop {
     }
 
     async fn propose(&self, loop_state: &mut LoopState, Decision { plan, status }: Decision, events: Vec<RecordEvents>) {
-        let commands = status_commands(&self.replica.state(), &status).into_iter();
+        let commands = status_commands(&status).into_iter();
         let commands = commands.chain(events.into_iter().map(CommandV1::RecordEvents)).chain(plan.clone().map(CommandV1::ApplyPlan));
         let commands: Vec<Command> = commands.map(Command::V1).collect();
         self.metrics.proposals.inc_by(commands.len() as u64);

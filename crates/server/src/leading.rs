@@ -1,6 +1,7 @@
 //! Runs work of the leader for as long as this server leads.
 
 use consensus::Leadership;
+use control::version_gate;
 
 use crate::raft::replica::Replica;
 
@@ -15,4 +16,14 @@ pub(crate) async fn while_leading<F: Future<Output = ()>>(replica: &Replica, lea
             () = lead(), if is_leading => {}
         }
     }
+}
+
+/// As [`while_leading`], for work that writes to the log. It starts only when the cluster is not [paused](version_gate::is_paused).
+pub(crate) async fn while_deciding<F: Future<Output = ()>>(replica: &Replica, lead: impl Fn() -> F) {
+    while_leading(replica, || async {
+        let mut applied = replica.consensus.applied_index();
+        let _ = applied.wait_for(|_| !version_gate::is_paused(&replica.state())).await;
+        lead().await;
+    })
+    .await;
 }

@@ -35,7 +35,6 @@ mod listener;
 mod liveness;
 mod load;
 mod metrics;
-mod older_nodes;
 mod peers;
 mod raft;
 mod renewal;

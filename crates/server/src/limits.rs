@@ -512,3 +512,6 @@ pub const RECALLS_AT_ONCE: usize = 32;
 
 /// How long a request to borrow or renew a Volume waits for the grant. A service needs 2 s and one commit to stop.
 pub const GRANT_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// How long a write waits for a server that has just started on old data to record its release: a few attempts.
+pub const OWN_UPGRADE_WAIT_MAX: Duration = Duration::from_secs(5);

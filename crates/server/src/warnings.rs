@@ -46,8 +46,7 @@ pub(crate) async fn warnings_by_app(
     let mut all: BTreeMap<AppId, Vec<Problem>> = apps.iter().map(about).collect();
     for one in apps {
         let lost = lost_indexes(artifacts, before, one).await;
-        let outdated = control::older_nodes::admission::older_gateway_warning(after, &one.app);
-        all.entry(one.app.id()).or_default().extend(lost.into_iter().chain(outdated));
+        all.entry(one.app.id()).or_default().extend(lost);
     }
     all
 }

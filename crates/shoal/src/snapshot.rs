@@ -10,7 +10,7 @@ mod source;
 use std::path::{Path, PathBuf};
 
 use api::{
-    client::{Client, ClientError, Download},
+    client::{Client, Download},
     v1::{ProviderView, SnapshotQuery},
 };
 use clap::{Args, Subcommand};
@@ -249,8 +249,6 @@ async fn warn_of_omitted_data(client: &Client, session: &Session) {
         let detail = match list {
             Ok(names) if names.is_empty() => continue,
             Ok(names) => format!("back up their databases: {}", names.join(", ")),
-            // Older servers lack some of these kinds.
-            Err(ClientError::Refused { status, .. }) if status == 404 => continue,
             Err(error) => format!("cannot check whether there are any: {error}"),
         };
         session.terminal.eprint(format!("warning: the {data} with a provider are not in it; {detail}"));

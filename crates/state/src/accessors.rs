@@ -9,8 +9,7 @@ use model::{
 };
 
 use crate::{
-    command::{LARGE_CLUSTER_SCHEMA, NodeRole},
-    limits::{EARLIER_INSTANCES_MAX, INSTANCES_MAX},
+    command::NodeRole,
     record::{
         ApiTokenRecord, AuditEntry, BucketRecord, ClusterRecord, ConfigRecord, JoinTokenRecord, NamespaceRecord, NodeRecord, Provided,
         QueueRecord, SecretRecord, StorageGroup, StoreRecord, TopicRecord, VolumeRecord,
@@ -23,15 +22,6 @@ impl State {
     /// `None` before the cluster is founded.
     pub fn cluster(&self) -> Option<&ClusterRecord> {
         self.cluster.get(&())
-    }
-
-    /// Whether all servers are made for the largest clusters.
-    pub fn may_be_large(&self) -> bool {
-        self.cluster().is_some_and(|cluster| cluster.schema >= LARGE_CLUSTER_SCHEMA)
-    }
-
-    pub(crate) fn instances_max(&self) -> u64 {
-        if self.may_be_large() { INSTANCES_MAX } else { EARLIER_INSTANCES_MAX }
     }
 
     /// The first node that reads less than `schema`.

@@ -9,9 +9,9 @@ pub mod event;
 pub mod limits;
 pub mod named;
 pub mod namespace_policy;
-pub mod older_nodes;
 pub mod record;
 pub mod refused;
+pub mod replay;
 pub mod routes;
 pub mod watch_cache;
 

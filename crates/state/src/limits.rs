@@ -12,17 +12,11 @@ pub const ROUTES_PER_APP_MAX: usize = 256;
 /// Instances of all apps on all workers: 150,000 with a third more for their growth. A server with 150,000 takes 400 MiB.
 pub const INSTANCES_MAX: u64 = 200_000;
 
-/// The same in a cluster below [`LARGE_CLUSTER_SCHEMA`](crate::command::LARGE_CLUSTER_SCHEMA).
-pub const EARLIER_INSTANCES_MAX: u64 = 100_000;
-
 /// The apps of a whole cluster with some reserve. At about 1 KiB each, an assignment is sent in parts of bounded size.
 pub const PLACEMENTS_PER_NODE_MAX: usize = 16_384;
 
 /// 5,000 workers, their servers, and machines that replace others. Larger installations are several clusters joined by routes.
 pub const NODES_MAX: usize = 5_100;
-
-/// The same in a cluster below [`LARGE_CLUSTER_SCHEMA`](crate::command::LARGE_CLUSTER_SCHEMA).
-pub const EARLIER_NODES_MAX: usize = 5_000;
 
 /// Revisions kept per app besides those that serve or run: a week with ten deployments a day.
 pub const REVISIONS_PER_APP_MAX: usize = 50;

@@ -63,7 +63,7 @@ pub fn find_violation(policy: &NamespacePolicy, spec: &AppSpecV1) -> Option<(Nam
             rule.map(|rule| PolicyViolation::Egress { rule: rule.to_string(), allowed: join_allowed(policy.egress.iter().flatten()) });
         let import = component.imports.iter().find(|import| !is_listed(&policy.interfaces, |allowed| covers_interface(allowed, import)));
         let import = import
-            .filter(|_| !component.has_site_files())
+            .filter(|_| !crate::replay::has_site_marker(component))
             .map(|import| PolicyViolation::Interface { name: import.clone(), allowed: join_allowed(policy.interfaces.iter().flatten()) });
         host.or(rule).or(import).map(|violation| (component.name.clone(), violation))
     })

@@ -10,10 +10,11 @@ use model::{
 
 use crate::{
     app_scale::AppScale,
-    command::{NamespacePolicy, RUN_NOTES_SCHEMA},
+    command::NamespacePolicy,
     namespace_policy::{PolicyViolation, find_violation},
     record::{AppRecord, Revision},
     refused::Refused,
+    replay::Rule,
     state::State,
 };
 
@@ -51,7 +52,7 @@ impl State {
             return Err(refused(Some(component), violation));
         }
         // Priorities are in the manifests, which `apply` does not read; see [`Self::quota_violation`].
-        let outranks_runs = self.has_schema(RUN_NOTES_SCHEMA) && self.job(app).is_none();
+        let outranks_runs = self.follows(Rule::ServicesOutrankRuns) && self.job(app).is_none();
         let counts = |other: &AppRecord| !outranks_runs || self.job(&other.id).is_none();
         self.over_quota(&namespace.policy, app, (spec, scale), &counts).map_or(Ok(()), |violation| Err(refused(None, violation)))
     }

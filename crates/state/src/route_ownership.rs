@@ -9,10 +9,10 @@ use model::{
 };
 
 use crate::{
-    command::ROUTE_MOVE_SCHEMA,
     host_ownership,
     record::{AppRecord, Revision, Rollout},
     refused::{Refused, RouteCollision},
+    replay::Rule,
     routes::{collide, routes_of},
     state::State,
 };
@@ -50,7 +50,7 @@ pub(crate) fn refuse_rollback_collisions(state: &State, revision: &Revision) -> 
 /// The component of another app with a colliding route in its wanted or serving revision. During a rollout, a route
 /// that only the serving revision has can be taken: [`State::apps_switching_with`] makes both apps switch in one step.
 fn owner_of_colliding_route(state: &State, app: &AppId, route: &RouteKeyV1) -> Option<ComponentId> {
-    let routes_move = state.cluster().is_some_and(|cluster| cluster.schema >= ROUTE_MOVE_SCHEMA);
+    let routes_move = state.follows(Rule::RoutesMove);
     let owns = |other: &AppRecord, number: RevisionNumber| number == other.wanted || !routes_move || other.rollout != Rollout::Progressing;
     let held = other_apps_at(state, app, route).flat_map(|other| other.active_revisions().map(move |number| (other, number)));
     let owned = held.filter(|(other, number)| owns(other, *number)).filter_map(|(other, number)| state.revision(&other.id, number));

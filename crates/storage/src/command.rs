@@ -26,9 +26,6 @@ pub enum Command {
     ConfigureTopicV2 { topic: TopicSettings, consumers: BTreeSet<String>, as_of: u64 },
 }
 
-/// The first schema of the cluster in which all servers read [`Command::BatchV2`] and [`Command::ConfigureTopicV2`].
-pub const COMMANDS_V2_SCHEMA: u32 = 10;
-
 /// Which form of a command is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CommandVersion {

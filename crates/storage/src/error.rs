@@ -33,13 +33,13 @@ pub enum StoreError {
     Unavailable(String),
     #[error("the write may or may not have been applied: {0}")]
     InDoubt(String),
-    /// The database of a Store or a Queue is away, or refuses. Sent from schema 15 on, like the next.
+    /// The database of a Store or a Queue is away, or refuses.
     #[error("{0}")]
     Provider(String),
     /// The database has another cluster as the owner of the data.
     #[error("{0}")]
     NotOwner(String),
-    /// [`Self::DiskFull`] with the server and the cause. Sent once all nodes have [`Self::NOT_WRITABLE_SCHEMA`].
+    /// [`Self::DiskFull`] with the server and the cause.
     #[error("{0}")]
     NotWritable(String),
 }
@@ -56,9 +56,6 @@ impl Outcome {
 }
 
 impl StoreError {
-    /// The first schema whose nodes read [`Self::NotWritable`].
-    pub const NOT_WRITABLE_SCHEMA: u32 = 17;
-
     pub fn code(&self) -> Code {
         match self {
             Self::NotFound(_) | Self::Refused(Refusal::Deleted) => Code::E0402,

@@ -15,7 +15,6 @@ mod error;
 mod garbage;
 mod keyvalue;
 mod machine;
-mod older_nodes;
 mod sessions;
 mod snapshot;
 

@@ -67,7 +67,7 @@ enum Record<'a> {
         id: u64,
         delay: Option<(Timestamp, u32)>,
     },
-    /// After its topic, unless all are 0: servers of 0.1 do not read it.
+    /// After its topic, unless all are 0.
     BulkCounters(BulkCounters),
     /// After its topic. Written from schema 19 on.
     FailedMessage {

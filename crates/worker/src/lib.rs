@@ -21,7 +21,6 @@ mod gateway_task;
 mod limits;
 mod memory_capacity;
 mod mesh;
-mod older_nodes;
 mod programs;
 mod requests;
 mod run_error;
@@ -69,7 +68,7 @@ pub use telemetry::otlp::settings::{Collector, CollectorHeaders, InvalidCollecto
 use agent::{
     Agent,
     listener_gate::ListenerGate,
-    readiness::{FirstStart, GatewayOpening, StartCondition},
+    readiness::{GatewayOpening, StartCondition},
 };
 use assignment::{
     busy_instances::BusyInstances,
@@ -383,7 +382,7 @@ impl<E: Engine> Worker<E> {
         if agent.is_resuming {
             return StartCondition::Resumed;
         }
-        StartCondition::FirstStart(FirstStart { endpoints: agent.endpoints.clone(), component_count: self.control_plane.component_count() })
+        StartCondition::FirstStart(agent.endpoints.clone())
     }
 
     fn gateway_feed(&self) -> GatewayFeed {

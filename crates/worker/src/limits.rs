@@ -52,9 +52,6 @@ pub const DOWNLOAD_QUEUE_MAX: Duration = Duration::from_secs(300);
 /// A component below this share of a node's processors does not cause CPU pressure.
 pub const PRESSURE_SHARE_MIN: f64 = 0.1;
 
-/// Retry interval for a path that the control plane does not have: only an upgrade adds it.
-pub const UNKNOWN_PATH_RETRY: Duration = Duration::from_secs(60);
-
 /// How much earlier than the gateway's deadline a sandbox is ended, so that its log names the timeout before the gateway
 /// drops the request. Timers have a resolution of 1 ms.
 pub const SANDBOX_TIMEOUT_LEAD: Duration = Duration::from_millis(5);

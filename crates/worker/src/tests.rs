@@ -211,7 +211,7 @@ struct ControlState {
 
 impl ControlPlaneStub {
     fn listen(directory: &Path) -> Self {
-        Self::listen_with(directory, None)
+        Self::listen_with(directory, Some(EndpointUpdate { whole: true, ..EndpointUpdate::default() }))
     }
 
     /// The same, with an endpoint stream that starts with `table`.
@@ -250,9 +250,6 @@ async fn assignments(State(state): State<ControlState>) -> Body {
 }
 
 async fn endpoint_updates(State(state): State<ControlState>) -> Response<Body> {
-    if state.endpoints.borrow().is_none() {
-        return StatusCode::NOT_FOUND.into_response();
-    }
     Response::new(lines(state.endpoints))
 }
 
@@ -278,7 +275,7 @@ async fn take_load(State(state): State<ControlState>, Json(load): Json<LoadRepor
 
 async fn take_report(State(state): State<ControlState>, Json(report): Json<Report>) -> Json<ReportAnswer> {
     state.report.send_replace(Some(report));
-    Json(ReportAnswer { closed: vec!["10.0.0.9:7070".into()], wished: 1, ..ReportAnswer::default() })
+    Json(ReportAnswer { closed: vec!["10.0.0.9:7070".into()], ..ReportAnswer::default() })
 }
 
 async fn artifact(axum::extract::Path(digest): axum::extract::Path<String>) -> Response<Body> {
@@ -502,15 +499,17 @@ async fn endless_response_is_cut_when_instance_stops() {
 /// Goal: a new node reports ready only after its first assignment with components, and serves a client that connected
 /// earlier.
 #[tokio::test(flavor = "multi_thread")]
-async fn new_worker_listens_once_its_components_are_ready() {
+async fn new_worker_listens_once_it_has_its_assignment_and_the_endpoints() {
     let directory = tempfile::tempdir().unwrap();
-    let mut control = ControlPlaneStub::listen(directory.path());
+    let mut control = ControlPlaneStub::listen_with(directory.path(), None);
     let mut worker = WorkerFixture::start(directory.path(), Arc::default()).await;
     control.assign.send_replace(Some(assignment(1, Vec::new()).into()));
     timeout(DEADLINE, control.reports.wait_for(Option::is_some)).await.expect("it reports").unwrap();
     let mut early = tokio::net::TcpStream::connect(worker.address).await.unwrap();
     early.write_all(b"GET / HTTP/1.1\r\nhost: hello.localhost\r\nconnection: close\r\n\r\n").await.unwrap();
     control.assign.send_replace(Some(serving(2, vec![place("hello/web", 1, 1, Wanted::Run)], 1).into()));
+    control.wait_for_phase(1, Phase::Ready).await;
+    control.endpoints.send_replace(Some(EndpointUpdate { whole: true, ..EndpointUpdate::default() }));
     worker.listening().await;
     let mut answer = String::new();
     timeout(DEADLINE, early.read_to_string(&mut answer)).await.expect("an answer in time").unwrap();

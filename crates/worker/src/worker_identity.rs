@@ -12,12 +12,7 @@ use transport::{
 };
 
 use crate::{
-    control_plane::{
-        connection::ControlPlaneTransport,
-        fallback::Fallback,
-        servers::{ServerFiles, Servers},
-        socket::ControlSocket,
-    },
+    control_plane::{connection::ControlPlaneTransport, fallback::Fallback, servers::Servers, socket::ControlSocket},
     directories::Directories,
     limits::CONTROL_WAIT_MAX,
 };
@@ -112,9 +107,8 @@ impl WorkerIdentity {
         if servers.is_empty() {
             return ControlPlaneTransport::Socket(ControlSocket::new(directories.control_socket()), Fallback::default());
         }
-        let identity = directories.identity();
-        let notes = ServerFiles { members: identity.join(MEMBERS_FILE), servers: identity.join(SERVERS_FILE) };
-        ControlPlaneTransport::Servers(Arc::new(Servers::new(self.dialer(CONTROL_WAIT_MAX / 2), servers.to_vec(), notes)))
+        let file = directories.identity().join(SERVERS_FILE);
+        ControlPlaneTransport::Servers(Arc::new(Servers::new(self.dialer(CONTROL_WAIT_MAX / 2), servers.to_vec(), file)))
     }
 
     pub fn acceptor(&self) -> Acceptor {

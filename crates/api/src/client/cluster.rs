@@ -149,12 +149,9 @@ impl Client {
         self.call(Method::DELETE, &expecting(&object_path(namespace, "configs", name), expect), None).await
     }
 
-    /// The Cluster object. `None` from a server of an earlier release.
-    pub async fn settings(&self) -> Result<Option<crate::v1::SettingsView>, ClientError> {
-        match self.get("/v1/settings").await {
-            Err(error) if error.code() == Code::E0402 => Ok(None),
-            other => other.map(Some),
-        }
+    /// The Cluster object.
+    pub async fn settings(&self) -> Result<crate::v1::SettingsView, ClientError> {
+        self.get("/v1/settings").await
     }
 
     /// All namespaces with settings.

@@ -119,11 +119,6 @@ impl ClientError {
         code.as_str()
     }
 
-    /// Whether the server did not accept the query, as an older one does with a parameter that it does not know.
-    pub(super) fn is_refused_query(&self) -> bool {
-        matches!(self, Self::Refused { error, .. } if error.code == Code::E0408.as_str())
-    }
-
     /// Whether the call may have taken effect without a response.
     pub(super) fn may_have_taken_effect(&self) -> bool {
         matches!(self, Self::Broken { .. } | Self::Deadline { .. })

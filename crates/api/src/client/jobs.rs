@@ -14,12 +14,7 @@ impl Client {
     /// All Apps and Jobs, or those of one namespace.
     pub async fn workloads(&self, namespace: Option<&Name>) -> Result<Vec<AppView>, ClientError> {
         let mut all = self.apps(namespace).await?.items;
-        match self.jobs(namespace).await {
-            Ok(jobs) => all.extend(jobs.items),
-            // A server of an earlier release has neither Jobs nor their path.
-            Err(ClientError::Refused { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        all.extend(self.jobs(namespace).await?.items);
         Ok(all)
     }
 

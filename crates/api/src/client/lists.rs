@@ -16,21 +16,14 @@ const INSTANCES_PER_PAGE: usize = 10_000;
 const NODES_PER_PAGE: usize = 2_000;
 
 impl Client {
-    /// One page of [`Self::apps`], without the instances that are ready and serve the desired revision. An older server includes them, and
-    /// also the apps that `selector` does not choose.
+    /// One page of [`Self::apps`], without the instances that are ready and serve the desired revision.
     pub async fn app_summaries(
         &self,
         namespace: Option<&Name>,
         selector: Option<&str>,
         after: Option<&AppId>,
     ) -> Result<List<AppView>, ClientError> {
-        match self
-            .get(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace, "selector": selector, "after": after})))
-            .await
-        {
-            Err(error) if error.is_refused_query() => self.apps_after(namespace, after).await,
-            answer => answer,
-        }
+        self.get(&query::append("/v1/apps?summary=true", &json!({"namespace": namespace, "selector": selector, "after": after}))).await
     }
 
     /// One page of [`Self::apps`].
@@ -45,13 +38,10 @@ impl Client {
 
     /// The instances on the node with the name `node`.
     pub async fn instances_on(&self, node: &str) -> Result<Vec<InstanceView>, ClientError> {
-        let mut instances = self.instances_where(InstanceQuery { node: Some(node.to_owned()), ..InstanceQuery::default() }).await?.items;
-        // An older server lists those of all nodes.
-        instances.retain(|instance| instance.node == node);
-        Ok(instances)
+        Ok(self.instances_where(InstanceQuery { node: Some(node.to_owned()), ..InstanceQuery::default() }).await?.items)
     }
 
-    /// The number of all instances, or of those in one namespace. An older server refuses the call.
+    /// The number of all instances, or of those in one namespace.
     pub async fn instance_count(&self, namespace: Option<&Name>) -> Result<usize, ClientError> {
         let question = InstanceQuery { namespace: namespace.cloned(), limit: Some(NonZeroUsize::MIN), ..InstanceQuery::default() };
         let page: Page<InstanceView> = self.get(&query::append("/v1/instances", &question)).await?;
@@ -60,18 +50,12 @@ impl Client {
 
     /// All nodes.
     pub async fn nodes(&self) -> Result<List<NodeView>, ClientError> {
-        // An older server ignores the query.
         self.join_pages(&query::append("/v1/nodes", &NodeQuery { limit: NonZeroUsize::new(NODES_PER_PAGE), after: None })).await
     }
 
     async fn instances_where(&self, question: InstanceQuery) -> Result<List<InstanceView>, ClientError> {
         let question = InstanceQuery { limit: NonZeroUsize::new(INSTANCES_PER_PAGE), ..question };
-        match self.join_pages(&query::append("/v1/instances", &question)).await {
-            Err(error) if error.is_refused_query() => {
-                self.get(&query::append("/v1/instances", &json!({"namespace": question.namespace}))).await
-            }
-            answer => answer,
-        }
+        self.join_pages(&query::append("/v1/instances", &question)).await
     }
 
     async fn join_pages<T: DeserializeOwned>(&self, path: &str) -> Result<List<T>, ClientError> {

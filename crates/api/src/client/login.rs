@@ -15,12 +15,9 @@ use crate::v1::{LOGIN_PATH, List, LoginAnswer, LoginProvider, LoginRequest};
 const LOGIN_RETRIES_MAX: usize = 3;
 
 impl Client {
-    /// The identity providers for people. A server before 0.4 has none.
+    /// The identity providers for people.
     pub async fn login_providers(&self) -> Result<Vec<LoginProvider>, ClientError> {
-        match self.get::<List<LoginProvider>>(LOGIN_PATH).await {
-            Err(error) if error.code() == Code::E0402.as_str() => Ok(Vec::new()),
-            result => result.map(|list| list.items),
-        }
+        Ok(self.get::<List<LoginProvider>>(LOGIN_PATH).await?.items)
     }
 
     /// Exchanges an ID token for an API token.

@@ -185,7 +185,7 @@ impl Client {
         self.apply_with(request, DataCheck::default()).await
     }
 
-    /// As [`Self::apply`]. A server of 0.1 ignores `check`.
+    /// As [`Self::apply`], with the confirmations in `check`.
     pub async fn apply_with(&self, request: &ApplyRequest, check: DataCheck) -> Result<ApplyAnswer, ClientError> {
         self.post(&query::append("/v1/apply", &check), request).await
     }
@@ -233,12 +233,12 @@ impl Client {
         self.undo_with(app, request, DataCheck::default()).await
     }
 
-    /// As [`Self::undo`]. A server of 0.1 ignores `check`.
+    /// As [`Self::undo`], with the confirmations in `check`.
     pub async fn undo_with(&self, app: &AppId, request: &UndoRequest, check: DataCheck) -> Result<ObjectAnswer, ClientError> {
         self.post(&query::append(&app_path(app, "/undo"), &check), request).await
     }
 
-    /// Promotes, pauses, resumes or aborts the release of `app`. A server of 0.1 answers 404.
+    /// Promotes, pauses, resumes or aborts the release of `app`.
     pub async fn steer(&self, app: &AppId, request: &SteerRequest, check: DataCheck) -> Result<Steered, ClientError> {
         self.post(&query::append(&app_path(app, "/rollout"), &check), request).await
     }
@@ -260,16 +260,7 @@ impl Client {
 
     /// Resource usage. Counters start with each process.
     pub async fn top(&self, question: &TopQuery) -> Result<TopView, ClientError> {
-        let plain = TopQuery::new(question.kind, question.namespace.clone());
-        match self.get(&query::append("/v1/top", question)).await {
-            // An older server always asks all nodes.
-            Err(error) if error.is_refused_query() && *question != plain => {
-                let mut view = self.get(&query::append("/v1/top", &plain)).await?;
-                question.filter(&mut view);
-                Ok(view)
-            }
-            answer => answer,
-        }
+        self.get(&query::append("/v1/top", question)).await
     }
 
     /// Events, oldest first.
@@ -285,14 +276,7 @@ impl Client {
     /// Log lines. With `follow` the stream does not end. Workers store the logs, so a server without a leader can still
     /// query the workers it knows.
     pub async fn logs(&self, question: &LogQuery) -> Result<JsonLines<LogEntry>, ClientError> {
-        const PATH: &str = "/v1/logs?consistency=known";
-        match self.stream(&query::append(PATH, question)).await {
-            // An older server always asks all nodes. A newer one says in the stream what it leaves out.
-            Err(error) if error.is_refused_query() && question.all_nodes => {
-                self.stream(&query::append(PATH, &LogQuery { all_nodes: false, ..question.clone() })).await
-            }
-            answer => answer,
-        }
+        self.stream(&query::append("/v1/logs?consistency=known", question)).await
     }
 
     /// Explains why an app or a request does not work.

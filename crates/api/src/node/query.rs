@@ -15,7 +15,7 @@ pub const HISTORY_LOST: StatusCode = StatusCode::GONE;
 /// The response to a report while another process counts for the same node.
 pub const DUPLICATE_WORKER: StatusCode = StatusCode::LOCKED;
 
-/// Query parameters. Workers of release 0.3 omit them, and its servers ignore them.
+/// Query parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(default)]
 pub struct WorkerQuery {

@@ -184,11 +184,7 @@ pub struct ReportAnswer {
     /// The trusted authorities, if the report has an older set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorities: Option<AuthorityList>,
-    /// The number of desired components. Every worker runs one instance of each and gets them soon.
-    #[serde(default)]
-    pub wished: u64,
-    /// For a stopping node: no instance would be lost that can run elsewhere. Earlier servers omit it.
-    #[serde(default = "may_leave")]
+    /// For a stopping node: no instance would be lost that can run elsewhere.
     pub may_leave: bool,
     /// The server has too many workers: this one should move to a server that has fewer than this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -199,7 +195,7 @@ pub struct ReportAnswer {
     /// The pace that the worker should keep.
     #[serde(default, skip_serializing_if = "Pace::is_normal")]
     pub pace: Pace,
-    /// The server accepts an [`UnchangedReport`]. Servers of release 0.4 omit it.
+    /// Always set. Without it, a worker of 0.5 sends no [`UnchangedReport`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accepts_unchanged: bool,
 }
@@ -210,10 +206,6 @@ pub struct ReportAnswer {
 pub struct RemoteWorkers {
     /// Those that follow its assignment stream.
     pub connected: u32,
-}
-
-fn may_leave() -> bool {
-    true
 }
 
 /// The authorities that a worker trusts.

@@ -5,7 +5,7 @@ use serde::Deserialize;
 /// The label that `--no-ingress` gives a node, with the value `false`.
 pub const INGRESS_LABEL: &str = "shoal.dev/ingress";
 
-/// The apps in the assignment and in the endpoint table of a worker. A server of release 0.4 always sends all apps.
+/// The apps in the assignment and in the endpoint table of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Scope {

@@ -15,8 +15,8 @@ pub struct AssignedVolume {
     pub paths: BTreeMap<Name, String>,
     /// Whether the data is in a database.
     pub is_provided: bool,
-    /// Empty except in JSON, where it has the placements of the program that should run. See `older_nodes`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// Always empty after deserialization, which moves its content to the placements of the program.
+    #[serde(default, skip_serializing)]
     pub placements: Vec<super::AssignedPlacement>,
 }
 

@@ -245,7 +245,7 @@ pub struct InstanceView {
     /// The current compilation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compiling: Option<CompilingView>,
-    /// Why its phase is `unknown`. Servers of 0.1 omit it.
+    /// Why its phase is `unknown`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<UnknownCause>,
 }
@@ -268,11 +268,7 @@ pub enum UnknownCause {
 impl InstanceView {
     /// Whether its node has stopped reporting.
     pub fn is_on_silent_node(&self) -> bool {
-        match self.cause {
-            Some(cause) => cause == UnknownCause::SilentNode,
-            // The only sign that a server of 0.1 gives.
-            None => self.phase == InstancePhase::Unknown && self.message.starts_with("its node is silent"),
-        }
+        self.cause == Some(UnknownCause::SilentNode)
     }
 }
 
@@ -321,13 +317,13 @@ pub struct Waiting {
     pub instance: InstanceId,
     /// The reason as text.
     pub reason: String,
-    /// The cause. Early servers of 0.1 omit it.
+    /// The cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<WaitCause>,
     /// The node that it waits for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// With the cause `silentNode`: true if the node still reports but has a fault. Servers before 0.4 omit it.
+    /// With the cause `silentNode`: true if the node still reports but has a fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_has_fault: Option<bool>,
     /// The number of pending instances that this entry stands for.
@@ -341,9 +337,7 @@ pub struct Waiting {
 impl Waiting {
     /// Whether the instance waits for a node that reports but cannot serve.
     pub fn is_on_faulty_node(&self) -> bool {
-        // A server before 0.4 shows the difference only in the text.
-        let from_text = || !self.reason.ends_with(", which does not report");
-        self.cause == Some(WaitCause::SilentNode) && self.node_has_fault.unwrap_or_else(from_text)
+        self.cause == Some(WaitCause::SilentNode) && self.node_has_fault == Some(true)
     }
 
     /// The pending instance and its reason in one sentence.
@@ -379,7 +373,7 @@ pub struct RevisionView {
     pub serving: bool,
     /// It is the desired revision.
     pub wanted: bool,
-    /// Why it never served. Absent if it did, and for revisions from older versions.
+    /// Why it never served. Absent if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unserved: Option<Unserved>,
     /// Its components.

@@ -79,9 +79,9 @@ pub struct ApplyAnswer {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Vec<PermissionChange>>)]
     pub permissions: BTreeMap<AppId, Vec<PermissionChange>>,
-    /// Side effects of the apply. Servers of 0.2 omit them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub effects: Option<Vec<Effect>>,
+    /// Side effects of the apply.
+    #[serde(default)]
+    pub effects: Vec<Effect>,
 }
 
 /// The result for one object.

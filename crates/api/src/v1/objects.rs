@@ -250,6 +250,6 @@ pub struct SettingsView {
     /// The Cluster object as canonical JSON. Its version is 0 until one is applied.
     #[schema(value_type = Object)]
     pub cluster: model::cluster::Cluster,
-    /// Every node can serve a site that is one artifact.
+    /// Always set. The CLI of 0.5 requires the field.
     pub serves_sites: bool,
 }

@@ -8,7 +8,7 @@ use super::log::LogStream;
 /// How a run is started.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct RunQuery {
-    /// Its tasks wait for the caller to read their output. `isAttached` of the run says whether they do: every node must have release 0.3.
+    /// Its tasks wait for the caller to read their output.
     #[serde(default)]
     pub attach: bool,
 }

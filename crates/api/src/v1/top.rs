@@ -35,7 +35,7 @@ pub struct TopQuery {
 }
 
 impl TopQuery {
-    /// The query without the parameters that older servers refuse.
+    /// The query for all apps and the default choice of nodes.
     pub fn new(kind: TopKind, namespace: Option<Name>) -> Self {
         Self { kind, namespace, app: None, node: None, all_nodes: false }
     }
@@ -165,7 +165,7 @@ pub struct ComponentUsage {
     /// Request latencies, from the end of the request headers to the end of the response. Empty buckets are omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub latency: Vec<LatencyBucket>,
-    /// What the counters grew by in the last one to two minutes. Workers of 0.1 omit it.
+    /// What the counters grew by in the last one to two minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recent: Option<RecentCounts>,
 }

@@ -6,7 +6,7 @@ use api::{
     endpoints::EndpointUpdate,
     load::LoadReport,
     mesh::{CronProgress, WorkerFigures},
-    node::{AssignedPlacement, AssignedProgram, AssignmentPart, Report, ReportAnswer, UnchangedReport, Wanted},
+    node::{AssignmentPart, Report, ReportAnswer, UnchangedReport},
     tasks::{TaskOrder, TaskReport},
     v1::{
         self, AppView, ApplyAnswer, ApplyRequest, EventView, InstanceView, List, NodeView, PlanAnswer, PlanRequest, RevisionView,
@@ -22,7 +22,9 @@ use storage::{StoreError, wire};
 #[track_caller]
 fn check<T: Serialize + DeserializeOwned>(name: &str) {
     for (file, line) in samples(name) {
-        let old: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{file} has a line that is no JSON: {error}"));
+        let mut old: Value = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{file} has a line that is no JSON: {error}"));
+        // A worker of 0.5 only logs this field.
+        old.as_object_mut().and_then(|fields| fields.remove("wished"));
         let read: T = serde_json::from_value(old.clone()).unwrap_or_else(|error| panic!("{file} is not read any more: {error}\n{line}"));
         let new = serde_json::to_value(&read).expect("it has string keys");
         if let Some(place) = difference(&old, &new) {
@@ -77,7 +79,6 @@ fn reads_released_node_messages() {
     check::<Report>("reports.ndjson");
     check::<UnchangedReport>("unchanged-reports.ndjson");
     check::<ReportAnswer>("report-answers.ndjson");
-    check::<AssignmentPart>("assignments.ndjson");
     check::<EndpointUpdate>("endpoints.ndjson");
     check::<LoadReport>("load-reports.ndjson");
     check::<TaskOrder>("task-orders.ndjson");
@@ -152,20 +153,46 @@ fn reads_released_messages_of_volumes() {
     check_bytes::<Result<Vec<storage::command::Written>, StoreError>>("volume-write-answers.hex");
 }
 
+/// A restarted worker also reads these forms from its own files.
 #[test]
-fn a_worker_without_volumes_is_not_told_to_run_a_program_with_a_volume() {
-    let sample = samples("assignments.ndjson").into_iter().map(|(_, line)| serde_json::from_str::<AssignmentPart>(&line).unwrap());
-    let mut program = sample.flat_map(|part| part.apps).flat_map(|app| app.programs).find(|one| one.volume.is_none()).unwrap();
-    let placement = |id, wanted| AssignedPlacement { placement: model::id::PlacementId(id), wanted, ..program.placements[0].clone() };
-    program.placements = vec![placement(1, Wanted::Run), placement(2, Wanted::Stop)];
-    let visible = |program: &AssignedProgram| {
-        let json = serde_json::to_value(program).unwrap();
-        assert_eq!(serde_json::from_value::<AssignedProgram>(json.clone()).unwrap(), *program);
-        json["placements"].as_array().unwrap().iter().map(|one| one["placement"].as_u64().unwrap()).collect::<Vec<_>>()
-    };
-    assert_eq!(visible(&program), [1, 2]);
-    program.volume = serde_json::from_str(r#"{"name": "files", "paths": {}, "isProvided": false}"#).unwrap();
-    assert_eq!(visible(&program), [2]);
+fn reads_the_nested_forms_of_assignments() {
+    let lines: Vec<String> = samples("assignments.ndjson").into_iter().map(|(_, line)| line).collect();
+    for form in [r#""guarded""#, r#""withUpstream""#, r#""isProvided":false,"placements""#] {
+        assert!(lines.iter().any(|line| line.contains(form)), "no sample has {form}");
+    }
+    for line in lines {
+        let mut expected: Value = serde_json::from_str(&line).unwrap();
+        unnest(&mut expected);
+        let written = serde_json::to_value(serde_json::from_str::<AssignmentPart>(&line).unwrap()).unwrap();
+        assert_eq!(difference(&expected, &written), None, "{line}");
+    }
+}
+
+#[test]
+fn the_complete_auth_replaces_the_reduced_auth() {
+    let reduced = serde_json::json!({"jwt": {"issuer": "i", "audience": "a"}});
+    let complete = serde_json::json!({"jwt": {"issuer": "i", "audience": "a", "cookie": "c"}});
+    let policy: model::policy::RoutePolicy = serde_json::from_value(serde_json::json!({"auth": reduced, "wholeAuth": complete})).unwrap();
+    assert_eq!(serde_json::to_value(policy).unwrap(), serde_json::json!({"auth": complete}));
+}
+
+/// Rewrites the nested forms in `value` as the plain forms.
+fn unnest(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(unnest),
+        Value::Object(fields) => {
+            while let Some(Value::Object(inner)) = fields.remove("guarded").or_else(|| fields.remove("withUpstream")) {
+                fields.extend(inner);
+            }
+            if let Some(Value::Array(running)) = fields.get_mut("volume").and_then(|volume| volume.as_object_mut()?.remove("placements")) {
+                let placements = fields["placements"].as_array_mut().unwrap();
+                placements.extend(running);
+                placements.sort_by_key(|one| one["placement"].as_u64());
+            }
+            fields.values_mut().for_each(unnest);
+        }
+        _ => {}
+    }
 }
 
 #[test]

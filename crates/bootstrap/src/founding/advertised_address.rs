@@ -63,7 +63,7 @@ mod tests {
             memory_bytes: 1 << 30,
             cpu_millis: 1_000,
             release: String::new(),
-            schema: 1,
+            schema: state::command::SCHEMA,
         }
     }
 

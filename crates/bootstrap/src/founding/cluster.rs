@@ -89,7 +89,7 @@ pub fn certify_restored(
     let key = ClusterKey::read(&data.join("control/cluster.key"))?;
     let authority = match &recovery.restored {
         Some(restored) => open_authority(&restored.authority.certificate, &restored.authority.key, &key)?,
-        // Shoal 0.1 restored the directory, with the identity of the saved cluster.
+        // The oldest restored directories have the identity of the saved cluster.
         None => {
             let authority = create_restored_authority(recovery.cluster, now)?;
             let restored =
@@ -196,7 +196,7 @@ mod tests {
             memory_bytes: 0,
             cpu_millis: 0,
             release: String::new(),
-            schema: 1,
+            schema: state::command::SCHEMA,
         }
     }
 

@@ -165,7 +165,7 @@ mod tests {
             None,
             "the state would refuse it"
         );
-        let of_server = Introduction { schema: 1, ..introduction_of(&state, server).expect("it is there") };
+        let of_server = Introduction { schema: state::command::SCHEMA, ..introduction_of(&state, server).expect("it is there") };
         assert_eq!(update_from_worker(&state, now, server, &of_server), None, "its control plane speaks for it");
     }
 }

@@ -188,12 +188,12 @@ async fn submit(args: &ApplyArgs, desired: &DesiredObjects, numbers: &[usize], s
 }
 
 fn empty_answer() -> ApplyAnswer {
-    ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: None }
+    ApplyAnswer { index: Index(0), objects: Vec::new(), values: Vec::new(), permissions: BTreeMap::new(), effects: Vec::new() }
 }
 
 fn merge(answer: &mut ApplyAnswer, later: ApplyAnswer) {
     answer.index = later.index;
-    answer.effects = later.effects.map(|effects| [answer.effects.take().unwrap_or_default(), effects].concat());
+    answer.effects.extend(later.effects);
     answer.objects.extend(later.objects);
     answer.values.extend(later.values);
     answer.permissions.extend(later.permissions);
@@ -211,7 +211,7 @@ pub async fn write(desired: &DesiredObjects, session: &Session) -> Result<ApplyA
 async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &Session) -> Result<ApplyAnswer, Failure> {
     let documents: Vec<_> = numbers.iter().map(|number| desired.canonical[*number].clone()).collect();
     let mut answer = empty_answer();
-    let defaults = desired.defaults(session).await?;
+    let defaults = desired.defaults();
     if !defaults.is_empty() {
         // Only a plan tells whether a default would become part of a value.
         super::plan::request_plan(desired, session).await?;
@@ -231,7 +231,7 @@ async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &
             let apply = async |check| {
                 let mut answer = client.apply_with(&request, check).await;
                 match &mut answer {
-                    Ok(answer) => answer.effects.iter_mut().for_each(|effects| desired.add_origins(effects)),
+                    Ok(answer) => desired.add_origins(&mut answer.effects),
                     Err(ClientError::Refused { error, .. }) => desired.add_origins(&mut error.details.effects),
                     Err(_) => {}
                 }
@@ -260,7 +260,7 @@ async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &
 
 /// Says what was not announced before the write.
 fn report(answer: &ApplyAnswer, session: &Session) {
-    for effect in answer.effects.iter().flatten().filter(|effect| !effect.is_loss() && effect.run_of().is_none()) {
+    for effect in answer.effects.iter().filter(|effect| !effect.is_loss() && effect.run_of().is_none()) {
         session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color));
     }
     for (object, warning) in answer.objects.iter().flat_map(|object| object.warnings.iter().map(move |warning| (object, warning))) {

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    client::ClientError,
-    v1::{AppView, EventQuery, EventView, RevisionView},
-};
+use api::v1::{AppView, EventQuery, EventView, RevisionView};
 use futures_util::{StreamExt as _, stream};
 use model::{
     id::{AppId, InstanceId, Name},
@@ -141,18 +138,9 @@ async fn first_apps(
         )
     });
     if query.kind == Kind::Revision && !is_partial {
-        apps.extend(jobs(namespace, session).await?.into_iter().filter(is_selected));
+        apps.extend(session.client().await?.jobs(namespace).await?.items.into_iter().filter(is_selected));
     }
     Ok((of_apps(apps, query, session).await?, omission))
-}
-
-async fn jobs(namespace: Option<&Name>, session: &Session) -> Result<Vec<AppView>, Failure> {
-    match session.client().await?.jobs(namespace).await {
-        Ok(jobs) => Ok(jobs.items),
-        // A server of an earlier release has neither Jobs nor their path.
-        Err(ClientError::Refused { .. }) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// The number of `nodes` in each state, and of those that take no instances.
@@ -188,7 +176,7 @@ async fn first_instances(query: &ListQuery, namespace: Option<&Name>, session: &
             return Ok((instances_listing(apps, query, session)?, Some(omission(shown, total, last))));
         }
     }
-    apps.extend(jobs(namespace, session).await?.into_iter().filter(is_selected));
+    apps.extend(session.client().await?.jobs(namespace).await?.items.into_iter().filter(is_selected));
     Ok((instances_listing(apps, query, session)?, None))
 }
 

@@ -164,7 +164,7 @@ pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result
         expect: desired.expected_version,
         artifacts: sources::facts(&desired.artifacts),
         signatures: desired.signatures.found.clone(),
-        defaults: desired.defaults(session).await?,
+        defaults: desired.defaults(),
     };
     let mut answer = session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))?;
     answer.objects.retain(|object| !desired.replaced.contains(&object.app));

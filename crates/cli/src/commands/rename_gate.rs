@@ -125,7 +125,7 @@ async fn changed_value(successors: &[&App], desired: &DesiredObjects, session: &
     if documents.is_empty() {
         return Ok(None);
     }
-    let defaults = desired.defaults(session).await?;
+    let defaults = desired.defaults();
     let request = PlanRequest { documents, expect: None, artifacts: Vec::new(), signatures: Vec::new(), defaults };
     let values = session.client().await?.plan(&request).await?.values;
     let changed = values.iter().find(|value| value.outcome == Outcome::Changed);

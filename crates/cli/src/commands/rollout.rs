@@ -202,7 +202,7 @@ async fn undo(app: &str, to: Option<RevisionNumber>, timeout: Option<Duration>, 
     let unannounced = object.warnings.iter().filter(|warning| warning.code != model::Code::E0433);
     unannounced.for_each(|warning| announce::warn_about_app(&object.app, warning, &session.terminal));
     let answer =
-        ApplyAnswer { index: object.version, objects: vec![object], values: Vec::new(), permissions: BTreeMap::new(), effects: None };
+        ApplyAnswer { index: object.version, objects: vec![object], values: Vec::new(), permissions: BTreeMap::new(), effects: Vec::new() };
     steer::hint_ended_watches(&answer.objects, session).await;
     let Some(timeout) = timeout else { return Ok(Exit::Done) };
     apply::wait_and_hint_next(&answer, Some(timeout), session).await

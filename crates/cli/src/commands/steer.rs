@@ -112,8 +112,8 @@ pub async fn skip_gates(answer: &mut ApplyAnswer, session: &Session) -> Result<(
     while let Some((app, result)) = results.next().await {
         match result {
             Ok(steered) => answer.index = answer.index.max(steered.index),
-            // Older servers have no gates. The wait reports an app that was deleted or applied again since.
-            Err(error) if matches!(Code::parse(error.code()), Some(Code::E0402 | Code::E0414 | Code::E0437)) => {}
+            // The wait reports an app that was deleted or applied again since.
+            Err(error) if matches!(Code::parse(error.code()), Some(Code::E0402 | Code::E0437)) => {}
             Err(error) => {
                 let command = format!("shoal rollout promote --full app/{}{}", app.name, session.namespace_flag(&app.namespace));
                 session.terminal.eprint(format!("{app} was written, but its gate may still be enabled; `{command}` skips it"));

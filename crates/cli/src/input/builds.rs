@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    io,
     path::{Path, PathBuf},
     process::Stdio,
     time::Instant,
@@ -30,36 +30,6 @@ use crate::{
 
 /// A source that changes in each of this many runs of a build is written by that build.
 const RUNS_MAX: usize = 3;
-
-/// Glue that `shoal new` of 0.2 has copied into a project. It builds components that give wrong results.
-struct CopiedTools {
-    file: &'static str,
-    /// A text by which that file is known.
-    mark: &'static str,
-    fault: &'static str,
-    help: &'static str,
-}
-
-const COPIED_TOOLS: &[CopiedTools] = &[
-    CopiedTools {
-        file: "tools/host.js",
-        mark: "requireSandbox",
-        fault: "with the tools/ of Shoal 0.2 uploaded files are corrupted, NODE_ENV is always `development`, and locales are ignored",
-        help: "set `build.command` to   shoal componentize src/app.js   (or src/app.ts), and delete tools/, wit/ and build.sh",
-    },
-    CopiedTools {
-        file: "tools/component.py",
-        mark: "IncomingHandler",
-        fault: "with the tools/ of Shoal 0.2 the top level of a module gets no settings, so a default such as a development secret stays in use",
-        help: "set `build.command` to   shoal componentize src/app.py   and delete tools/, wit/, build.sh and the requirement componentize-py",
-    },
-    CopiedTools {
-        file: "src/host/host_http_wasip1.go",
-        mark: "func serve(incoming",
-        fault: "with the src/host/ of Shoal 0.2 `main` never runs, a call blocks all goroutines and ignores timeouts, and no database can be reached",
-        help: "call http.ListenAndServe in `main`, set `build.command` to   shoal componentize ./src   and delete src/host/, tools/, wit/ and build.sh",
-    },
-];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildCommand {
@@ -178,10 +148,6 @@ async fn run_recorded(builds: &[(ComponentId, BuildCommand)], records: Option<&P
 /// The process is killed when the future is dropped.
 async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Result<(), Failure> {
     terminal.hint(terminal.err(Style::Dim, &format!("building {name}: {}", work.command)));
-    let is_there = |tools: &&CopiedTools| fs::read_to_string(work.directory.join(tools.file)).is_ok_and(|text| text.contains(tools.mark));
-    if let Some(tools) = COPIED_TOOLS.iter().find(is_there).filter(|_| !work.command.contains("shoal componentize")) {
-        return Err(Failure::new(Exit::Error, format!("`{name}` is not built: {}", tools.fault), tools.help));
-    }
     let start = Instant::now();
     let mut child = Command::new("sh");
     // `shoal` in the command is this program, also if another one or none is on the PATH.
@@ -229,6 +195,8 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[tokio::test]
@@ -271,11 +239,5 @@ mod tests {
         let failure = run_all(&builds, &Terminal::detect(true)).await.expect_err("`c` fails").render(false);
         assert!(failure.contains("the build of `shop/c` failed (exit status: 3)"), "{failure}");
         assert_eq!(fs::read_to_string(root.path().join("log")).expect("written"), "1\n");
-
-        fs::create_dir(root.path().join("tools"))
-            .and_then(|()| fs::write(root.path().join("tools/host.js"), "requireSandbox"))
-            .expect("written");
-        let failure = run_all(&builds, &Terminal::detect(true)).await.expect_err("old tools").render(false);
-        assert!(failure.contains("`shop/a` is not built: with the tools/ of Shoal 0.2"), "{failure}");
     }
 }

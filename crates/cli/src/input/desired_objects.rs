@@ -25,7 +25,6 @@ use super::{
 };
 use crate::{
     failure::{Exit, Failure},
-    older_nodes,
     output::plan_text,
     session::{self, Session},
     spin,
@@ -108,8 +107,6 @@ impl DesiredObjects {
         for (app, warning) in documents.written_without_effect() {
             session.terminal.hint(plan_text::warning(&app, &warning, session.terminal.err_color));
         }
-        older_nodes::check_server_knows_sites(&documents, session).await?;
-        older_nodes::check_nodes_know_upstreams(&documents, session).await?;
         let mut downloads = remote::fetch_all(&mut documents, &session.terminal).await?;
         let signatures = remote::signatures(&mut downloads, session).await?;
         let artifacts = sources::resolve(&mut documents, &downloads)?;
@@ -143,14 +140,9 @@ impl DesiredObjects {
         })
     }
 
-    /// The values that must replace no stored one. A server of 0.2 refuses a request with any, so they are named only for Secrets that exist.
-    pub async fn defaults(&self, session: &Session) -> Result<Vec<SecretKey>, Failure> {
-        let mut defaults: Vec<SecretKey> = self.documents.defaulted.iter().map(|(key, _)| key.clone()).collect();
-        for namespace in defaults.iter().map(|key| key.secret.namespace.clone()).collect::<BTreeSet<_>>() {
-            let stored = session.client().await?.secrets(Some(&namespace)).await?.items;
-            defaults.retain(|key| key.secret.namespace != namespace || stored.iter().any(|secret| secret.name == key.secret.name));
-        }
-        Ok(defaults)
+    /// The values that must replace no stored value.
+    pub fn defaults(&self) -> Vec<SecretKey> {
+        self.documents.defaulted.iter().map(|(key, _)| key.clone()).collect()
     }
 
     /// A stored value is kept as a whole, so it can neither take a given part nor become part of another value.

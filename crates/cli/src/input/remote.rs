@@ -65,11 +65,11 @@ pub async fn fetch(source: &str, terminal: &Terminal) -> Result<Fetched, Box<Pro
     Ok(fetched)
 }
 
-/// None unless the Cluster demands any: older servers refuse the field.
+/// None unless the Cluster demands any.
 pub async fn signatures(downloads: &mut Downloads, session: &Session) -> Result<Signatures, Failure> {
     let mut images: BTreeMap<_, _> =
         downloads.values_mut().filter_map(|fetched| fetched.image.as_mut()).map(|image| (key_of(&image.pinned), image)).collect();
-    if images.is_empty() || session.client().await?.settings().await?.is_none_or(|settings| settings.cluster.spec.signatures.is_empty()) {
+    if images.is_empty() || session.client().await?.settings().await?.cluster.spec.signatures.is_empty() {
         return Ok(Signatures::default());
     }
     let mut signatures = Signatures::default();

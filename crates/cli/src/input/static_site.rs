@@ -29,7 +29,7 @@ use super::{
     private_files::PrivateFiles,
     site_directory, temporary_app,
 };
-use crate::{failure::Failure, older_nodes::gateways::open_alias};
+use crate::failure::Failure;
 
 /// The directory that is the source of `component`, if it is one.
 pub fn directory_of(component: &Component, directory: &Path) -> Option<PathBuf> {
@@ -59,14 +59,12 @@ pub fn expand(
     component.source = Source::Digest { digest: Digest::of(&[]), from: from.clone() };
     let root = fs::canonicalize(directory).map_err(|error| refusal(unreadable(directory, &error)))?;
     let mut files = site_directory::list(&path, &root).map_err(refusal)?;
-    let mut problems = settings_without_effect(component, name, &path, &files);
+    let problems = settings_without_effect(component, name, &path, &files);
     let mut omitted = private.remove_from(&mut files);
     if files.is_empty() {
         let help = "name the directory that contains the site's index.html";
         return Err(refusal(FileError { message: "it has no files".to_owned(), help }));
     }
-    let has_file = |path: &str| files.iter().any(|(name, _)| path.strip_prefix('/') == Some(name));
-    problems.extend((0..component.routes.len()).filter_map(|index| open_alias(component, name, index, has_file)));
     if !problems.is_empty() {
         return Err(problems);
     }
@@ -260,25 +258,6 @@ mod tests {
             fs::write(path, file).expect("written");
         }
         root
-    }
-
-    #[test]
-    fn refuses_auth_for_only_one_path_of_a_page() {
-        let root = tree(&["site/index.html", "site/admin.html", "site/team/index.html"]);
-        for (guarded, expected) in [
-            (&["/admin"][..], Some("as `/admin.html`")),
-            (&["/admin.html"], Some("as `/admin`")),
-            (&["/team/index.html"], Some("as `/team/`")),
-            (&["/admin", "/admin.html"], None),
-            (&["/team"], None),
-        ] {
-            let (name, mut component) = component("./site");
-            let auth = serde_json::from_str(r#"{"apiKeys": {"secret": "keys"}}"#).expect("an auth");
-            let like = Route { auth, ..component.routes[0].clone() };
-            component.routes.extend(guarded.iter().map(|path| Route { path: (*path).to_owned(), ..like.clone() }));
-            let problems = expand(&mut component, &name, root.path(), &mut Artifacts::new()).err().unwrap_or_default();
-            assert_eq!(problems.first().and_then(|problem| problem.message.split("without it ").nth(1)), expected, "{guarded:?}");
-        }
     }
 
     #[test]

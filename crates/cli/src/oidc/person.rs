@@ -1,5 +1,5 @@
-//! The login of a person. The context holds the first API token, so older releases can still read the context file. The refresh
-//! token and the current API token are in a login file that is named after the first token.
+//! The login of a person. The context holds the first API token. The refresh token and the current API token are in a login file that is
+//! named after the first token.
 
 use std::{
     io::{self, Write},
@@ -46,7 +46,6 @@ struct SavedLogin {
     rule: Option<Name>,
     api_token: String,
     refresh_token: Option<String>,
-    /// Absent in the files of 0.4.
     refresh_interval_seconds: Option<u64>,
     /// The Unix time of the last exchange, or of the last attempt to refresh early.
     #[serde(default)]

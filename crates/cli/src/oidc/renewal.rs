@@ -78,9 +78,6 @@ pub(super) async fn exchange(
 ) -> Result<LoginAnswer, ErrorDetail> {
     match client.login(id_token, access_token, rule).await {
         Ok(answer) => Ok(answer),
-        Err(error) if error.code() == Code::E0402.as_str() => {
-            Err(ErrorDetail::new(Code::E0423, "the server does not accept ID tokens", "upgrade it to 0.4 or later, or set SHOAL_TOKEN"))
-        }
         Err(ClientError::Refused { error, .. }) => Err(*error),
         Err(error @ ClientError::Untrusted { .. }) => Err(ErrorDetail::new(Code::E0610, chain(&error), "check the digest of the CA")),
         Err(error) => Err(interrupted(&error)),

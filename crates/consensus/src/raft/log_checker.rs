@@ -89,8 +89,7 @@ impl<R: AsyncRuntime> LogChecker<R> {
             let checker = self.clone();
             drop(R::spawn(async move {
                 let outcome = checker.exchange(id).await;
-                let now = checker.observations.running_time();
-                checker.observations.guard().finish_exchange(id, outcome, now);
+                checker.observations.guard().finish_exchange(id, outcome);
             }));
         }
     }
@@ -104,7 +103,6 @@ impl<R: AsyncRuntime> LogChecker<R> {
             Ok(MessageReply::LogReportV1(report)) if self.receive_report(id, &report).await.is_ok() => {
                 ExchangeOutcome::Delivered(sent.record)
             }
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => ExchangeOutcome::Unsupported,
             _ => ExchangeOutcome::Failed,
         }
     }

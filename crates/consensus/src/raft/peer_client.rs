@@ -213,10 +213,6 @@ impl<R: AsyncRuntime> PeerClient<R> {
             }
             match self.send_timed(part, within).await {
                 Ok(MessageReply::PartV1) => offset = next,
-                // Version 0.1 does not know parts.
-                Err(error) if offset == 0 && error.kind() == io::ErrorKind::InvalidData => {
-                    return self.rpc.call_encoded::<R>(self.class, whole, within).await;
-                }
                 other => return other,
             }
         }

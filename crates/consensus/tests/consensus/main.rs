@@ -5,7 +5,6 @@ mod damage;
 mod disk_reserve;
 mod durability;
 mod log_equivalence;
-mod older_member;
 mod proposing;
 mod recovery;
 mod support;

@@ -6,8 +6,7 @@ use inspect::Inspection;
 use model::{
     app::Metadata,
     cluster::{CLUSTER_NAME, Cluster},
-    difference, frozen,
-    frozen::SITE_FILES_IMPORT,
+    difference,
     id::{Index, Name, ObjectId},
     kinds::Kind,
     manifest::{self, Document},
@@ -30,7 +29,7 @@ use crate::admission::{
     secret_values::{self, SecretValues},
     stores,
 };
-use crate::older_nodes::admission as older_nodes;
+use crate::version_gate;
 
 #[derive(Debug)]
 pub struct ChangeSet {
@@ -89,10 +88,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
     for (number, document) in values {
         let (named, change) = match document {
             Document::Config(config) => put_config(state, config),
-            Document::Namespace(namespace) => {
-                problems.extend(older_nodes::unsupported_limits(state, namespace).map(|problem| (*number, problem)));
-                put_namespace(state, namespace)
-            }
+            Document::Namespace(namespace) => put_namespace(state, namespace),
             Document::Secret(secret) => match put_secret(key, state, secret) {
                 Ok(put) => put,
                 Err(problem) => {
@@ -100,22 +96,10 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
                     continue;
                 }
             },
-            Document::Store(store) => {
-                problems.extend(older_nodes::unsupported_kind(state, document).map(|problem| (*number, problem)));
-                put_store(state, store)
-            }
-            Document::Queue(queue) => {
-                problems.extend(older_nodes::unsupported_kind(state, document).map(|problem| (*number, problem)));
-                put_queue(state, queue)
-            }
-            Document::Volume(volume) => {
-                problems.extend(older_nodes::unsupported_volume(state).map(|problem| (*number, problem)));
-                put_volume(state, volume)
-            }
-            Document::Cluster(cluster) => {
-                problems.extend(older_nodes::unsupported_cluster(state, &cluster.spec).map(|problem| (*number, problem)));
-                put_cluster(state, cluster)
-            }
+            Document::Store(store) => put_store(state, store),
+            Document::Queue(queue) => put_queue(state, queue),
+            Document::Volume(volume) => put_volume(state, volume),
+            Document::Cluster(cluster) => put_cluster(state, cluster),
             Document::App(_) => continue,
         };
         match change {
@@ -126,9 +110,7 @@ pub fn build(key: &ClusterKey, state: &State, request: &ValidatedRequest) -> Res
             None => change_set.unchanged.push(named),
         }
     }
-    let scaled = request.apps.iter().map(|one| (one.document, frozen::scales(&one.app)));
-    problems.extend(scaled.filter_map(|(number, scale)| Some((number, older_nodes::unsupported_scale(state, &scale)?))));
-    let unsupported = |one: &ValidatedApp| Some((one.document, older_nodes::unsupported_app(state, one, || deploy(one).frozen)?));
+    let unsupported = |one: &ValidatedApp| Some((one.document, version_gate::unsupported_app(state, || deploy(one).frozen)?));
     problems.extend(request.apps.iter().filter_map(unsupported));
     problems.extend(request.apps.iter().filter_map(|one| Some((one.document, jobs::other_kind(state, &one.app)?))));
     problems.extend(unresolved_links(state, request));
@@ -173,12 +155,7 @@ pub(crate) fn deploy(checked: &ValidatedApp) -> Deploy {
     let mut deploy = Deploy::of(&checked.app).expect("a checked app has a digest for every source");
     for component in &mut deploy.frozen.spec.components {
         let facts = checked.inspections.iter().find(|(name, _)| *name == component.name).and_then(|(_, facts)| facts.as_deref());
-        let has_files = !checked.app.spec.components[&component.name].files.is_empty();
-        component.imports = match facts.and_then(|facts| facts.as_ref().ok()) {
-            // Such a site is admitted only if all nodes know this entry.
-            Some(facts) if facts.is_site() && has_files => vec![SITE_FILES_IMPORT.to_owned()],
-            facts => facts.map(Inspection::grantable_interfaces).unwrap_or_default(),
-        };
+        component.imports = facts.and_then(|facts| facts.as_ref().ok()).map(Inspection::grantable_interfaces).unwrap_or_default();
     }
     deploy
 }

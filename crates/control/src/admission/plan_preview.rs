@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn reason_counts_instances_of_planned_revision() {
         let mut state = fixture::founded();
-        fixture::join(&mut state, fixture::worker("two", 3, 1));
+        fixture::join(&mut state, fixture::worker("two", 3, state::command::SCHEMA));
         fixture::apply(&mut state, fixture::deploy("hello", "env: {}"));
         let app: AppId = "hello".parse().expect("an id");
         let web: Name = "web".parse().expect("a name");

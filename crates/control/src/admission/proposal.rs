@@ -15,7 +15,10 @@ use state::{
     command::{Change, CommandV1, Deploy, DeployScaled, PutLimits, RecordIntent, UserCommand},
 };
 
-use crate::admission::{caller::Caller, storage_memory, volumes};
+use crate::{
+    admission::{caller::Caller, storage_memory, volumes},
+    version_gate,
+};
 
 /// Commands that are written together or not at all.
 #[derive(Debug, Clone)]
@@ -165,6 +168,11 @@ impl Proposal {
 /// # Errors
 /// All problems with the indices of their documents. One problem rejects the whole request.
 pub fn prepare(state: &State, request: &ChangeRequest) -> Result<Proposal, Vec<(usize, Problem)>> {
+    if let Some(problem) =
+        version_gate::pause(state).filter(|_| !request.commands.iter().all(|user| version_gate::passes_pause(&user.change)))
+    {
+        return Err(vec![(0, problem)]);
+    }
     let mut problems = [revision_conflicts(state, request), setting_conflicts(state, request)].concat();
     let first = first_applied(state, request);
     let mut trial = DryRun { state: state.dry_run(), commands: Vec::new() };

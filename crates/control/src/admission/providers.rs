@@ -12,7 +12,6 @@ use model::{
 use state::{State, command::ProviderV1};
 
 use crate::admission::{data_changes::Cause, documents::ValidatedRequest, principal, stores};
-use crate::older_nodes::admission as older_nodes;
 
 /// A Store, a Queue or a Volume of a request.
 struct Requested<'a> {
@@ -63,13 +62,11 @@ pub fn authorize(principal: &Principal, state: &State, request: &ValidatedReques
     }
 }
 
-/// The providers that a node cannot read, or whose Secret lacks something; each with the index of its document.
+/// The providers whose Secret lacks something; each with the index of its document.
 pub fn problems(state: &State, request: &ValidatedRequest) -> Vec<(usize, Problem)> {
     let problem = |one: Requested<'_>| {
         let provider = one.provider?;
-        let unsupported = older_nodes::unsupported_provider(state).filter(|_| one.before.is_none());
-        let unsupported = unsupported.or_else(|| older_nodes::unsupported_url(state, &provider.url));
-        Some((one.document, unsupported.or_else(|| missing_credentials(state, request, &one, provider))?))
+        Some((one.document, missing_credentials(state, request, &one, provider)?))
     };
     requested(state, request).into_iter().filter_map(problem).collect()
 }

@@ -14,16 +14,16 @@ use model::{
 };
 use state::{
     State,
-    command::{Change, LINKS_SCHEMA, RELEASE_SCHEMA, Undo, UndoScaled},
+    command::{Change, Undo, UndoScaled},
 };
 
-use crate::{admission::parse_revision::ParseRevision, older_nodes::admission::unsupported_scale};
+use crate::admission::parse_revision::ParseRevision;
 
 /// The requested scale of `components`.
 ///
 /// # Errors
-/// E0402 for an unknown component, E0106 for an invalid scale, E0414 while an older node is in the cluster.
-pub fn requested_scale(state: &State, app: &App, components: &BTreeMap<Name, Scale>) -> Result<BTreeMap<Name, ScaleV1>, ErrorDetail> {
+/// E0402 for an unknown component, E0106 for an invalid scale.
+pub fn requested_scale(app: &App, components: &BTreeMap<Name, Scale>) -> Result<BTreeMap<Name, ScaleV1>, ErrorDetail> {
     let mut scaled = app.clone();
     for (name, scale) in components {
         let Some(component) = scaled.spec.components.get_mut(name) else {
@@ -43,20 +43,13 @@ pub fn requested_scale(state: &State, app: &App, components: &BTreeMap<Name, Sca
     }
     let mut scale = frozen::scales(&scaled);
     scale.retain(|name, _| components.contains_key(name));
-    match unsupported_scale(state, &scale) {
-        Some(problem) => Err(ErrorDetail::problems(vec![(0, problem)])),
-        None => Ok(scale),
-    }
+    Ok(scale)
 }
 
 /// The scale of each component on apply: the one in the manifest, or the default for a new component. Existing
 /// components without one keep theirs.
 pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
     let mut scale = frozen::scales(app);
-    // Older nodes do not support idle instances.
-    if state.node_below(LINKS_SCHEMA).is_some() {
-        return scale;
-    }
     let record = state.app(&app.id());
     for (name, component) in &app.spec.components {
         let default = frozen::default_scale(component);
@@ -74,8 +67,7 @@ pub fn scale_on_apply(state: &State, app: &App) -> BTreeMap<Name, ScaleV1> {
 
 /// The change for `undo`. Components that return with the earlier revision get the default scale.
 pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
-    let is_supported = state.node_below(RELEASE_SCHEMA).is_none();
-    let target = state.app(&undo.app).filter(|_| is_supported).and_then(|record| state.undo_target(record, undo.to).ok());
+    let target = state.app(&undo.app).and_then(|record| state.undo_target(record, undo.to).ok());
     let Some(app) = target.and_then(parsed) else { return Change::Undo(undo) };
     let scale = app.spec.components.iter().map(|(name, component)| (name.clone(), frozen::default_scale(component))).collect();
     Change::UndoScaled(UndoScaled { undo, scale })

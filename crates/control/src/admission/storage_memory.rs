@@ -49,7 +49,6 @@ fn setting_problem(before: &State, after: &State) -> Option<Problem> {
 /// E0405 if the smallest server cannot hold `bytes`, which `subject` describes.
 fn server_problem(state: &State, bytes: Bytes, subject: &str) -> Option<Problem> {
     let servers = || state.nodes().filter(|node| node.is_server());
-    // Version 0.1 reports no memory for a server without a worker.
     let smallest = servers().filter(|node| node.memory_bytes > 0).min_by_key(|node| node.memory_bytes)?;
     let has_peers = servers().count() > 1;
     let limit = Bytes((smallest.memory_bytes / if has_peers { 2 } else { 1 }) >> 20 << 20);

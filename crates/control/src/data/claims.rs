@@ -10,7 +10,7 @@ use model::{
 };
 use state::{
     ProviderRecord, State,
-    command::{Claim, LEDGER_SCHEMA, Place, UpdateLedger},
+    command::{Claim, Place, UpdateLedger},
 };
 use storage::{DeclaredAt, Holding, TopicConfiguration};
 
@@ -54,13 +54,12 @@ pub struct DeclaredPart {
 }
 
 impl Claims {
-    /// `ledger` is that of `state`.
-    pub fn new(state: &State, subscriptions: &[Subscriptions], ledger: &BTreeMap<Claim, Place>) -> Self {
+    pub fn new(state: &State, subscriptions: &[Subscriptions]) -> Self {
         let (mut declared, mut topics) = (BTreeMap::new(), BTreeMap::new());
         for DeclaredPart { origin, id, place, .. } in declared_parts(state) {
             if let Some(topic) = subscriptions.iter().find(|topic| topic.settings.id == id) {
                 let mut configuration = TopicConfiguration::new(topic.settings, topic.names());
-                if place.is_some() && state.has_schema(LEDGER_SCHEMA) {
+                if place.is_some() {
                     configuration.declared_at = topic.declared_at.clone();
                 }
                 let claims = topic_claims(id, topic.settings.retention_ms, configuration.consumers.iter(), &configuration.declared_at);
@@ -69,7 +68,7 @@ impl Claims {
             }
             declared.insert(Claim::Part { origin, id }, place);
         }
-        let mut deleted = ledger.clone();
+        let mut deleted = state.ledger().claims.clone();
         deleted.retain(|claim, _| !declared.contains_key(claim));
         Self { declared, deleted, topics }
     }
@@ -82,12 +81,6 @@ impl Claims {
     /// The places in which something is to be deleted.
     pub fn places_with_deletions(&self) -> BTreeSet<&Place> {
         self.deleted.values().collect()
-    }
-
-    /// The ledger of a cluster whose schema has none: what one server has seen since its start.
-    pub fn witnessed(&self) -> BTreeMap<Claim, Place> {
-        let all = self.declared.iter().chain(self.deleted.iter().take(WAITING_DELETIONS_MAX));
-        all.map(|(claim, place)| (claim.clone(), place.clone())).collect()
     }
 
     /// What the topic `id` should have, where it is stored as `stored`. None unless it is declared.

@@ -25,7 +25,7 @@ fn topics(state: &State) -> Vec<Subscriptions> {
 }
 
 fn claims(state: &State) -> Claims {
-    Claims::new(state, &topics(state), &state.ledger().claims)
+    Claims::new(state, &topics(state))
 }
 
 fn on_servers(holdings: &[&Holding]) -> [Inventory; 1] {
@@ -50,7 +50,7 @@ fn queue(retention_ms: u64) -> Change {
 
 /// A cluster without the topic, with it, and with a consumer and a longer retention; and what the last has stored.
 fn history() -> ([State; 3], Holding) {
-    let empty = fixture::founded_with(state::command::LEDGER_SCHEMA);
+    let empty = fixture::founded();
     let mut early = empty.clone();
     write(&mut early, 1_000, queue(60));
     let mut late = early.clone();

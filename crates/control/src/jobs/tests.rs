@@ -50,11 +50,7 @@ fn id() -> AppId {
 
 impl World {
     fn new(fields: &str) -> Self {
-        Self::with_schema(SCHEMA, fields)
-    }
-
-    fn with_schema(schema: u32, fields: &str) -> Self {
-        let mut state = founded_with(schema);
+        let mut state = founded_with(SCHEMA);
         join(&mut state, worker("two", 3, SCHEMA));
         let mut facts = state.node(state::FOUNDER).expect("the founder").facts();
         facts.addresses.mesh = "one:7072".to_owned();
@@ -346,41 +342,36 @@ fn only_new_work_starts_a_run() {
     const MONTHLY: &str = "schedule: {cron: '0 0 1 * *'}";
     let timeouts: Vec<String> = (2..30).map(|hours| format!("timeout: {hours}h")).collect();
     let beyond_the_history: Vec<&str> = timeouts.iter().map(String::as_str).collect();
-    for (schema, revisions, tasks) in [
-        (SCHEMA, &["", "suspend: true", "", "retries: 0, resources: {memory: 32Mi}"][..], 1),
-        (SCHEMA, &beyond_the_history, 1),
-        (SCHEMA, &[MONTHLY, "args: [new]", "args: [new], timeout: 2h"], 0),
-        (SCHEMA, &[MONTHLY, "suspend: true", ""], 0),
-        (SCHEMA, &[MONTHLY, "", "args: [new]"], 1),
-        (SCHEMA, &["", "suspend: true, args: [new]", ""], 1),
-        (SCHEMA, &["", "suspend: true, args: [new]", "args: [new]"], 2),
-        (SCHEMA, &["", "env: {A: b}", ""], 3),
-        (15, &["", "timeout: 2h", MONTHLY, ""], 3),
+    for (revisions, tasks) in [
+        (&["", "suspend: true", "", "retries: 0, resources: {memory: 32Mi}"][..], 1),
+        (&beyond_the_history, 1),
+        (&[MONTHLY, "args: [new]", "args: [new], timeout: 2h"], 0),
+        (&[MONTHLY, "suspend: true", ""], 0),
+        (&[MONTHLY, "", "args: [new]"], 1),
+        (&["", "suspend: true, args: [new]", ""], 1),
+        (&["", "suspend: true, args: [new]", "args: [new]"], 2),
+        (&["", "env: {A: b}", ""], 3),
     ] {
-        let mut world = World::with_schema(schema, revisions[0]);
+        let mut world = World::new(revisions[0]);
         for fields in revisions {
             world.deploy(fields);
             world.work(3);
         }
         assert_eq!(world.attempts.len(), tasks, "{revisions:?}: {:?}", world.runs());
-        assert!(
-            !job_work::is_undecided(&world.state, world.state.app(&id()).expect("deployed")),
-            "a leader of 0.2 would run {revisions:?}"
-        );
+        assert!(!job_work::is_undecided(&world.state, world.state.app(&id()).expect("deployed")), "{revisions:?}");
         assert_eq!(world.state.placements_of(&id()).count(), 0);
     }
 }
 
 #[test]
-fn a_failed_run_after_a_removed_schedule_is_still_open_after_the_upgrade() {
-    let mut world = World::with_schema(15, "retries: 0, schedule: {cron: '0 0 1 * *'}");
+fn a_stored_failed_run_after_a_removed_schedule_is_still_open() {
+    let mut world = World::new("retries: 0, schedule: {cron: '0 0 1 * *'}");
     world.failing = Some(0);
-    world.deploy("retries: 0");
+    apply(&mut world.state, user_command(World::change("retries: 0")));
+    let revision = RevisionNumber(2);
+    let step = JobStep::RunRevision { shape: shape(revision, spec(&world.state, &id(), revision).expect("a Job")) };
+    apply(&mut world.state, CommandV1::AdvanceJobs(AdvanceJobs { at: Timestamp(0), steps: vec![(id(), step)] }));
     world.work(5);
-    let facts = state::command::NodeFacts { schema: SCHEMA, ..world.state.node(state::FOUNDER).expect("the founder").facts() };
-    apply(&mut world.state, CommandV1::UpdateNode(state::command::UpdateNode { at: Timestamp(0), node: state::FOUNDER, facts }));
-    assert!(world.state.has_schema(SCHEMA));
-    world.settle();
     world.failing = None;
     world.deploy("retries: 0, timeout: 2h");
     world.work(5);
@@ -392,8 +383,8 @@ proptest! {
 
     /// Also while runs are under way, or have failed.
     #[test]
-    fn a_change_starts_the_run_that_its_effects_name(edits in prop::collection::vec((0..5_usize, 1..3_u8, 0..4_usize, any::<bool>()), 1..12), schema in 15..=SCHEMA) {
-        let mut world = World::with_schema(schema, "suspend: true");
+    fn a_change_starts_the_run_that_its_effects_name(edits in prop::collection::vec((0..5_usize, 1..3_u8, 0..4_usize, any::<bool>()), 1..12)) {
+        let mut world = World::new("suspend: true");
         for (kind, hours, rounds, fails) in edits {
             let fields = ["", "", "args: [b]", "suspend: true", "schedule: {cron: '@yearly'}"][kind];
             let before = world.state.clone();

@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Responder {
     Nobody,
-    /// A process that is starting, or that runs release 0.4.
+    /// A process that is starting.
     Unidentified,
     Process(u64),
 }

@@ -138,7 +138,7 @@ mod tests {
             memory_bytes: 1,
             cpu_millis: 1,
             release: "0.1.0".into(),
-            schema: 1,
+            schema: state::command::SCHEMA,
         }
     }
 

@@ -133,7 +133,7 @@ mod tests {
             memory_bytes: 1,
             cpu_millis: 1,
             release: String::new(),
-            schema: 1,
+            schema: state::command::SCHEMA,
             ordinal: 1,
             joined_at: model::id::Timestamp(1),
             replaces: None,

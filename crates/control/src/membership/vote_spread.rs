@@ -9,7 +9,7 @@ use api::v1::SurvivalView;
 use model::id::{NodeId, Timestamp};
 use state::{
     AuditEntry, State,
-    command::{ExternalAction, Locality, REGIONS_SCHEMA},
+    command::{ExternalAction, Locality},
 };
 
 use crate::membership::limits::{SPREAD_AFTER_JOIN_MILLIS, VOTERS_TARGET};
@@ -137,7 +137,7 @@ pub fn with_stores(mut view: SurvivalView, seats: &[Seat], voters: &BTreeSet<Nod
 /// The server that has just joined, unless an operator has moved a vote since. None that joined before the last upgrade: nobody has
 /// asked for slower writes then.
 pub fn newcomer(state: &State, now: Timestamp) -> Option<NodeId> {
-    let cluster = state.cluster().filter(|cluster| cluster.schema >= REGIONS_SCHEMA)?;
+    let cluster = state.cluster()?;
     // The id of a node is the index of its join.
     let newest = state.servers().last().filter(|server| server.id.0 > cluster.version.0)?;
     let moves_vote = |entry: &AuditEntry| {

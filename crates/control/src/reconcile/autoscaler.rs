@@ -16,7 +16,7 @@ use scheduler::{
     regions::{RegionMode, size_for_regions},
     workload::Workload,
 };
-use state::{AppFeature, AppRecord, State, command::LINKS_SCHEMA};
+use state::{AppFeature, AppRecord, State};
 
 use super::limits::AUTOSCALER_SWEEP_MILLIS_MAX;
 use crate::{jobs, views::load::ClusterLoad};
@@ -91,8 +91,6 @@ impl Inputs<'_> {
                 .into_iter()
                 .collect();
         }
-        // Servers of older schemas do not support idle components.
-        let least = u32::from(!state.has_schema(LINKS_SCHEMA));
         let mut sizes = BTreeMap::new();
         for (name, scale) in &app.scale {
             let ScaleV1::Auto { min, max, slots, down_millis, .. } = *scale else { continue };
@@ -102,13 +100,13 @@ impl Inputs<'_> {
             };
             let is_everywhere = || state.has_regions() && serving().is_some_and(|one| RegionMode::of(app, &one) == RegionMode::All);
             // Skips idle components, which are the majority in a large cluster.
-            if least == 0 && app.is_idle(name) && !self.busy.contains(&app.id) && !is_everywhere() {
+            if app.is_idle(name) && !self.busy.contains(&app.id) && !is_everywhere() {
                 continue;
             }
             let history = memory.entry(name.clone()).or_insert(earlier.remove(name).unwrap_or_default());
             let serving = serving();
             let booked_cpu_millis = serving.map_or(0, |one| one.spec.booked_cpu_millis());
-            let auto = AutoscalerConfig { min: min.max(least), max, slots, down_millis, booked_cpu_millis };
+            let auto = AutoscalerConfig { min, max, slots, down_millis, booked_cpu_millis };
             let size = app.replicas.get(name).copied().unwrap_or_default();
             let load = self.load_of(&app.id.component(name.clone()));
             let by_load = autoscaler::recommend_size(&auto, size, workers, &load, history, now);
@@ -123,8 +121,7 @@ impl Inputs<'_> {
     fn load_of(&self, component: &ComponentId) -> LoadTotals {
         let Self { state, load, .. } = *self;
         let incomplete = self.incomplete.get_or_init(|| {
-            // Workers of older schemas report only while they are busy.
-            let unreported = state.nodes().filter(|node| node.schema >= LINKS_SCHEMA && !load.reporting.contains(&node.id));
+            let unreported = state.nodes().filter(|node| !load.reporting.contains(&node.id));
             let placements = unreported.flat_map(|node| state.placements_on(node.id)).filter(|placement| placement.should_run());
             placements.map(|placement| &placement.instance.component).collect()
         });

@@ -39,7 +39,7 @@ impl Bookings {
         } else {
             load.totals.keys().map(|id| &id.app).collect::<BTreeSet<&AppId>>().into_iter().filter_map(|app| state.app(app)).collect()
         };
-        let (mut steps, is_supported) = (Vec::new(), state.books_by_use());
+        let mut steps = Vec::new();
         for app in apps.into_iter().filter(|app| !app.is_deleting) {
             let revisions = app.active_revisions().filter_map(|number| state.revision(&app.id, number));
             for (revision, spec) in revisions.flat_map(|revision| revision.frozen.spec.components.iter().map(move |spec| (revision, spec)))
@@ -49,7 +49,6 @@ impl Bookings {
                 let peak = load.memory_peaks.get(&key.0).copied().unwrap_or(0);
                 let mut low = self.low.remove(&key);
                 let bytes = match next_booking(range, booked, peak, &mut low, now) {
-                    _ if !is_supported => booked,
                     bytes if bytes > booked => raised(booked, bytes, in_place(state, &key)),
                     bytes if is_short => bytes.min(range.for_peak(peak)),
                     bytes => bytes,

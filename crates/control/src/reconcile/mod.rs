@@ -15,7 +15,7 @@ use scheduler::{
 };
 use state::{
     State,
-    command::{ClockStep, Plan, PlanStep, RELEASE_SCHEMA, UpdateStatus},
+    command::{ClockStep, Plan, PlanStep, UpdateStatus},
 };
 
 pub use self::status::status_commands;
@@ -136,7 +136,7 @@ impl Reconciler {
         observed.regions = self.regions.update(state, observed, now);
         observed.sizes = self.autoscaler.decide(state, observed, load, cause == Cause::Tick, now);
         let is_lost = |node: NodeId| observed.quiet.contains(&node) || observed.silent.contains(&node);
-        let mut gateways = state.nodes().filter(|node| node.is_worker() && node.schema >= RELEASE_SCHEMA);
+        let mut gateways = state.nodes().filter(|node| node.is_worker());
         observed.releases.is_complete = gateways.all(|node| load.reporting.contains(&node.id) || is_lost(node.id));
         observed.releases.preview_secret = Some(self.preview_secret);
     }

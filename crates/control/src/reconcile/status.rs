@@ -6,7 +6,7 @@ use model::id::{Index, NodeId, PlacementId, Timestamp};
 use scheduler::ObservedState;
 use state::{
     State,
-    command::{CommandV1, GROUPED_STATUS_SCHEMA, PlacementPhase, UpdateStatus},
+    command::{CommandV1, PlacementPhase, UpdateStatus},
     watch_cache::ObjectKey,
 };
 
@@ -68,9 +68,8 @@ fn updates(nodes: &BTreeMap<NodeId, Phases>, now: Timestamp) -> Vec<UpdateStatus
 }
 
 /// The log entries for `status`. Servers hash and save the whole state by the number of entries, so nodes share them.
-pub fn status_commands(state: &State, status: &[UpdateStatus]) -> Vec<CommandV1> {
-    let may_group = state.cluster().is_some_and(|cluster| cluster.schema >= GROUPED_STATUS_SCHEMA);
-    group(status, if may_group { PHASES_PER_COMMAND_MAX } else { 0 })
+pub fn status_commands(status: &[UpdateStatus]) -> Vec<CommandV1> {
+    group(status, PHASES_PER_COMMAND_MAX)
 }
 
 fn group(status: &[UpdateStatus], phases_max: usize) -> Vec<CommandV1> {

@@ -28,7 +28,7 @@ use state::{
 };
 
 use crate::{
-    acme, older_nodes,
+    acme,
     views::{failed_auth::FailedAuth, limits::EARLIER_SITES_MAX, start_checks},
 };
 
@@ -103,7 +103,7 @@ pub(super) fn assigned(
 ) -> Option<AssignedApp> {
     let programs = programs(state, placements, record, sources);
     // Every gateway with ingress terminates TLS for every route, so it needs all certificates.
-    let mut routes = routes(state, placements, record, sources);
+    let mut routes = record.routed_revision().map(|number| routes_of(state, record, number, sources)).unwrap_or_default();
     let prepare: Vec<_> = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
     let serving = record.routed_revision();
     if programs.is_empty() && prepare.is_empty() && serving.is_none() {
@@ -119,10 +119,7 @@ pub(super) fn assigned(
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let in_use = serving.into_iter().chain(release.iter().flat_map(|release| [release.rule.old, release.rule.new]));
     let upstreams = upstreams(state, &record.id, &in_use.collect());
-    let mut app =
-        AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, targets, guarded: None };
-    app.guard();
-    Some(app)
+    Some(AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, targets, guarded: None })
 }
 
 fn upstreams(state: &State, app: &AppId, numbers: &BTreeSet<RevisionNumber>) -> Vec<(Name, RevisionNumber)> {
@@ -483,12 +480,6 @@ fn secret_uses(state: &State, app: &AppId, spec: &Component) -> Vec<SecretUse> {
         key: wanted.key.clone(),
     });
     uses.collect()
-}
-
-/// The routes of the serving revision.
-fn routes(state: &State, placements: &[&Placement], record: &AppRecord, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {
-    let Some(serving) = record.routed_revision() else { return Vec::new() };
-    older_nodes::workers::routes(state, placements, serving, |revision| routes_of(state, record, revision, sources))
 }
 
 fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources: &impl AssignmentSources) -> Vec<AssignedRoute> {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use api::node::{AssignedApp, AssignedCluster, Scope};
-use model::id::{AppId, Digest, Index, Name, NodeId, PlacementId};
+use model::id::{AppId, Digest, Index, NodeId, PlacementId};
 use scheduler::{
     limits::PRECOMPILE_EVERYWHERE_MAX,
     spares::{Cutoff, Spares},
@@ -19,9 +19,8 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use state::{
     AppRecord, Placement, State,
-    command::{JOURNAL_SCHEMA, StopCause},
+    command::StopCause,
     limits::RECOVERY_STEP,
-    older_nodes::starts::proven_by_phase,
     watch_cache::{ObjectKey, Op},
 };
 use zeroize::Zeroize;
@@ -81,8 +80,6 @@ pub(super) struct AppEntry {
     /// Of the app's record; `None` once it is deleted.
     version: Option<Index>,
     references: ReferencedVersions,
-    /// See [`proven_by_phase`].
-    proven: Vec<Name>,
     /// For workers that neither run nor precompile anything of it; `None` if they need nothing.
     shared: Option<EncodedApp>,
     shared_changed: Index,
@@ -165,7 +162,7 @@ impl AssignmentTable {
         let cluster = Arc::new(AssignedCluster {
             trusted_proxies: state.cluster_spec().trusted_proxies,
             acme_thumbprint: state.acme_account().map(|account| account.thumbprint.clone()),
-            allows_journals: state.has_schema(JOURNAL_SCHEMA),
+            allows_journals: true,
             timeline: state.position().timeline,
             is_partial: false,
         });
@@ -277,7 +274,7 @@ impl AssignmentTable {
             state.app(&app).map(|record| SpareNodes::of(state, record, &self.workers)).unwrap_or_default()
         };
         let is_shared = entry.shared != before.shared;
-        let has_other_inputs = (&entry.references, &entry.proven) != (&before.references, &before.proven);
+        let has_other_inputs = entry.references != before.references;
         let is_new_to_all = extent == Extent::Any || is_shared || has_other_inputs || entry.version.is_none();
         // Every stream reads an entry that has changed.
         let is_same =
@@ -360,7 +357,6 @@ impl AppEntry {
         Self {
             version: Some(record.status_version),
             references: ReferencedVersions::of(state, &record.id, state.revisions(&record.id)),
-            proven: proven_by_phase(state, record),
             shared: assigned(state, record, &[], &[], Scope::Cluster, sources).as_ref().map(EncodedApp::of),
             placements,
             ..Self::default()

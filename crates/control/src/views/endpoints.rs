@@ -8,11 +8,7 @@ use std::{
 use api::endpoints::{ComponentEndpoints, EndpointUpdate, MeshNode, TableChecksum, TableHalf};
 use model::id::{AppId, ComponentId, Digest, Index, Name, NodeId, RevisionNumber};
 use scheduler::ObservedState;
-use state::{
-    AppRecord, NodeRecord, Placement, State,
-    command::{PlacementPhase, REGIONS_SCHEMA, SCALE_SCHEMA},
-    watch_cache::ObjectKey,
-};
+use state::{AppRecord, NodeRecord, Placement, State, command::PlacementPhase, watch_cache::ObjectKey};
 
 use crate::views::{
     app_cache::AppCache,
@@ -157,8 +153,7 @@ impl EndpointTable {
     }
 
     fn update_nodes(&mut self, state: &State, observed: &ObservedState, update: &mut EndpointUpdate) {
-        // An older worker would drop the field, and then never find its checksum to be right.
-        let has_regions = state.has_regions() && state.node_below(REGIONS_SCHEMA).is_none();
+        let has_regions = state.has_regions();
         let nodes: BTreeMap<_, _> = state.nodes().map(|node| (node.id, mesh_node(node, observed, has_regions))).collect();
         update.nodes.extend(nodes.values().filter(|node| self.nodes.get(&node.node) != Some(node)).cloned());
         update.removed_nodes.extend(self.nodes.keys().filter(|node| !nodes.contains_key(node)));
@@ -210,10 +205,9 @@ pub(super) fn add_difference(before: &[ComponentEndpoints], now: &[ComponentEndp
 }
 
 fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> MeshNode {
-    let takes_requests = node.is_worker() && node.schema >= SCALE_SCHEMA;
     MeshNode {
         node: node.id,
-        mesh: if takes_requests { node.addresses.mesh.clone() } else { String::new() },
+        mesh: if node.is_worker() { node.addresses.mesh.clone() } else { String::new() },
         zone: node.locality.zone.clone(),
         region: if has_regions { node.locality.region.clone() } else { String::new() },
         worker_key: node.keys.worker.map(Digest),
@@ -258,7 +252,7 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
 #[cfg(test)]
 mod tests {
     use model::id::Timestamp;
-    use state::command::{Change, CommandV1, DeleteApp, Plan, PlanStep, RemoveNode, UpdateNode, UpdateStatus};
+    use state::command::{Change, CommandV1, DeleteApp, Plan, PlanStep, RemoveNode, UpdateStatus};
 
     use super::*;
     use crate::views::fixture;
@@ -274,7 +268,7 @@ mod tests {
     impl Fixture {
         fn new() -> Self {
             let mut state = fixture::founded();
-            fixture::join(&mut state, fixture::worker("two", 3, SCALE_SCHEMA));
+            fixture::join(&mut state, fixture::worker("two", 3, state::command::SCHEMA));
             Self { state, observed: ObservedState::default(), apps: AppCache::default(), table: EndpointTable::default() }
         }
 
@@ -325,7 +319,7 @@ mod tests {
         let mut world = Fixture::new();
         let two = world.state.node_named("two").expect("it joined").id;
         let plan = |state: &State, steps| CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: state.index(), steps });
-        assert_eq!(world.follow(), format!("1=, {}=two:7072", two.0), "the founder is too old to take requests of others");
+        assert_eq!(world.follow(), format!("1=, {}=two:7072", two.0), "the founder has no mesh address");
         assert_eq!(world.follow(), "", "nothing changed");
 
         world.apply(fixture::deploy("hello", "resources: {maxInFlight: 7}"));
@@ -348,9 +342,7 @@ mod tests {
         world.observed.silent.insert(two);
         assert_eq!(world.follow(), format!("{}=two:7072 silent", two.0), "its endpoints stay");
         world.observed.silent.clear();
-        let facts = fixture::worker("two", 3, SCALE_SCHEMA - 1);
-        world.apply(CommandV1::UpdateNode(UpdateNode { at: Timestamp(2), node: two, facts }));
-        assert_eq!(world.follow(), format!("{}=", two.0), "an older release took over");
+        assert_eq!(world.follow(), format!("{}=two:7072", two.0));
 
         world.apply(fixture::deploy("hello", "env: {A: \"2\"}"));
         assert_eq!(world.follow(), "hello/web r2[]", "it is wanted, and r1 serves");

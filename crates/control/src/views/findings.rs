@@ -14,7 +14,7 @@ use state::{
 use crate::{
     acme,
     admission::{parse_revision::ParseRevision, protections::may_share_host},
-    older_nodes::admission::unsupported_node,
+    version_gate::{pause, unsupported_node},
 };
 
 /// What the state does not say about the gateways.
@@ -33,7 +33,8 @@ pub fn all(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways) -> Vec
         let problem = unsupported_node(&node.name, &node.release, node.schema)?;
         Some(Finding { subject: format!("node {}", node.name), message: problem.message, help: problem.help })
     });
-    of_apps.chain(of_nodes).chain(open_gateways(state, parsed)).collect()
+    let paused = pause(state).map(|problem| Finding { subject: "cluster".to_owned(), message: problem.message, help: problem.help });
+    paused.into_iter().chain(of_apps).chain(of_nodes).chain(open_gateways(state, parsed)).collect()
 }
 
 /// The nodes of the previous release, if they pass on requests that an applied app keeps private.

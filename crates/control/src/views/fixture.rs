@@ -12,7 +12,7 @@ use state::{
 use crate::views::{reports::WorkerReports, state_view::StateView};
 
 pub(crate) fn founded() -> State {
-    founded_with(1)
+    founded_with(state::command::SCHEMA)
 }
 
 pub(crate) fn founded_with(schema: u32) -> State {

@@ -17,7 +17,7 @@ use state::{
 use crate::views::state_view::StateView;
 
 /// All results of [`node_state`].
-pub const NODE_STATES: [&str; 10] = [
+pub const NODE_STATES: [&str; 9] = [
     "ready",
     "drained",
     "unknown",
@@ -27,7 +27,6 @@ pub const NODE_STATES: [&str; 10] = [
     FaultKind::DiskFull.word(),
     FaultKind::Duplicated.word(),
     FaultKind::Isolated.word(),
-    FaultKind::Stale.word(),
 ];
 
 /// Of the serving revision of one component.
@@ -45,9 +44,6 @@ pub fn node_state(view: &StateView, node: &NodeRecord) -> Option<&'static str> {
         NodeState::Absent => return None,
         _ if node.availability == Availability::Drained => "drained",
         NodeState::Ready => view.observed.faults.get(&node.id).map_or("ready", |fault| fault.kind.word()),
-        NodeState::Silent if view.observed.faults.get(&node.id).is_some_and(|fault| fault.kind == FaultKind::Stale) => {
-            FaultKind::Stale.word()
-        }
         NodeState::Silent => "silent",
         NodeState::Unknown => "unknown",
     })

@@ -47,14 +47,10 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use model::history::TimelineId;
-    use state::{
-        Command,
-        command::{CommandV1, TIMELINE_SCHEMA},
-        limits::TIMELINES_MAX,
-    };
+    use state::{Command, command::CommandV1, limits::TIMELINES_MAX};
 
     use super::{Resumption::*, *};
-    use crate::views::fixture::founded_with;
+    use crate::views::fixture::{founded, founded_with};
 
     /// `state` after one command of each of `leaders`, and a restart from a snapshot.
     fn after(state: &State, leaders: impl IntoIterator<Item = u64>) -> State {
@@ -79,13 +75,13 @@ mod tests {
 
     #[test]
     fn only_a_new_local_worker_starts_without_a_majority() {
-        let server = after(&founded_with(TIMELINE_SCHEMA), [1]);
+        let server = after(&founded(), [1]);
         assert_eq!([true, false].map(|is_local| decide_now(None, &server, None, is_local)), [Full, TryAnother]);
     }
 
     #[test]
     fn a_worker_changes_history_only_for_a_confirmed_leader() {
-        let copy = after(&founded_with(TIMELINE_SCHEMA), [1, 1]);
+        let copy = after(&founded(), [1, 1]);
         let (lost, level, ahead) = (after(&copy, [1]), after(&copy, [2]), after(&copy, [2, 3, 2, 4]));
         let table = [
             ("elections keep the history", Some(&copy), &ahead, None, Resume),
@@ -106,7 +102,7 @@ mod tests {
 
     #[test]
     fn an_older_schema_has_no_timelines_and_compares_indexes() {
-        let copy = founded_with(TIMELINE_SCHEMA - 1);
+        let copy = founded_with(state::replay::Rule::Timelines.schema() - 1);
         let later = after(&copy, [1]);
         assert_eq!(later.position().timeline, None);
         assert_eq!(
@@ -117,7 +113,7 @@ mod tests {
 
     #[test]
     fn the_oldest_timeline_is_forgotten() {
-        let first = after(&founded_with(TIMELINE_SCHEMA), [0]);
+        let first = after(&founded(), [0]);
         let full = after(&first, 1..TIMELINES_MAX as u64);
         assert!(full.contains(first.position()) && !after(&full, [1]).contains(first.position()));
     }

@@ -101,9 +101,5 @@ pub const DUPLICATE_TURN_MILLIS: u64 = 400;
 /// A process without a heartbeat for this long has ended: more than two heartbeats of the slow pace, less than [`SILENT_AFTER`].
 pub const PROCESS_ENDED_MILLIS: u64 = 7_000;
 
-/// Report numbers that are further apart belong to different processes, which in a container have the same process id. A worker counts
-/// its reports from its start time in milliseconds.
-pub const REPORT_SEQUENCE_GAP_MAX: u64 = 1_000;
-
 /// Tracked processes of one node. Further copies of a machine image are refused without being named.
 pub const PROCESSES_MAX: usize = 8;

@@ -12,10 +12,7 @@ use std::{
 
 use api::pace::Pace;
 use model::id::{NodeId, Timestamp};
-use state::{
-    NodeRecord, State,
-    command::{LINKS_SCHEMA, REBALANCE_SCHEMA},
-};
+use state::{NodeRecord, State};
 
 use crate::views::limits::{
     CHECK_GAP_MAX, CONGESTED_NODES_MIN, CONGESTED_ONE_IN, FORWARD_GAP_MAX, LATE_AFTER, MASS_SILENCE_MAX, QUIET_AFTER,
@@ -68,8 +65,6 @@ pub struct Liveness {
     own: ListeningClock,
     forwarders: BTreeMap<NodeId, ListeningClock>,
     nodes: BTreeMap<NodeId, LastHeard>,
-    /// On the own clock.
-    leading_since: Option<Duration>,
     /// When many heartbeats were late last, on the own clock.
     congested_at: Option<Duration>,
 }
@@ -120,7 +115,7 @@ impl Liveness {
     /// For the server `node`, which starts to listen at `now`.
     pub fn new(node: NodeId, now: Timestamp) -> Self {
         let own = ListeningClock { advanced_at: now, ..ListeningClock::default() };
-        Self { node, own, forwarders: BTreeMap::new(), nodes: BTreeMap::new(), leading_since: None, congested_at: None }
+        Self { node, own, forwarders: BTreeMap::new(), nodes: BTreeMap::new(), congested_at: None }
     }
 
     /// Takes the load reports of `nodes`. A server forwards them also when there are none, to show that it listens.
@@ -204,7 +199,6 @@ impl Liveness {
         if role != Role::Leaderless || hears_server {
             self.own.advance(now, CHECK_GAP_MAX);
         }
-        self.leading_since = (role == Role::Leader).then(|| self.leading_since.unwrap_or(self.own.listened));
     }
 
     /// Drops the nodes for which `is_gone` holds.
@@ -217,11 +211,10 @@ impl Liveness {
         let mut states = NodeStates::default();
         let (mut lost_lately, mut lost_long_ago, mut steady) = (0, 0, Vec::new());
         for node in state.nodes().filter(|node| node.is_worker()) {
-            let heard = self.nodes.get(&node.id);
+            // An unsupported worker gets no assignment, so its instances must move as if it were silent.
+            let heard = self.nodes.get(&node.id).filter(|_| node.is_supported());
             let since = |at: fn(&LastHeard) -> Duration| self.own.listened - heard.map_or(Duration::ZERO, at);
-            // Nodes of older schemas send load reports only while they are busy.
-            let has_heartbeat = node.schema >= LINKS_SCHEMA;
-            let is_quiet = has_heartbeat && heard.is_some_and(|heard| self.is_quiet(node, heard));
+            let is_quiet = heard.is_some_and(|heard| self.is_quiet(node, heard));
             let pace = heard.map_or(Pace::Normal, |heard| heard.pace);
             let is_silent = since(|heard| heard.reported_at) > pace.silent_after() || is_quiet && since(|heard| heard.at) > SILENT_AFTER;
             states.silent.extend(is_silent.then_some(node.id));
@@ -230,7 +223,7 @@ impl Liveness {
             if is_silent || is_quiet {
                 let missing = if is_quiet { since(|heard| heard.at) } else { since(|heard| heard.reported_at) };
                 *(if missing > MASS_SILENCE_MAX { &mut lost_long_ago } else { &mut lost_lately }) += 1;
-            } else if has_heartbeat && heard.is_none_or(|heard| !self.follows_server(node, heard)) {
+            } else if heard.is_none_or(|heard| !self.follows_server(node, heard)) {
                 states.unheard.insert(node.id);
             } else if heard.is_some() && since(|heard| heard.live_since) >= STEADY_AFTER {
                 steady.push(node.id);
@@ -249,11 +242,8 @@ impl Liveness {
         }
         let way = self.clock(heard.via);
         let was_missed = way.interruptions == heard.way.interruptions && way.listened.saturating_sub(heard.way.listened) > quiet_after;
-        // The worker of a server reaches another one at once, so it was lost with its machine. An older server forwards
-        // to the leader only.
-        let has_led = self.leading_since.is_some_and(|since| self.own.listened - since > QUIET_AFTER);
-        let has_no_grace = node.is_server() && (node.schema >= REBALANCE_SCHEMA || has_led);
-        heard.was_quiet || missing > heard.pace.quiet_after_lost_server() || was_missed || has_no_grace
+        // The worker of a server reaches another one at once, so it was lost with its machine.
+        heard.was_quiet || missing > heard.pace.quiet_after_lost_server() || was_missed || node.is_server()
     }
 
     /// Whether `node` would confirm a new assignment. The worker of a server reports only to its own control plane, and sends
@@ -264,9 +254,9 @@ impl Liveness {
     }
 }
 
-/// The pace that the workers of `state` should keep. An older server would take slow ones for lost.
+/// The pace that the workers of `state` should keep.
 pub fn pace_of(state: &State) -> Pace {
-    if state.may_be_large() { Pace::of(state.worker_count()) } else { Pace::Normal }
+    Pace::of(state.worker_count())
 }
 
 fn elapsed(since: Timestamp, now: Timestamp) -> Duration {

@@ -10,13 +10,10 @@ use model::{
 use scheduler::{NodeFault, ObservedState};
 use state::{Placement, State, command::ClockStep, limits::truncated};
 
-use crate::{
-    older_nodes::workers as older_workers,
-    views::{
-        limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
-        liveness::{NodeStates, is_mass_silence},
-        worker_processes::{Rank, WorkerProcesses},
-    },
+use crate::views::{
+    limits::{CURED_AFTER_MILLIS, MASS_SILENCE_MAX, PROBE_GRACE_MILLIS, SUSPICION_MILLIS, UNREACHABLE_HOLD_MILLIS},
+    liveness::{NodeStates, is_mass_silence},
+    worker_processes::{Rank, WorkerProcesses},
 };
 
 pub(super) const SUSPECT_MESSAGE: &str = "may be what crashes workers: they kept dying on two nodes that ran it, so it is not moved again";
@@ -73,15 +70,6 @@ impl NodeFaults {
         self.nodes.get(&node)?.processes.original()
     }
 
-    pub(crate) fn health(&self, node: NodeId) -> Option<&NodeHealth> {
-        self.nodes.get(&node).map(|watched| &watched.health)
-    }
-
-    pub(crate) fn health_mut(&mut self, node: NodeId) -> &mut NodeHealth {
-        self.is_calm = false;
-        &mut self.nodes.entry(node).or_default().health
-    }
-
     pub(super) fn follow_clock(&mut self, step: &ClockStep) {
         let correct = |at: &mut Timestamp| *at = step.correct(*at);
         self.suspects.values_mut().map(|(_, at)| at).for_each(correct);
@@ -114,10 +102,7 @@ impl NodeFaults {
         self.note_unreached(state, live, &is_stopping, now);
         self.note_isolated(state, &is_stopping, now);
         let (mut verdict, mut lately) = (Verdict::default(), BTreeSet::new());
-        let is_running = |node: &NodeId, watched: &Watched| {
-            !live.silent.contains(node) || older_workers::runs_while_silent(&watched.health, live.quiet.contains(node))
-        };
-        for (node, watched) in self.nodes.iter_mut().filter(|(node, watched)| is_running(node, watched)) {
+        for (node, watched) in self.nodes.iter_mut().filter(|(node, _)| !live.silent.contains(node)) {
             watched.faulty.take_if(|(_, last)| now.millis_since(*last) >= CURED_AFTER_MILLIS);
             if let Some(mut fault) = watched.fault(now) {
                 let since = watched.faulty.map_or(now, |(since, _)| since);
@@ -144,7 +129,7 @@ impl NodeFaults {
         for (by, witness) in witnesses() {
             witness.health.unreached.iter().for_each(|(node, error)| complaints.entry(*node).or_default().push((*by, error.clone())));
         }
-        // Older workers do not say whom they reach.
+        // One complaint is enough only where there is no other witness.
         complaints.retain(|node, all| all.len() > 1 || witnesses().filter(|(other, _)| *other != node).nth(1).is_none());
         witnesses().flat_map(|(_, one)| &one.health.reached).for_each(|node| drop(complaints.remove(node)));
         for (node, watched) in &mut self.nodes {
@@ -194,7 +179,6 @@ impl Watched {
     fn fault(&self, now: Timestamp) -> Option<NodeFault> {
         let duplicated = self.processes.describe();
         let all = [
-            (FaultKind::Stale, older_workers::stale_fault(&self.health)),
             (FaultKind::Crashing, self.health.crash_loop.as_deref()),
             (FaultKind::Unreachable, self.unreached.as_ref().map(|(_, message)| message.as_str())),
             (FaultKind::DiskFull, self.health.disk_fault.as_deref()),
@@ -248,20 +232,6 @@ mod tests {
         }
         faults.add_to(&mut observed);
         ((0..4).filter(|number| observed.faults.contains_key(&ids[*number])).collect(), observed.mass_silence)
-    }
-
-    #[test]
-    fn a_stale_worker_has_a_fault_while_it_sends_heartbeats() {
-        let state = fixture::founded_with(SCHEMA);
-        let node = NodeId(1);
-        for (is_stale, is_quiet, expected) in [(true, false, Some(FaultKind::Stale)), (true, true, None), (false, false, None)] {
-            let mut faults = NodeFaults::default();
-            let stale = is_stale.then_some(api::node::StaleWorker { pid: 1, sequence: 1, generation: 1 });
-            faults.record(node, &NodeHealth { stale, ..NodeHealth::default() }, Timestamp(0));
-            let live = NodeStates { silent: [node].into(), quiet: is_quiet.then_some(node).into_iter().collect(), ..NodeStates::default() };
-            faults.check(&state, &live, |_| false, Timestamp(0));
-            assert_eq!(faults.verdict.faults.get(&node).map(|fault| fault.kind), expected);
-        }
     }
 
     #[test]

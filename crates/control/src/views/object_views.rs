@@ -241,7 +241,7 @@ mod tests {
             memory_bytes: 1,
             cpu_millis: 1,
             release: "1".into(),
-            schema: 1,
+            schema: state::command::SCHEMA,
         };
         apply(&mut state, CommandV1::Join(Join { at: Timestamp(1), join_token: admission, node }));
         let id = state.node_named("two").expect("it joined").id;

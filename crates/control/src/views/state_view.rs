@@ -68,8 +68,7 @@ impl StateView {
         let (mut scale, is_job) = (BTreeMap::new(), app.spec.job.is_some());
         for (name, component) in &mut app.spec.components {
             let shown = record.scale.get(name).map_or(Scale::PerNode, |scale| scale.shown(component.resources.max_in_flight));
-            // An idle component has an instance that answers. A size of 0 would stop it when an older command line
-            // applies this output.
+            // An idle component has an instance that answers. A size of 0 would stop it when this output is applied.
             let size = record.scaled_replicas(name.as_str()).filter(|size| *size != 1 && !record.is_idle(name) && !is_job);
             component.scale = size.map_or(Scale::Unset, |instances| Scale::Fixed { instances });
             scale.insert(name.clone(), shown);

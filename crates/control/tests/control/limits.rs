@@ -11,8 +11,7 @@ use state::{
 };
 use transport::ClusterKey;
 
-/// A cluster whose only server reads commands up to `schema`.
-fn cluster_with_schema(schema: u32) -> State {
+fn cluster() -> State {
     let node = NodeFacts {
         name: "one".into(),
         keys: NodeKeys { server: Some([1; 32]), worker: Some([2; 32]) },
@@ -22,7 +21,7 @@ fn cluster_with_schema(schema: u32) -> State {
         memory_bytes: 1 << 40,
         cpu_millis: 1_000,
         release: "1".into(),
-        schema,
+        schema: state::command::SCHEMA,
     };
     let found = FoundCluster { at: Timestamp(0), cluster: [0; 16], ca_certificate: Vec::new(), ca_key: SealedBytes(Vec::new()), node };
     let mut state = State::empty();
@@ -42,13 +41,14 @@ fn requested_change(state: &State, spec: &str) -> Result<Change, String> {
 }
 
 #[test]
-fn writes_limits_only_when_all_servers_support_them() {
-    let old = cluster_with_schema(1);
-    let new = cluster_with_schema(state::command::SCHEMA);
-    assert_eq!(requested_change(&old, "{limits: {memory: 32Mi}}"), Err("E0414 spec.limits".to_owned()));
-    assert!(matches!(requested_change(&old, "{quota: {apps: 1}}"), Ok(Change::PutNamespace(_))), "without limits the command is unchanged");
-    let Ok(Change::PutLimits(put)) = requested_change(&new, "{quota: {apps: 1}, limits: {memory: 32Mi}}") else {
-        panic!("all servers read it")
+fn a_namespace_with_limits_has_a_command_of_its_own() {
+    let state = cluster();
+    assert!(
+        matches!(requested_change(&state, "{quota: {apps: 1}}"), Ok(Change::PutNamespace(_))),
+        "without limits the command is unchanged"
+    );
+    let Ok(Change::PutLimits(put)) = requested_change(&state, "{quota: {apps: 1}, limits: {memory: 32Mi}}") else {
+        panic!("it has limits")
     };
     assert_eq!((put.put.policy.apps, put.limits.as_str()), (Some(1), r#"{"memory":33554432}"#));
 }

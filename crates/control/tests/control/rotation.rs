@@ -27,7 +27,7 @@ fn founded() -> (State, ClusterKey, AuthorityDigest) {
         memory_bytes: 1,
         cpu_millis: 1,
         release: "0.1.0".into(),
-        schema: 1,
+        schema: state::command::SCHEMA,
     };
     let ca_certificate = authority.certificate().der().to_vec();
     let ca_key = SealedBytes(authority.seal(&key).to_bytes());

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::limits::{FAILING_MARGIN_PERMILLE, FAILURE_RATE_WINDOW, FORWARD_ABOVE_PERCENT, LOAD_REFRESH_AFTER, LOCAL_FIRST_PER_PROCESSOR};
 
-/// Response header of a hop: `REQUESTS CORES`. Later versions may append fields; 0.4 and earlier do not send it.
+/// Response header of a hop: `REQUESTS CORES`. Later versions may append fields.
 const LOAD_HEADER: HeaderName = HeaderName::from_static("x-shoal-load");
 
 /// The load of one revision of a component on one node.

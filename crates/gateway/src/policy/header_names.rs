@@ -2,7 +2,7 @@
 //! only routes with `auth` see it. When the route is final, only the names on an allow list return.
 //!
 //! gRPC metadata is only for HTTP/2 targets, and only the proxy knows the protocol. The proxy never relies on the gRPC label of a request,
-//! which a client can have removed on the way. Either side of a hop may run 0.4, so each kind of name has a form that fails closed there.
+//! which a client can have removed on the way.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header::CONTENT_TYPE, request::Parts};
 use model::{
@@ -18,10 +18,10 @@ use crate::{
 /// User-defined metadata of object stores, which the signature of a request covers.
 const METADATA_PREFIXES: [&str; 4] = ["x-amz-meta-", "x-goog-meta-", "x-ms-meta-", "x-object-meta-"];
 
-/// Tells the proxy which names with an underscore the route allows. A gateway of 0.4 passes such names only as gRPC metadata.
+/// Tells the proxy which names with an underscore the route allows.
 const ALLOWED_HEADER: HeaderName = HeaderName::from_static("x-shoal-allowed");
 
-/// Precedes the name of gRPC metadata that has no underscore. For an HTTP/1 target, a proxy of 0.4 removes only names with an underscore.
+/// Precedes the name of gRPC metadata that has no underscore. The prefix has one, so an HTTP/1 target never gets the header.
 const GRPC_PREFIX: &str = "x-shoal-grpc_";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +83,7 @@ pub fn keep_for_target(headers: &mut HeaderMap, protocol: Protocol) {
     if protocol == Protocol::Http2 {
         rename(headers, |name| name.strip_prefix(GRPC_PREFIX).map(str::to_owned));
     }
-    // A gateway of 0.4 passes even `script_name` as metadata.
+    // Reserved names, such as `script_name`, are not even passed as metadata.
     remove_headers(headers, |name| is_ambiguous(name) && (is_reserved(name) || is_hidden_from_routes(name) && !is_for_target(name)));
 }
 

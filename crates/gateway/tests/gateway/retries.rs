@@ -112,7 +112,7 @@ fn checksum(body: &[u8]) -> u64 {
     body.iter().fold(7, |sum, byte| sum.wrapping_mul(31).wrapping_add(u64::from(*byte)))
 }
 
-/// Forwards a request to another node as a worker of 0.3 does, without a call id.
+/// Forwards a request to another node without a call id.
 async fn hop(mut connection: SendRequest<StubBody>, local: LocalRequest) -> Result<Response<StubBody>, CallError> {
     let call = call_header(&local, None);
     let (mut parts, body) = local.request.into_parts();

@@ -77,7 +77,7 @@ impl<'a> Need<'a> {
 
     /// By what the node is, whatever runs on it.
     pub(super) fn is_allowed_on(&self, node: &NodeRecord) -> bool {
-        rules::can_run(self.state, node, &self.workload)
+        rules::is_eligible(node, self.workload.rules())
     }
 }
 

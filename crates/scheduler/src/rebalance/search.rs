@@ -17,7 +17,7 @@ use model::{
 };
 use state::{
     AppRecord, NodeRecord, Placement, State,
-    command::{Availability, PlacementPhase, REBALANCE_SCHEMA},
+    command::{Availability, PlacementPhase},
     limits::PLACEMENTS_PER_NODE_MAX,
 };
 
@@ -143,8 +143,7 @@ impl<'a> Search<'a> {
             }
             let spread = Spread::new(&workload, instances.iter().filter_map(|placement| self.state.node(placement.node)));
             let regions = RegionShares::of(self.state, self.observed, workload, instances.len() as u32, instances.iter().copied());
-            // An older worker would cut the streams of a moved instance.
-            instances.retain(|placement| self.nodes.get(&placement.node).is_some_and(|node| node.schema >= REBALANCE_SCHEMA));
+            instances.retain(|placement| self.nodes.contains_key(&placement.node));
             let filter = NodeFilter::new(self.state, &workload, &Planned::default());
             Some(Movable { id: workload.id(), workload, filter, instances, regions, spread, targets: BTreeSet::new() })
         };

@@ -12,7 +12,7 @@
 use model::id::{InstanceId, NodeId, PlacementId, RevisionNumber};
 use state::{
     Placement, Rollout,
-    command::{PlacementPhase, PlanStep, REBALANCE_SCHEMA},
+    command::{PlacementPhase, PlanStep},
 };
 
 use super::AppPlanner;
@@ -34,7 +34,7 @@ impl<'a> AppPlanner<'a> {
         capacity: &mut FreeCapacity,
     ) -> Result<(), CapacityError> {
         let (revision, component, need) = (workload.revision.number, workload.spec, workload.need);
-        let is_idle = self.may_start_parked() && self.is_idle(&component.name);
+        let is_idle = self.is_idle(&component.name);
         let lacks_room = !capacity.free_for(node, workload).covers(need);
         let inherited =
             if revision == self.app.wanted { self.handover.available(node, &component.name).at_most(need) } else { Amount::ZERO };
@@ -53,13 +53,9 @@ impl<'a> AppPlanner<'a> {
         Ok(())
     }
 
-    fn may_start_parked(&self) -> bool {
-        self.state.cluster().is_some_and(|cluster| cluster.schema >= REBALANCE_SCHEMA)
-    }
-
     /// Finds memory for the parked instances of `targets` that are not idle.
     pub(super) fn book_parked(&mut self, targets: &[RevisionNumber], capacity: &mut FreeCapacity) {
-        if let ([serving, _], true) = (targets, self.may_start_parked()) {
+        if let [serving, _] = targets {
             let wanted = self.state.revision(&self.app.id, self.app.wanted);
             for placement in self.running.values().filter(|placement| placement.revision == *serving) {
                 let name = &placement.instance.component.component;
@@ -133,7 +129,7 @@ impl<'a> AppPlanner<'a> {
     /// releases nothing, if they have too little.
     fn unbook_stopping(&mut self, node: NodeId, workload: &Workload<'_>, capacity: &mut FreeCapacity) -> bool {
         let fits = |capacity: &FreeCapacity, freed: Amount| (capacity.free_for(node, workload) + freed).covers(workload.need);
-        if fits(capacity, Amount::ZERO) || !self.may_start_parked() {
+        if fits(capacity, Amount::ZERO) {
             return fits(capacity, Amount::ZERO);
         }
         let runs = |placement: &Placement| {

@@ -12,7 +12,7 @@ impl AppPlanner<'_> {
         let placements: Vec<_> = self.running.extract_if(.., |(revision, _), _| *revision == standby).map(|(_, one)| one).collect();
         for placement in placements {
             if let Some(why) = reason_to_stop_standby(self.state, self.observed, self.app, placement) {
-                self.steps.push(self.state.stop_step(placement.id, StopCause::Unwanted, why.to_owned()));
+                self.steps.push(PlanStep::StopFor { placement: placement.id, cause: StopCause::Unwanted, why: why.to_owned() });
             } else if !placement.is_parked() {
                 capacity.unbook(placement.node, Amount::booked_by(self.state, placement));
                 self.steps.push(PlanStep::ParkStandby { placement: placement.id });

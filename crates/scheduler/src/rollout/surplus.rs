@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::BTreeSet};
 use model::id::{PlacementId, RevisionNumber};
 use state::{
     Placement,
-    command::{PlacementPhase, StopCause},
+    command::{PlacementPhase, PlanStep, StopCause},
 };
 
 use super::AppPlanner;
@@ -192,6 +192,6 @@ impl<'a> AppPlanner<'a> {
 
     pub(super) fn stop(&mut self, placement: &Placement, cause: StopCause, why: String) {
         self.running.remove(&(placement.revision, placement.instance.clone()));
-        self.steps.push(self.state.stop_step(placement.id, cause, why));
+        self.steps.push(PlanStep::StopFor { placement: placement.id, cause, why });
     }
 }

@@ -32,7 +32,6 @@
 //! busy hello/web | unreported             toggles whether it has requests; whether a load report is missing
 //! answers hello/web ..G?                  see `releases::answers`
 //! promote hello [--full] | pause hello | resume hello | abort hello
-//! schema 10                               of the nodes that join from now on
 //! cordon a | drain a | uncordon a
 //! leave a                                 the node is about to stop
 //! later 30s                               advances the time
@@ -171,7 +170,6 @@ impl ScriptRunner {
             ["admits", node, components @ ..] => self.admits(node, components, out),
             [verb @ ("volume" | "borrow" | "return"), name] => self.change_volume(verb, name, out),
             ["spares", app] => self.show_spares(app, out),
-            ["schema", number] => self.cluster.schema = number.parse().expect("a schema"),
             ["rollout", options @ ..] => self.cluster.rollout = releases::rollout(options),
             ["answers", component, letters] => releases::answers(&mut self.cluster, &component.parse().expect("a component"), letters),
             [verb @ ("promote" | "pause" | "resume" | "abort"), app, flags @ ..] => {

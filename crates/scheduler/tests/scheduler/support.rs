@@ -60,8 +60,6 @@ pub struct TestCluster {
     pub state: State,
     pub observed: ObservedState,
     pub now: Timestamp,
-    /// Of the nodes that join.
-    pub schema: u32,
     /// Of the revisions that are deployed. At first without a watch.
     pub rollout: RolloutSpec,
     /// Of the revisions that are deployed.
@@ -81,7 +79,6 @@ impl TestCluster {
             },
             rollout: RolloutSpec { watch: Millis(0), ..RolloutSpec::default() },
             now: Timestamp(1_000_000),
-            schema: SCHEMA,
             rules: Rules::new(),
             rebalancer: Rebalancer::checking(),
             pending: PendingClock::default(),
@@ -132,7 +129,7 @@ impl TestCluster {
             memory_bytes,
             cpu_millis: 1_000,
             release: "0.1.0".to_owned(),
-            schema: self.schema,
+            schema: SCHEMA,
         };
         let at = self.now;
         if first {
@@ -173,7 +170,6 @@ impl TestCluster {
     }
 
     /// Another `version` gives another revision. A component with the name `upstream` is an upstream, `kept` keeps running, and
-    /// `mounted` is a site with `files`.
     pub fn deploy(&mut self, app: &AppId, version: u8, components: &[TestComponent]) -> Result<Applied, Refused> {
         let component = |component: &TestComponent| ComponentSpecV1 {
             name: component.name.parse().expect("a name"),
@@ -186,7 +182,7 @@ impl TestCluster {
             secrets: vec![],
             certificates: vec![],
             egress: vec![],
-            imports: Vec::from_iter((component.name == "mounted").then(|| model::frozen::SITE_FILES_IMPORT.to_owned())),
+            imports: Vec::new(),
         };
         let but_scale: Vec<_> =
             components.iter().map(|component| (&component.name, component.memory, &component.routes, &component.label)).collect();

@@ -26,7 +26,7 @@ use self::{issuer::Suggestion, orders::Orders};
 use crate::{
     clock,
     context::ServerContext,
-    leading::while_leading,
+    leading::while_deciding,
     limits::{ACME_ASK_EVERY, ACME_ASK_MIN, ACME_IDLE_EVERY, ACME_ORDERS_MAX, ACME_PAUSE, ACME_SPREAD_WAIT},
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn run(context: Arc<ServerContext>) {
         return context.replica.stop.cancelled().await;
     }
     // Dropping the future ends its orders.
-    while_leading(&context.replica, || Renewer::new(&context).run()).await;
+    while_deciding(&context.replica, || Renewer::new(&context).run()).await;
 }
 
 /// What one leader keeps.

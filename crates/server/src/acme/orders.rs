@@ -61,7 +61,7 @@ impl Orders {
                 tracing::warn!(host, error = message, "a certificate order failed");
                 self.context.metrics.certificates_failed.inc();
                 // Dated from its beginning: a change of the Cluster since then deserves another order.
-                let failed = self.context.state().acme_failure_step(host.to_owned(), began, cause, message);
+                let failed = AcmeStep::FailedFor { host: host.to_owned(), at: began, cause, message };
                 let _ = self.write(step(failed)).await;
             }
         }

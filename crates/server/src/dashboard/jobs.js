@@ -2,8 +2,7 @@
 
 const RUN_TONES = { waiting: "warn", running: "active", succeeded: "good", failed: "bad", cancelled: "warn" };
 
-// An older server has no Jobs.
-const readJobs = signal => "/v1/jobs" in state.paths ? list("v1/jobs", signal) : [];
+const readJobs = signal => list("v1/jobs", signal);
 
 // `runs` are the open ones and the last that has ended.
 function assessJob(job) {

@@ -134,7 +134,7 @@ async fn write_documents(
     objects.iter_mut().for_each(|object| object.warnings = warnings.remove(&object.app).unwrap_or_default());
     objects.iter_mut().for_each(|object| object.warnings.extend(data.of_app(&object.app)));
     let permissions = initial_permissions(&validated.apps, &objects);
-    Ok(ApplyAnswer { index: written.index, objects, values, permissions, effects: Some(effects) })
+    Ok(ApplyAnswer { index: written.index, objects, values, permissions, effects })
 }
 
 fn app_ids(validated: &ValidatedRequest) -> Vec<AppId> {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use api::v1::{
-    AppView, DataCheck, DeleteAnswer, ErrorDetail, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered,
-    UndoRequest, WatchEvent,
+    AppView, DataCheck, DeleteAnswer, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered, UndoRequest,
+    WatchEvent,
 };
-use axum::{Extension, extract::State, http::HeaderMap, response::Response};
+use axum::{Extension, extract::State, response::Response};
 use control::admission::{
     caller::Caller,
     links, plan_preview, principal,
@@ -14,7 +14,6 @@ use control::admission::{
     route_certificates::CertificateChecker,
     scaling, stores,
 };
-use control::older_nodes::admission as older_nodes;
 use control::views::state_view::instances::summarize;
 use model::{
     Code,
@@ -126,11 +125,7 @@ pub(crate) async fn read(State(context): State<Arc<ServerContext>>, AppPath(id):
     context.state_view().app(&id).map(JsonResponse).ok_or_else(|| unknown_app(&id))
 }
 
-pub(crate) async fn watch(
-    State(context): State<Arc<ServerContext>>,
-    AppPath(id): AppPath,
-    headers: HeaderMap,
-) -> Result<Response, ApiError> {
+pub(crate) async fn watch(State(context): State<Arc<ServerContext>>, AppPath(id): AppPath) -> Result<Response, ApiError> {
     if context.state().app(&id).is_none() {
         return Err(unknown_app(&id));
     }
@@ -142,7 +137,6 @@ pub(crate) async fn watch(
         // Messages are traffic too: whoever waits for this app must not publish before its topics know it.
         let awaits_topics = app.status.routed && !subscribing::is_subscribed(&context.stores.member, &state_view.state, &id);
         app.status.routed &= !awaits_topics;
-        crate::older_nodes::clients::adapt_job(&headers, &mut app);
         let mut lines = Vec::new();
         if last.as_ref() != Some(&app) {
             last = Some(app.clone());
@@ -211,9 +205,6 @@ pub(crate) async fn steer(
     Query(check): Query<DataCheck>,
     Json(SteerRequest { action, revision }): Json<SteerRequest>,
 ) -> Result<JsonResponse<Steered>, ApiError> {
-    if let Some(problem) = older_nodes::unsupported_steering(&context.state()) {
-        return Err(ErrorDetail::problems(vec![(0, problem)]).into());
-    }
     let state = context.state();
     // The write refuses another revision.
     if action == RolloutAction::Abort && state.app(&app).is_some_and(|record| revision.is_none_or(|number| number == record.wanted)) {
@@ -242,7 +233,7 @@ pub(crate) async fn scale(
     let record = state.app(&app).ok_or_else(|| unknown_app(&app))?;
     let target =
         state.revision(&app, record.target_revision()).and_then(|revision| context.apps.get(revision)).ok_or_else(|| unknown_app(&app))?;
-    let scale = scaling::requested_scale(&state, &target, &request.components)?;
+    let scale = scaling::requested_scale(&target, &request.components)?;
     let change_request = ChangeRequest::change(&caller, &request.by, clock::now(), Change::SetScale(SetScale { app: app.clone(), scale }));
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();

@@ -6,13 +6,13 @@ use api::{
     tasks::OutputOrder,
     v1::{AppView, CancelRequest, OutputRequest, RunOutput, RunQuery, RunRequest, RunView},
 };
-use axum::{Extension, extract::State, http::HeaderMap};
+use axum::{Extension, extract::State};
 use control::admission::{caller::Caller, jobs, proposal::ChangeRequest};
 use futures_util::future::join_all;
 use model::id::{AppId, NodeId};
 use state::{
     Applied,
-    command::{CancelRun, Change, RUN_NOTES_SCHEMA},
+    command::{CancelRun, Change},
 };
 use tokio::time::{Instant, sleep};
 
@@ -22,18 +22,11 @@ use crate::{
     context::ServerContext,
     extract::{AppPath, Json, JsonResponse, Query},
     limits::{RUN_OUTPUT_BYTES, RUN_OUTPUT_PAUSE, RUN_OUTPUT_WAIT},
-    older_nodes::clients,
     workers::worker_client::WorkerNode,
 };
 
-pub(crate) async fn read(
-    State(context): State<Arc<ServerContext>>,
-    AppPath(job): AppPath,
-    headers: HeaderMap,
-) -> Result<JsonResponse<AppView>, ApiError> {
-    let mut app = view(&context, &job)?;
-    clients::adapt_job(&headers, &mut app);
-    Ok(JsonResponse(app))
+pub(crate) async fn read(State(context): State<Arc<ServerContext>>, AppPath(job): AppPath) -> Result<JsonResponse<AppView>, ApiError> {
+    view(&context, &job).map(JsonResponse)
 }
 
 pub(crate) async fn run(
@@ -46,8 +39,7 @@ pub(crate) async fn run(
     let by = request.by.clone();
     let state = context.state();
     let start = jobs::start_run(&state, &job, request)?;
-    let change =
-        if attach && state.node_below(RUN_NOTES_SCHEMA).is_none() { Change::StartAttachedRun(start) } else { Change::StartRun(start) };
+    let change = if attach { Change::StartAttachedRun(start) } else { Change::StartRun(start) };
     write(&context, &job, ChangeRequest::change(&caller, &by, clock::now(), change)).await
 }
 
@@ -57,7 +49,6 @@ pub(crate) async fn cancel(
     AppPath(job): AppPath,
     Json(CancelRequest { run, by }): Json<CancelRequest>,
 ) -> Result<JsonResponse<RunView>, ApiError> {
-    // Without a Job an older server may be among the others, and could not read the command.
     view(&context, &job)?;
     let change = Change::CancelRun(CancelRun { job: job.clone(), run });
     write(&context, &job, ChangeRequest::change(&caller, &by, clock::now(), change)).await

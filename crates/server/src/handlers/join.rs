@@ -10,7 +10,7 @@ use bootstrap::founding::{
     node_facts::{facts, server_addresses},
 };
 use control::membership::joining;
-use control::older_nodes::admission as older_nodes;
+use control::version_gate;
 use model::{
     Code,
     id::{InvalidId, TokenId},
@@ -49,7 +49,7 @@ pub(crate) async fn join(
         None => CommandV1::Join(join.clone()),
     });
     reject_before_writing(&context, &command).await?;
-    if let Some(problem) = older_nodes::unsupported_node(&join.node.name, &join.node.release, join.node.schema) {
+    if let Some(problem) = version_gate::unsupported_node(&join.node.name, &join.node.release, join.node.schema) {
         count_rejected_join(&context, &problem.message);
         return Err(ApiError::of_problem(problem));
     }

@@ -39,7 +39,6 @@ use crate::{
     handlers::{history, peer},
     limits::{LOAD_FIGURE_MAX, REPORTED_PLACEMENTS_MAX, TAKES_WORKERS_AFTER},
     liveness,
-    older_nodes::workers as older_workers,
     raft::quorum_contact,
     warnings,
     workers::remote_workers::ClusterSize,
@@ -57,14 +56,11 @@ pub(crate) async fn assignments(
     Query(worker): Query<WorkerQuery>,
 ) -> Result<Response, ApiError> {
     // This comes first, because the node itself may have joined in a lost history.
-    let (resumption, floor) = match worker.process {
-        Some(_) => (history::admit(node, history::decide(&context, node, worker.position()).await)?, None),
-        None => (Resumption::Full, older_workers::admit_assignments(&context, node, position.since).await?),
-    };
+    let resumption = history::admit(node, history::decide(&context, node, worker.position()).await)?;
     check_stream(&context, node)?;
     let counted = (node != context.replica.node).then(|| context.remote_workers.count(node));
     let position = AssignmentPosition { since: position.since.filter(|_| resumption == Resumption::Resume), ..position };
-    let response = context.assignments.stream(node, position, scope, floor, counted);
+    let response = context.assignments.stream(node, position, scope, counted);
     Ok(while_in_contact(context, node, response))
 }
 
@@ -75,14 +71,11 @@ pub(crate) async fn endpoints(
     Query(ScopeQuery { scope }): Query<ScopeQuery>,
 ) -> Result<Response, ApiError> {
     check_stream(&context, node)?;
-    let mut floor = None;
-    if context.live.stale_worker(node).is_some() {
-        floor = older_workers::admit_stream(&context, node, since).await?;
-    } else if let Some(index) = since {
+    if let Some(index) = since {
         // The table can be ahead of the assignment. It needs no timeline, because a checksum covers resumed changes.
         history::admit(node, history::decide(&context, node, Some(LogPosition { timeline: None, index })).await)?;
     }
-    let response = context.endpoints.stream(node, since, scope, floor);
+    let response = context.endpoints.stream(node, since, scope);
     Ok(while_in_contact(context, node, response))
 }
 
@@ -130,7 +123,7 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
 /// A worker reports its release only once it has an assignment, so the record of its node decides. Reports are always accepted, and
 /// they record an upgrade or a downgrade.
 fn unsupported_worker(record: &NodeRecord) -> Option<Problem> {
-    control::older_nodes::admission::unsupported_node(&record.name, &record.release, record.schema)
+    control::version_gate::unsupported_node(&record.name, &record.release, record.schema)
 }
 
 /// Ends the stream for a remote worker once this server loses contact with the cluster, or the worker turns out to be too old.
@@ -146,7 +139,7 @@ fn while_in_contact(context: Arc<ServerContext>, node: NodeId, response: Respons
 pub(crate) async fn load(
     State(context): State<Arc<ServerContext>>,
     Extension(Worker(node)): Extension<Worker>,
-    Json(mut report): Json<LoadReport>,
+    Json(report): Json<LoadReport>,
 ) -> Result<StatusCode, ApiError> {
     if report.node != node {
         return Err(ApiError::new(Code::E0403, format!("the load report of {} came from {node}", report.node), ""));
@@ -159,7 +152,6 @@ pub(crate) async fn load(
     if report.components.len() > REPORTED_PLACEMENTS_MAX || !report.components.iter().all(is_plausible) || !has_rates {
         return Err(ApiError::new(Code::E0405, "a load report has too many components or invalid figures", ""));
     }
-    report.health.stale = context.live.stale_worker(node);
     if node != context.replica.node {
         quorum_contact::require_contact(&context)?;
         context.loads.accept(report);
@@ -201,13 +193,7 @@ pub(crate) async fn report(
     let has_contact = contact.is_ok();
     match contact {
         Ok(()) => {
-            let resumption = if worker.process.is_some() {
-                older_workers::forget_stale_worker(&context, node);
-                history::decide(&context, node, Some(held)).await
-            } else {
-                older_workers::decide_report(&context, &report, held).await
-            };
-            history::admit(node, resumption)?;
+            history::admit(node, history::decide(&context, node, Some(held)).await)?;
             context.report_fanout.send(&report);
         }
         // The local worker needs the response to find the other servers. Its report stays here, because its assignment may be outdated.
@@ -259,7 +245,6 @@ fn answer(context: &ServerContext, node: NodeId, authorities: Option<u64>) -> Re
         complete_to: NodeId(state.index().0),
         closed: warnings::server_sockets(&state),
         authorities: authorities.filter(|held| *held < own.authorities().version()).map(|_| own.authorities().to_list()),
-        wished: state.desired_per_worker(),
         may_leave: true,
         move_below: ask_to_move(context, node),
         region: state.node(node).map(|node| node.locality.region.clone()).unwrap_or_default(),

@@ -7,10 +7,7 @@ use axum::{
     Extension,
     extract::{Path, State},
 };
-use control::{
-    admission::{caller::Caller, proposal::ChangeRequest},
-    older_nodes::gates,
-};
+use control::admission::{caller::Caller, proposal::ChangeRequest};
 use model::Code;
 use state::command::{Availability, Change, SetAvailability};
 
@@ -32,10 +29,6 @@ pub(crate) async fn set_availability(
     if !node.is_worker() {
         let message = format!("{name} runs no instances: it has no worker");
         return Err(ApiError::new(Code::E0408, message, "`shoal get nodes` shows which nodes do"));
-    }
-    if gates::AVAILABILITY.older_node(&state).is_some() {
-        let message = "not every server supports cordoned and drained nodes yet".to_owned();
-        return Err(ApiError::new(Code::E0414, message, "upgrade all servers to this server's version, one at a time"));
     }
     let (availability, words) = match request.availability {
         NodeAvailability::Active => (Availability::Active, "gets instances again"),

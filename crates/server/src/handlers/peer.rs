@@ -172,16 +172,14 @@ pub(crate) async fn unchanged(
     Ok(JsonResponse(unknown.map(|report| report.node).collect()))
 }
 
-/// Forwarded load reports. The response names the quiet nodes, for a sender of an older version, which shows them.
+/// Forwarded load reports.
 pub(crate) async fn loads(
     State(context): State<Arc<ServerContext>>,
     Extension(from): Extension<PeerCaller>,
     Json(reports): Json<Vec<LoadReport>>,
-) -> Result<(StatusCode, [(&'static str, String); 1]), ApiError> {
+) -> Result<StatusCode, ApiError> {
     context.loads.receive(Via::Server(from.server()?.node), reports);
-    let quiet = if context.state().may_be_large() { Default::default() } else { context.live.quiet_nodes() };
-    let quiet: Vec<String> = quiet.iter().map(|node| node.0.to_string()).collect();
-    Ok((StatusCode::NO_CONTENT, [(api::peer::QUIET_NODES_HEADER, quiet.join(","))]))
+    Ok(StatusCode::NO_CONTENT)
 }
 
 pub(crate) async fn member(

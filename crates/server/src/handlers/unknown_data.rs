@@ -11,7 +11,6 @@ use control::{
         claims::DeclaredPart,
         unknown::{self, Found},
     },
-    older_nodes::admission::unsupported_unknown_data,
 };
 use model::{Code, id::ObjectId};
 use providers::Part;
@@ -48,7 +47,6 @@ pub(crate) async fn discard(
 ) -> Result<JsonResponse<StoredData>, ApiError> {
     refuse_bound(&caller)?;
     let (declared, inventories) = look(&context).await;
-    unsupported_unknown_data(&declared.state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
     let all = unknown::list(&declared.state, &declared.claims, &inventories.found);
     let found = unknown::named_for_deletion(&all, &query.id, query.from.as_deref())?;
     if found.view.owner != DataOwner::This {
@@ -92,13 +90,12 @@ pub(crate) async fn adopt(
     let adoptions = adoption::plan(state, &declared.claims, &inventories.found, &query)?;
     refuse_attached_volumes(state, &adoptions)?;
     for (target, found) in adoptions.taken.iter().filter(|(target, found)| target.id != found.holding.id) {
-        unsupported_unknown_data(state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
         if state.part_ids().any(|id| id == found.holding.id) {
             let message = format!("the {} cannot get the {}: another bucket or topic has its number", target.part, found.view);
             return Err(ApiError::new(
                 Code::E0417,
                 message,
-                "delete the empty Stores and Queues that 0.2 has created, and apply them again",
+                "delete the empty Stores and Queues that have these numbers, and apply them again",
             ));
         }
     }

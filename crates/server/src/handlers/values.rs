@@ -9,7 +9,6 @@ use api::v1::{
 use axum::{
     Extension,
     extract::{Path, State},
-    http::HeaderMap,
 };
 use control::admission::{
     caller::Caller,
@@ -20,7 +19,6 @@ use control::admission::{
     route_certificates::{CertificateChecker, certificate_view},
     route_policies, secret_values,
 };
-use control::older_nodes::admission as older_nodes;
 use data_encoding::BASE64;
 use model::{
     Code,
@@ -208,11 +206,8 @@ pub(crate) async fn delete_secret(
     Ok(JsonResponse(WriteAnswer { index: written.index, version: None }))
 }
 
-pub(crate) async fn settings(State(context): State<Arc<ServerContext>>, headers: HeaderMap) -> JsonResponse<SettingsView> {
-    let state = context.state();
-    let mut cluster = change_set::cluster_of(&state);
-    crate::older_nodes::clients::adapt_cluster(&headers, &mut cluster);
-    JsonResponse(SettingsView { cluster, serves_sites: older_nodes::serves_sites(&state) })
+pub(crate) async fn settings(State(context): State<Arc<ServerContext>>) -> JsonResponse<SettingsView> {
+    JsonResponse(SettingsView { cluster: change_set::cluster_of(&context.state()), serves_sites: true })
 }
 
 pub(crate) async fn namespaces(

@@ -12,7 +12,6 @@ use axum::{
     http::Method,
 };
 use consensus::{MembershipError, TransferError};
-use control::older_nodes::admission as older_nodes;
 use control::{
     admission::caller::Caller,
     membership::{
@@ -65,7 +64,6 @@ pub(crate) async fn demote(
     if !context.replica.consensus.membership().borrow().is_voter(node.0) {
         return Ok(JsonResponse(MemberAnswer { message: format!("{name} is already a non-voter"), node: name }));
     }
-    older_nodes::unsupported_demotion(&state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
     let seats = context.membership.seats(&state);
     let no_successor = || {
         let message = format!("{name} cannot give up its vote: no other server is ready to take it");
@@ -105,7 +103,6 @@ pub(crate) async fn spread(
         let message = "no vote has moved: no other choice among the reachable servers tolerates more failures".to_owned();
         return Ok(JsonResponse(MemberAnswer { message, node }));
     };
-    older_nodes::unsupported_demotion(&state).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem)))?;
     if reach == Reach::Regions && context.membership.reach == Reach::Zones {
         let help = "restart the servers with   --profile wan   first; if the regions are close, use `shoal member promote` and `demote`";
         return Err(ApiError::new(Code::E0407, "votes in other regions would cause elections with the timeouts of `--profile lan`", help));

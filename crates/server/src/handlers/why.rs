@@ -56,7 +56,6 @@ pub(crate) async fn why(
             }
             let state_view = context.state_view();
             if let Some(component) = answer.component.clone() {
-                control::older_nodes::why::add_older_nodes(&mut answer, &state_view, &component.app);
                 if let Some(request) = withheld_fallback {
                     why_site::add_for_url(&context, &state_view, &mut answer, &component, request).await;
                 }
@@ -75,7 +74,6 @@ pub(crate) async fn why(
             let may = |namespace: &Name| principal::check_namespace(&caller.principal, namespace);
             let state_view = context.state_view();
             let (mut answer, subject) = why::of_app(&state_view, subject, may)?;
-            control::older_nodes::why::add_older_nodes(&mut answer, &state_view, &subject.app);
             why_site::add_for_app(&context, &state_view, &mut answer, &subject).await;
             triggers::explain(&mut answer, &context.state(), &subject, clock::now());
             add_observations(&context, &state_view, &mut answer, &subject).await;
@@ -122,7 +120,6 @@ fn with_node_names(text: &str, name: impl Fn(NodeId) -> String) -> String {
 /// Adds to `answer` the results of the latest requests, from the logs of the workers, and the state of the targets and data in use.
 async fn add_observations(context: &ServerContext, state_view: &StateView, answer: &mut WhyAnswer, subject: &WhySubject) {
     why::upstreams::add_targets(answer, state_view, subject);
-    crate::older_nodes::why::add_ignored_files(context, state_view, answer, subject).await;
     let serving = state_view.state.app(&subject.app).and_then(|record| record.serving);
     let Some(serving) = serving else { return };
     let load = context.loads.reports.current_of(|app| *app == subject.app, clock::now());

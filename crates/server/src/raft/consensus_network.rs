@@ -26,7 +26,7 @@ use crate::{
     peers::{Lane, Peers},
 };
 
-/// The process ID of the sender. Release 0.4 does not send it.
+/// The process ID of the sender.
 pub(crate) const PROCESS_HEADER: &str = "x-shoal-process";
 
 /// The status of the response to a clone.
@@ -117,12 +117,9 @@ impl Network for PeerNetwork {
         let id = to.id;
         let channel = self.peers.channel(NodeId(to.id), lane, Some(&to.address));
         Box::pin(async move {
-            let answered = timeout(within, exchange(&self.peers, &channel, path, message.clone(), within)).await;
+            let answered = timeout(within, exchange(&self.peers, &channel, path, message, within)).await;
             let answered = answered.map_err(|_| io::Error::from(io::ErrorKind::TimedOut)).flatten();
-            let is_rejected = answered.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData);
-            if !(is_rejected && consensus::is_optional(&message)) {
-                self.log_outcome(id, lane, answered.as_ref().map(|_| ()));
-            }
+            self.log_outcome(id, lane, answered.as_ref().map(|_| ()));
             answered
         })
     }

@@ -2,8 +2,6 @@
 
 use consensus::Leadership;
 use control::membership::group_status::{GroupStatus, Tolerance};
-use model::id::NodeId;
-use state::command::GROUP_TOLERANCE_SCHEMA;
 use tokio::time::timeout;
 
 use crate::{context::ServerContext, limits::STORAGE_TOLERANCE_QUERY_MAX, stores::member::StorageMember};
@@ -42,11 +40,6 @@ async fn of_storage(context: &ServerContext, control: &GroupStatus) -> Option<To
     if let Ok(log) = member.consensus() {
         match member.group_view(&log).contacted_leadership() {
             Leadership::Leading { .. } => return of_storage_leader(member),
-            Leadership::Following { leader, .. } if context.state().node(NodeId(leader.id))?.schema < GROUP_TOLERANCE_SCHEMA => {
-                // An older leader cannot report, so its voters are assumed to be as available as in the control plane.
-                let voters: Vec<NodeId> = log.committed_voters().into_iter().map(NodeId).collect();
-                return Some(Tolerance::of(&voters, |id| !control.tolerance.unavailable.contains(&id)));
-            }
             Leadership::Following { leader, .. } => return ask(leader.id).await,
             Leadership::Unknown => {}
         }

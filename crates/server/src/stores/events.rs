@@ -10,7 +10,7 @@ use control::data::{failed_messages::Notice, unknown};
 use model::{id::Timestamp, queue::TopicId};
 use state::{
     Command, EventKind, State,
-    command::{CommandV1, DataEvent, DataEventKind, LEDGER_SCHEMA},
+    command::{CommandV1, DataEvent, DataEventKind},
 };
 use storage::{Contents, command::FAILED_MESSAGES_SCHEMA, queue::FailedStats};
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::{databases::Surveyed, member::StorageMember};
 use crate::{
     clock,
-    leading::while_leading,
+    leading::while_deciding,
     limits::{DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, FAILED_MESSAGES_EVENT_EVERY, UNKNOWN_DATA_EVERY},
 };
 
@@ -27,7 +27,7 @@ pub(crate) async fn run(member: Arc<StorageMember>) {
     let lead = || async {
         tokio::join!(report_outages(&member), report_unknown_data(&member), report_failed_messages(&member));
     };
-    while_leading(&member.replica, lead).await;
+    while_deciding(&member.replica, lead).await;
 }
 
 async fn report_outages(member: &StorageMember) {
@@ -126,9 +126,9 @@ fn failed_stats(member: &StorageMember, state: &State, topic: u64) -> Option<(Fa
     surveyed.unwrap_or_else(|| Some(read(&member.open_log()?.state().0)))
 }
 
-/// The first state that takes these events, and for which `condition` holds.
+/// The first state for which `condition` holds.
 async fn until(member: &StorageMember, condition: impl Fn(&State) -> bool) -> State {
-    member.wait_until(|state| state.has_schema(LEDGER_SCHEMA) && condition(state)).await;
+    member.wait_until(condition).await;
     member.replica.consensus.state().0.clone()
 }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::service::StoreService;
 use crate::peers::Lane;
 
-/// `POST` the calling worker, if any, and its [`ReadBatch`] to the leader, by a server. Unknown to release 0.3.
+/// `POST` the calling worker, if any, and its [`ReadBatch`] to the leader, by a server.
 pub(crate) const PATH: &str = "/peer/v1/storage/read";
 
 /// Together with the failed read barrier, this fits into one attempt of the client, which then gets the cause instead of a timeout.

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use state::{
-    Command,
-    command::{CommandV1, LEDGER_SCHEMA},
-};
+use state::{Command, command::CommandV1};
 use tokio::time::{Instant, sleep};
 
 use super::member::{Declared, StorageMember};
 use crate::{
-    leading::while_leading,
+    leading::while_deciding,
     limits::{CONSUMER_SCAN_PAUSE_FACTOR, DATABASE_SURVEY_EVERY},
 };
 
@@ -20,7 +17,7 @@ pub(crate) async fn run(member: Arc<StorageMember>) {
     let lead = || async {
         tokio::join!(enter_claims(&member), drop_claims(&member));
     };
-    while_leading(&member.replica, lead).await;
+    while_deciding(&member.replica, lead).await;
 }
 
 async fn enter_claims(member: &StorageMember) {
@@ -46,7 +43,7 @@ async fn drop_claims(member: &StorageMember) {
         applied.mark_unchanged();
         let declared = member.declared();
         let places = declared.claims.places_with_deletions();
-        if places.is_empty() || !declared.state.has_schema(LEDGER_SCHEMA) {
+        if places.is_empty() {
             let _ = applied.changed().await;
             continue;
         }
@@ -61,7 +58,6 @@ async fn update(
     Declared { state, claims, .. }: &Declared,
     inventories: &[control::data::claims::Inventory],
 ) -> bool {
-    let update = claims.update(state, inventories);
-    let Some(update) = update.filter(|_| state.has_schema(LEDGER_SCHEMA)) else { return true };
+    let Some(update) = claims.update(state, inventories) else { return true };
     member.replica.consensus.propose(Command::V1(CommandV1::UpdateLedger(update))).await.is_ok()
 }

@@ -83,8 +83,8 @@ async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) 
             continue;
         }
         let before = consensus.state().0.topic_stats(topic.settings.id, clock::now()).consumers;
-        let command = Command::ConfigureTopic { topic: settings, consumers: consumers.clone(), as_of: index.0 };
-        if let Err(error) = consensus.propose(command.for_schema(member.schema())).await {
+        let command = Command::ConfigureTopicV2 { topic: settings, consumers: consumers.clone(), as_of: index.0 };
+        if let Err(error) = consensus.propose(command).await {
             tracing::debug!(error = %chain(&error), "cannot change the consumers of a topic yet");
             return STORAGE_REOPEN_PAUSE;
         }

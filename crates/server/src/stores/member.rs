@@ -23,10 +23,7 @@ use model::{
     problem::chain,
 };
 use scheduler::autoscaler::LoadTotals;
-use state::{
-    State,
-    command::{LEDGER_SCHEMA, Place},
-};
+use state::{State, command::Place};
 use storage::{Contents as _, StoreError, Summary, queue::Leases};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -98,8 +95,7 @@ impl StorageMember {
         let state = &self.replica.consensus.state().0;
         if cached.state.index() != state.index() {
             let topics = subscriptions::of_all_topics(state, &|revision| self.apps.get(revision));
-            let witnessed = (!state.has_schema(LEDGER_SCHEMA)).then(|| cached.claims.witnessed());
-            let claims = Claims::new(state, &topics, witnessed.as_ref().unwrap_or(&state.ledger().claims));
+            let claims = Claims::new(state, &topics);
             *cached = Arc::new(Declared { state: state.clone(), topics, claims });
         }
         cached.clone()
@@ -193,11 +189,6 @@ impl StorageMember {
     /// Whether the cluster may have stored data.
     pub(crate) fn is_established(&self) -> bool {
         self.replica.consensus.state().0.storage_group().is_some_and(|group| group.is_established)
-    }
-
-    /// The schema that all servers read.
-    pub(crate) fn schema(&self) -> u32 {
-        self.replica.consensus.state().0.cluster().map_or(0, |cluster| cluster.schema)
     }
 
     /// The log of the established group.

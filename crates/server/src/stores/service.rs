@@ -259,7 +259,7 @@ pub(super) fn no_leader() -> StoreError {
 }
 
 pub(crate) async fn propose_as_leader(member: &StorageMember, batch: Batch) -> Result<Outcomes, StoreError> {
-    let proposed = member.consensus()?.propose(Command::Batch { at: clock::now(), batch }.for_schema(member.schema())).await;
+    let proposed = member.consensus()?.propose(Command::BatchV2 { at: clock::now(), batch }).await;
     proposed.map(|(_, outcomes)| outcomes).map_err(|error| match error {
         ProposeError::NotLeader { .. } | ProposeError::Stopped => StoreError::Unavailable(chain(&error)),
         ProposeError::Unknown => StoreError::InDoubt(chain(&error)),
@@ -267,9 +267,6 @@ pub(crate) async fn propose_as_leader(member: &StorageMember, batch: Batch) -> R
         // The caller retries: the stall may end, or another server takes over.
         ProposeError::Storage { source } if source.kind() == std::io::ErrorKind::TimedOut => {
             StoreError::Unavailable(member.replica.disk_fault(source))
-        }
-        ProposeError::Storage { .. } if member.replica.state().node_below(StoreError::NOT_WRITABLE_SCHEMA).is_some() => {
-            StoreError::DiskFull
         }
         ProposeError::Storage { source } => StoreError::NotWritable(member.replica.disk_fault(source)),
         ProposeError::TooLarge { .. } | ProposeError::Encode { .. } => StoreError::TooLarge(chain(&error)),

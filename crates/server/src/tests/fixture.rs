@@ -53,11 +53,6 @@ impl ControlPlane {
         Self::start_with(data, settings).await
     }
 
-    /// Founds a cluster that writes the newest schema.
-    pub(super) async fn start_with_newest_schema(data: &Path) -> Self {
-        Self::start_with_schema(data, state::command::SCHEMA).await
-    }
-
     pub(super) async fn start_with_schema(data: &Path, schema: u32) -> Self {
         Self::start_with(data, |data| {
             let introduction = Introduction { schema, ..introduction() };
@@ -300,7 +295,7 @@ fn introduction() -> Introduction {
         memory_bytes: 1024 * 1024 * 1024,
         cpu_millis: 2_000,
         release: String::new(),
-        schema: 1,
+        schema: state::command::SCHEMA,
     }
 }
 
@@ -445,7 +440,7 @@ pub(super) fn document(name: &str, digest: &Digest, host: &str, replicas: u32) -
     let Some(model::manifest::Document::App(app)) = documents.into_iter().next() else { panic!("one app") };
     let mut value = serde_json::to_value(app).expect("plain data");
     value["kind"] = json!("App");
-    // Older CLIs send 1 if the manifest has no scale.
+    // In the canonical form, 1 stands for an omitted scale.
     value["spec"]["components"]["web"]["scale"]["replicas"] = json!(replicas);
     value
 }

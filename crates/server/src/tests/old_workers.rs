@@ -6,10 +6,10 @@ use axum::{Extension, extract::State};
 use model::id::Timestamp;
 use state::{
     Applied, Command,
-    command::{CommandV1, NodeFacts, NodeKeys, OLDEST_PEER_SCHEMA, UpdateNode},
+    command::{Change, CommandV1, CreateJoinToken, NodeFacts, NodeKeys, NodeRole, OLDEST_PEER_SCHEMA, UpdateNode},
 };
 
-use super::fixture::{self, create_join_token, join_command, write};
+use super::fixture::{self, join_command, write};
 use crate::{
     extract::Query,
     handlers::node::{self, Worker},
@@ -19,8 +19,10 @@ use crate::{
 async fn an_old_worker_gets_no_assignment_until_it_is_upgraded() {
     let directory = tempfile::tempdir().expect("a directory");
     let context = fixture::leading_context(directory.path()).await;
-    create_join_token(&context).await;
-    let joined = write(&context, join_command("b", NodeKeys { server: Some([2; 32]), worker: Some([3; 32]) })).await;
+    let (id, role) = ("t".parse().expect("an id"), NodeRole::Worker);
+    let token = CreateJoinToken { id, secret_hash: [1; 32], role, expires_at: Timestamp(9), uses: None, note: String::new() };
+    write(&context, Command::user(Timestamp(1), "ann", Change::CreateJoinToken(token))).await;
+    let joined = write(&context, join_command("b", NodeKeys { server: None, worker: Some([3; 32]) })).await;
     let Applied::Joined { node, .. } = joined else { panic!("{joined:?}") };
     for (schema, expected) in [(OLDEST_PEER_SCHEMA - 1, Some("E0414")), (OLDEST_PEER_SCHEMA, None)] {
         let facts = NodeFacts { schema, ..context.state().node(node).expect("it has joined").facts() };

@@ -87,8 +87,10 @@ async fn new_revision_serves_only_when_ready() {
     worker.report(|_| Phase::Ready).await;
     let swapped = worker.next().await;
     assert_eq!(swapped.routes[0].revision, RevisionNumber(2));
-    let old = swapped.programs.iter().find(|program| program.revision == RevisionNumber(1)).expect("it drains");
-    assert_eq!(old.placements[0].wanted, Wanted::Stop);
+    let old = swapped.programs.iter().find(|program| program.revision == RevisionNumber(1)).expect("it is the standby");
+    assert_eq!(old.placements[0].wanted, Wanted::Run);
+    let promote = api::v1::SteerRequest { action: api::v1::RolloutAction::PromoteFull, revision: None };
+    plane.client.steer(&id("hello"), &promote, Default::default()).await.expect("the watch ends");
     worker.follow_until(|assignment| assignment.programs.len() == 1).await;
     status(&mut lines, |app| app.status.serving == Some(RevisionNumber(2)) && app.status.rollout.phase == RolloutPhase::Done).await;
 
@@ -127,16 +129,6 @@ async fn failed_revision_keeps_old_one_serving() {
     assert_eq!((app.status.serving, app.status.rollout.code.as_deref()), (Some(RevisionNumber(1)), Some("E0301")));
     let revisions = plane.client.revisions(&id("hello")).await.expect("a list").items;
     assert_eq!(revisions.iter().map(|revision| revision.unserved).collect::<Vec<_>>(), [Some(Unserved::Failed), None]);
-    plane.stop().await;
-}
-
-#[tokio::test]
-async fn rejects_scale_while_older_node_is_in_cluster() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let plane = ControlPlane::start(directory.path()).await;
-    let digest = plane.upload(&component("one")).await;
-    let refused = plane.apply(vec![document("hello", &digest, "hello.localhost", 2)]).await.expect_err("the node has an older schema");
-    assert_eq!((refused.code.as_str(), refused.details.problems[0].problem.path.as_str()), ("E0414", "spec.components.web.scale"));
     plane.stop().await;
 }
 

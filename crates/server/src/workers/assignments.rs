@@ -11,7 +11,7 @@ use control::views::{
     sent_assignment::SentAssignment,
 };
 use futures_util::{StreamExt, stream};
-use model::id::{Index, NodeId};
+use model::id::NodeId;
 use tokio::{
     sync::watch,
     time::{sleep, timeout, timeout_at},
@@ -19,7 +19,6 @@ use tokio::{
 
 use crate::{
     limits::{RECOMPUTE_CHEAP, WORKER_KEEP_ALIVE},
-    older_nodes::indexes::raised,
     raft::replica::Replica,
     streams::{self, catch_up_max, json_line, pause_after},
     workers::{broadcast::Broadcast, build_queue::BuildQueue, remote_workers::CountedStream},
@@ -38,7 +37,6 @@ struct StreamReader<S> {
     node: NodeId,
     news: watch::Receiver<()>,
     sent: SentAssignment,
-    floor: Option<Index>,
     _counted: Option<CountedStream>,
 }
 
@@ -72,18 +70,17 @@ impl<S: AssignmentSources + Send + Sync + 'static> AssignmentStreams<S> {
         }
     }
 
-    /// The stream for the worker of `node`, which is at `position`. No index in it is below `floor`.
+    /// The stream for the worker of `node`, which is at `position`.
     pub(crate) fn stream(
         self: &Arc<Self>,
         node: NodeId,
         position: AssignmentPosition,
         scope: Scope,
-        floor: Option<Index>,
         counted: Option<CountedStream>,
     ) -> Response {
         let (sent, mut news) = (SentAssignment::new(node, position, scope), self.broadcast.subscribe(node, scope));
         news.mark_changed();
-        let reader = StreamReader { streams: self.clone(), node, news, sent, floor, _counted: counted };
+        let reader = StreamReader { streams: self.clone(), node, news, sent, _counted: counted };
         let (index, wait) = (position.since.unwrap_or_default().0, catch_up_max(self.broadcast.nodes()));
         let mut table = self.table.subscribe();
         let first = stream::once(async move {
@@ -104,8 +101,7 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
             let is_idle = !matches!(timeout_at(progress_due, self.news.changed()).await, Ok(Ok(())));
             let line;
             (line, self) = if self.sent.has_more_parts() { self.build_in_turn().await? } else { self.build() };
-            let progress =
-                || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&raised(part, self.floor))).into());
+            let progress = || is_idle.then(|| self.sent.progress().map_or_else(|| b"\n".to_vec(), |part| json_line(&part)).into());
             if let Some(line) = line.or_else(progress) {
                 return Some((line, self));
             }
@@ -127,7 +123,7 @@ impl<S: AssignmentSources + Send + Sync + 'static> StreamReader<S> {
         if part.is_some() && (was_partial || self.sent.has_more_parts()) {
             self.news.mark_changed();
         }
-        (part.map(|part| part_line(&raised(part, self.floor))), self)
+        (part.map(|part| part_line(&part)), self)
     }
 }
 

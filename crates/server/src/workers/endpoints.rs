@@ -94,8 +94,6 @@ struct StreamReader {
     node: NodeId,
     /// The index of the worker's table, until the first line.
     since: Option<Index>,
-    /// No index of the stream may be lower. Such a stream cannot use the shared lines, so each of its lines is the full table.
-    floor: Option<Index>,
     updates: watch::Receiver<()>,
     /// The number of the next change; `None` if the full table comes first.
     next: Option<u64>,
@@ -142,12 +140,11 @@ impl EndpointStreams {
     }
 
     /// The stream for the worker of `node`, which has the table of the index `since`.
-    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>, scope: Scope, floor: Option<Index>) -> Response {
+    pub(crate) fn stream(self: &Arc<Self>, node: NodeId, since: Option<Index>, scope: Scope) -> Response {
         let reader = StreamReader {
             streams: self.clone(),
             node,
-            since: since.filter(|_| floor.is_none()),
-            floor,
+            since,
             updates: self.broadcast.subscribe(node, scope),
             next: None,
             components: (scope == Scope::Own).then(SentEndpoints::default),
@@ -189,14 +186,9 @@ impl EndpointStreams {
     }
 
     /// The full table, or what has changed `since`, and the number of the next change.
-    async fn first_line(&self, node: NodeId, since: Option<Index>, floor: Option<Index>) -> Option<(Bytes, u64)> {
+    async fn first_line(&self, node: NodeId, since: Option<Index>) -> Option<(Bytes, u64)> {
         let table = self.table_for(node, since).await?;
         let mut lines = self.lines();
-        if let Some(floor) = floor {
-            let mut whole = table.whole();
-            whole.raise_indexes(floor);
-            return Some((json_line(&whole).into(), lines.end()));
-        }
         let line = match since.filter(|since| table.has_changes_since(*since)) {
             Some(since) => lines.first_line(table.index(), Some(since), || json_line(&table.since(since)).into()),
             None => lines.first_line(table.index(), None, || json_line(&table.whole()).into()),
@@ -250,7 +242,6 @@ impl StreamReader {
         if let Some(number) = self.next {
             let change = self.streams.lines().change(number);
             match change {
-                Ok(Some(_)) if self.floor.is_some() => self.next = None,
                 Ok(change) => {
                     self.next = Some(number + u64::from(change.is_some()));
                     return change;
@@ -258,7 +249,7 @@ impl StreamReader {
                 Err(ChangeDropped) => self.next = None,
             }
         }
-        let (line, next) = self.streams.first_line(self.node, self.since, self.floor).await?;
+        let (line, next) = self.streams.first_line(self.node, self.since).await?;
         (self.next, self.since) = (Some(next), None);
         Some(line)
     }

@@ -175,7 +175,7 @@ impl ReportFanout {
         }
     }
 
-    /// A server that has restarted or missed a report gets it completely. So does a server of release 0.4, which refuses the request.
+    /// A server that has restarted or missed a report gets it completely.
     async fn send_unchanged(&self, server: NodeId, mut ids: Vec<UnchangedReport>) {
         let request = post(UNCHANGED_PATH, serde_json::to_vec(&ids).expect("a report has string keys only").into());
         if let Ok(unknown) = self.peers.request_json::<BTreeSet<NodeId>>(server.0, Lane::Calls, request, REPORT_SENT_MAX).await {

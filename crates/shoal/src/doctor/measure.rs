@@ -124,7 +124,7 @@ pub async fn findings(resolved: &ResolvedCluster) -> Vec<api::v1::Finding> {
     Vec::new()
 }
 
-/// `None` when no server responds, the caller is not an admin, or the servers run 0.3.
+/// `None` when no server responds, or the caller is not an admin.
 pub async fn key_status(resolved: &ResolvedCluster) -> Option<api::key_export::KeyStatus> {
     for server in &resolved.addresses {
         if let Ok(status) = client(resolved, server).key_status().await {

@@ -7,22 +7,15 @@ use model::id::{AppId, Index, Name, RevisionNumber, Timestamp};
 use crate::{
     app_scale::{AppScale, ComponentScales},
     applied::{Applied, DeployOutcome},
-    command::{DeleteApp, Deploy, PlacementPhase, RELEASE_SCHEMA, Stage, Undo, UserCommand},
+    command::{DeleteApp, Deploy, PlacementPhase, Stage, Undo, UserCommand},
     event::EventKind,
     limits::{APPS_MAX, CANONICAL_BYTES_MAX, COMPONENTS_PER_APP_MAX, REVISIONS_PER_APP_MAX, ROUTES_PER_APP_MAX, truncated},
     record::{AppRecord, Placement, Revision, Rollout, Unserved},
     refused::Refused,
+    replay::Rule,
     route_ownership,
     state::State,
 };
-
-/// The first schema that records unserved revisions. Older servers would have a different state.
-const UNSERVED_REVISIONS_SCHEMA: u32 = 3;
-/// The first schema in which an undo skips revisions identical to the current one. Older servers would choose another
-/// revision.
-const UNDO_SKIPS_IDENTICAL_SCHEMA: u32 = 4;
-/// The first schema in which a revision has not served while one of its components cannot start.
-const START_FAILURES_SCHEMA: u32 = 17;
 
 impl State {
     /// Deploys an app and sets the scale of the components in `scale`.
@@ -141,7 +134,7 @@ impl State {
         self.refuse_too_many_instances(format!("restoring {restored} of app `{app}`"), app, &after)?;
         self.update_app(app, |record| after.write_to(record));
         self.set_wanted_revision(user.at, revision);
-        if self.cluster().is_some_and(|cluster| cluster.schema >= RELEASE_SCHEMA) {
+        if self.follows(Rule::UngatedUndo) {
             self.set_stage(user.at, app, Stage::Ungated);
         }
         self.record_event(
@@ -161,9 +154,7 @@ impl State {
             // The serving revision is the last one that served, even if older entries do not record which revisions
             // never served.
             let serving = record.serving.filter(|serving| *serving != record.wanted).and_then(|serving| self.revision(&app, serving));
-            let now = self
-                .revision(&app, record.wanted)
-                .filter(|_| self.cluster().is_some_and(|cluster| cluster.schema >= UNDO_SKIPS_IDENTICAL_SCHEMA));
+            let now = self.revision(&app, record.wanted).filter(|_| self.follows(Rule::UndoSkipsIdentical));
             let is_other = |revision: &Revision| now.is_none_or(|now| now.identity != revision.identity);
             let served = |revision: &&Revision| revision.unserved.is_none() && is_other(revision);
             let earlier = serving.filter(served).or_else(|| self.revisions_before(&app, record.wanted).rfind(served));
@@ -240,7 +231,7 @@ impl State {
 
     /// Marks the revision that was wanted until now as unserved, if it never served.
     fn mark_unserved(&mut self, app: &AppId) {
-        let written = self.cluster().is_some_and(|cluster| cluster.schema >= UNSERVED_REVISIONS_SCHEMA);
+        let written = self.follows(Rule::UnservedRevisions);
         let Some(record) = self.apps.get(app).filter(|_| written) else { return };
         let Some(unserved) = self.unserved_reason(record) else { return };
         if let Some(revision) = self.revisions.get_mut(&(app.clone(), record.wanted)) {
@@ -277,8 +268,7 @@ impl State {
         let has_ready_peer = |failed: &Placement| {
             placements().any(|other| other.instance.component == failed.instance.component && other.phase == PlacementPhase::Ready)
         };
-        self.cluster().is_some_and(|cluster| cluster.schema >= START_FAILURES_SCHEMA)
-            && placements().any(|placement| placement.phase.is_start_failure() && !has_ready_peer(placement))
+        self.follows(Rule::StartFailures) && placements().any(|placement| placement.phase.is_start_failure() && !has_ready_peer(placement))
     }
 
     /// Changes the desired state of `app` and sets its version to this index.

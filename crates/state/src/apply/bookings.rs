@@ -9,17 +9,11 @@ use model::{
 };
 
 use crate::{
-    command::BOOKING_SCHEMA,
     record::{Placement, Revision},
     state::State,
 };
 
 impl State {
-    /// Whether instances may book less than their limit.
-    pub fn books_by_use(&self) -> bool {
-        self.has_schema(BOOKING_SCHEMA) && self.node_below(BOOKING_SCHEMA).is_none()
-    }
-
     /// The bytes by which the booking of its component has outgrown that of `placement`. None for one that is parked or stops.
     pub fn missing_booking(&self, placement: &Placement) -> Option<u64> {
         let (revision, spec) = self.component_of(placement).filter(|_| placement.should_run() && !placement.is_parked())?;

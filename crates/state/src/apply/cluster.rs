@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{AcmeAccount, AcmeFailureCause, AcmeStep, PutCluster, TYPED_CAUSES_SCHEMA, UserCommand},
+    command::{AcmeAccount, AcmeFailureCause, AcmeStep, PutCluster, UserCommand},
     event::EventKind,
     limits::{CLUSTER_SPEC_BYTES_MAX, SECRETS_MAX, truncated},
     record::{AcmeFailure, ClusterSettings},
@@ -63,15 +63,6 @@ impl State {
         self.settings = Some(Arc::new(ClusterSettings { metadata, spec, changed_at: user.at, version: self.index }));
         self.record_event(user.at, EventKind::ClusterChanged, None, "cluster".to_owned(), format!("by {}", truncated(&user.by)));
         Ok(Applied::Put { version: self.index, number: None, outcome })
-    }
-
-    /// The step that records a failed order, in the form that every server reads.
-    pub fn acme_failure_step(&self, host: String, at: Timestamp, cause: AcmeFailureCause, message: String) -> AcmeStep {
-        if self.cluster().is_some_and(|cluster| cluster.schema >= TYPED_CAUSES_SCHEMA) {
-            AcmeStep::FailedFor { host, at, cause, message }
-        } else {
-            AcmeStep::Failed { host, at, message }
-        }
     }
 
     pub(super) fn record_acme(&mut self, step: &AcmeStep) -> Applied {

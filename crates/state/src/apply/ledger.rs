@@ -6,11 +6,12 @@ use model::id::Timestamp;
 
 use crate::{
     applied::Applied,
-    command::{AdoptPart, DataEvent, DataEventKind, DiscardData, LEDGER_SCHEMA, UpdateLedger, UserCommand},
+    command::{AdoptPart, DataEvent, DataEventKind, DiscardData, UpdateLedger, UserCommand},
     event::EventKind,
     limits::{PREDECESSORS_MAX, truncated},
     record::{BucketRecord, Ledger},
     refused::Refused,
+    replay::Rule,
     state::State,
 };
 
@@ -31,21 +32,21 @@ impl State {
 
     /// An older copy of the data directory repeats its indexes, and would give a new bucket the rows of another. The time does not repeat.
     pub(super) fn next_part_serial(&self, at: Timestamp) -> u64 {
-        if !self.has_schema(LEDGER_SCHEMA) {
+        if !self.follows(Rule::Ledger) {
             return self.index.0;
         }
         at.0.min(SERIAL_TIME_MAX).max(self.index.0).max(self.ledger.last_serial + 1)
     }
 
     pub(super) fn use_part_serial(&mut self, serial: u64) {
-        if self.has_schema(LEDGER_SCHEMA) && serial > self.ledger.last_serial {
+        if self.follows(Rule::Ledger) && serial > self.ledger.last_serial {
             Arc::make_mut(&mut self.ledger).last_serial = serial;
         }
     }
 
     /// Before a restore gives the cluster another id.
     pub(super) fn record_predecessor(&mut self) {
-        let Some(id) = self.cluster().map(|cluster| cluster.id).filter(|_| self.has_schema(LEDGER_SCHEMA)) else { return };
+        let Some(id) = self.cluster().map(|cluster| cluster.id).filter(|_| self.follows(Rule::Ledger)) else { return };
         let predecessors = &mut Arc::make_mut(&mut self.ledger).predecessors;
         predecessors.push(id);
         predecessors.drain(..predecessors.len().saturating_sub(PREDECESSORS_MAX));

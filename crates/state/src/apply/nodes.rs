@@ -5,13 +5,12 @@ use model::id::{NodeId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{
-        Availability, FoundCluster, Join, NodeFacts, PRIVATE_BY_DEFAULT_SCHEMA, STARTS_SCHEMA, SetAvailability, UpdateNode, UserCommand,
-    },
+    command::{Availability, FoundCluster, Join, NodeFacts, PRIVATE_BY_DEFAULT_SCHEMA, SetAvailability, UpdateNode, UserCommand},
     event::EventKind,
-    limits::{AUTHORITY_BYTES_MAX, EARLIER_NODES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, NODES_MAX, TEXT_BYTES_MAX, truncated},
+    limits::{AUTHORITY_BYTES_MAX, LABELS_PER_NODE_MAX, NODE_TEXT_BYTES_MAX, TEXT_BYTES_MAX, truncated},
     record::{ClusterRecord, FOUNDER, NodeRecord},
     refused::Refused,
+    replay::Rule,
     state::State,
 };
 
@@ -185,7 +184,7 @@ impl State {
         if self.cluster().is_none_or(|cluster| cluster.schema >= least) {
             return;
         }
-        if least >= STARTS_SCHEMA && !self.has_schema(STARTS_SCHEMA) {
+        if least >= Rule::RecordedStarts.schema() && !self.follows(Rule::RecordedStarts) {
             self.record_inferred_starts();
         }
         if least >= PRIVATE_BY_DEFAULT_SCHEMA && !self.has_schema(PRIVATE_BY_DEFAULT_SCHEMA) {
@@ -225,8 +224,7 @@ impl State {
 
     fn refuse_too_many_nodes(&self, name: &str, new_workers: u64) -> Result<(), Refused> {
         let what = || format!("joining node `{name}`");
-        let nodes_max = if self.may_be_large() { NODES_MAX } else { EARLIER_NODES_MAX };
-        refuse_above(what(), "nodes", self.nodes.size() as u64 + 1, nodes_max as u64)?;
+        refuse_above(what(), "nodes", self.nodes.size() as u64 + 1, self.nodes_max() as u64)?;
         let per_node = self.indexes.desired_per_worker.saturating_mul(self.indexes.workers as u64 + new_workers);
         let instances = per_node.saturating_add(self.indexes.desired_scaled);
         refuse_above(what(), "instances in the cluster", instances, self.instances_max())

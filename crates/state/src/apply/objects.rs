@@ -11,7 +11,7 @@ use model::{
 use super::apps::refuse_above;
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteNamespace, DeleteObject, ObjectMetadata, PutConfig, PutNamespace, PutSecret, STANDBY_KEYS_SCHEMA, UserCommand},
+    command::{DeleteNamespace, DeleteObject, ObjectMetadata, PutConfig, PutNamespace, PutSecret, UserCommand},
     event::EventKind,
     limits::{
         CONFIGS_MAX, NAMESPACES_MAX, NODE_TEXT_BYTES_MAX, SEALED_BYTES_MAX, SECRET_BYTES_MAX, SECRET_VERSIONS_KEPT, SECRETS_MAX,
@@ -20,6 +20,7 @@ use crate::{
     record::{ConfigRecord, NamespaceRecord, SecretRecord, SecretVersion},
     references::Reference,
     refused::Refused,
+    replay::Rule,
     state::State,
 };
 
@@ -180,7 +181,7 @@ impl State {
         let queue = || self.queues.values().map(|queue| &queue.id).find(inside).map(|id| format!("Queue `{id}`"));
         let volume = || self.volumes.values().map(|volume| &volume.id).find(inside).map(|id| format!("Volume `{id}`"));
         // Logins leave many expired tokens behind.
-        let ignores_expired = self.has_schema(crate::command::LOGIN_SCHEMA);
+        let ignores_expired = self.follows(Rule::Logins);
         let held = || {
             self.api_tokens
                 .values()
@@ -219,7 +220,7 @@ impl State {
         for revision in self.revisions_referring_to(&Reference::Secret(put.id.clone())) {
             let held = self.app(&revision.app).is_some_and(|app| {
                 app.active_revisions()
-                    .chain(app.standby().filter(|_| self.has_schema(STANDBY_KEYS_SCHEMA)))
+                    .chain(app.standby().filter(|_| self.follows(Rule::StandbyHoldsKeys)))
                     .any(|number| number == revision.number)
             });
             let uses = revision.frozen.spec.components.iter().flat_map(|component| &component.secrets);

@@ -8,7 +8,7 @@ use model::{
 
 use crate::{
     applied::Applied,
-    command::{PendingKind, PlacementPhase, Plan, PlanStep, STOP_CAUSE_SCHEMA, StopCause, TYPED_CAUSES_SCHEMA},
+    command::{PendingKind, PlacementPhase, Plan, PlanStep, StopCause},
     event::EventKind,
     limits::{PLACEMENTS_PER_NODE_MAX, truncated},
     record::{PendingRecord, Placement, Rollout},
@@ -24,25 +24,6 @@ enum Booking {
 }
 
 impl State {
-    /// The step that stops `placement`, in the form that every server reads.
-    pub fn stop_step(&self, placement: PlacementId, cause: StopCause, why: String) -> PlanStep {
-        debug_assert_eq!(StopCause::from_sentence(&why), cause, "a server of 0.2 would misread `{why}`");
-        if self.cluster().is_some_and(|cluster| cluster.schema >= STOP_CAUSE_SCHEMA) {
-            PlanStep::StopFor { placement, cause, why }
-        } else {
-            PlanStep::Stop { placement, why }
-        }
-    }
-
-    /// The step that records why `instance` is pending, in the form that every server reads.
-    pub fn pending_step(&self, instance: InstanceId, kind: PendingKind, reason: String) -> PlanStep {
-        if self.cluster().is_some_and(|cluster| cluster.schema >= TYPED_CAUSES_SCHEMA) {
-            PlanStep::MarkPendingFor { instance, kind, reason }
-        } else {
-            PlanStep::MarkPending { instance, reason }
-        }
-    }
-
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> Applied {
         let mut done = 0;
         let mut stale = 0;
@@ -129,7 +110,7 @@ impl State {
         let held = record.active_revisions().any(|held| held == revision);
         let twice = self.indexes.running_placements.get(&(instance.clone(), revision)).is_some();
         let fits = booking == Booking::Parked || self.booked_memory(node).checked_add(need)? <= self.node(node)?.memory_bytes;
-        // No revision from before `SCHEDULING_SCHEMA` books processor time, so older entries keep their meaning.
+        // No revision from before schema 14 books CPU time, so older entries keep their meaning.
         let fits = fits && (booking == Booking::Parked || self.has_free_cpu(node, component.booked_cpu_millis()));
         let crowded = self.placement_count(node) >= PLACEMENTS_PER_NODE_MAX;
         (held && !failed && !twice && fits && !crowded).then_some(need)

@@ -7,11 +7,12 @@ use model::id::{Index, NodeId, PlacementId, Timestamp};
 
 use crate::{
     applied::Applied,
-    command::{LOGIN_SCHEMA, NodeKeys, RESTORE_SCHEMA, Recover, Restore, Revocation},
+    command::{NodeKeys, Recover, Restore, Revocation},
     event::EventKind,
     limits::{AUTHORITY_BYTES_MAX, RECOVERY_STEP, truncated},
     record::{NodeRecord, SecretVersion},
     refused::Refused,
+    replay::Rule,
     state::State,
     watch_cache::WatchCache,
 };
@@ -55,7 +56,7 @@ impl State {
         let message = format!("the group was recovered with {}; {retired} servers lost their role", truncated(&facts.name));
         self.record_event(*at, EventKind::ClusterRecovered, None, "cluster".to_owned(), message);
         self.raise_schema(*at);
-        if self.has_schema(LOGIN_SCHEMA) {
+        if self.follows(Rule::Logins) {
             self.recovered_at = Some(*at);
         }
         Ok(Applied::Recovered { node: *node, retired })
@@ -72,11 +73,11 @@ impl State {
         let what = || "restoring a snapshot".to_owned();
         refuse_above(what(), "bytes of certificate", ca_certificate.len() as u64, AUTHORITY_BYTES_MAX as u64)?;
         refuse_above(what(), "bytes of sealed key", ca_key.0.len() as u64, AUTHORITY_BYTES_MAX as u64)?;
-        if recover.facts.schema < RESTORE_SCHEMA {
+        if recover.facts.schema < Rule::Restores.schema() {
             return Err(Refused::SchemaTooOld {
                 name: truncated(&recover.facts.name),
                 reads: recover.facts.schema,
-                writes: RESTORE_SCHEMA,
+                writes: Rule::Restores.schema(),
             });
         }
         let applied = self.recover_group(recover)?;

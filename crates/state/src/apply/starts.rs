@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use model::id::{AppId, ComponentId, Name, RevisionNumber};
 
 use crate::{
-    command::{PlacementPhase, STARTS_SCHEMA},
-    older_nodes,
+    command::PlacementPhase,
     record::{AppRecord, Revision, Rollout},
+    replay::Rule,
     state::State,
 };
 
@@ -28,17 +28,13 @@ impl RolloutPoint {
 impl State {
     /// Whether `component` has ever started in `revision`, while that revision had the traffic.
     pub fn has_started(&self, revision: &Revision, component: &Name) -> bool {
-        if self.has_schema(STARTS_SCHEMA) {
-            revision.started.contains(component)
-        } else {
-            older_nodes::starts::has_started(self, revision, component)
-        }
+        if self.follows(Rule::RecordedStarts) { revision.started.contains(component) } else { self.has_inferred_start(revision, component) }
     }
 
     /// Records the ready components when the traffic switches, a rollout ends, or another revision is deployed. A rollback withdraws the
     /// record of its revision, so that a retry is checked again.
     pub(super) fn follow_rollout(&mut self, app: &AppId, before: RolloutPoint) {
-        let Some(now) = self.apps.get(app).map(RolloutPoint::of).filter(|now| *now != before && self.has_schema(STARTS_SCHEMA)) else {
+        let Some(now) = self.apps.get(app).map(RolloutPoint::of).filter(|now| *now != before && self.follows(Rule::RecordedStarts)) else {
             return;
         };
         let rolled_back = before.serving.filter(|_| now.serving < before.serving);
@@ -52,7 +48,7 @@ impl State {
 
     /// Records an instance that has become ready, unless the rollout of its revision is in progress: every instance of a rollout is checked.
     pub(super) fn follow_ready_instance(&mut self, component: &ComponentId, revision: RevisionNumber) {
-        let Some(now) = self.apps.get(&component.app).map(RolloutPoint::of).filter(|_| self.has_schema(STARTS_SCHEMA)) else { return };
+        let Some(now) = self.apps.get(&component.app).map(RolloutPoint::of).filter(|_| self.follows(Rule::RecordedStarts)) else { return };
         if now.serving == Some(revision) && (now.is_done || now.wanted != revision) {
             self.record_start(&component.app, revision, component.component.clone());
         }

@@ -11,11 +11,12 @@ use super::{
 };
 use crate::{
     applied::{Applied, PutOutcome},
-    command::{DeleteObject, ProviderV1, PutQueue, PutStore, STORAGE_LIMIT_SCHEMA, StorageGroupStep, UserCommand},
+    command::{DeleteObject, ProviderV1, PutQueue, PutStore, StorageGroupStep, UserCommand},
     event::EventKind,
     limits::{TEXT_BYTES_MAX, truncated},
     record::{BucketRecord, ProviderRecord, QueueRecord, StorageGroup, StoreRecord, TopicRecord, VolumeRecord},
     refused::Refused,
+    replay::Rule,
     state::State,
 };
 
@@ -170,7 +171,7 @@ impl State {
         }
         let sizes: Vec<u64> = own.chain(others).collect();
         refuse_above(object, "buckets, topics and Volumes in the cluster", sizes.len() as u64, BUCKETS_MAX as u64)?;
-        let limit = if self.has_schema(STORAGE_LIMIT_SCHEMA) { STORAGE_BYTES_MAX } else { STORAGE_BYTES_DEFAULT };
+        let limit = if self.follows(Rule::StorageLimit) { STORAGE_BYTES_MAX } else { STORAGE_BYTES_DEFAULT };
         refuse_above(
             object,
             "bytes in `maxBytes` of all buckets, topics and Volumes",

@@ -8,9 +8,10 @@ use model::{
 };
 
 use crate::{
-    command::{Command, CommandV1, TIMELINE_SCHEMA},
+    command::{Command, CommandV1},
     limits::TIMELINES_MAX,
     record::Timeline,
+    replay::Rule,
     state::State,
 };
 
@@ -29,7 +30,7 @@ impl State {
 
     /// `command` as the leader with `timeline` writes it to the log.
     pub fn on_timeline(&self, timeline: TimelineId, command: Command) -> Command {
-        if self.position().timeline == Some(timeline) || !self.has_schema(TIMELINE_SCHEMA) {
+        if self.position().timeline == Some(timeline) || !self.follows(Rule::Timelines) {
             return command;
         }
         let Command::V1(command) = command;

@@ -24,7 +24,7 @@ pub enum AcmeStep {
     Failed { host: String, at: Timestamp, message: String },
     /// `host` has its certificate, or needs none.
     Settled { host: String },
-    /// As `Failed`, with its cause. Written from schema 17 on.
+    /// As `Failed`, with its cause.
     FailedFor { host: String, at: Timestamp, cause: AcmeFailureCause, message: String },
 }
 

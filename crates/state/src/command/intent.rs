@@ -21,9 +21,9 @@ pub enum ExternalAction {
     RemoveMember,
     /// The user gets the key of the cluster.
     GiveKey,
-    /// The cluster becomes the owner of its data in databases. Written from schema 15 on.
+    /// The cluster becomes the owner of its data in databases.
     Adopt,
-    /// A server loses its vote, and stays a member. Written from schema 16 on.
+    /// A server loses its vote, and stays a member.
     Demote,
 }
 

@@ -55,7 +55,7 @@ pub enum JobStep {
     Release { run: u64, slot: u32, binding: Index, lost: Option<String> },
     /// Decides that the run does not succeed. It ends when no slot is bound.
     Stop { run: u64, outcome: RunOutcome, failure: Option<TaskFailure> },
-    /// Lets a revision pass without a run, because its work is done or under way. Written from schema 16 on, like the next two.
+    /// Lets a revision pass without a run, because its work is done or under way.
     PassRevision { revision: RevisionNumber, is_done: bool },
     /// Keeps the last lines of the task that fails the run.
     KeepLines { run: u64, lines: String },

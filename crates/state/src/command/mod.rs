@@ -66,128 +66,6 @@ pub const SCHEMA: u32 = 19;
 /// The schema of release 0.5, the oldest program that may be a node of this cluster.
 pub const OLDEST_PEER_SCHEMA: u32 = 18;
 
-/// The first command schema with [`PutLimits`].
-pub const LIMITS_SCHEMA: u32 = 2;
-
-/// The first schema with a scale. Older nodes have no mesh listener for requests, so while one is in the cluster, every
-/// component runs on every node.
-pub const SCALE_SCHEMA: u32 = 5;
-
-/// The first schema in which an app can take a route that another app releases but still serves.
-pub const ROUTE_MOVE_SCHEMA: u32 = 6;
-
-/// The first schema with links of components and the availability of nodes.
-pub const LINKS_SCHEMA: u32 = 7;
-
-/// The first schema with `health` and `placement` of components.
-pub const PLACEMENT_SCHEMA: u32 = 8;
-
-/// The first schema with Stores, Queues, links to them, triggers and `tcp` rules.
-pub const STORE_SCHEMA: u32 = 9;
-
-/// The first schema in which a restored snapshot becomes a cluster of its own.
-pub const RESTORE_SCHEMA: u32 = 10;
-
-/// The first schema with rebalancing, with rollouts that need no spare memory, and with servers that forward load
-/// reports to all others.
-pub const REBALANCE_SCHEMA: u32 = 11;
-
-/// The first schema with releases. While an older node is in the cluster, a revision gets the traffic when it is ready.
-pub const RELEASE_SCHEMA: u32 = 12;
-
-/// The first schema with the Cluster object, certificates by ACME, route policies, WebSockets and sites.
-pub const EDGE_SCHEMA: u32 = 13;
-
-/// The first schema with cron triggers.
-pub const CRON_SCHEMA: u32 = 14;
-
-/// The first schema with booked processor time, spread, affinity, taints and priorities.
-pub const SCHEDULING_SCHEMA: u32 = 14;
-
-/// The first schema with Jobs.
-pub const JOB_SCHEMA: u32 = 14;
-
-/// From this schema on a node knows `spin` of a component, and `signatures` of the Cluster.
-pub const SOURCES_SCHEMA: u32 = 14;
-
-/// The first schema with more than 5,000 nodes and 100,000 instances, and with servers that know a slower pace of workers.
-pub const LARGE_CLUSTER_SCHEMA: u32 = 14;
-
-/// The first schema with the phases of many workers in one entry.
-pub const GROUPED_STATUS_SCHEMA: u32 = 15;
-
-/// The first schema with Stores and Queues in PostgreSQL.
-pub const PROVIDER_SCHEMA: u32 = 15;
-
-/// The first schema in which the stop of an instance has a cause.
-pub const STOP_CAUSE_SCHEMA: u32 = 16;
-
-/// The first schema with the ledger of stored data, with ids of buckets and topics from the clock, and with the longer URLs of databases.
-pub const LEDGER_SCHEMA: u32 = 16;
-
-/// The first schema in which runs give way in a quota, and in which a Job records its finished work and what became of its output.
-pub const RUN_NOTES_SCHEMA: u32 = 16;
-
-/// The first schema whose nodes read `parameters` of a route, and `cookie`, `jwksUri` and `otherAudiences` of `auth.jwt`.
-pub const ROUTE_OPTIONS_SCHEMA: u32 = 16;
-
-/// The first schema whose workers keep all sandboxes within the memory of their node, so that instances may book less than their limit.
-pub const BOOKING_SCHEMA: u32 = 16;
-
-/// The first schema with events for the faults of nodes.
-pub const NODE_FAULT_SCHEMA: u32 = 16;
-
-/// The first schema whose gateways know regions, and whose servers answer local reads and give up votes.
-pub const REGIONS_SCHEMA: u32 = 16;
-
-/// A key of a Secret stays while a standby reads it.
-pub const STANDBY_KEYS_SCHEMA: u32 = 16;
-
-/// Workers append changes to their files. Below it they write them whole, as release 0.2 reads them.
-pub const JOURNAL_SCHEMA: u32 = 16;
-
-/// From this schema on, pending instances and failed certificate orders have a typed cause beside their message.
-pub const TYPED_CAUSES_SCHEMA: u32 = 17;
-
-/// The first schema whose workers run upstreams.
-pub const UPSTREAM_SCHEMA: u32 = 17;
-
-/// The first schema whose workers keep sandboxes running between requests.
-pub const KEEP_RUNNING_SCHEMA: u32 = 17;
-
-/// The first schema whose workers serve the `files` of a packed site.
-pub const SITE_FILES_SCHEMA: u32 = 17;
-
-/// The first schema with `logins` of the Cluster.
-pub const LOGIN_SCHEMA: u32 = 17;
-
-/// The first schema in which leaders record their timelines.
-pub const TIMELINE_SCHEMA: u32 = 17;
-
-/// The first schema in which the leader corrects running durations after a step of its clock.
-pub const CLOCK_STEP_SCHEMA: u32 = 17;
-
-/// The first schema whose servers report the fault tolerance of the storage group.
-pub const GROUP_TOLERANCE_SCHEMA: u32 = 18;
-
-/// The first schema in which a revision records the components that have started.
-pub const STARTS_SCHEMA: u32 = 18;
-
-/// The first schema whose nodes accept `content-encoding` in `responseHeaders` of a route.
-pub const CONTENT_ENCODING_SCHEMA: u32 = 18;
-
-/// The first schema whose nodes know `allowHeaders` of a route.
-pub const ALLOW_HEADERS_SCHEMA: u32 = 18;
-
-/// The first schema with Volumes.
-pub const VOLUME_SCHEMA: u32 = 18;
-
-/// The first schema with `storage` of the Cluster. Below it, `apply` enforces the default limit.
-pub const STORAGE_LIMIT_SCHEMA: u32 = 18;
-
-/// The schema of the nodes that know `egress.maxInFlight`.
-pub const EGRESS_LIMIT_SCHEMA: u32 = 18;
-
 /// The first schema in which gateways keep private what a revision has not made public. Earlier revisions are exempt.
 pub const PRIVATE_BY_DEFAULT_SCHEMA: u32 = 19;
 
@@ -231,25 +109,18 @@ pub enum CommandV1 {
     Recover(Recover),
     /// Confirms a phase of an authority rotation.
     ConfirmAuthority(ConfirmAuthority),
-    /// Written from schema 9 on.
     StorageGroup(StorageGroupStep),
     /// Makes a restored snapshot a new cluster. Written by its only server, which raises the schema to 10 or more with it.
     Restore(Restore),
-    /// Written by the leader from schema 13 on.
     Acme(AcmeStep),
-    /// Written by the leader from schema 14 on.
     AdvanceTimer(AdvanceTimer),
-    /// Written by the leader from schema 14 on.
     AdvanceJobs(AdvanceJobs),
-    /// As one `UpdateStatus` after the other. Written by the leader from schema 15 on.
+    /// As one `UpdateStatus` after the other.
     UpdateStatuses(Vec<UpdateStatus>),
-    /// Written by the leader from schema 16 on.
     UpdateLedger(UpdateLedger),
-    /// Written by the leader from schema 16 on.
     DataEvent(DataEvent),
-    /// The first command of a leader, which begins its timeline. Written from schema 17 on.
+    /// The first command of a leader, which begins its timeline.
     OnTimeline(TimelineId, Box<CommandV1>),
-    /// Written by the leader from schema 17 on.
     ClockStep(ClockStep),
     /// Every command that is new since schema 19.
     Named(Named<NamedCommand>),
@@ -293,55 +164,40 @@ pub enum Change {
     /// Records an action outside of the state in the audit log.
     RecordIntent(RecordIntent),
     RotateAuthority(RotateAuthority),
-    /// Like `PutNamespace`, with limits for components. Written from schema 2 on.
+    /// Like `PutNamespace`, with limits for components.
     PutLimits(PutLimits),
-    /// Written from schema 5 on.
     DeployScaled(DeployScaled),
-    /// Written from schema 5 on.
     SetScale(SetScale),
-    /// Written from schema 7 on.
     SetAvailability(SetAvailability),
-    /// Written from schema 9 on.
     PutStore(PutStore),
-    /// Deletes the data too. Written from schema 9 on.
+    /// Deletes the data too.
     DeleteStore(DeleteObject),
-    /// Written from schema 9 on.
     PutQueue(PutQueue),
-    /// Deletes the messages too. Written from schema 9 on.
+    /// Deletes the messages too.
     DeleteQueue(DeleteObject),
-    /// Written from schema 12 on.
     SteerRollout(SteerRollout),
-    /// Written from schema 12 on.
     UndoScaled(UndoScaled),
-    /// Written from schema 13 on.
     PutCluster(PutCluster),
-    /// Runs a cron trigger now. Written from schema 14 on.
+    /// Runs a cron trigger now.
     Trigger(TimerId),
-    /// Written from schema 14 on.
     StartRun(StartRun),
-    /// Written from schema 14 on.
     CancelRun(CancelRun),
-    /// As `PutStore`, with the data in a database. Written from schema 15 on.
+    /// As `PutStore`, with the data in a database.
     PutProvidedStore(PutStore, ProviderV1),
-    /// As `PutQueue`, with the messages in a database. Written from schema 15 on.
+    /// As `PutQueue`, with the messages in a database.
     PutProvidedQueue(PutQueue, ProviderV1),
-    /// Written from schema 16 on.
     DiscardData(DiscardData),
-    /// Written from schema 16 on.
     AdoptPart(AdoptPart),
-    /// As `StartRun`, for a reader of its output. Written from schema 16 on.
+    /// As `StartRun`, for a reader of its output.
     StartAttachedRun(StartRun),
-    /// That reader has left. Written from schema 16 on.
+    /// That reader has left.
     DetachRun(CancelRun),
-    /// As `PutCluster`, with the digests of its login rules. Written from schema 17 on.
+    /// As `PutCluster`, with the digests of its login rules.
     PutClusterWithLogins(PutCluster, BTreeSet<[u8; 32]>),
-    /// Written from schema 17 on.
     CreateLoginToken(CreateLoginToken),
-    /// Written from schema 18 on.
     PutVolume(PutVolume),
-    /// Deletes the data too. Written from schema 18 on.
+    /// Deletes the data too.
     DeleteVolume(DeleteObject),
-    /// Written from schema 18 on.
     TransferVolume(ObjectId, TransferAction),
 }
 

@@ -20,14 +20,4 @@ impl PendingKind {
     pub fn may_lack_memory(self) -> bool {
         matches!(self, Self::Memory | Self::Preempts | Self::Held)
     }
-
-    /// Below schema 17 the log has only the sentence, in these words.
-    pub fn from_sentence(reason: &str) -> Self {
-        match reason {
-            "waits for instances that stop to make room for it, by `placement.priority`" => Self::Preempts,
-            "waits for room: what is free is kept for an instance that comes first by `placement.priority`" => Self::Held,
-            _ if reason.starts_with("waits for memory") => Self::Memory,
-            _ => Self::Other,
-        }
-    }
 }

@@ -20,7 +20,11 @@ pub struct Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlanStep {
     /// Runs `instance` of `revision` on `node`.
-    Place { instance: InstanceId, revision: RevisionNumber, node: NodeId },
+    Place {
+        instance: InstanceId,
+        revision: RevisionNumber,
+        node: NodeId,
+    },
     /// Drains and stops a placement. Written below schema 16.
     Stop {
         placement: PlacementId,
@@ -28,7 +32,10 @@ pub enum PlanStep {
         why: String,
     },
     /// Switches traffic to `revision`.
-    Serve { app: AppId, revision: RevisionNumber },
+    Serve {
+        app: AppId,
+        revision: RevisionNumber,
+    },
     /// The rollout of `revision` failed. The serving revision keeps the traffic.
     FailRollout {
         app: AppId,
@@ -38,7 +45,9 @@ pub enum PlanStep {
         message: String,
     },
     /// Removes a placement that has stopped.
-    Forget { placement: PlacementId },
+    Forget {
+        placement: PlacementId,
+    },
     /// Records why an instance is pending. Written below schema 17.
     MarkPending {
         instance: InstanceId,
@@ -46,10 +55,15 @@ pub enum PlanStep {
         reason: String,
     },
     /// The instance is no longer pending.
-    ClearPending { instance: InstanceId },
+    ClearPending {
+        instance: InstanceId,
+    },
     /// The rollout is complete: `revision` serves, and every instance on a reporting node is ready.
-    CompleteRollout { app: AppId, revision: RevisionNumber },
-    /// The autoscaler changes the size of a component. Written from schema 5 on.
+    CompleteRollout {
+        app: AppId,
+        revision: RevisionNumber,
+    },
+    /// The autoscaler changes the size of a component.
     Resize {
         component: ComponentId,
         /// The new size.
@@ -57,19 +71,29 @@ pub enum PlanStep {
         /// The reason for users.
         why: String,
     },
-    /// Switches traffic to several revisions in one step, because a route moves between the apps. Written from schema 6
-    /// on.
-    ServeTogether { revisions: Vec<(AppId, RevisionNumber)> },
-    /// Releases the memory of an idle instance, which stays ready. Written from schema 7 on.
-    Park { placement: PlacementId },
-    /// Books memory for a parked instance. Written from schema 7 on.
-    Book { placement: PlacementId },
-    /// As `Place`, without booking memory. Written from schema 11 on.
-    PlaceParked { instance: InstanceId, revision: RevisionNumber, node: NodeId },
-    /// Releases the memory of a placement that stops, for the instance that takes over from it. Written from schema 11
-    /// on.
-    Unbook { placement: PlacementId },
-    /// Advances the release of `revision`. Written from schema 12 on.
+    /// Switches traffic to several revisions in one step, because a route moves between the apps.
+    ServeTogether {
+        revisions: Vec<(AppId, RevisionNumber)>,
+    },
+    /// Releases the memory of an idle instance, which stays ready.
+    Park {
+        placement: PlacementId,
+    },
+    /// Books memory for a parked instance.
+    Book {
+        placement: PlacementId,
+    },
+    /// As `Place`, without booking memory.
+    PlaceParked {
+        instance: InstanceId,
+        revision: RevisionNumber,
+        node: NodeId,
+    },
+    /// Releases the memory of a placement that stops, for the instance that takes over from it.
+    Unbook {
+        placement: PlacementId,
+    },
+    /// Advances the release of `revision`.
     Release {
         app: AppId,
         revision: RevisionNumber,
@@ -77,18 +101,36 @@ pub enum PlanStep {
         expected: Index,
         step: ReleaseStep,
     },
-    /// Releases the memory of an instance of the standby. Written from schema 12 on.
-    ParkStandby { placement: PlacementId },
-    /// As `Stop`, with its cause. Written from schema 16 on.
-    StopFor { placement: PlacementId, cause: StopCause, why: String },
-    /// Sets the memory that each instance of a component books. Those with more give the rest back. From `BOOKING_SCHEMA` on, as `TopUp`.
-    Rebook { component: ComponentId, revision: RevisionNumber, bytes: u64 },
+    /// Releases the memory of an instance of the standby.
+    ParkStandby {
+        placement: PlacementId,
+    },
+    /// As `Stop`, with its cause.
+    StopFor {
+        placement: PlacementId,
+        cause: StopCause,
+        why: String,
+    },
+    /// Sets the memory that each instance of a component books. Those with more give the rest back.
+    Rebook {
+        component: ComponentId,
+        revision: RevisionNumber,
+        bytes: u64,
+    },
     /// Books what an instance lacks of that amount.
-    TopUp { placement: PlacementId },
-    /// As `MarkPending`, with the kind of the reason. Written from schema 17 on.
-    MarkPendingFor { instance: InstanceId, kind: PendingKind, reason: String },
-    /// Written from schema 18 on.
-    Volume { volume: ObjectId, step: VolumeStep },
+    TopUp {
+        placement: PlacementId,
+    },
+    /// As `MarkPending`, with the kind of the reason.
+    MarkPendingFor {
+        instance: InstanceId,
+        kind: PendingKind,
+        reason: String,
+    },
+    Volume {
+        volume: ObjectId,
+        step: VolumeStep,
+    },
 }
 
 /// Phases that a worker reported.
@@ -125,13 +167,9 @@ pub enum NodeEventKind {
     CodeCompiled,
     /// Guests of a component began to trap.
     GuestsTrapped,
-    /// Written from schema 7 on.
     NodeSilent,
-    /// Written from schema 7 on.
     NodeBack,
-    /// Written from schema 16 on.
     NodeFault,
-    /// Written from schema 16 on.
     NodeRecovered,
 }
 
@@ -173,7 +211,7 @@ pub enum PlacementPhase {
         code: String,
         message: String,
     },
-    /// The code is compiled, and the instance waits for its Volume. Written from schema 18 on.
+    /// The code is compiled, and the instance waits for its Volume.
     AwaitingGrant,
 }
 

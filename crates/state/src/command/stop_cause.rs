@@ -14,15 +14,3 @@ pub enum StopCause {
     /// A higher priority needs its room. Its task is cut after a grace period.
     Preempted,
 }
-
-impl StopCause {
-    /// Below schema 16 the log has only the sentence, in these words.
-    pub(crate) fn from_sentence(why: &str) -> Self {
-        match why {
-            _ if why.starts_with("moved to ") => Self::Moved,
-            _ if why.starts_with("preempted ") => Self::Preempted,
-            _ if why.ends_with(", and other instances replaced it") => Self::Replaced,
-            _ => Self::Unwanted,
-        }
-    }
-}

@@ -67,6 +67,11 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether its program may be part of this cluster. An older program would ignore `auth` or a Volume.
+    pub fn is_supported(&self) -> bool {
+        self.schema >= crate::command::OLDEST_PEER_SCHEMA
+    }
+
     /// The value of a label. Every node has the labels `node`, `zone` and `region`, which its own labels override.
     pub fn label(&self, key: &str) -> Option<&String> {
         let built_in = || match key {

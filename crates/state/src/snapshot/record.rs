@@ -82,19 +82,16 @@ pub(super) enum RecordV1<'a> {
     JobNotes(AppId, Option<RevisionNumber>, BTreeMap<u64, OutputRecord>),
     /// Only of revisions that have some.
     Bookings(AppId, RevisionNumber, BTreeMap<Name, u64>),
-    /// Only from schema 17 on.
     Timelines(Vec<Timeline>),
-    /// Keyed by the digest of the ID token. Written from schema 17 on.
+    /// Keyed by the digest of the ID token.
     Login([u8; 32], Cow<'a, LoginRecord>),
     /// Only from schema 17 on, of apps with pending instances.
     PendingKinds(AppId, Vec<(InstanceId, PendingKind)>),
-    /// Only from schema 17 on.
     AcmeFailureCause(String, AcmeFailureCause),
     /// Only after a recovery or a restore, from schema 17 on.
     RecoveredAt(Timestamp),
     /// Only from schema 18 on, of revisions with started components.
     Started(AppId, RevisionNumber, BTreeSet<Name>),
-    /// Only from schema 18 on.
     Volume(Cow<'a, VolumeRecord>),
     /// Only of placements with a grant.
     Grant(PlacementId, u64),

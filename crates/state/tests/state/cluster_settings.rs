@@ -4,7 +4,7 @@ use expect_test::expect;
 use model::id::{Index, Timestamp};
 use state::{
     Applied, PutOutcome, State,
-    command::{AcmeAccount, AcmeStep, Change, CommandV1, EDGE_SCHEMA, ObjectMetadata, PutCluster, SealedBytes},
+    command::{AcmeAccount, AcmeStep, Change, CommandV1, ObjectMetadata, PutCluster, SealedBytes},
 };
 
 use crate::{
@@ -33,7 +33,7 @@ fn settled() -> CommandV1 {
 
 #[test]
 fn a_put_creates_changes_or_leaves_the_cluster() {
-    let mut cluster = Cluster::with_schema(EDGE_SCHEMA);
+    let mut cluster = Cluster::with_schema(13);
     for (spec, expected) in [(SPEC, PutOutcome::Created), (SPEC, PutOutcome::Unchanged), ("{}", PutOutcome::Changed)] {
         let applied = cluster.request(put(spec, None));
         assert!(matches!(applied, Ok(Applied::Put { outcome, .. }) if outcome == expected), "{applied:?}");
@@ -44,7 +44,7 @@ fn a_put_creates_changes_or_leaves_the_cluster() {
 
 #[test]
 fn failed_orders_are_counted_until_the_host_is_settled() {
-    let mut cluster = Cluster::with_schema(EDGE_SCHEMA);
+    let mut cluster = Cluster::with_schema(13);
     for command in [failed(5), failed(9)] {
         cluster.apply(command).expect("is recorded");
     }
@@ -55,7 +55,7 @@ fn failed_orders_are_counted_until_the_host_is_settled() {
 
 #[test]
 fn a_snapshot_keeps_settings_account_and_failures() {
-    let mut cluster = Cluster::with_schema(EDGE_SCHEMA);
+    let mut cluster = Cluster::with_schema(13);
     cluster.request(put(SPEC, None)).expect("puts");
     for command in [account(), failed(5)] {
         cluster.apply(command).expect("is recorded");

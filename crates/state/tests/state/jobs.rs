@@ -7,7 +7,7 @@ use model::{
 };
 use state::{
     FOUNDER, State,
-    command::{AdvanceJobs, CancelRun, Change, CommandV1, JOB_SCHEMA, JobStep, RunOutcome, RunShape, StartRun},
+    command::{AdvanceJobs, CancelRun, Change, CommandV1, JobStep, RunOutcome, RunShape, StartRun},
 };
 
 use crate::{
@@ -44,7 +44,7 @@ fn all_steps(binding: Index) -> Vec<JobStep> {
 }
 
 fn deployed() -> Cluster {
-    let mut cluster = Cluster::with_schema(JOB_SCHEMA);
+    let mut cluster = Cluster::with_schema(14);
     assert!(cluster.request(start()).is_err(), "there is no such app");
     cluster.deploy(test_app("a", 1, 1, &[])).expect("deploys");
     cluster

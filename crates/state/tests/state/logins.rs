@@ -1,7 +1,7 @@
 //! Logins: replay protection, and revocation together with the rule.
 
 use model::id::{Digest, Timestamp};
-use state::{State, command::*};
+use state::{State, command::*, replay::Rule};
 
 use crate::support::{self, Cluster};
 
@@ -38,7 +38,7 @@ pub fn login(state: &State, number: u64, rule: u8, subject: u8) -> Change {
 
 /// Has one login for each of the rules 1 and 2, and was restored from a snapshot.
 pub fn cluster_with_logins() -> Cluster {
-    let mut cluster = Cluster::with_schema(LOGIN_SCHEMA);
+    let mut cluster = Cluster::with_schema(Rule::Logins.schema());
     cluster.request(put_rules(&[1, 2])).expect("the rules are stored");
     for rule in [1, 2] {
         cluster.request(login(&cluster.state, u64::from(rule), rule, 1)).expect("the login is accepted");

@@ -6,6 +6,7 @@ use state::{
     command::{
         BucketLimits, Change, DeleteObject, ExternalAction, ProviderV1, PutQueue, PutStore, RecordIntent, SCHEMA, SecretKind, TopicLimits,
     },
+    replay::Rule,
 };
 
 use crate::{
@@ -102,7 +103,7 @@ fn golden_bytes() {
 
 #[test]
 fn an_older_schema_keeps_the_limit_of_1_gib() {
-    for (schema, fits) in [(state::command::STORAGE_LIMIT_SCHEMA - 1, false), (SCHEMA, true)] {
+    for (schema, fits) in [(Rule::StorageLimit.schema() - 1, false), (SCHEMA, true)] {
         let mut cluster = Cluster::with_schema(schema);
         cluster.request(Change::PutQueue(queue(1 << 30))).expect("it is within both limits");
         assert_eq!(cluster.request(Change::PutStore(store(1))).is_ok(), fits, "schema {schema}");

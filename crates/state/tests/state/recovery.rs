@@ -7,10 +7,11 @@ use model::{
 use state::{
     Applied, AuditOutcome, Authorities, FOUNDER, Refused, State,
     command::{
-        Change, Command, CommandV1, NAMED_SCHEMA, NamedCommand, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, RESTORE_SCHEMA,
-        Recover, RemoveNode, Restore, Revocation, RotateAuthority, SealedBytes, SecretKind,
+        Change, Command, CommandV1, NAMED_SCHEMA, NamedCommand, NodeAddresses, NodeFacts, NodeKeys, NodeRole, PlanStep, Recover,
+        RemoveNode, Restore, Revocation, RotateAuthority, SealedBytes, SecretKind,
     },
-    limits::{EARLIER_INSTANCES_MAX, RECOVERY_STEP},
+    limits::RECOVERY_STEP,
+    replay::Rule,
 };
 
 use crate::support::{Cluster, app, facts, join_token, joining, test_app, text, worker};
@@ -105,12 +106,12 @@ fn recovery_ignores_the_instance_limit() {
     for number in 0..40 {
         cluster.request(large(&format!("app{number}"))).expect("the limit is not reached");
     }
-    assert_eq!(cluster.state.desired_instances(), EARLIER_INSTANCES_MAX);
+    assert_eq!(cluster.state.desired_instances(), 100_000);
     let refused = cluster.apply(CommandV1::Join(joining(worker("one-more"), "workers"))).expect_err("the limit is reached");
-    assert!(matches!(refused, Refused::LimitReached { limit: EARLIER_INSTANCES_MAX, .. }), "{refused:?}");
+    assert!(matches!(refused, Refused::LimitReached { limit: 100_000, .. }), "{refused:?}");
     let id = NodeId(state::recovery_start_index(cluster.state.index()).0);
     recover(&mut cluster, id, facts("z")).expect("recovery ignores the limit");
-    assert!(cluster.state.desired_instances() > EARLIER_INSTANCES_MAX);
+    assert!(cluster.state.desired_instances() > 100_000);
     let restored = State::restore(&mut cluster.state.records().map(Ok)).expect("the snapshot is valid");
     assert_eq!(restored.hash(), cluster.state.hash());
 }
@@ -147,7 +148,7 @@ fn refuses_recovery_with_invalid_facts() {
 /// The entry of the server `name`, which makes the state the cluster `[id; 16]`.
 fn restoring(cluster: &Cluster, name: &str, id: u8, is_drill: bool) -> Restore {
     let node = NodeId(state::recovery_start_index(cluster.state.index()).0);
-    let facts = NodeFacts { keys: facts(&format!("new {id}")).keys, schema: RESTORE_SCHEMA, ..facts(name) };
+    let facts = NodeFacts { keys: facts(&format!("new {id}")).keys, schema: Rule::Restores.schema(), ..facts(name) };
     let recover = Recover { at: Timestamp(5), node, facts };
     Restore { recover, cluster: [id; 16], ca_certificate: vec![id], ca_key: SealedBytes(vec![id, id]), is_drill }
 }
@@ -179,7 +180,7 @@ fn restored_cluster_keeps_no_node_join_token_or_authority() {
         assert_eq!((state.placements().count(), state.join_tokens().count(), state.apps_count()), (0, 0, 1));
         let record = state.cluster().expect("a cluster");
         assert_eq!((record.id, &record.ca_certificate, &record.ca_key), (entry.cluster, &entry.ca_certificate, &entry.ca_key));
-        assert_eq!((record.schema, state.authorities()), (RESTORE_SCHEMA, &Authorities::default()));
+        assert_eq!((record.schema, state.authorities()), (Rule::Restores.schema(), &Authorities::default()));
         assert_eq!(state.audit_after(0).last().expect("an entry").verb, "restore");
         cluster.apply(CommandV1::Join(joining(worker("e"), "workers"))).expect_err("the token is of the saved cluster");
     }
@@ -200,7 +201,7 @@ fn restore_revokes_logins_and_records_its_time() {
     let mut cluster = crate::logins::cluster_with_logins();
     assert_eq!((cluster.state.api_tokens().count(), cluster.state.recovered_at()), (2, None));
     let mut entry = restoring(&cluster, "z", 42, false);
-    entry.recover.facts.schema = state::command::LOGIN_SCHEMA;
+    entry.recover.facts.schema = Rule::Logins.schema();
     restore(&mut cluster, &entry).expect("restores");
     assert_eq!((cluster.state.api_tokens().count(), cluster.state.recovered_at()), (0, Some(entry.recover.at)));
 }
@@ -261,17 +262,17 @@ fn drill_lasts_until_the_next_restore() {
 fn refuses_restore_that_older_servers_could_join() {
     let mut cluster = group();
     let mut entry = restoring(&cluster, "z", 42, false);
-    entry.recover.facts.schema = RESTORE_SCHEMA - 1;
+    entry.recover.facts.schema = Rule::Restores.schema() - 1;
     assert!(matches!(restore(&mut cluster, &entry), Err(Refused::SchemaTooOld { .. })));
     assert_eq!(cluster.state.nodes().count(), 4);
 }
 
 #[test]
 fn instance_limit_is_higher_in_a_cluster_of_new_servers() {
-    let mut cluster = Cluster::with_schema(state::command::LARGE_CLUSTER_SCHEMA);
+    let mut cluster = Cluster::with_schema(Rule::LargeClusters.schema());
     cluster.join_workers(&[]);
     for number in 1..100 {
-        let facts = state::command::NodeFacts { schema: state::command::LARGE_CLUSTER_SCHEMA, ..worker(&format!("worker{number}")) };
+        let facts = state::command::NodeFacts { schema: Rule::LargeClusters.schema(), ..worker(&format!("worker{number}")) };
         cluster.apply(CommandV1::Join(joining(facts, "workers"))).expect("joins");
     }
     for number in 0..40 {

@@ -3,7 +3,8 @@
 use model::id::RevisionNumber;
 use state::{
     Refused,
-    command::{Change, DeleteApp, PlanStep, ROUTE_MOVE_SCHEMA, SCHEMA},
+    command::{Change, DeleteApp, PlanStep, SCHEMA},
+    replay::Rule,
 };
 
 use crate::support::{Cluster, app, route, test_app};
@@ -53,7 +54,7 @@ fn route_stays_with_the_app_whose_rollout_failed() {
 /// Older servers refuse the move, and all servers must have the same state.
 #[test]
 fn old_schema_frees_a_route_when_it_is_no_longer_served() {
-    let mut cluster = cluster_giving_up_route(ROUTE_MOVE_SCHEMA - 1);
+    let mut cluster = cluster_giving_up_route(Rule::RoutesMove.schema() - 1);
     let early = cluster.deploy(test_app("frontend", 1, 1, &[route("h.test", "/")]));
     assert!(matches!(early, Err(Refused::RouteCollision(_))), "{early:?}");
     assert_eq!(cluster.apply_steps(vec![serve("front", 2)]), (1, 0));

@@ -3,10 +3,8 @@
 use model::id::{Index, NodeId, PlacementId, RevisionNumber, Timestamp};
 use state::{
     FOUNDER, State,
-    command::{
-        Change, CommandV1, NodeFacts, PlacementPhase, PlanStep, ReleaseStep, STARTS_SCHEMA, SteerAction, SteerRollout, UpdateNode,
-        UpdateStatus,
-    },
+    command::{Change, CommandV1, NodeFacts, PlacementPhase, PlanStep, ReleaseStep, SteerAction, SteerRollout, UpdateNode, UpdateStatus},
+    replay::Rule,
 };
 
 use crate::support::{Cluster, app, facts, name, test_app};
@@ -54,7 +52,7 @@ const FIRST_SERVES: [Step; 4] = [Deploy(1), Serve(1), Place(1, FOUNDER), Report(
 
 #[test]
 fn a_start_is_recorded_once_the_revision_has_the_traffic_and_stays_recorded() {
-    let mut cluster = Cluster::with_schema(STARTS_SCHEMA);
+    let mut cluster = Cluster::with_schema(Rule::RecordedStarts.schema());
     for (steps, expected) in [
         (&FIRST_SERVES[..3], &[false][..]),
         (&[Report(1, true)], &[true]),
@@ -69,7 +67,7 @@ fn a_start_is_recorded_once_the_revision_has_the_traffic_and_stays_recorded() {
 
 #[test]
 fn a_rollback_withdraws_the_starts_of_its_revision() {
-    let mut cluster = Cluster::with_schema(STARTS_SCHEMA);
+    let mut cluster = Cluster::with_schema(Rule::RecordedStarts.schema());
     play(&mut cluster, &[&FIRST_SERVES[..], &[Deploy(2), Place(2, FOUNDER), Report(2, true)]].concat());
     let watch = PlanStep::Release { app: app("hello"), revision: RevisionNumber(2), expected: Index(0), step: ReleaseStep::Watch };
     assert_eq!(cluster.apply_steps(vec![watch]), (1, 0));
@@ -80,7 +78,7 @@ fn a_rollback_withdraws_the_starts_of_its_revision() {
 
 #[test]
 fn every_instance_of_a_first_revision_must_start() {
-    let mut cluster = Cluster::with_schema(STARTS_SCHEMA);
+    let mut cluster = Cluster::with_schema(Rule::RecordedStarts.schema());
     cluster.join_workers(&["b"]);
     let other = cluster.state.node_named("b").expect("it has joined").id;
     play(&mut cluster, &[Deploy(1), Serve(1), Place(1, FOUNDER), Place(1, other), Report(1, true)]);
@@ -100,13 +98,13 @@ fn the_upgrade_records_exactly_what_was_inferred() {
         ([&FIRST_SERVES[..], &[Deploy(2)]].concat(), &[true, false]),
         ([&second_serves[..], &[Report(2, false), Deploy(3), Deploy(4)]].concat(), &[true, true, false, false]),
     ] {
-        let mut cluster = Cluster::with_schema(STARTS_SCHEMA - 1);
+        let mut cluster = Cluster::with_schema(Rule::RecordedStarts.schema() - 1);
         play(&mut cluster, &steps);
         assert_eq!(started(&cluster), expected, "{steps:?}");
         assert!(cluster.state.revisions(&app("hello")).all(|revision| revision.started.is_empty()), "older servers have no such record");
-        let facts = NodeFacts { schema: STARTS_SCHEMA, ..facts("a") };
+        let facts = NodeFacts { schema: Rule::RecordedStarts.schema(), ..facts("a") };
         cluster.apply(CommandV1::UpdateNode(UpdateNode { at: Timestamp(4), node: FOUNDER, facts })).expect("upgrades");
-        assert!(cluster.state.has_schema(STARTS_SCHEMA));
+        assert!(cluster.state.has_schema(Rule::RecordedStarts.schema()));
         assert_eq!(started(&cluster), expected, "{steps:?}");
     }
 }

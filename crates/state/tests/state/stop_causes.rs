@@ -3,7 +3,7 @@
 use model::id::{InstanceId, PlacementId, RevisionNumber};
 use state::{
     FOUNDER, State,
-    command::{PlanStep, STOP_CAUSE_SCHEMA, StopCause},
+    command::{PlanStep, StopCause},
 };
 
 use crate::support::{Cluster, test_app};
@@ -26,7 +26,7 @@ fn cause_in(state: &State) -> Option<StopCause> {
 
 #[test]
 fn the_cause_is_hashed_and_its_sentence_is_free() {
-    let with = |cause, why: &str| stopped(STOP_CAUSE_SCHEMA, |_| PlanStep::StopFor { placement: PLACEMENT, cause, why: why.to_owned() });
+    let with = |cause, why: &str| stopped(16, |_| PlanStep::StopFor { placement: PLACEMENT, cause, why: why.to_owned() });
     assert_eq!(cause_in(&with(StopCause::Moved, "it went to b")), Some(StopCause::Moved));
     assert_eq!(cause_in(&with(StopCause::Unwanted, "moved to b")), Some(StopCause::Unwanted));
     assert_eq!(with(StopCause::Moved, "a").hash(), with(StopCause::Moved, "b").hash());
@@ -34,18 +34,14 @@ fn the_cause_is_hashed_and_its_sentence_is_free() {
 }
 
 #[test]
-fn beside_an_older_server_a_stop_has_its_old_form_and_keeps_its_cause() {
+fn an_old_entry_has_its_cause_in_its_sentence() {
     for (cause, why) in [
         (StopCause::Unwanted, "`web` is scaled to 0"),
         (StopCause::Replaced, "its node stops, and other instances replaced it"),
         (StopCause::Moved, "moved to b: a had 2 instances, b had 0"),
         (StopCause::Preempted, "preempted by shop/web, which has priority 100"),
     ] {
-        let state = stopped(STOP_CAUSE_SCHEMA - 1, |state| {
-            let step = state.stop_step(PLACEMENT, cause, why.to_owned());
-            assert_eq!(step, PlanStep::Stop { placement: PLACEMENT, why: why.to_owned() });
-            step
-        });
+        let state = stopped(15, |_| PlanStep::Stop { placement: PLACEMENT, why: why.to_owned() });
         assert_eq!(cause_in(&state), Some(cause));
     }
 }

@@ -7,7 +7,7 @@ use model::{
 };
 use state::{
     FOUNDER, State,
-    command::{AdvanceTimer, CRON_SCHEMA, Change, ClockStep, CommandV1, TimerStep},
+    command::{AdvanceTimer, Change, ClockStep, CommandV1, TimerStep},
     record::RunPhase,
 };
 
@@ -26,7 +26,7 @@ fn advance(step: TimerStep) -> CommandV1 {
 
 #[test]
 fn a_snapshot_keeps_a_timer_with_its_open_run() {
-    let mut cluster = Cluster::with_schema(CRON_SCHEMA);
+    let mut cluster = Cluster::with_schema(14);
     assert!(cluster.request(Change::Trigger(timer())).is_err(), "there is no such app");
     cluster.deploy(test_app("a", 1, 1, &[])).expect("deploys");
     for step in [TimerStep::Arm { schedules: "@daily UTC".into() }, TimerStep::Fire { time: Timestamp(9) }] {
@@ -42,7 +42,7 @@ fn a_snapshot_keeps_a_timer_with_its_open_run() {
 #[test]
 fn a_clock_step_moves_the_retry_and_not_the_schedule() {
     for (millis, at, due) in [(-60_000, 40_000, 45_000), (60_000, 160_000, 165_000), (0, 100_000, 105_000)] {
-        let mut cluster = Cluster::with_schema(state::command::CLOCK_STEP_SCHEMA);
+        let mut cluster = Cluster::with_schema(state::command::SCHEMA);
         for step in [TimerStep::Arm { schedules: "@daily UTC".into() }, TimerStep::Fire { time: Timestamp(99_000) }] {
             cluster.apply(advance(step)).expect("is never refused");
         }

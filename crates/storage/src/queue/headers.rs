@@ -1,6 +1,6 @@
 //! The headers of a stored message: those of its publisher, and the trail of a dead letter. Their names and forms are part of the format.
 //!
-//! A worker of 0.1 passes every stored header on and adds `ce-id`, `ce-source` and `ce-time`. So all of these are stored as CloudEvents extensions.
+//! All of them are stored as CloudEvents extensions, so that they cannot collide with the `ce-id`, `ce-source` and `ce-time` of a delivery.
 
 use std::{fmt, str::FromStr};
 

@@ -120,7 +120,7 @@ impl Storage {
         self.topics.get(&topic).map(|topic| topic.stats(now)).unwrap_or_default()
     }
 
-    /// Not part of [`TopicStats`], which workers of 0.1 read.
+    /// Not part of [`TopicStats`], whose encoding cannot change.
     pub fn bulk_counters(&self, topic: u64) -> BulkCounters {
         self.topics.get(&topic).map(|topic| topic.bulk_counters).unwrap_or_default()
     }

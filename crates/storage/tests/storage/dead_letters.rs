@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, Method};
 use model::{id::Name, queue::MessageTrigger};
 use storage::{
     StoreFuture,
-    command::{COMMANDS_V2_SCHEMA, Command, Operation, Outcome, TopicSettings},
+    command::{Command, Operation, Outcome, TopicSettings},
     http::{DataRequest, topic::serve},
     queue::{Delivery, NewMessage, TopicStats, Topics, delivery},
     wire::Change,
@@ -118,12 +118,10 @@ fn a_retried_dead_letter_keeps_its_identity() {
 
 #[test]
 fn a_message_ends_at_its_second_turn_of_a_ring() {
-    // The schema, where it goes after one turn, and the topics that hold it then.
-    for (schema, next, expected) in
-        [(COMMANDS_V2_SCHEMA, AGAIN, [0, 0, 0]), (COMMANDS_V2_SCHEMA, GRAVE, [0, 0, 1]), (COMMANDS_V2_SCHEMA - 1, AGAIN, [0, 1, 0])]
-    {
+    // Whether the log is old, where it goes after one turn, and the topics that hold it then.
+    for (is_old_log, next, expected) in [(false, AGAIN, [0, 0, 0]), (false, GRAVE, [0, 0, 1]), (true, AGAIN, [0, 1, 0])] {
         let mut fixture = with_message(NewMessage::default());
-        fixture.schema = schema;
+        fixture.is_old_log = is_old_log;
         assert!(!fail_in(&mut fixture, ORDERS, AGAIN) && !fail_in(&mut fixture, AGAIN, ORDERS));
         let has_ended = fail_in(&mut fixture, ORDERS, next);
         assert_eq!([ORDERS, AGAIN, GRAVE].map(|topic| fixture.ids(topic).len()), expected);

@@ -43,6 +43,7 @@ fn commands() -> Vec<Command> {
 
 fn topic_commands() -> Vec<Command> {
     let mut topic = queue::Fixture::default();
+    topic.is_old_log = true;
     topic.operate(Operation::Purge { topic: queue::ORDERS.id });
     topic.consumers(&["a", "b"], 5);
     topic.publish(NewMessage { headers: vec![("ce-type".into(), "t".into())], body: "x".into(), delay_ms: 0, key: Some([3; 16]) });

@@ -154,8 +154,7 @@ fn command(storage: &Storage, number: u64) -> impl Strategy<Value = Command> + u
         1 => Just(Command::DropBucket { bucket }),
         1 => topic(bucket).prop_map(|topic| Command::DropTopic { topic: topic.id }),
     ];
-    let schema = if number < LOG_COMMANDS / 3 { 0 } else { u32::MAX };
-    command.prop_map(move |command| command.for_schema(schema))
+    command.prop_map(move |command| if number < LOG_COMMANDS / 3 { command } else { crate::queue::current_form(command) })
 }
 
 #[test]

@@ -10,7 +10,7 @@ use model::{id::Timestamp, queue::MessageTrigger};
 use proptest::{prelude::*, test_runner::RngSeed};
 use storage::{
     Storage,
-    command::{Batch, COMMANDS_V2_SCHEMA, Command, Operation, Outcome, Refusal, Session, TopicSettings, Write, Written},
+    command::{Batch, Command, Operation, Outcome, Refusal, Session, TopicSettings, Write, Written},
     limits::{FREED_APART_ENTRIES_MIN, FREED_PER_STEP},
     queue::{
         BulkCounters, Delivery, Leases, Message, NewMessage, Pull, Settlement,
@@ -28,15 +28,24 @@ pub const DEAD: TopicSettings = TopicSettings { id: 2, retention_ms: Some(1_000_
 pub struct Fixture {
     pub log: Vec<Command>,
     pub storage: Storage,
-    /// Of the cluster.
-    pub schema: u32,
+    /// Whether commands have their first form, as in old logs.
+    pub is_old_log: bool,
     leases: Leases,
     pub now: u64,
 }
 
+/// The form of `command` that servers write.
+pub fn current_form(command: Command) -> Command {
+    match command {
+        Command::Batch { at, batch } => Command::BatchV2 { at, batch },
+        Command::ConfigureTopic { topic, consumers, as_of } => Command::ConfigureTopicV2 { topic, consumers, as_of },
+        other => other,
+    }
+}
+
 impl Fixture {
     pub fn apply(&mut self, command: Command) -> Option<Outcome> {
-        let command = command.for_schema(self.schema);
+        let command = if self.is_old_log { command } else { current_form(command) };
         let outcome = self.storage.apply(&command).pop().map(|(_, outcome)| outcome);
         self.log.push(command);
         let restored = Storage::restore(&mut self.storage.records().map(Ok)).expect("a snapshot opens");
@@ -73,7 +82,7 @@ impl Fixture {
     }
 
     pub fn with_messages(consumers: &[&str], count: usize) -> Self {
-        let mut fixture = Self { schema: COMMANDS_V2_SCHEMA, ..Self::default() };
+        let mut fixture = Self::default();
         fixture.consumers(consumers, 5);
         (0..count).for_each(|_| drop(fixture.publish(NewMessage::default())));
         fixture
@@ -114,10 +123,10 @@ fn a_message_stays_until_every_consumer_is_done() {
 }
 
 #[test]
-fn what_operators_delete_or_repeat_is_counted_once_all_servers_can() {
-    for (schema, expected) in [(COMMANDS_V2_SCHEMA - 1, [0, 0, 0, 0]), (COMMANDS_V2_SCHEMA, [3, 5, 1, 4])] {
+fn what_operators_delete_or_repeat_is_counted_except_in_old_logs() {
+    for (is_old_log, expected) in [(true, [0, 0, 0, 0]), (false, [3, 5, 1, 4])] {
         let mut topic = Fixture::with_messages(&[], 4);
-        topic.schema = schema;
+        topic.is_old_log = is_old_log;
         topic.consumers(&["a", "b"], 6);
         topic.settle("a", 1, fail());
         topic.consumers(&["a", "b", "c"], 7);
@@ -139,7 +148,7 @@ fn only_large_removals_leave_garbage() {
         |names: &[&str]| Command::ConfigureTopic { topic: ORDERS, consumers: names.iter().map(ToString::to_string).collect(), as_of: 6 };
     let removals = [
         batch(3, vec![(0, Operation::Purge { topic: ORDERS.id })]),
-        batch(3, vec![(0, Operation::Write { bucket: BUCKET, writes: vec![Write::Clear] })]).for_schema(COMMANDS_V2_SCHEMA),
+        current_form(batch(3, vec![(0, Operation::Write { bucket: BUCKET, writes: vec![Write::Clear] })])),
         Command::DropTopic { topic: ORDERS.id },
         Command::DropBucket { bucket: BUCKET.id },
         configure(&["a"]),

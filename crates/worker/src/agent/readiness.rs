@@ -21,16 +21,8 @@ use crate::{
 pub enum StartCondition {
     /// The last assignment, for a limited time.
     Resumed,
-    /// The apps of the cluster: this worker is new.
-    FirstStart(FirstStart),
-}
-
-/// Shows whether a new worker can answer requests.
-pub struct FirstStart {
-    /// The instances on other nodes.
-    pub endpoints: watch::Receiver<Endpoints>,
-    /// How many components every worker runs, from a control plane without an endpoint table.
-    pub component_count: watch::Receiver<Option<u64>>,
+    /// The apps of the cluster: this worker is new. It needs the instances on other nodes.
+    FirstStart(watch::Receiver<Endpoints>),
 }
 
 /// Opens the gateway of a starting worker.
@@ -74,12 +66,11 @@ async fn wait_until_ready(status: &watch::Receiver<AgentStatus>, before: StartCo
         StartCondition::Resumed if !resumes_within(status.clone(), RESUME_WAIT_MAX).await => {
             tracing::warn!(waited.ms = RESUME_WAIT_MAX.as_millis(), "not all instances and Secrets are ready again; serving the others");
         }
-        StartCondition::FirstStart(first) if !first.can_answer(status.clone(), FIRST_WAIT_MAX).await => {
+        StartCondition::FirstStart(endpoints) if !can_answer(endpoints.clone(), status.clone(), FIRST_WAIT_MAX).await => {
             // The assignment may have arrived and still be compiling.
             settles_within(status.clone(), time_left(SETTLE_WAIT_MAX, started_at)).await;
             tracing::warn!(
                 waited.ms = started_at.elapsed().as_millis(),
-                components.wished = *first.component_count.borrow(),
                 placements.assigned = status.borrow().assignment.placements().size(),
                 "the assignment or the code of this node is incomplete after the timeout; serving the ready instances"
             );
@@ -127,27 +118,13 @@ fn record_start(events: &EventBuffer, status: &watch::Receiver<AgentStatus>, res
     events.record(ReportedEventKind::WorkerStarted, None, message);
 }
 
-impl FirstStart {
-    /// Whether requests can be answered `within` that time: by other nodes once the endpoint table is here, otherwise
-    /// by this node, which then needs all components.
-    async fn can_answer(&self, mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
-        let mut endpoints = self.endpoints.clone();
-        let mut component_count = self.component_count.clone();
-        let served = async {
-            let known = endpoints.wait_for(|endpoints| !matches!(endpoints, Endpoints::Pending)).await;
-            let is_known = known.is_ok_and(|endpoints| matches!(*endpoints, Endpoints::Known(_)));
-            if is_known {
-                return status.wait_for(|status| status.assignment.is_assigned()).await.is_ok();
-            }
-            let component_count =
-                component_count.wait_for(Option::is_some).await.map_or(0, |component_count| component_count.unwrap_or_default());
-            let is_whole = |status: &AgentStatus| {
-                status.settled && status.assignment.is_assigned() && status.assignment.placements().size() as u64 >= component_count
-            };
-            status.wait_for(is_whole).await.is_ok()
-        };
-        timeout(within, served).await.unwrap_or(false)
-    }
+/// Whether the endpoint table and the assignment arrive `within` that time, so that requests can be answered.
+async fn can_answer(mut endpoints: watch::Receiver<Endpoints>, mut status: watch::Receiver<AgentStatus>, within: Duration) -> bool {
+    let served = async {
+        let is_known = endpoints.wait_for(|endpoints| matches!(endpoints, Endpoints::Known(_))).await.is_ok();
+        is_known && status.wait_for(|status| status.assignment.is_assigned()).await.is_ok()
+    };
+    timeout(within, served).await.unwrap_or(false)
 }
 
 /// Whether the whole last assignment is ready `within` that time.
@@ -189,30 +166,12 @@ mod tests {
         empty.accept(assignment(1, Vec::new()).into()).unwrap();
         let unassigned = AssignmentState::default();
         let known = Endpoints::Known(EndpointTable::default());
-        for (assignment, endpoints, component_count, expected) in [
-            (&assigned, &known, None, true),
-            (&empty, &known, Some(1), true),
-            (&unassigned, &known, Some(0), false),
-            (&empty, &Endpoints::Pending, Some(0), false),
-            (&empty, &Endpoints::Unsupported, Some(0), true),
-            (&empty, &Endpoints::Unsupported, Some(1), false),
-            (&empty, &Endpoints::Unsupported, None, false),
-            (&unassigned, &Endpoints::Unsupported, Some(0), false),
-        ] {
-            let settled = assignment.is_settled();
-            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), settled, ..AgentStatus::default() });
-            let (_endpoints, endpoints) = watch::channel(endpoints.clone());
-            let (_count, component_count) = watch::channel(component_count);
-            let first = FirstStart { endpoints, component_count };
-            let served = first.can_answer(status, Duration::ZERO).await;
-            assert_eq!(
-                served,
-                expected,
-                "{:?} {:?} {:?}",
-                assignment.generation(),
-                first.endpoints.borrow(),
-                first.component_count.borrow()
-            );
+        for (assignment, endpoints, expected) in
+            [(&assigned, &known, true), (&empty, &known, true), (&unassigned, &known, false), (&empty, &Endpoints::Pending, false)]
+        {
+            let (_sender, status) = watch::channel(AgentStatus { assignment: assignment.clone(), ..AgentStatus::default() });
+            let (_endpoints, receiver) = watch::channel(endpoints.clone());
+            assert_eq!(can_answer(receiver, status, Duration::ZERO).await, expected, "{:?} {endpoints:?}", assignment.generation());
         }
     }
 }

@@ -12,7 +12,6 @@ use crate::{
         secrets::{MissingSecret, SecretValues},
         state::{AssignmentState, ProgramKey},
     },
-    older_nodes,
     programs::{
         ProgramSlot, Programs,
         engine::{Engine, JobError, RetryPolicy},
@@ -31,8 +30,7 @@ const OUTPUT_BYTES_MAX: usize = 200;
 
 /// How the start check of `key` is repeated. `None` if the program is not checked.
 pub(super) fn retries(state: &AssignmentState, key: &ProgramKey) -> Option<StartRetries> {
-    let program = state.program(key).filter(|program| program.checks_start)?;
-    Some(program.start_retries.unwrap_or_else(|| older_nodes::start_retries(state, key)))
+    state.program(key)?.start_retries
 }
 
 /// The result of the earlier attempts to start the wanted instances of `key`.
@@ -140,13 +138,12 @@ mod tests {
     use crate::fixtures::{assignment, place};
 
     #[test]
-    fn a_blocked_start_pauses_beside_a_later_revision_also_under_an_older_server() {
-        let (run, stop) = (Some(Wanted::Run), Some(Wanted::Stop));
-        for (is_blocked, later, expected) in [(true, None, false), (false, run, false), (true, run, true), (true, stop, false)] {
-            let first = AssignedProgram { checks_start: true, ..place("hello/web", 1, 1, Wanted::Run) };
+    fn a_blocked_start_pauses_if_the_servers_say_so() {
+        let (paused, limited) = (StartRetries::Paused, StartRetries::Limited);
+        for (is_blocked, retries, expected) in [(true, limited, false), (false, paused, false), (true, paused, true)] {
+            let first = AssignedProgram { checks_start: true, start_retries: Some(retries), ..place("hello/web", 1, 1, Wanted::Run) };
             let (key, mut state) = (ProgramKey::of(&first), AssignmentState::default());
-            let programs = std::iter::once(first).chain(later.map(|wanted| place("hello/web", 2, 2, wanted)));
-            state.accept(assignment(1, programs.collect()).into()).unwrap();
+            state.accept(assignment(1, vec![first]).into()).unwrap();
             if is_blocked {
                 state.set_start_obstacle(&[PlacementId(1)], &StartObstacle::default());
             }

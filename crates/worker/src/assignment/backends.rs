@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::state::{AgentStatus, AssignmentState};
 
-/// By the current assignment, since a program may have been loaded from that of an older server.
+/// By the current assignment, since a program may have been loaded from an earlier assignment.
 pub fn follow(stores: &StoreClient, status: watch::Receiver<AgentStatus>) {
     stores.locate_with(move |target| locate(&status.borrow().assignment, target));
 }

@@ -32,8 +32,6 @@ pub enum Endpoints {
     /// No answer of the control plane yet.
     #[default]
     Pending,
-    /// The control plane is of a release without this table: only instances of this node are served.
-    Unsupported,
     /// The newest table.
     Known(EndpointTable),
 }

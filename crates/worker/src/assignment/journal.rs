@@ -37,13 +37,6 @@ pub trait Journaled {
     fn change_since(&self, earlier: &Self) -> Option<impl Serialize>;
 }
 
-/// How a change reaches the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteMode {
-    Rewrite,
-    Append,
-}
-
 /// The only writer of its file.
 #[derive(Debug)]
 pub struct Journal<T: Journaled> {
@@ -60,9 +53,9 @@ impl<T: Journaled> Journal<T> {
     }
 
     /// Returns once `value` is flushed. A crash leaves that or the one before.
-    pub fn save(&mut self, value: T, mode: WriteMode) -> Result<(), PersistError> {
+    pub fn save(&mut self, value: T) -> Result<(), PersistError> {
         let has_room = self.change_bytes < self.whole_bytes.max(JOURNAL_CHANGE_BYTES_MIN);
-        let earlier = self.saved.take().filter(|_| mode == WriteMode::Append && has_room);
+        let earlier = self.saved.take().filter(|_| has_room);
         let appended =
             earlier.and_then(|earlier| append(&self.path, self.whole_bytes + self.change_bytes, &value.change_since(&earlier)?).ok());
         match appended {
@@ -74,12 +67,6 @@ impl<T: Journaled> Journal<T> {
         }
         self.saved = Some(value);
         Ok(())
-    }
-
-    /// Merges the changes into the first line.
-    pub fn compact(&mut self) -> Result<(), PersistError> {
-        let saved = self.saved.take_if(|_| self.change_bytes > 0 && self.path.exists());
-        saved.map_or(Ok(()), |saved| self.save(saved, WriteMode::Rewrite))
     }
 }
 
@@ -160,13 +147,13 @@ mod tests {
     }
 
     #[test]
-    fn appends_changes_until_they_outgrow_the_whole_or_it_ends() {
+    fn appends_changes_until_they_outgrow_the_whole() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("text.json");
         let mut journal = Journal::new(path.clone());
         let long = "b".repeat(JOURNAL_CHANGE_BYTES_MIN as usize);
         let mut check = |text: &str, expected: &[&str]| {
-            journal.save(Text(text.to_owned()), WriteMode::Append).unwrap();
+            journal.save(Text(text.to_owned())).unwrap();
             assert_eq!(lines(&path), expected);
         };
         check("a", &["a"]);
@@ -176,8 +163,6 @@ mod tests {
         fs::write(&path, "\"an older copy\"").unwrap();
         check("others", &["others"]);
         check("others\n", &["others", "\n"]);
-        drop(journal);
-        assert_eq!(serde_json::from_slice::<String>(&fs::read(&path).unwrap()).unwrap(), "others\n");
     }
 
     #[test]

@@ -6,9 +6,7 @@ use std::{
     time::Duration,
 };
 
-use api::node::{
-    AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes, needs_guard,
-};
+use api::node::{AssignedApp, AssignedCluster, AssignedProgram, AssignedRelease, AssignedRoute, Assignment, AssignmentPart, GuardedRoutes};
 use api::pace::Pace;
 use model::{
     backoff::Backoff,
@@ -23,7 +21,7 @@ use tokio::{
 
 use crate::{
     assignment::{
-        journal::{self, Journal, Journaled, PersistError, WriteMode},
+        journal::{self, Journal, Journaled, PersistError},
         state::{AppAssignment, AssignmentState},
     },
     limits::retry_backoff,
@@ -68,7 +66,7 @@ struct SavedAssignment {
     serving: BTreeMap<AppId, RevisionNumber>,
     #[serde(default)]
     releases: BTreeMap<AppId, AssignedRelease>,
-    /// Of the apps with `auth`, which an earlier program must not serve.
+    /// Only in files of release 0.5 and earlier.
     #[serde(default)]
     guarded: BTreeMap<AppId, GuardedRoutes>,
     #[serde(default)]
@@ -86,7 +84,7 @@ impl From<SavedAssignment> for AssignmentPart {
             app.prepare = prepare.remove(&app.app).unwrap_or_default();
             app.serving = serving.remove(&app.app);
             app.release = releases.remove(&app.app);
-            app.guarded = guarded.remove(&app.app);
+            guarded.remove(&app.app).into_iter().for_each(|guarded| guarded.move_to(app));
         }
         part
     }
@@ -103,25 +101,19 @@ struct SavedAssignmentRef<'a> {
     prepare: BTreeMap<&'a AppId, &'a [Digest]>,
     serving: BTreeMap<&'a AppId, RevisionNumber>,
     releases: BTreeMap<&'a AppId, &'a AssignedRelease>,
-    guarded: BTreeMap<&'a AppId, GuardedRoutes>,
     cluster: &'a AssignedCluster,
 }
 
 impl Journaled for AssignmentState {
     fn whole(&self) -> impl Serialize {
-        let (guarded, open): (Vec<_>, Vec<_>) = self.apps().iter().partition(|(_, part)| needs_guard(&part.routes, part.release.as_ref()));
         SavedAssignmentRef {
             generation: self.generation(),
             node: self.node(),
             programs: self.apps().values().flat_map(|part| &part.programs).map(|program| &**program).collect(),
-            routes: open.iter().flat_map(|(_, part)| &part.routes).collect(),
+            routes: self.apps().values().flat_map(|part| &part.routes).collect(),
             prepare: self.apps().iter().filter(|(_, part)| !part.prepare.is_empty()).map(|(app, part)| (app, &*part.prepare)).collect(),
             serving: self.apps().iter().filter_map(|(app, part)| Some((app, part.serving?))).collect(),
-            releases: open.iter().filter_map(|(app, part)| Some((*app, part.release.as_ref()?))).collect(),
-            guarded: guarded
-                .iter()
-                .map(|(app, part)| (*app, GuardedRoutes { routes: part.routes.clone(), release: part.release.clone() }))
-                .collect(),
+            releases: self.apps().iter().filter_map(|(app, part)| Some((app, part.release.as_ref()?))).collect(),
             cluster: self.cluster(),
         }
     }
@@ -145,9 +137,7 @@ impl Journaled for AssignmentState {
 fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
     let AppAssignment { programs, routes, prepare, serving, release, upstreams, targets: _ } = part.clone();
     let programs = programs.iter().map(|program| AssignedProgram::clone(program)).collect();
-    let mut assigned = AssignedApp { programs, routes, prepare, serving, release, upstreams, ..AssignedApp::empty(app.clone()) };
-    assigned.guard();
-    assigned
+    AssignedApp { programs, routes, prepare, serving, release, upstreams, ..AssignedApp::empty(app.clone()) }
 }
 
 /// Writes every new assignment to disk and shows its generation in `kept`; ends with the sender. Reports wait for the
@@ -180,8 +170,7 @@ pub async fn persist(
         }
         let Some(newest) = states.borrow_and_update().clone() else { continue };
         let generation = newest.generation();
-        let mode = WriteMode::of(newest.cluster());
-        let save = move || (journal.save(newest, mode).map_err(|error| chain(&error)), journal);
+        let save = move || (journal.save(newest).map_err(|error| chain(&error)), journal);
         let written = tokio::select! {
             written = tokio::task::spawn_blocking(save) => written,
             () = bypass_stall(states.clone(), &kept, &stalled_since) => return,
@@ -242,7 +231,7 @@ mod tests {
         wanted.apps.push(AssignedApp { prepare: vec![Digest([2; 32])], serving: Some(RevisionNumber(4)), ..AssignedApp::empty(app) });
         let mut state = AssignmentState::default();
         state.accept(wanted.clone()).unwrap();
-        Journal::new(path.clone()).save(state, WriteMode::Append).unwrap();
+        Journal::new(path.clone()).save(state).unwrap();
         fs::write(path.with_extension("json.new"), b"{\"gener").unwrap();
         assert_eq!(load(&path).unwrap(), Some(wanted));
     }
@@ -257,7 +246,7 @@ mod tests {
             for step in history {
                 step.apply(&mut state);
                 if step.is_seen {
-                    journal.save(state.clone(), WriteMode::Append).unwrap();
+                    journal.save(state.clone()).unwrap();
                     let mut loaded = AssignmentState::default();
                     loaded.accept(load(&path).unwrap().unwrap()).unwrap();
                     assert_eq!((loaded.generation(), loaded.cluster(), loaded.apps()), (state.generation(), state.cluster(), state.apps()));
@@ -274,7 +263,7 @@ mod tests {
         for (generation, placement) in [(1, 2), (2, 3)] {
             let programs = vec![place("still/web", 1, 1, Wanted::Run), place("moved/web", 1, placement, Wanted::Run)];
             state.accept(assignment(generation, programs).into()).unwrap();
-            journal.save(state.clone(), WriteMode::Append).unwrap();
+            journal.save(state.clone()).unwrap();
         }
         let text = fs::read_to_string(&path).unwrap();
         assert_eq!(
@@ -283,27 +272,6 @@ mod tests {
         );
         fs::write(&path, text.replace(r#""since":1"#, r#""since":0"#)).unwrap();
         assert!(matches!(load(&path), Err(PersistError::Gap { .. })));
-    }
-
-    #[tokio::test]
-    async fn the_file_has_one_line_while_the_cluster_can_be_downgraded() {
-        for (allows_journals, lines) in [(false, 1), (true, 2)] {
-            let directory = tempfile::tempdir().unwrap();
-            let path = directory.path().join("assignment.json");
-            let (sender, states) = watch::channel(None);
-            let (keeping, mut kept) = watch::channel(Generation::default());
-            let keeper = persist(path.clone(), states, keeping, watch::channel(Pace::Normal).1, Default::default());
-            let _keeper = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(keeper));
-            let mut state = AssignmentState::default();
-            for generation in [1, 2] {
-                let part = assignment(generation, vec![place("hello/web", 1, generation, Wanted::Run)]).into();
-                let cluster = Some(AssignedCluster { allows_journals, ..AssignedCluster::default() });
-                state.accept(AssignmentPart { cluster, ..part }).unwrap();
-                sender.send_replace(Some(state.clone()));
-                kept.wait_for(|kept| kept.0 == generation).await.unwrap();
-            }
-            assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), lines);
-        }
     }
 
     #[test]

@@ -201,8 +201,7 @@ impl AssignmentState {
             gone = self.apps.keys().filter(|app| !named.contains(app)).cloned().collect();
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
-        for mut assigned in offered.apps {
-            assigned.unguard();
+        for assigned in offered.apps {
             let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, targets, secrets: _, guarded: _ } = assigned;
             self.replace_app(
                 &app,

@@ -6,11 +6,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use api::{load::LOAD_PATH, pace::Pace};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use http::{Request, StatusCode, header};
+use http::{Request, header};
 use http_body_util::Full;
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 use transport::{Channel, ChannelConfig};
 
@@ -20,7 +20,7 @@ use crate::{
         connection::{ControlPlaneTransport, send_over},
         servers::{Connection, Server},
     },
-    limits::{SPARE_CONNECTION_IDLE_MAX, UNKNOWN_PATH_RETRY},
+    limits::SPARE_CONNECTION_IDLE_MAX,
 };
 
 /// How the worker's own server takes heartbeats.
@@ -114,10 +114,6 @@ async fn send_to_own(control: &ControlPlaneClient, mut reports: watch::Receiver<
                 }
                 own.send_modify(|own| own.standing = Standing::after_acceptance(begin.elapsed(), pace));
             }
-            Some(StatusCode::NOT_FOUND) => {
-                own.send_modify(|own| own.standing = Standing::OnTime);
-                sleep(UNKNOWN_PATH_RETRY).await;
-            }
             status => {
                 tracing::debug!(?status, "cannot send a load report");
                 miss();
@@ -199,6 +195,8 @@ fn request(report: Bytes) -> Request<Full<Bytes>> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[test]

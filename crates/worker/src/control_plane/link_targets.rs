@@ -16,7 +16,6 @@ pub(super) async fn wait_for_endpoints(part: &AssignmentPart, mut endpoints: wat
     }
     let is_complete = |endpoints: &Endpoints| match endpoints {
         Endpoints::Known(table) => targets.iter().all(|app| table.has_app(app)),
-        Endpoints::Unsupported => true,
         Endpoints::Pending => false,
     };
     if timeout(LINK_TARGETS_WAIT_MAX, endpoints.wait_for(is_complete)).await.is_err() {

@@ -81,13 +81,6 @@ pub enum ControlPlaneError {
     Write { path: PathBuf, source: io::Error },
 }
 
-impl ControlPlaneError {
-    /// Whether the control plane is of a release without this path.
-    pub fn is_unknown_path(&self) -> bool {
-        matches!(self, Self::Refused { status: StatusCode::NOT_FOUND, .. })
-    }
-}
-
 /// The file in which the worker of a server keeps the other servers.
 const PEERS_FILE: &str = "peers.json";
 
@@ -122,7 +115,6 @@ pub struct ControlPlaneClient {
     /// Numbers the files that are being downloaded.
     fetches: Arc<AtomicU64>,
     egress_deny_list: watch::Sender<Vec<String>>,
-    component_count: watch::Sender<Option<u64>>,
     pace: watch::Sender<Pace>,
     drain_state: watch::Sender<DrainState>,
     endpoints: watch::Receiver<Endpoints>,
@@ -167,7 +159,6 @@ impl ControlPlaneClient {
             scope,
             fetches: Arc::default(),
             egress_deny_list: watch::Sender::default(),
-            component_count: watch::Sender::default(),
             pace: watch::Sender::default(),
             drain_state: watch::Sender::default(),
             endpoints,
@@ -265,11 +256,6 @@ impl ControlPlaneClient {
         self.egress_deny_list.subscribe()
     }
 
-    /// How many components every worker runs, from the answer to the last report; none before the first.
-    pub fn component_count(&self) -> watch::Receiver<Option<u64>> {
-        self.component_count.subscribe()
-    }
-
     /// The pace that the answer to the last report has offered.
     pub fn pace(&self) -> watch::Receiver<Pace> {
         self.pace.subscribe()
@@ -325,7 +311,7 @@ impl ControlPlaneClient {
         position: &mut AssignmentPosition,
         backoff: &mut Backoff,
     ) -> Result<StreamEnd, ControlPlaneError> {
-        // A server of release 0.4 would resume as if this worker had all apps.
+        // `checked` stands for all apps, so it does not apply to a partial assignment.
         let asked = AssignmentPosition { checked: position.checked.filter(|_| self.scope == Scope::Cluster), ..*position };
         let path = WorkerQuery::new(self.process(), held.resuming_at(position)).append_to(&asked.path());
         let (lines, server) = self.open_stream(STREAM, &path).await?;

@@ -18,15 +18,7 @@ use crate::{
     control_plane::servers::other_servers,
     event_buffer::EventBuffer,
     limits::{REPORT_PAUSE_PER_PLACEMENT, retry_backoff},
-    older_nodes::endpoints::update_server_keys,
 };
-
-/// The last report that a server has accepted.
-struct Accepted {
-    report: Report,
-    /// That server accepts its number in place of it.
-    can_repeat: bool,
-}
 
 /// Whether `report` can wait for the next regular one. A route of any app is a new generation on all nodes, and the servers need
 /// that only from nodes with its instances. `own` is the last generation that concerned a program of this node.
@@ -50,7 +42,7 @@ impl ControlPlaneClient {
             (event_buffer.subscribe(), self.identity.subscribe(), self.drain_state.subscribe());
         // Above the numbers of earlier workers: in a container the next one has the same process id.
         let mut sequence = now().0;
-        let (mut last, mut due) = (None::<Accepted>, Instant::now());
+        let (mut last, mut due) = (None::<Report>, Instant::now());
         loop {
             events.mark_unchanged();
             authorities.mark_unchanged();
@@ -70,7 +62,7 @@ impl ControlPlaneClient {
             drop(current);
             match report {
                 None => due = Instant::now() + pace.report_every(),
-                Some(report) if Instant::now() < due && last.as_ref().is_some_and(|last| can_wait(&report, own, &last.report)) => {}
+                Some(report) if Instant::now() < due && last.as_ref().is_some_and(|last| can_wait(&report, own, last)) => {}
                 Some(report) => {
                     if kept.wait_for(|kept| *kept >= report.generation).await.is_err() {
                         return;
@@ -84,7 +76,7 @@ impl ControlPlaneClient {
                         sleep(backoff.next_delay()).await;
                         continue;
                     };
-                    event_buffer.acknowledge(&accepted.report.events);
+                    event_buffer.acknowledge(&accepted.events);
                     backoff.reset();
                     // The servers expect the next report by the pace of this one. A node that leaves waits for an answer.
                     due = Instant::now() + if leaves { Pace::Normal } else { pace }.report_every();
@@ -109,13 +101,13 @@ impl ControlPlaneClient {
     }
 
     /// Sends only the number of the `last` report if `report` says the same.
-    async fn report(&self, report: Report, last: Option<Accepted>, query: WorkerQuery) -> Result<Accepted, ControlPlaneError> {
-        if let Some(last) = last.filter(|last| last.can_repeat)
-            && let Some(unchanged) = report.unchanged_since(&last.report)
+    async fn report(&self, report: Report, last: Option<Report>, query: WorkerQuery) -> Result<Report, ControlPlaneError> {
+        if let Some(last) = last
+            && let Some(unchanged) = report.unchanged_since(&last)
         {
             match self.exchange("a report", &query.append_to(UNCHANGED_PATH), &unchanged).await {
                 Err(ControlPlaneError::Refused { .. }) => {}
-                answer => return Ok(self.take_answer(last.report, &answer?)),
+                answer => return Ok(self.take_answer(last, &answer?)),
             }
         }
         let answer = self.exchange("a report", &query.append_to(REPORT_PATH), &report).await;
@@ -128,7 +120,7 @@ impl ControlPlaneClient {
         Ok(self.take_answer(report, &answer?))
     }
 
-    fn take_answer(&self, report: Report, answer: &ReportAnswer) -> Accepted {
+    fn take_answer(&self, report: Report, answer: &ReportAnswer) -> Report {
         self.is_duplicate.send_replace(false);
         answer.authorities.iter().for_each(|authorities| self.identity.update_authorities(authorities));
         self.egress_deny_list.send_if_modified(|closed| {
@@ -137,7 +129,6 @@ impl ControlPlaneClient {
             news
         });
         self.pace.send_replace(answer.pace);
-        self.component_count.send_replace(Some(answer.wished));
         if report.leaving && answer.may_leave {
             self.drain_state.send_if_modified(|leaving| {
                 *leaving != DrainState::Drained && {
@@ -147,7 +138,7 @@ impl ControlPlaneClient {
             });
         }
         self.update_servers(answer);
-        Accepted { report, can_repeat: answer.accepts_unchanged }
+        report
     }
 
     fn update_servers(&self, answer: &ReportAnswer) {
@@ -155,7 +146,6 @@ impl ControlPlaneClient {
             self.peers.update(other_servers(answer, self.identity.identity()));
             return;
         };
-        update_server_keys(&self.endpoints, servers, answer);
         servers.update_addresses(answer);
         if answer.move_below.is_some() {
             self.moves.send_replace(answer.move_below);

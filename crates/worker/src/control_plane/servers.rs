@@ -22,7 +22,8 @@ use transport::{Channel, ChannelConfig, Dialer, ExpectedPeer, NodeIdentity, Role
 #[derive(Debug)]
 pub struct Servers {
     pub(crate) dialer: Dialer,
-    pub(crate) files: ServerFiles,
+    /// The file with the addresses of the servers.
+    file: PathBuf,
     state: Mutex<ServersState>,
 }
 
@@ -44,15 +45,6 @@ pub struct Connection {
     pub replaced: CancellationToken,
     /// The server does not answer: its requests end too.
     pub lost: CancellationToken,
-}
-
-/// Files with the known servers.
-#[derive(Debug)]
-pub struct ServerFiles {
-    /// Their public keys.
-    pub members: PathBuf,
-    /// Their addresses.
-    pub servers: PathBuf,
 }
 
 #[derive(Debug)]
@@ -114,15 +106,16 @@ impl ServerRegions {
 impl Servers {
     /// The saved servers, then those at `addresses`. Each address accepts any server until the first report is
     /// answered.
-    pub fn new(dialer: Dialer, addresses: Vec<String>, files: ServerFiles) -> Self {
+    pub fn new(dialer: Dialer, addresses: Vec<String>, file: PathBuf) -> Self {
         let own = dialer.credentials.current().identity().node;
         let any = |address| Server { expected: ExpectedPeer::AnyServer, address };
-        let SavedServers { list, regions } = files.read();
+        let SavedServers { list, regions } =
+            std::fs::read(&file).ok().and_then(|text| serde_json::from_slice::<SavedServers>(&text).ok()).unwrap_or_default();
         let mut listed = regions.near_first(ranked(own, list.servers.into_iter().map(|server| any(server.peer))));
         listed.extend(ranked(own, addresses.into_iter().map(any)));
         let mut seen = BTreeSet::new();
         listed.retain(|server| seen.insert(server.address.clone()));
-        Self { dialer, files, state: Mutex::new(ServersState { listed, regions, current: None, near: None, is_answered: false }) }
+        Self { dialer, file, state: Mutex::new(ServersState { listed, regions, current: None, near: None, is_answered: false }) }
     }
 
     fn state(&self) -> MutexGuard<'_, ServersState> {
@@ -228,7 +221,8 @@ impl Servers {
         drop(state);
         let reachable = answer.servers.iter().filter(|server| !server.peer.is_empty());
         let servers = reachable.map(|server| ServerAddress { node: server.node, peer: server.peer.clone() }).collect();
-        if let Err(error) = self.files.write(&SavedServers { list: ServerList { index: answer.complete_to.0, servers }, regions }) {
+        let saved = SavedServers { list: ServerList { index: answer.complete_to.0, servers }, regions };
+        if let Err(error) = atomic_file::write(&self.file, &serde_json::to_vec(&saved).expect("it has string keys only")) {
             tracing::warn!(error = %error, "cannot save the addresses of the servers");
         }
     }
@@ -240,17 +234,6 @@ impl Server {
     }
 }
 
-impl ServerFiles {
-    /// The saved servers; none when the file is missing or invalid: the addresses from the start are used then.
-    fn read(&self) -> SavedServers {
-        std::fs::read(&self.servers).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
-    }
-
-    fn write(&self, list: &SavedServers) -> io::Result<()> {
-        atomic_file::write(&self.servers, &serde_json::to_vec(list)?)
-    }
-}
-
 /// The servers on other nodes than that of the worker `own`, in its order.
 pub fn other_servers(answer: &ReportAnswer, own: NodeIdentity) -> Vec<Server> {
     let others = answer.servers.iter().filter(|server| server.node != own.node && !server.peer.is_empty());
@@ -258,7 +241,7 @@ pub fn other_servers(answer: &ReportAnswer, own: NodeIdentity) -> Vec<Server> {
     ServerRegions::of(answer).near_first(ranked(own.node, others))
 }
 
-pub(crate) fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
+fn identity_of(server: &KnownServer, own: NodeIdentity) -> NodeIdentity {
     NodeIdentity { cluster: own.cluster, node: server.node, role: Role::Server }
 }
 
@@ -299,8 +282,8 @@ mod tests {
     }
 
     fn servers(directory: &Path, addresses: &[&str]) -> Servers {
-        let files = ServerFiles { members: directory.join("members.json"), servers: directory.join("servers.json") };
-        Servers::new(dialer(), addresses.iter().map(|address| (*address).to_owned()).collect(), files)
+        let file = directory.join("servers.json");
+        Servers::new(dialer(), addresses.iter().map(|address| (*address).to_owned()).collect(), file)
     }
 
     #[tokio::test]

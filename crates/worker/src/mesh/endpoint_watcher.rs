@@ -16,13 +16,12 @@ use tokio::{
 use crate::{
     assignment::{
         endpoints::{EndpointTable, Endpoints, StaleTable},
-        journal::{Journal, WriteMode},
+        journal::Journal,
         state::AssignmentState,
     },
     control_plane::{ControlPlaneClient, ControlPlaneError},
-    limits::{ENDPOINTS_SAVE_EVERY, UNKNOWN_PATH_RETRY, retry_backoff},
+    limits::{ENDPOINTS_SAVE_EVERY, retry_backoff},
     mesh::{client::MeshClient, region_probes::FarRegions},
-    older_nodes::endpoints::mark_unsupported,
     worker_identity::WorkerIdentity,
 };
 
@@ -66,10 +65,6 @@ impl EndpointWatcher {
                     continue;
                 }
                 Ok(()) => backoff.next_delay(),
-                Err(StreamError::Control(error)) if error.is_unknown_path() => {
-                    self.endpoints.send_if_modified(mark_unsupported);
-                    UNKNOWN_PATH_RETRY
-                }
                 Err(StreamError::Control(error)) => {
                     tracing::debug!(error = %chain(&error), "the endpoint stream ended; using the last table");
                     backoff.next_delay()
@@ -107,7 +102,7 @@ impl EndpointWatcher {
     fn apply(&self, update: EndpointUpdate) -> Result<(), StreamError> {
         let mut table = match &*self.endpoints.borrow() {
             Endpoints::Known(table) => table.clone(),
-            Endpoints::Pending | Endpoints::Unsupported => EndpointTable::default(),
+            Endpoints::Pending => EndpointTable::default(),
         };
         let checksum = update.checksum;
         let own = self.identity.identity();
@@ -162,12 +157,11 @@ pub async fn persist(
         let known = identity.known().current();
         let changed = (!Arc::ptr_eq(&known, &written)).then(|| identity.clone());
         written = known;
-        let mode = assignment.borrow().as_ref().map_or(WriteMode::Rewrite, |state| WriteMode::of(state.cluster()));
         let saved = table.clone();
         let save = move || {
             changed.inspect(WorkerIdentity::save_members);
             // The next change retries.
-            if let Err(error) = journal.save(table, mode) {
+            if let Err(error) = journal.save(table) {
                 tracing::warn!(error = %chain(&error), "cannot save the endpoint table");
             }
             journal

@@ -156,7 +156,7 @@ impl UploadHandle {
     }
 }
 
-/// Sends `signal` on the connection of its request. Returns whether the node confirmed it, which 0.3 and earlier never do.
+/// Sends `signal` on the connection of its request. Returns whether the node confirmed it.
 fn signal(stream: &Arc<Stream<Channel>>, signal: UploadSignal, within: Duration) -> BoxFuture<'static, bool> {
     let stream = stream.clone();
     let request = Request::post("/").header(mesh::SIGNAL_HEADER, signal.to_string()).body(empty_body()).expect("a signal is ASCII");

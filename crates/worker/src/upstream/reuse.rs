@@ -19,7 +19,7 @@ pub enum Reuse {
     /// The next step of a handshake, from the client connection with this ID.
     Client(HeaderValue),
     /// The answer to an NTLM challenge, with this `X-Forwarded-For`. The connection is not authenticated yet. This is for a client
-    /// without a connection ID: behind a proxy, over a link, or through a gateway of 0.4.
+    /// without a connection ID: behind a proxy, or over a link.
     Handshake(Option<HeaderValue>),
     Never,
 }

@@ -257,28 +257,6 @@ mod tests {
     }
 
     #[test]
-    fn install_renews_unchanged_drop_ins_and_warns_about_others() {
-        let directory = tempfile::tempdir().unwrap();
-        let [binary, staged, system] = ["program", "staged", "system"].map(|name| directory.path().join(name));
-        fs::write(&binary, PROGRAM).unwrap();
-        fs::set_permissions(&binary, fs::Permissions::from_mode(0o755)).unwrap();
-        stage(&process::root(), &binary, &binary, Platform::HOST, &staged).unwrap();
-        let drop_ins = system.join("etc/systemd/system/shoal.service.d");
-        fs::create_dir_all(&drop_ins).unwrap();
-        let shipped = "# A drop-in for shoal.service: TLS on port 443 beside HTTP on port 80. See deploy/systemd/README.md.\n[Service]\nExecStart=\n\
-            ExecStart=/usr/local/bin/shoal server --data-dir /var/lib/shoal --http 0.0.0.0:80 --https 0.0.0.0:443 --cert-dir \
-            /etc/shoal/certificates --api 127.0.0.1:7070\nSupplementaryGroups=shoal-certificates\n";
-        let edited = shipped.replace(":443", ":8443");
-        fs::write(drop_ins.join("tls.conf"), shipped).unwrap();
-        fs::write(drop_ins.join("own.conf"), &edited).unwrap();
-        let output = Command::new(staged.join("install.sh")).env("DESTDIR", &system).output().unwrap();
-        let warnings = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && warnings.lines().count() == 1 && warnings.contains("own.conf replaces"), "{warnings}");
-        assert_eq!(fs::read(drop_ins.join("tls.conf")).unwrap(), fs::read(staged.join("tls.conf")).unwrap());
-        assert_eq!(fs::read_to_string(drop_ins.join("own.conf")).unwrap(), edited);
-    }
-
-    #[test]
     fn finds_the_newest_glibc_version() {
         assert_eq!(glibc_minor(b"\0GLIBC_2.9\0GLIBC_2.34\0GLIBC_2.2.5\0GLIBC_PRIVATE"), Some(34));
         assert_eq!(glibc_minor(b"static"), None);

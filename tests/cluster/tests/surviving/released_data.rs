@@ -1,5 +1,7 @@
 //! Today's program on the data directories, backups and databases that releases wrote. tests/formats/README.md says what is in them.
 
+mod absent_server;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -30,6 +32,11 @@ macro_rules! releases {
             }
 
             #[tokio::test(flavor = "multi_thread")]
+            async fn its_data_is_served_while_a_server_is_absent() {
+                super::absent_server::check($directory).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
             async fn its_backup_is_restored() {
                 super::check_backup($directory).await;
             }
@@ -52,12 +59,21 @@ releases! {
 async fn check_data_directory(release: &str) {
     let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
     until_printed(&node, "job logs migrate --run 2", "migrated").await;
+    check_unchanged_apply(&node).await;
     check_cluster(&node).await;
 
     // Both logs now have entries of two releases.
     let node = Node::start_in(node.cut_power(), &["--name", "node-a"]).await;
     until_served(&node, "settings", &[], "EDITION=second").await;
     assert_eq!(shoal(&node, "store get embedded/notes changed").await, "today");
+}
+
+async fn check_unchanged_apply(node: &Node) {
+    let history = async || column(&view(node, "rollout history app/embedded").await["items"], "number");
+    let before = history().await;
+    node.write("embedded.yaml", &shoal(node, "get app embedded -o yaml").await);
+    assert!(shoal(node, "apply -f embedded.yaml").await.contains("unchanged"));
+    assert_eq!(history().await, before);
 }
 
 async fn check_backup(release: &str) {

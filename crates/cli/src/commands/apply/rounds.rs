@@ -77,7 +77,7 @@ async fn order<'a>(desired: &'a DesiredObjects, session: &Session) -> Result<Ord
         // They are uploaded.
         artifacts: Vec::new(),
         signatures: desired.signatures.found.clone(),
-        defaults: desired.defaults(session).await?,
+        defaults: desired.defaults(),
     };
     let client = session.client().await?;
     let plan = client.plan(&request).await.map_err(|error| desired.failure(error))?;

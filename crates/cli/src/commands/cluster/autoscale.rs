@@ -14,7 +14,7 @@ use api::{
 };
 use clap::Args;
 use http::StatusCode;
-use model::{Code, machine_name};
+use model::machine_name;
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -125,9 +125,6 @@ async fn first_snapshot(client: &Client) -> Result<Snapshot, Failure> {
             "this server has no peer port, so no node can join it",
             "use `shoal server` instead of `shoal dev`",
         )),
-        Err(error) if error.code() == Code::E0402 => {
-            Err(Failure::new(Exit::Error, "this server is too old to say how many nodes it needs", "upgrade all servers"))
-        }
         other => Ok(other?),
     }
 }

@@ -82,8 +82,10 @@ pub async fn members(query: &ListQuery, session: &Session) -> Result<Listing, Fa
 
 /// The Cluster object, in the form in which it can be applied again.
 pub async fn cluster(query: &ListQuery, session: &Session) -> Result<Listing, Failure> {
-    let found = session.client().await?.settings().await?.filter(|_| query.name.as_ref().is_none_or(|name| name == CLUSTER_NAME));
-    let cluster = found.ok_or_else(|| not_found(Kind::Cluster, query.name.as_deref().unwrap_or(CLUSTER_NAME)))?.cluster;
+    if let Some(name) = query.name.as_ref().filter(|name| *name != CLUSTER_NAME) {
+        return Err(not_found(Kind::Cluster, name));
+    }
+    let cluster = session.client().await?.settings().await?.cluster;
     let shape = TableShape { namespaces: false, ..query.shape };
     let mut table = shape.table(&["issuer", "email", "trusted proxies"], &[]);
     let spec = &cluster.spec;
@@ -103,14 +105,13 @@ pub async fn namespaces(query: &ListQuery, session: &Session) -> Result<Listing,
     let configs = client.configs(None).await?.items.into_iter().map(|config| config.namespace);
     let secrets = client.secrets(None).await?.items.into_iter().map(|secret| secret.namespace);
     let mut found = count_objects(apps, configs, secrets);
-    // An older server has no stores, queues and volumes.
-    for store in client.stores(None).await.into_iter().flat_map(|stores| stores.items) {
+    for store in client.stores(None).await?.items {
         found.entry(store.namespace).or_default();
     }
-    for queue in client.queues(None).await.into_iter().flat_map(|queues| queues.items) {
+    for queue in client.queues(None).await?.items {
         found.entry(queue.namespace).or_default();
     }
-    for volume in client.volumes(None).await.into_iter().flat_map(|volumes| volumes.items) {
+    for volume in client.volumes(None).await?.items {
         found.entry(volume.namespace).or_default();
     }
     let records: BTreeMap<Name, NamespaceView> =
@@ -217,14 +218,11 @@ async fn explain_undeclared(name: &Name, client: &Client) -> Failure {
     // Lists the caller may not read are left out.
     let apps =
         client.workloads(Some(name)).await.into_iter().flatten().map(|app| format!("{}/{}", app.kind.to_lowercase(), app.metadata.name));
-    let configs =
-        client.configs(Some(name)).await.into_iter().flat_map(|found| found.items).map(|config| format!("config/{}", config.name));
-    let secrets =
-        client.secrets(Some(name)).await.into_iter().flat_map(|found| found.items).map(|secret| format!("secret/{}", secret.name));
-    let stores = client.stores(Some(name)).await.into_iter().flat_map(|found| found.items).map(|store| format!("store/{}", store.name));
-    let queues = client.queues(Some(name)).await.into_iter().flat_map(|found| found.items).map(|queue| format!("queue/{}", queue.name));
-    let volumes =
-        client.volumes(Some(name)).await.into_iter().flat_map(|found| found.items).map(|volume| format!("volume/{}", volume.name));
+    let configs = client.configs(Some(name)).await.into_iter().flat_map(|list| list.items).map(|config| format!("config/{}", config.name));
+    let secrets = client.secrets(Some(name)).await.into_iter().flat_map(|list| list.items).map(|secret| format!("secret/{}", secret.name));
+    let stores = client.stores(Some(name)).await.into_iter().flat_map(|list| list.items).map(|store| format!("store/{}", store.name));
+    let queues = client.queues(Some(name)).await.into_iter().flat_map(|list| list.items).map(|queue| format!("queue/{}", queue.name));
+    let volumes = client.volumes(Some(name)).await.into_iter().flat_map(|list| list.items).map(|volume| format!("volume/{}", volume.name));
     undeclared_failure(name, &apps.chain(configs).chain(secrets).chain(stores).chain(queues).chain(volumes).collect::<Vec<_>>())
 }
 

@@ -3,15 +3,11 @@
 
 use std::path::PathBuf;
 
-use api::{
-    client::ClientError,
-    v1::{SecretPatch, SecretRequest, SecretView},
-};
+use api::v1::{SecretPatch, SecretRequest, SecretView};
 use clap::{Args, Subcommand, ValueEnum};
-use http::StatusCode;
 use model::{
     Code,
-    id::{Index, Name, ObjectId},
+    id::{Index, ObjectId},
     kinds::Kind,
     problem::Problem,
 };
@@ -188,13 +184,12 @@ async fn set(args: SetArgs, session: &Session) -> Outcome {
     let values = sources.read(session.terminal.interactive)?;
     let others = unnamed_keys(before.as_ref(), &values).join(", ");
     let request = secret_request(kind, before.as_ref(), values);
-    let patch = SecretPatch { kind: kind.map(|kind| kind.name().to_owned()), data: request.data.clone(), ..SecretPatch::default() };
-    if args.yes || !try_patch(&name, &patch, session).await? {
-        if !args.yes && !others.is_empty() {
-            let help = format!("upgrade the servers, or name every key; --replace removes {others}");
-            return Err(cannot_patch(&name, help));
-        }
-        session.client().await?.put_secret(&session.namespace(), &name, &request).await?;
+    let client = session.client().await?;
+    if args.yes {
+        client.put_secret(&session.namespace(), &name, &request).await?;
+    } else {
+        let patch = SecretPatch { kind: kind.map(|kind| kind.name().to_owned()), data: request.data, ..SecretPatch::default() };
+        client.patch_secret(&session.namespace(), &name, &patch).await?;
     }
     session.terminal.print(format!("secret/{name} {}", if before.is_none() { "created" } else { "changed" }));
     if before.is_some() {
@@ -222,29 +217,10 @@ async fn unset(args: UnsetArgs, session: &Session) -> Outcome {
     let is_confirmed = args.yes || !session.terminal.interactive;
     require_confirmation(&session.terminal, is_confirmed, "nothing was changed", &format!("Remove {keys} from secret {name}?"))?;
     let patch = SecretPatch { remove: args.keys.into_iter().collect(), ..SecretPatch::default() };
-    if !try_patch(name, &patch, session).await? {
-        return Err(cannot_patch(
-            name,
-            "upgrade the servers, or pass all keys that you want to keep to   shoal secret set --replace".to_owned(),
-        ));
-    }
+    session.client().await?.patch_secret(&session.namespace(), name, &patch).await?;
     session.terminal.print(format!("secret/{name} changed"));
     session.terminal.hint(format!("removed: {keys}"));
     Ok(Exit::Done)
-}
-
-/// Returns false if the server, or the leader behind it, is too old for a patch.
-async fn try_patch(name: &Name, patch: &SecretPatch, session: &Session) -> Result<bool, Failure> {
-    match session.client().await?.patch_secret(&session.namespace(), name, patch).await {
-        Ok(_) => Ok(true),
-        Err(ClientError::Refused { status: StatusCode::METHOD_NOT_ALLOWED, .. }) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
-}
-
-fn cannot_patch(name: &Name, help: String) -> Failure {
-    let message = format!("secret {name} is not changed: a server is older than 0.2.0, and can only replace all values of a secret");
-    Failure::from_problem(Problem::new(Code::E0414, message).help(help))
 }
 
 /// The requested type and the source of each value.

@@ -121,7 +121,6 @@ async fn provided(namespace: &Name, session: &Session) -> Option<Vec<Provided>> 
         |kind, name, provider: Option<_>| Some(Provided { kind, id: ObjectId { namespace: namespace.clone(), name }, provider: provider? });
     let stores = stores.items.into_iter().filter_map(|store| one(Kind::Store, store.name, store.provider));
     let queues = queues.items.into_iter().filter_map(|queue| one(Kind::Queue, queue.name, queue.provider));
-    // Older servers have no Volumes.
-    let volumes = client.volumes(Some(namespace)).await.map(|list| list.items).unwrap_or_default();
+    let volumes = client.volumes(Some(namespace)).await.ok()?.items;
     Some(stores.chain(queues).chain(volumes.into_iter().filter_map(|volume| one(Kind::Volume, volume.name, volume.provider))).collect())
 }

@@ -64,15 +64,7 @@ pub(super) async fn adopt(AdoptArgs { id, from, to, replace, yes }: AdoptArgs, s
     let (client, terminal) = (session.client().await?, &session.terminal);
     let to = to.map(|to| BucketId::parse(&to, &session.namespace())).transpose().map_err(|error| Failure::usage(error.to_string(), ""))?;
     let query = AdoptQuery { from, id, to: to.map(|to| format!("{}/{}", to.store, to.bucket)), replace };
-    let planned = match client.plan_adoption(&query).await {
-        // A server of 0.2 has no preview, and knows no query.
-        Err(api::client::ClientError::Refused { status, .. })
-            if matches!(status.as_u16(), 404 | 405) && query.id.is_none() && query.from.is_none() =>
-        {
-            Default::default()
-        }
-        planned => planned?,
-    };
+    let planned = client.plan_adoption(&query).await?;
     if !planned.items.is_empty() {
         terminal.eprint(table(&planned.items).render(None));
     }

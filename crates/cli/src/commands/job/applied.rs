@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{
     failure::{Exit, Failure, Outcome},
-    older_nodes, rollout_report,
+    rollout_report,
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     run_watch::{self, RunChoice},
     session::Session,
@@ -16,8 +16,7 @@ use crate::{
 
 /// Names the runs of an apply, and starts those that repeat a failed one, as an apply retries a failed rollout.
 pub(crate) async fn start_runs(answer: &ApplyAnswer, session: &Session) -> Result<(), Failure> {
-    let Some(effects) = &answer.effects else { return older_nodes::repeat_failed_runs(answer, session, runs_on_apply).await };
-    for effect in effects.iter().filter(|effect| effect.run_of().is_some()) {
+    for effect in answer.effects.iter().filter(|effect| effect.run_of().is_some()) {
         session.terminal.eprint(effect);
         if let Effect::RunRepeats { job } = effect {
             session.client().await?.start_run(job, &RunRequest { args: None, by: session.by() }).await?;

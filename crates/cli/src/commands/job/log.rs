@@ -57,7 +57,7 @@ pub(super) async fn run(args: LogsArgs, session: &Session) -> Outcome {
     }
     if args.follow && !run.has_ended() {
         let ended = run_watch::until_ended(&job, RunChoice::Number(run.number), None, session);
-        let end = show_while(&job, &run, args.task, ended, session).await.0?;
+        let end = show_while(&job, &run, args.task, ended, session).await?;
         session.terminal.hint(end.line(&job, session.terminal.err_color));
         return Ok(Exit::Done);
     }
@@ -80,25 +80,15 @@ pub(super) async fn run(args: LogsArgs, session: &Session) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// Shows the log of `run` until `ended` has its result and the last lines have come. Also returns whether lines are known to be missing.
-pub(super) async fn show_while<T>(
-    job: &AppId,
-    run: &RunView,
-    task: Option<u32>,
-    ended: impl Future<Output = T>,
-    session: &Session,
-) -> (T, bool) {
-    let (shown, has_begun, has_gaps) = (Cell::new(0_u64), Cell::new(false), Cell::new(false));
+/// Shows the log of `run` until `ended` has its result and the last lines have come.
+async fn show_while<T>(job: &AppId, run: &RunView, task: Option<u32>, ended: impl Future<Output = T>, session: &Session) -> T {
+    let shown = Cell::new(0_u64);
     let show = |entry: &LogEntry| {
         shown.set(shown.get() + 1);
-        // The reports of earlier runs come before the first line.
-        has_gaps.set(has_gaps.get() || has_begun.get() && matches!(entry, LogEntry::Dropped { .. }));
-        has_begun.set(has_begun.get() || matches!(entry, LogEntry::Line(_)));
         show(entry, run.completions > 1 && task.is_none(), session);
     };
     let follow = async {
         if let Err(failure) = logs::follow(LogQuery { follow: true, ..run_watch::log_query(job, run, task) }, session, show).await {
-            has_gaps.set(true);
             session.terminal.eprint(format!("the log cannot be followed:\n{}", failure.render(session.terminal.err_color)));
         }
         std::future::pending().await
@@ -119,14 +109,6 @@ pub(super) async fn show_while<T>(
         end = finish => end,
         never = follow => never,
     };
-    // A node reports dropped lines a second late, or when it is asked.
-    if has_begun.get()
-        && let Ok(client) = session.client().await
-        && let Ok(mut entries) = client.logs(&LogQuery { tail: Some(1), ..run_watch::log_query(job, run, task) }).await
-        && let Ok(Some(LogEntry::Dropped { .. })) = entries.next().await
-    {
-        has_gaps.set(true);
-    }
     // A followed log begins late while a node does not answer.
     if shown.get() == 0
         && let Ok(client) = session.client().await
@@ -136,7 +118,7 @@ pub(super) async fn show_while<T>(
             show(&entry);
         }
     }
-    (end, has_gaps.get())
+    end
 }
 
 /// Bounds the wait for the last lines to half a minute.

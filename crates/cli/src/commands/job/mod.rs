@@ -156,10 +156,7 @@ fn warn_of_overlap(job: &AppView, session: &Session) {
 /// Waits for `run` and prints its result. Standard output is for what the tasks write there.
 async fn follow(job: &AppId, run: &RunView, wait: &WaitOptions, shows_log: bool, session: &Session) -> Outcome {
     let terminal = &session.terminal;
-    let ended = run_watch::until_ended(job, RunChoice::Number(run.number), wait.timeout, session);
-    let (end, has_gaps) =
-        if shows_log && !run.is_attached { log::show_while(job, run, None, ended, session).await } else { (ended.await, false) };
-    let end = end?;
+    let end = run_watch::until_ended(job, RunChoice::Number(run.number), wait.timeout, session).await?;
     if !shows_log {
         end.print_failed_task(job, session).await;
     }
@@ -170,10 +167,7 @@ async fn follow(job: &AppId, run: &RunView, wait: &WaitOptions, shows_log: bool,
     }
     end.next_command(job, session).iter().for_each(|command| terminal.hint(format!("next: {command}")));
     let missing = match &end.run {
-        _ if has_gaps => Some("the lines that the log has dropped: tasks wait for their reader once every node has release 0.3"),
-        Some(last) if shows_log && run.is_attached => {
-            last.missing_output.as_deref().or((!last.is_attached).then_some("everything after it was detached"))
-        }
+        Some(last) if shows_log => last.missing_output.as_deref().or((!last.is_attached).then_some("everything after it was detached")),
         _ => None,
     };
     let Some(missing) = missing else { return Ok(end.exit) };

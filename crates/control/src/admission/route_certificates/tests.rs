@@ -74,7 +74,7 @@ impl Fixture {
             memory_bytes: 1 << 40,
             cpu_millis: 1_000,
             release: "1".into(),
-            schema: 1,
+            schema: state::command::SCHEMA,
         };
         let ca_certificate = Vec::new();
         let ca_key = SealedBytes(Vec::new());

@@ -10,8 +10,8 @@ use model::{
     start::StartRetries,
 };
 use state::command::{
-    Change, CommandV1, DeleteApp, Deploy, NodeFacts, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCALE_SCHEMA, SCHEMA,
-    STARTS_SCHEMA, SealedBytes, SecretKind, SetAvailability, SetScale, UpdateNode, UpdateStatus,
+    Change, CommandV1, DeleteApp, Deploy, PlacementPhase, Plan, PlanStep, PutConfig, PutSecret, SCHEMA, SealedBytes, SecretKind,
+    SetAvailability, SetScale, UpdateStatus,
 };
 
 use super::*;
@@ -145,7 +145,7 @@ fn keep_running_reaches_the_worker_outside_of_reuse() {
         world.change(Change::Deploy(Deploy::of(&app).unwrap()));
         let program = &world.send().expect("a new app").apps[0].programs[0];
         assert_eq!(program.keeps_running, written);
-        assert!(!serde_json::to_string(&program.reuse).unwrap().contains("keepRunning"), "a worker of 0.3 would refuse the assignment");
+        assert!(!serde_json::to_string(&program.reuse).unwrap().contains("keepRunning"), "it has a field of its own");
     }
 }
 
@@ -195,34 +195,6 @@ fn resends_app_when_referenced_values_change() {
     world.put_config("colors", "green");
     assert_eq!(shown(&world.send().expect("another value")).0, "green");
     assert_eq!(world.send(), None);
-}
-
-#[test]
-fn old_node_keeps_earlier_routes_until_it_catches_up() {
-    let mut world = Fixture::new();
-    world.deploy_with("hello", "routes: [{host: both.test, path: /old}, {host: gone.test}]");
-    world.deploy_with("hello", "routes: [{host: both.test}, {host: new.test}]");
-    let routes = |world: &mut Fixture| {
-        let part = world.send().expect("other routes");
-        let route = |route: &AssignedRoute| format!("{}{} {}", route.host, route.path, route.revision);
-        let routes: BTreeSet<String> = part.apps[0].routes.iter().map(route).collect();
-        routes.into_iter().collect::<Vec<_>>().join(", ")
-    };
-    assert_eq!(routes(&mut world), "both.test/old r1, gone.test/ r1");
-    // All other nodes are ready. The rollout does not wait for this one.
-    let steps = vec![PlanStep::Serve { app: "hello".parse().expect("an id"), revision: RevisionNumber(2) }];
-    world.apply(CommandV1::ApplyPlan(Plan { at: Timestamp(1), based_on: world.state.index(), steps }));
-    assert_eq!(routes(&mut world), "both.test/old r1, new.test/ r2");
-    let before = world.state.clone();
-    let seen = UpdateStatus { at: Timestamp(1), node: NodeId(1), phases: vec![(PlacementId(2), PlacementPhase::Ready)] };
-    world.apply(CommandV1::UpdateStatus(seen));
-    assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
-
-    // A node that can forward requests switches at once.
-    let mut world = Fixture { state: before, ..Fixture::new() };
-    let facts = NodeFacts { schema: SCALE_SCHEMA, ..world.state.node(NodeId(1)).expect("the founder").facts() };
-    fixture::apply(&mut world.state, CommandV1::UpdateNode(UpdateNode { at: Timestamp(1), node: NodeId(1), facts }));
-    assert_eq!(routes(&mut world), "both.test/ r2, new.test/ r2");
 }
 
 #[test]
@@ -283,7 +255,7 @@ fn skips_health_checks_of_idle_components() {
 /// Below the schema that records starts they are inferred, with the same results.
 #[test]
 fn checks_the_start_of_new_revisions_but_not_of_a_scaled_or_serving_revision() {
-    for schema in [STARTS_SCHEMA - 1, STARTS_SCHEMA] {
+    for schema in [state::replay::Rule::RecordedStarts.schema() - 1, SCHEMA] {
         let mut world = Fixture { state: fixture::founded_with(schema), ..Fixture::new() };
         let app: AppId = "hello".parse().expect("an id");
         let checked = |world: &Fixture| -> Vec<(u64, StartRetries)> {
@@ -573,8 +545,7 @@ fn an_upstream_has_no_artifact_and_older_gateways_get_none_of_its_routes() {
         assert!(later.programs[0].has_known_targets);
         let json = serde_json::json!(sent);
         assert_eq!(json["programs"][0]["egress"]["allow"][0], "http://old.example:80");
-        assert!(json["routes"][0].is_null() && json["guarded"]["routes"][0].is_null(), "{json}");
-        assert_eq!(sent.guarded.as_ref().map(|guarded| guarded.routes.len()), Some(1));
+        assert_eq!(json["routes"][0]["upstream"], true);
         assert_eq!(serde_json::from_value::<AssignedApp>(json).expect("it is read"), sent);
     }
 }

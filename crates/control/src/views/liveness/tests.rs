@@ -16,10 +16,10 @@ struct Cluster {
 const ALL: [&str; 5] = ["one", "two", "near", "lone", "far"];
 
 impl Cluster {
-    fn new(server_schema: u32) -> Self {
-        let mut state = fixture::founded_with(server_schema);
+    fn new() -> Self {
+        let mut state = fixture::founded_with(SCHEMA);
         let keys = NodeKeys { server: Some([9; 32]), worker: Some([10; 32]) };
-        fixture::join(&mut state, NodeFacts { keys, ..fixture::worker("two", 0, server_schema) });
+        fixture::join(&mut state, NodeFacts { keys, ..fixture::worker("two", 0, SCHEMA) });
         (3..).zip(&ALL[2..]).for_each(|(key, name)| fixture::join(&mut state, fixture::worker(name, key, SCHEMA)));
         let mut cluster = Self { state, liveness: Liveness::new(NodeId(1), Timestamp(0)), now: 0, role: Role::Follower };
         cluster.run(11_000, &[]);
@@ -61,7 +61,7 @@ impl Cluster {
 #[test]
 fn node_becomes_quiet_then_silent_and_steady_some_time_after_its_return() {
     for name in ["near", "far"] {
-        let mut cluster = Cluster::new(SCHEMA);
+        let mut cluster = Cluster::new();
         cluster.run(1_000, &[name]);
         cluster.check("");
         cluster.run(100, &[name]);
@@ -78,7 +78,7 @@ fn node_becomes_quiet_then_silent_and_steady_some_time_after_its_return() {
 #[test]
 fn stall_and_election_neither_revive_nor_condemn_a_node() {
     for stall_ms in [400, 3_000, 60_000] {
-        let mut cluster = Cluster::new(SCHEMA);
+        let mut cluster = Cluster::new();
         cluster.run(1_500, &["near"]);
         cluster.now += stall_ms;
         cluster.role = Role::Leader;
@@ -91,7 +91,7 @@ fn stall_and_election_neither_revive_nor_condemn_a_node() {
 
 #[test]
 fn workers_of_a_lost_server_get_time_but_not_the_one_on_its_machine() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     cluster.run(1_100, &["two"]);
     cluster.check("two quiet, far unheard");
     cluster.run(3_900, &["two"]);
@@ -102,7 +102,7 @@ fn workers_of_a_lost_server_get_time_but_not_the_one_on_its_machine() {
 
 #[test]
 fn late_heartbeat_from_a_stalled_server_leaves_a_worker_the_time_for_its_lost_one() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     cluster.run(2_000, &["two"]);
     for server in [NodeId(99), cluster.id("two")] {
         cluster.liveness.record_heartbeats(Via::Server(server), [cluster.id("far")], Timestamp(cluster.now));
@@ -113,7 +113,7 @@ fn late_heartbeat_from_a_stalled_server_leaves_a_worker_the_time_for_its_lost_on
 
 #[test]
 fn worker_of_a_server_without_a_control_plane_keeps_its_instances_and_gets_no_new_ones() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     for _ in 0..8 {
         cluster.run(300, &["two"]);
         cluster.liveness.record_heartbeats(Via::Direct, [cluster.id("two"), cluster.id("far")], Timestamp(cluster.now));
@@ -122,18 +122,17 @@ fn worker_of_a_server_without_a_control_plane_keeps_its_instances_and_gets_no_ne
 }
 
 #[test]
-fn older_server_is_judged_only_once_it_forwards_to_this_one() {
-    let mut cluster = Cluster::new(REBALANCE_SCHEMA - 1);
-    cluster.run(3_000, &["two"]);
-    cluster.check("two unheard, far unheard");
-    cluster.role = Role::Leader;
-    cluster.run(1_200, &["two"]);
-    cluster.check("two quiet, far unheard");
+fn an_unsupported_worker_is_silent_although_it_reports() {
+    let mut cluster = Cluster::new();
+    let (node, facts) = (cluster.id("near"), fixture::worker("near", 3, state::command::OLDEST_PEER_SCHEMA - 1));
+    fixture::apply(&mut cluster.state, state::command::CommandV1::UpdateNode(state::command::UpdateNode { at: Timestamp(1), node, facts }));
+    cluster.run(100, &[]);
+    cluster.check("near silent");
 }
 
 #[test]
 fn no_time_passes_for_a_server_that_is_cut_off() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     cluster.role = Role::Leaderless;
     cluster.run(60_000, &ALL[1..]);
     cluster.role = Role::Leader;
@@ -143,7 +142,7 @@ fn no_time_passes_for_a_server_that_is_cut_off() {
 
 #[test]
 fn mass_silence_ends_after_a_while() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     cluster.run(30_000, &["near", "lone"]);
     cluster.check("near silent, lone silent, mass");
     cluster.run(100, &["near", "lone"]);
@@ -155,7 +154,7 @@ fn mass_silence_ends_after_a_while() {
 
 #[test]
 fn restarted_server_knows_no_node_until_it_hears_it() {
-    let mut cluster = Cluster::new(SCHEMA);
+    let mut cluster = Cluster::new();
     cluster.liveness = Liveness::new(NodeId(1), Timestamp(cluster.now));
     cluster.run(3_000, &["far"]);
     cluster.check("one new, two new, near new, lone new, far unheard");
@@ -166,7 +165,7 @@ fn restarted_server_knows_no_node_until_it_hears_it() {
 #[test]
 fn slow_node_is_missed_later_and_silent_after_the_same_time() {
     let slow = |name: &str| {
-        let mut cluster = Cluster::new(SCHEMA);
+        let mut cluster = Cluster::new();
         cluster.liveness.set_pace(cluster.id(name), Pace::Slow);
         cluster
     };

@@ -15,7 +15,6 @@ use state::{
 
 use super::StateView;
 
-/// The command line of 0.1 reads the part before the semicolon.
 const SILENT_NODE_MESSAGE: &str = "its node is silent, but it may still serve requests";
 
 const REPLACED_MESSAGE: &str = "its node is silent; other instances replaced it";

@@ -33,8 +33,6 @@ pub fn add_faults(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubject
     for (node, fault) in view.observed.faults.iter().filter_map(|(node, fault)| Some((view.state.node(*node)?, fault))) {
         let local: BTreeSet<_> = running().filter(|one| one.node == node.id).map(|one| &one.instance.component.component).collect();
         let (state, effect) = match fault.kind {
-            FaultKind::Stale if routed().next().is_some() => (WhyState::Blocks, "requests may get outdated routes and `auth` at"),
-            FaultKind::Stale => (WhyState::Warns, "an outdated revision may run on"),
             FaultKind::Isolated if routed().any(|spec| !local.contains(&spec.name)) => (WhyState::Blocks, "requests fail if they enter at"),
             FaultKind::Isolated | FaultKind::Duplicated if !local.is_empty() => (WhyState::Warns, "it runs on"),
             _ => continue,

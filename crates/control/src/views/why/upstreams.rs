@@ -1,4 +1,4 @@
-//! What `why` adds about upstreams: the state of each target, and nodes that are too old.
+//! What `why` adds about upstreams: the state of each target.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,6 @@ pub fn add_targets(answer: &mut WhyAnswer, view: &StateView, subject: &WhySubjec
         for component in upstreams().filter(|component| subject.component.as_ref().is_none_or(|name| *name == component.name)) {
             let failures = failures.get(&component.name).into_iter().flatten().filter(|failure| failure.revision == revision.number);
             steps.extend(target_steps(view, revision, component, &failures.collect::<Vec<_>>(), is_routed));
-        }
-        if is_routed && upstreams().next().is_some() {
-            steps.extend(crate::older_nodes::why::gateway_without_upstreams(view));
         }
     }
     let first = |state| steps.iter().find(|step| step.state == state).map(|step| step.text.clone());
@@ -63,32 +60,4 @@ fn target_steps(
     failed
         .chain(healthy.map(|target| step("target", WhyState::Passes, format!("{id} of {}: {target} is in use", revision.number))))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use model::id::NodeId;
-    use state::command::{Change, Deploy, SCHEMA, UPSTREAM_SCHEMA};
-
-    use super::*;
-    use crate::{
-        admission::links::tests::app,
-        views::{fixture, why::of_app},
-    };
-
-    #[test]
-    fn an_older_worker_that_joins_later_gets_no_instance_and_is_named() {
-        for (schema, expected) in [(SCHEMA, (2, false)), (UPSTREAM_SCHEMA - 1, (1, true))] {
-            let mut state = fixture::founded_with(SCHEMA);
-            let deploy = Deploy::of(&app("shop", "web: {upstream: {targets: ['http://old.example']}}")).expect("it needs no digest");
-            fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy)));
-            fixture::join(&mut state, fixture::worker("two", 3, schema));
-            fixture::apply_plan(&mut state);
-            let nodes: BTreeSet<NodeId> = state.placements().map(|placement| placement.node).collect();
-            let view = StateView { state, ..fixture::state_view(&[]) };
-            let (mut answer, subject) = of_app(&view, "shop", |_| Ok(())).expect("it exists");
-            add_targets(&mut answer, &view, &subject);
-            assert_eq!((nodes.len(), answer.steps.iter().any(|step| step.text.starts_with("two runs shoal"))), expected);
-        }
-    }
 }

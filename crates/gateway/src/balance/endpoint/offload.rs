@@ -51,7 +51,7 @@ impl EndpointSet {
         if takes_first && let Some(node) = enter(first) {
             return Some(node);
         }
-        // A node of 0.4 never reports its load. It looks idle next to nodes that do, and would get twice its share.
+        // A node without a recent report looks idle next to nodes that have one, and would get twice its share.
         let is_comparable = reported(second).is_some() || reported(first).is_none();
         if is_comparable && helps(second) { enter(second) } else { None }
     }

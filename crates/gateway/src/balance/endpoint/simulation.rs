@@ -1,7 +1,6 @@
 //! Simulates many gateways in virtual time. Each chooses endpoints with a real [`EndpointSet`], and learns only from responses.
 //!
-//! A request needs one core for an exponentially distributed time, and waits until its node has a free core. Gateways of 0.4
-//! compare local and remote counts directly, and report no load.
+//! A request needs one core for an exponentially distributed time, and waits until its node has a free core.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,10 +23,9 @@ struct Machine {
     request_micros: u64,
     /// The requests that fail at once.
     failing_percent: usize,
-    is_old: bool,
 }
 
-const BUSY: Machine = Machine { clients: 24, pause_micros: 500, cores: 2, request_micros: 10_000, failing_percent: 0, is_old: false };
+const BUSY: Machine = Machine { clients: 24, pause_micros: 500, cores: 2, request_micros: 10_000, failing_percent: 0 };
 const IDLE: Machine = Machine { clients: 0, ..BUSY };
 
 struct Node {
@@ -67,15 +65,6 @@ fn exponential(mean: u64) -> u64 {
     (-((random::below(1 << 30) + 1) as f64 / f64::from(1 << 30)).ln() * mean as f64) as u64
 }
 
-impl Node {
-    fn pick(&self, now: u64) -> Option<Arc<EndpointState>> {
-        if !self.machine.is_old || self.set.local_load().requests < 4 * self.machine.cores {
-            return self.set.pick(now);
-        }
-        pick_preferred(&[self.set.locals(), &self.set.remotes().load().endpoints].concat(), Preference::Normal, &[], now)
-    }
-}
-
 impl Cluster {
     /// Runs so many machines of each kind.
     fn run(kinds: &[(usize, Machine)]) -> Self {
@@ -112,7 +101,7 @@ impl Cluster {
         match event {
             Event::Send(entry) if self.nodes[entry].machine.clients == 0 => {}
             Event::Send(entry) => {
-                let endpoint = self.nodes[entry].pick(self.now).expect("there is room");
+                let endpoint = self.nodes[entry].set.pick(self.now).expect("there is room");
                 let (node, delay) = match endpoint.target.location {
                     EndpointLocation::Local { .. } => (entry, 0),
                     EndpointLocation::Node(id) => (self.nodes[entry].others[id.0 as usize - 1], HOP_MICROS),
@@ -128,7 +117,7 @@ impl Cluster {
             }
             Event::Finish(call) => {
                 let node = &mut self.nodes[call.node];
-                let load = (!node.machine.is_old).then(|| node.set.local_load());
+                let load = Some(node.set.local_load());
                 node.set.locals()[0].record_local_result(call.has_failed);
                 node.set.locals()[0].leave();
                 node.running -= 1;
@@ -189,7 +178,6 @@ fn equally_busy_nodes_keep_their_requests() {
             check(&format!("forwarded by {nodes} nodes at {request_micros} µs"), cluster.forwarded_percent(), ..10.0);
         }
     }
-    check("forwarded by 0.4", Cluster::run(&[(3, Machine { is_old: true, ..BUSY })]).forwarded_percent(), 90.0..);
 }
 
 #[test]
@@ -263,15 +251,4 @@ fn notices_that_other_nodes_have_become_idle() {
     cluster.nodes[1..].iter_mut().for_each(|node| node.machine = IDLE);
     cluster.measure(2 * SECOND);
     check("forwarded after two seconds", cluster.forwarded_percent(), 50.0..);
-}
-
-#[test]
-fn nodes_of_0_4_get_their_share() {
-    check("forwarded to 0.4", Cluster::run(&[(1, BUSY), (2, Machine { is_old: true, ..IDLE })]).forwarded_percent(), 50.0..);
-    for (new, old) in [(1, 2), (2, 1), (10, 10), (19, 1)] {
-        let cluster = Cluster::run(&[(new, BUSY), (old, Machine { is_old: true, ..BUSY })]);
-        check(&format!("slowdown of {new} new and {old} old nodes"), cluster.slowdown(|_| true), ..1.1);
-        check("on the new nodes", cluster.slowdown(|call| call.node < new), ..2.0);
-        check("on the old nodes", cluster.slowdown(|call| call.node >= new), ..2.0);
-    }
 }

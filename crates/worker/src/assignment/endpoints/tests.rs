@@ -113,7 +113,7 @@ fn restores_saved_table() {
         EndpointUpdate { whole: false, ..whole(7, &[], &[ready("hello/web", &[(3, 2)])]) },
     ] {
         table.update(update).unwrap();
-        journal.save(table.clone(), journal::WriteMode::Append).unwrap();
+        journal.save(table.clone()).unwrap();
         assert_eq!(EndpointTable::load(&path).unwrap(), Some(table.snapshot()));
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 3);

@@ -25,7 +25,6 @@ use tokio::{
 use crate::{
     control_plane::connection::ControlPlaneTransport,
     limits::{PULL_MAX, PULL_RETRY_PAUSE, PULLS_IMMEDIATE_MAX, PULLS_WAITING_MAX, WATCH_PAUSE},
-    older_nodes::pulls::idle_turn,
 };
 
 pub struct Pulls {
@@ -152,12 +151,7 @@ impl<'a> Puller<'a> {
     /// Renews the leases of `holding`, and takes up to `room` messages, each with the crashes of workers that held it.
     pub async fn pull(&mut self, holding: BTreeSet<u64>, room: usize) -> Result<Vec<(Delivery, u32)>, StoreError> {
         let Pulls { transport, process, waiting, immediate, .. } = self.pulls;
-        let permit = match self.last {
-            _ if room == 0 => None,
-            _ if self.has_lease => waiting.try_acquire().ok(),
-            LastPull::Answered(topic) => idle_turn(topic, waiting).await,
-            LastPull::Failed(_) => None,
-        };
+        let permit = (room > 0 && self.has_lease).then(|| waiting.try_acquire().ok()).flatten();
         let options = PullOptions { process: *process, may_wait: permit.is_some() };
         let _permit = if permit.is_some() { permit } else { immediate.acquire().await.ok() };
         let is_holding = !holding.is_empty();

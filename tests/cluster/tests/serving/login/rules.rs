@@ -1,9 +1,8 @@
-//! Changes of the rules, older clients, and restores.
+//! Changes of the rules, and restores.
 
 use std::process::Command;
 
-use cluster_tests::{binary, node::Node, raw};
-use http_body_util::Full;
+use cluster_tests::{binary, node::Node};
 use serde_json::{Value, json};
 
 use super::{
@@ -20,24 +19,10 @@ async fn node_with_login(issuer: &Issuer) -> (Node, String) {
     (node, token)
 }
 
-async fn cluster_for(node: &Node, agent: &str) -> Value {
-    let request = http::Request::get("/v1/settings").header("host", "localhost").header("user-agent", agent);
-    let answer = raw::send(&node.api, request.body(Full::default()).unwrap()).await.unwrap();
-    serde_json::from_str::<Value>(&answer.body).unwrap()["cluster"].take()
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_revokes_logins_unannounced() {
     let issuer = Issuer::start().await;
     let (node, token) = node_with_login(&issuer).await;
-    assert_eq!(cluster_for(&node, "shoal/0.4.0").await["spec"]["logins"][0]["name"], "ci");
-    let old = cluster_for(&node, "shoal/0.3.0").await;
-    assert_eq!(old["spec"], json!({}), "0.3 rejects unknown fields");
-    let request = http::Request::post("/v1/apply").header("host", "localhost").header("content-type", "application/json");
-    let body = json!({"documents": [{"kind": "Cluster", "metadata": old["metadata"], "spec": old["spec"]}]});
-    let answer = raw::send(&node.api, request.body(Full::from(body.to_string())).unwrap()).await.unwrap();
-    assert!(answer.body.contains("would remove `logins`"), "{answer:?}");
-
     for (fields, revokes) in [("claims: {repository_id: 74}, ttl: 2h", false), ("claims: {repository_id: 75}", true)] {
         let file = node.write("cluster.yaml", &cluster_manifest(&rule("ci", &issuer.url, fields)));
         for command in ["plan", "apply"] {
