@@ -8,6 +8,7 @@ mod layers;
 pub mod links;
 mod mask;
 pub mod offence;
+mod old_releases;
 mod sizes;
 mod words;
 
@@ -33,6 +34,7 @@ pub fn run(root: &Path) -> Result<()> {
     let mut offences = layers::check(&layers::Graph::read(&metadata)?);
     offences.extend(code::check(&files));
     offences.extend(cycles::check(&files));
+    offences.extend(old_releases::check(&files));
     offences.extend(sizes::check(&files));
     offences.extend(words::check(&files));
     if root.join(".git").exists() {
