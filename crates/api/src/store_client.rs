@@ -4,10 +4,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
+use antidote::Mutex;
 use futures_util::future::join_all;
 use model::{
     data_parts::DataKind,
@@ -120,7 +121,7 @@ impl StoreClient {
 
     fn queues(&self, target: &Target) -> Arc<Queues> {
         let backend = self.0.locate.get().and_then(|locate| locate(target));
-        let mut all = self.0.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.queues.lock();
         // Most are of deleted Stores then.
         if all.len() > 2 * BUCKETS_MAX {
             all.clear();
@@ -384,10 +385,10 @@ mod tests {
     /// Fails with the given errors first, and records the session and the size of every attempt. Never answers a batch with a link.
     #[derive(Default)]
     struct Flaky {
-        errors: std::sync::Mutex<Vec<StoreError>>,
-        attempts: std::sync::Mutex<Vec<(Session, usize)>>,
+        errors: antidote::Mutex<Vec<StoreError>>,
+        attempts: antidote::Mutex<Vec<(Session, usize)>>,
         /// The result of each request.
-        refusal: std::sync::Mutex<Option<StoreError>>,
+        refusal: antidote::Mutex<Option<StoreError>>,
     }
 
     impl StoreTransport for Flaky {
@@ -395,9 +396,9 @@ mod tests {
             if batch.requests.iter().any(|(target, _)| matches!(**target, Target::Link { .. })) {
                 return Box::pin(std::future::pending());
             }
-            self.attempts.lock().unwrap().push((batch.session, batch.requests.len()));
-            let error = self.errors.lock().unwrap().pop();
-            let result = self.refusal.lock().unwrap().clone().map_or(Ok(Vec::new()), Err);
+            self.attempts.lock().push((batch.session, batch.requests.len()));
+            let error = self.errors.lock().pop();
+            let result = self.refusal.lock().clone().map_or(Ok(Vec::new()), Err);
             Box::pin(std::future::ready(error.map_or_else(|| Ok(vec![result; batch.requests.len()]), Err)))
         }
 
@@ -416,7 +417,7 @@ mod tests {
     /// `errors` are in the order of their attempts.
     fn bucket(mut errors: Vec<StoreError>) -> (TargetClient, Arc<Flaky>) {
         errors.reverse();
-        let transport = Arc::new(Flaky { errors: errors.into(), ..Flaky::default() });
+        let transport = Arc::new(Flaky { errors: Mutex::new(errors), ..Flaky::default() });
         let client = StoreClient::new(transport.clone());
         (client.target(Target::Bucket(BucketId::parse("a/b", &Name::default_namespace()).unwrap())), transport)
     }
@@ -426,7 +427,7 @@ mod tests {
         let (bucket, transport) = bucket(vec![StoreError::InDoubt(String::new()), StoreError::Unavailable(String::new())]);
         let results = join_all((0..10).map(|_| bucket.write(vec![Write::set("a", "1")]))).await;
         assert!(results.iter().all(Result::is_ok), "{results:?}");
-        let attempts = transport.attempts.lock().unwrap();
+        let attempts = transport.attempts.lock();
         assert_eq!(*attempts, [(attempts[0].0, 10); 3]);
     }
 
@@ -442,7 +443,7 @@ mod tests {
     async fn a_database_that_is_away_does_not_end_the_doubt_either() {
         let (doubt, away) = (StoreError::InDoubt("lost".to_owned()), StoreError::Provider("away".to_owned()));
         let (bucket, transport) = bucket(vec![doubt.clone()]);
-        *transport.refusal.lock().unwrap() = Some(away.clone());
+        *transport.refusal.lock() = Some(away.clone());
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(doubt));
         assert_eq!(bucket.write(vec![Write::set("a", "1")]).await, Err(away));
     }

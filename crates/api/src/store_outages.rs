@@ -1,11 +1,8 @@
 //! Which components have lately met a Store or a Queue that was away. An attempt that failed then says nothing about its message or task.
 
-use std::{
-    collections::BTreeMap,
-    pin::pin,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, pin::pin};
 
+use antidote::Mutex;
 use model::id::ComponentId;
 use storage::{StoreError, wire::Target};
 use tokio::time::{Instant, timeout};
@@ -36,12 +33,12 @@ impl Outages {
     }
 
     pub(crate) fn since(&self, component: &ComponentId, since: Instant) -> Option<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         all.get(component).filter(|(at, _)| *at >= since && at.elapsed() < STORE_OUTAGE_KEPT).map(|(_, why)| why.clone())
     }
 
     fn record(&self, component: &ComponentId, why: String) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         if all.insert(component.clone(), (Instant::now(), why)).is_none() {
             all.retain(|_, (at, _)| at.elapsed() < STORE_OUTAGE_KEPT);
         }

@@ -4,10 +4,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::SystemTime,
 };
 
+use antidote::Mutex;
 use model::Code;
 use tokio::sync::watch;
 
@@ -69,7 +70,7 @@ impl CertificateStore {
         let found = read.map_err(|error| store.unusable(error.to_string()))?;
         let empty = found.is_empty();
         store.update(found);
-        let state = store.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = store.state.lock();
         match state.valid.is_empty() {
             false => Ok(()),
             true if empty => Err(store.unusable("it contains no certificate with its key".to_owned())),
@@ -100,7 +101,7 @@ impl CertificateStore {
         match pair_files::read_pairs(&self.directory) {
             Ok(found) => self.update(found),
             Err(error) => {
-                let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut state = self.state.lock();
                 let why = error.to_string();
                 if state.unreadable.as_ref() != Some(&why) {
                     tracing::error!(error.code = Code::E0513.as_str(), directory = %self.directory.display(), error = why, "cannot read the certificate directory; the loaded certificates stay in use");
@@ -112,7 +113,7 @@ impl CertificateStore {
 
     /// Takes over the pairs and publishes the bundle if it changed.
     fn update(&self, found: PairsByName) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.unreadable = None;
         state.remove_missing(&found.keys().cloned().collect());
         for (name, pair) in found {

@@ -31,7 +31,7 @@ pub(crate) async fn refuse_omitted_settings(documents: &Documents, session: &Ses
     for document in all() {
         let (object, omitted) = match document {
             Document::Cluster(new) => {
-                let stored = client.settings().await?.map(|settings| settings.cluster.spec).unwrap_or_default();
+                let stored = client.settings().await?.cluster.spec;
                 ("cluster".to_owned(), new.omitted.keep(&mut new.spec.clone(), &stored))
             }
             Document::Namespace(new) => {

@@ -1,10 +1,8 @@
 //! Watches an app until its rollout has ended or the timeout expires. Reconnects when a server is lost.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use antidote::Mutex;
 use api::v1::{AppView, ReleaseStage, WatchEvent};
 use model::{
     Code,
@@ -88,12 +86,12 @@ impl Deadline {
     }
 
     pub fn at(&self) -> Instant {
-        *self.at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.at.lock()
     }
 
     fn allow_stage(&self, length: Duration) {
         if self.is_extensible {
-            let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut at = self.at.lock();
             *at = (*at).max(Instant::now() + length.min(STAGE_LENGTH_MAX) + DEFAULT_TIMEOUT);
         }
     }

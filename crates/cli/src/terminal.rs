@@ -3,12 +3,10 @@
 use std::{
     fmt::Display,
     io::{self, IsTerminal, Write},
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
+use antidote::Mutex;
 use indicatif::{ProgressBar, WeakProgressBar};
 
 pub use crate::output::style::{Style, paint};
@@ -116,7 +114,7 @@ impl Terminal {
     /// A line that the next output overwrites. Only on a terminal.
     pub fn live(&self, text: &str) {
         if self.live && !self.quiet {
-            let mut shown = self.live_line.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut shown = self.live_line.lock();
             let _ = write!(io::stderr().lock(), "\r\x1b[K{}", sanitize_line(text)).and_then(|()| io::stderr().flush());
             *shown = true;
         }
@@ -147,12 +145,12 @@ impl Terminal {
     /// While `bar` exists, other output appears above it.
     pub(crate) fn print_above(&self, bar: &ProgressBar) {
         self.clear_live_line();
-        *self.bar.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = bar.downgrade();
+        *self.bar.lock() = bar.downgrade();
     }
 
     fn on_clear_line<T>(&self, write: impl FnOnce() -> T) -> T {
         self.clear_live_line();
-        let bar = self.bar.lock().unwrap_or_else(std::sync::PoisonError::into_inner).upgrade();
+        let bar = self.bar.lock().upgrade();
         match bar.filter(|bar| bar.position() > 0) {
             Some(bar) => bar.suspend(write),
             None => write(),
@@ -160,7 +158,7 @@ impl Terminal {
     }
 
     fn clear_live_line(&self) {
-        let mut shown = self.live_line.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut shown = self.live_line.lock();
         if std::mem::take(&mut *shown) {
             let _ = write!(io::stderr().lock(), "\r\x1b[K").and_then(|()| io::stderr().flush());
         }

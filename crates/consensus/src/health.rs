@@ -2,9 +2,10 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
+use antidote::Mutex;
 use tokio::sync::watch;
 
 use crate::log_guard::LogFault;
@@ -38,11 +39,11 @@ impl HealthStatus {
 
     /// Without a successful snapshot the log only grows.
     pub(crate) fn set_snapshot_error(&self, error: Option<String>) {
-        *self.snapshot_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+        *self.snapshot_error.lock() = error;
     }
 
     pub(crate) fn snapshot_error(&self) -> Option<String> {
-        self.snapshot_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.snapshot_error.lock().clone()
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Health> {

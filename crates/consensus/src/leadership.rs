@@ -1,6 +1,6 @@
 //! Publishes openraft's metrics as [`Leadership`], [`Membership`] and health.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use openraft::{AsyncRuntime, RaftMetrics, ServerState, alias::WatchReceiverOf, async_runtime::watch::WatchReceiver};
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ pub(crate) async fn publish_metrics<R: AsyncRuntime>(
         }
         let (leadership, membership, ended) = {
             let metrics = metrics.borrow_and_update();
-            let term = *shared.term.lock().unwrap_or_else(PoisonError::into_inner);
+            let term = *shared.term.lock();
             let ended = metrics.running_state.as_ref().err().map(ToString::to_string);
             let membership = membership_of(&metrics.membership_config);
             if *published.membership.borrow() != membership {

@@ -1,11 +1,8 @@
 //! [`Member`]: one running member of a Raft group, for any state machine.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use bytes::Bytes;
 use openraft::AsyncRuntime;
 use tokio::sync::{Semaphore, watch};
@@ -57,7 +54,7 @@ impl<R: AsyncRuntime> Member<R> {
         // Proposals that are still in flight return `Unknown`.
         let _ = R::timeout(Duration::from_millis(SHUTDOWN_MS_MAX), self.proposals.wait_idle()).await;
         self.status.stop();
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         match thread {
             Some(thread) => {
                 if R::timeout(Duration::from_millis(CLOSE_MS_MAX), thread.stop()).await.is_err() {

@@ -1,10 +1,8 @@
 //! What a member knows about its group beyond openraft's state. Its senders, its message handler and its timer share it.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use antidote::{Mutex, MutexGuard};
 use openraft::{AsyncRuntime, Instant, RaftMetrics, ServerState};
 
 use crate::{
@@ -37,13 +35,13 @@ impl<R: AsyncRuntime> Observations<R> {
 
     /// The detector at the current time.
     pub(crate) fn detector(&self) -> MutexGuard<'_, FailureDetector> {
-        let mut detector = locked(&self.detector);
+        let mut detector = self.detector.lock();
         detector.set_time(self.started.elapsed());
         detector
     }
 
     pub(crate) fn guard(&self) -> MutexGuard<'_, LogGuard> {
-        locked(&self.guard)
+        self.guard.lock()
     }
 
     pub(crate) fn running_time(&self) -> Duration {
@@ -60,16 +58,16 @@ impl<R: AsyncRuntime> Observations<R> {
     }
 
     pub(crate) fn leader_vote(&self) -> Option<Vote> {
-        *locked(&self.leader_vote)
+        *self.leader_vote.lock()
     }
 
     /// The time since a leader's last message or, if that is shorter, since a majority responded to this member.
     pub(crate) fn quorum_silence(&self) -> Option<Duration> {
-        locked(&self.quorum_contact).map(|at| at.elapsed())
+        self.quorum_contact.lock().map(|at| at.elapsed())
     }
 
     pub(crate) fn record_quorum_contact(&self, at: R::Instant) {
-        let mut contact = locked(&self.quorum_contact);
+        let mut contact = self.quorum_contact.lock();
         *contact = Some(at).max(*contact);
     }
 
@@ -81,7 +79,7 @@ impl<R: AsyncRuntime> Observations<R> {
 
     pub(crate) fn observe(&self, metrics: &RaftMetrics<Types<R>>) {
         if metrics.vote.committed {
-            *locked(&self.leader_vote) = Some(from_raft_vote(&metrics.vote));
+            *self.leader_vote.lock() = Some(from_raft_vote(&metrics.vote));
         }
         if metrics.state != ServerState::Leader {
             return;
@@ -95,8 +93,4 @@ impl<R: AsyncRuntime> Observations<R> {
             guard.acknowledge(*member, matched.as_ref().map(from_raft_log_id), committed);
         }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

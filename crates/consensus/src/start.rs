@@ -1,12 +1,8 @@
 //! Startup of a member: directory, snapshots, log, then openraft. Initialization of a new group.
 
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use futures_util::future::BoxFuture;
 use openraft::{AsyncRuntime, Raft};
 use openraft_rt_tokio::TokioRuntime;

@@ -6,11 +6,12 @@ pub(crate) mod forwarded;
 use std::{
     collections::VecDeque,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
@@ -101,7 +102,7 @@ pub struct Transfer(Arc<Exchange>);
 impl Transfer {
     /// Names the target of the next attempt, as in [`crate::RouteRule::targets`], for [`crate::Handle::abort_transfers`].
     pub fn set_target(&self, target: Arc<str>) {
-        *self.0.upstream_target.lock().unwrap_or_else(PoisonError::into_inner) = Some(target);
+        *self.0.upstream_target.lock() = Some(target);
     }
 }
 
@@ -434,8 +435,7 @@ impl ReplayBody {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReplayState> {
-        // Every change is a single step, so a panic leaves the state consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,13 +5,14 @@ use std::{
     borrow::Cow,
     net::IpAddr,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     task::Context,
     time::{Duration, SystemTime},
 };
 
+use antidote::Mutex;
 use futures_util::task::AtomicWaker;
 use http::{HeaderValue, Method, Uri, Version};
 use tokio::time::Instant;
@@ -156,14 +157,14 @@ impl Exchange {
     pub(crate) fn set_endpoint(&self, endpoint: Arc<EndpointState>) {
         if let Err(endpoint) = self.first_endpoint.set(endpoint) {
             let last = self.retry_endpoint.get_or_init(|| Mutex::new(endpoint.clone()));
-            *last.lock().unwrap_or_else(PoisonError::into_inner) = endpoint;
+            *last.lock() = endpoint;
         }
     }
 
     /// The endpoint of the last attempt.
     pub(crate) fn endpoint(&self) -> Option<Cow<'_, Arc<EndpointState>>> {
         match self.retry_endpoint.get() {
-            Some(last) => Some(Cow::Owned(last.lock().unwrap_or_else(PoisonError::into_inner).clone())),
+            Some(last) => Some(Cow::Owned(last.lock().clone())),
             None => self.first_endpoint.get().map(Cow::Borrowed),
         }
     }
@@ -177,7 +178,7 @@ impl Exchange {
     pub(crate) fn is_aborted_by(&self, endpoint: &EndpointState) -> bool {
         endpoint.is_aborted()
             || endpoint.removed_targets().is_some_and(|removed| {
-                let own = self.upstream_target.lock().unwrap_or_else(PoisonError::into_inner);
+                let own = self.upstream_target.lock();
                 removed.iter().any(|target| own.as_deref() == Some(target.as_str()))
             })
     }
@@ -222,9 +223,7 @@ impl Exchange {
 
     /// Whether the next `chunk` of the request body may be forwarded.
     pub(crate) fn admits_chunk(&self, chunk: &[u8]) -> bool {
-        self.form
-            .get()
-            .is_none_or(|form| form.lock().unwrap_or_else(PoisonError::into_inner).as_mut().is_none_or(|form| form.admits(chunk)))
+        self.form.get().is_none_or(|form| form.lock().as_mut().is_none_or(|form| form.admits(chunk)))
     }
 
     /// Whether a failure may be that of a client whose body is slow, broken or too large.

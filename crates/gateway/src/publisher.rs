@@ -3,10 +3,11 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
+use antidote::Mutex;
 use arc_swap::{ArcSwap, Guard};
 use model::{
     id::{AppId, ComponentId, NodeId},
@@ -90,7 +91,7 @@ impl Publisher {
     }
 
     pub(crate) fn set_propagation_delay(&self, delay: Duration) {
-        self.registry().propagation_micros = delay.as_micros() as u64;
+        self.registry.lock().propagation_micros = delay.as_micros() as u64;
     }
 
     /// Changes with every table published from now on.
@@ -110,7 +111,7 @@ impl Publisher {
 
     /// The counts of the releases that had requests or crashes, in order of app.
     pub(crate) fn release_reports(&self, crashes_of: CrashesOf<'_>) -> Vec<ReleaseReport> {
-        let mut reports: Vec<_> = self.registry().releases.iter().filter_map(|(app, counts)| counts.report(app, crashes_of)).collect();
+        let mut reports: Vec<_> = self.registry.lock().releases.iter().filter_map(|(app, counts)| counts.report(app, crashes_of)).collect();
         reports.sort_by(|one, other| one.app.cmp(&other.app));
         reports
     }
@@ -127,7 +128,7 @@ impl Publisher {
     /// Makes `component`, which has a request, a part of [`Self::load_stats`].
     pub(crate) fn report_load_of(&self, component: &ComponentState) {
         if !component.is_reported.load(Ordering::SeqCst) {
-            let mut registry = self.registry();
+            let mut registry = self.registry.lock();
             component.is_reported.store(true, Ordering::SeqCst);
             registry.report(&component.id.app);
         }
@@ -135,7 +136,7 @@ impl Publisher {
 
     /// Replaces the table. Requests under way keep theirs; queued requests are routed again. Returns whether a changed app requires TLS.
     pub(crate) fn publish(&self, table: Arc<RoutingTable>, room_of: RoomOf<'_>) -> bool {
-        let mut registry = self.registry();
+        let mut registry = self.registry.lock();
         let before = self.live.load_full();
         let mut changed = table.apps_changed_since(&before.table);
         changed.extend(registry.sweep());
@@ -192,7 +193,7 @@ impl Publisher {
     /// Replaces the ready instances on other nodes without a new table. Queued requests are admitted, or refused where
     /// the queue length is now 0. Those of other gateways learn of the change too.
     pub(crate) fn set_remote_endpoints(&self, changed: Vec<RemoteEndpoints>) {
-        let mut registry = self.registry();
+        let mut registry = self.registry.lock();
         let mut has_waiters = false;
         for remote in changed {
             let component = registry.apps.get(&remote.component.app).and_then(|app| app.components.get(&remote.component)).cloned();
@@ -210,20 +211,20 @@ impl Publisher {
 
     /// Queued requests are admitted when a region can be reached again.
     pub(crate) fn set_round_trip(&self, region: &str, round_trip: Option<Duration>) {
-        let mut registry = self.registry();
+        let mut registry = self.registry.lock();
         if far_region(&mut registry.regions, region).set_round_trip(round_trip) {
             registry.apps.values().flat_map(|app| app.components.values()).for_each(|component| component.admit_waiting());
         }
     }
 
     pub(crate) fn set_unreached(&self, node: NodeId, unreached: bool) {
-        self.registry().nodes.get(&node).inspect(|health| health.set_unreached(unreached));
+        self.registry.lock().nodes.get(&node).inspect(|health| health.set_unreached(unreached));
     }
 
     /// Whether `component` has instances, here or on other nodes.
     pub(crate) fn has_component(&self, component: &ComponentId) -> bool {
         let has_it = |app: &AppState| app.components.contains_key(component) || app.remotes.keys().any(|(remote, _)| remote == component);
-        self.registry().apps.get(&component.app).is_some_and(has_it)
+        self.registry.lock().apps.get(&component.app).is_some_and(has_it)
     }
 
     /// Requests in flight at one instance, also when it left the table.
@@ -233,17 +234,17 @@ impl Publisher {
 
     /// The counters of one instance.
     pub(crate) fn endpoint_stats(&self, target: &Target) -> Option<EndpointStats> {
-        self.registry().endpoint(target).map(|endpoint| endpoint.stats())
+        self.registry.lock().endpoint(target).map(|endpoint| endpoint.stats())
     }
 
     /// One instance, while the table or a request has it.
     pub(crate) fn endpoint(&self, target: &Target) -> Option<Arc<EndpointState>> {
-        self.registry().endpoint(target).cloned()
+        self.registry.lock().endpoint(target).cloned()
     }
 
     /// The load of the components whose app has instances here, or has had requests at this gateway lately.
     pub(crate) fn load_stats(&self) -> Vec<LoadStats> {
-        let Registry { apps, reported, .. } = &mut *self.registry();
+        let Registry { apps, reported, .. } = &mut *self.registry.lock();
         let now = clock::now();
         let mut stats: Vec<LoadStats> = Vec::new();
         reported.retain(|app, last| {
@@ -268,7 +269,7 @@ impl Publisher {
     /// because its requests may belong to the new table.
     pub(crate) fn abort_requests(&self, target: &Target) -> u32 {
         // Held to the end, so that no new table adds the instance meanwhile.
-        let registry = self.registry();
+        let registry = self.registry.lock();
         let Some(endpoint) = registry.endpoint(target).filter(|endpoint| endpoint.withdrawn_at() > 0) else { return 0 };
         endpoint.abort();
         endpoint.in_flight()
@@ -276,7 +277,7 @@ impl Publisher {
 
     /// Does nothing when the current table has the instance.
     pub(crate) fn abort_transfers(&self, target: &Target, removed_targets: Vec<String>) {
-        if let Some(endpoint) = self.registry().endpoint(target).filter(|endpoint| endpoint.withdrawn_at() > 0) {
+        if let Some(endpoint) = self.registry.lock().endpoint(target).filter(|endpoint| endpoint.withdrawn_at() > 0) {
             endpoint.abort_transfers(removed_targets);
         }
     }
@@ -284,10 +285,6 @@ impl Publisher {
     /// Wakes queued requests without a new table: other state that they check has changed.
     pub(crate) fn wake_waiters(&self) {
         self.changed.send_replace(());
-    }
-
-    fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,13 +2,11 @@
 //! must never parse a line.
 
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::Instant,
 };
 
+use antidote::{Mutex, MutexGuard};
 use model::id::ComponentId;
 
 use crate::limits::ACCESS_BYTES_WAITING_MAX;
@@ -92,8 +90,7 @@ impl AccessQueue {
 
 impl Shard {
     fn lines(&self) -> MutexGuard<'_, AccessLines> {
-        // Nothing panics while a line is half added.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

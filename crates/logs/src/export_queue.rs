@@ -10,13 +10,11 @@ use std::{
     io::{self, BufWriter, Write as _},
     ops::Range,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Instant,
 };
 
+use antidote::Mutex;
 use api::v1::LogEntry;
 use tokio::sync::Notify;
 
@@ -126,8 +124,8 @@ impl ExportQueue {
             sent: AtomicU64::new(0),
             dropped: Default::default(),
         };
-        queue.close_batch(&mut queue.lock());
-        queue.publish(&queue.lock());
+        queue.close_batch(&mut queue.files.lock());
+        queue.publish(&queue.files.lock());
         queue
     }
 
@@ -166,7 +164,7 @@ impl ExportQueue {
     /// # Errors
     /// The file of the batch exists but cannot be read. The batch stays in the queue.
     pub fn take(&self, stage: ExportStage) -> io::Result<Option<(ExportBatch, Vec<LogEntry>)>> {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         if stage == ExportStage::Fresh && files.closed[stage as usize].is_empty() {
             self.close_batch(&mut files);
         }
@@ -185,7 +183,7 @@ impl ExportQueue {
 
     /// Returns `batch` to the front of its stage. Blocks on the disk.
     pub fn put_back(&self, batch: ExportBatch) {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         files.closed[batch.stage as usize].push_front(batch);
         self.publish(&files);
     }
@@ -193,7 +191,7 @@ impl ExportQueue {
     /// Moves `batch` to the end of the next stage. Blocks on the disk.
     pub fn set_aside(&self, batch: ExportBatch, refused: RefusedParts) {
         let stage = if batch.stage == ExportStage::Fresh { ExportStage::Search } else { ExportStage::Retry };
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         let batches = &mut files.closed[stage as usize];
         batches.push_back(ExportBatch { stage, refused: Some(refused), ..batch });
         if batches.len() > EXPORT_REFUSED_BATCHES_MAX
@@ -228,7 +226,7 @@ impl ExportQueue {
 
     /// Appends one or more lines of JSON, buffered until [`Self::flush`].
     pub(crate) fn append(&self, lines: &[u8]) {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         for line in split_lines(lines) {
             if self.write_line(&mut files, line).is_err() {
                 self.dropped[DropReason::Disk as usize].fetch_add(1, Relaxed);
@@ -248,7 +246,7 @@ impl ExportQueue {
 
     /// Writes buffered lines to the kernel, and wakes the exporter.
     pub(crate) fn flush(&self) {
-        if let Some(writer) = &mut self.lock().writer {
+        if let Some(writer) = &mut self.files.lock().writer {
             // Lines that never reach the file are counted when their batch is finished.
             let _ = writer.flush();
         }
@@ -300,10 +298,6 @@ impl ExportQueue {
 
     fn path(&self, batch: &ExportBatch) -> PathBuf {
         self.directory.join(format!("{}-{}.ndjson", batch.sequence, batch.lines))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Files> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

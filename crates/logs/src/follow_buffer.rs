@@ -1,11 +1,9 @@
 //! The newest lines, for followers of a log. Owns the limit in lines and bytes, and the count of lines that a lagging
 //! follower missed; must never make the writer wait.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
+use antidote::Mutex;
 use api::v1::LogEntry;
 use tokio::sync::watch;
 
@@ -49,7 +47,7 @@ impl FollowBuffer {
     pub(super) fn is_followed(&self) -> bool {
         let is_followed = self.written.receiver_count() > 0;
         if !is_followed {
-            let mut recent = lock(&self.recent);
+            let mut recent = self.recent.lock();
             recent.evict_until(|recent| recent.lines.is_empty());
         }
         is_followed
@@ -57,7 +55,7 @@ impl FollowBuffer {
 
     /// Sends `entry`, which takes `bytes` in the log file, to every follower.
     pub(super) fn push(&self, entry: LogEntry, bytes: usize) {
-        let mut recent = lock(&self.recent);
+        let mut recent = self.recent.lock();
         recent.lines.push_back((Arc::new(entry), bytes));
         recent.bytes += bytes;
         recent.evict_until(|recent| recent.lines.len() <= FOLLOW_LINES_MAX && recent.bytes <= FOLLOW_BYTES_MAX);
@@ -68,7 +66,7 @@ impl FollowBuffer {
     /// Subscribes from the next line on.
     pub(super) fn follow(&self) -> Follower {
         let written = self.written.subscribe();
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         Follower { next: recent.first + recent.lines.len() as u64, recent: self.recent.clone(), written }
     }
 }
@@ -87,7 +85,7 @@ impl Follower {
     }
 
     fn take(&mut self) -> Option<FollowEvent> {
-        let recent = lock(&self.recent);
+        let recent = self.recent.lock();
         let missed = recent.first.saturating_sub(self.next);
         if missed > 0 {
             self.next = recent.first;
@@ -109,11 +107,6 @@ impl RecentLines {
             self.first += 1;
         }
     }
-}
-
-fn lock(recent: &Mutex<RecentLines>) -> MutexGuard<'_, RecentLines> {
-    // Nothing panics while a change is half done.
-    recent.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -165,7 +158,7 @@ mod tests {
         assert_eq!([next(&mut follower).await, next(&mut follower).await], [format!("missed {}", most - 1 + 6), "line 6".to_owned()]);
         drop(follower);
         assert!(!feed.is_followed());
-        let recent = lock(&feed.recent);
+        let recent = feed.recent.lock();
         assert_eq!((recent.lines.len(), recent.bytes), (0, 0));
     }
 }

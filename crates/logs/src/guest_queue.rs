@@ -4,12 +4,13 @@
 use std::{
     collections::{HashMap, HashSet, VecDeque},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Instant,
 };
 
+use antidote::{Mutex, MutexGuard, RwLock};
 use api::v1::{LogLine, LogStream};
 use model::id::ComponentId;
 use serde::{Deserialize, Serialize};
@@ -82,7 +83,7 @@ pub(super) struct QueuedLines {
 
 impl GuestQueues {
     pub(super) fn new(rate: LogRate) -> Self {
-        Self { rate, map: RwLock::default(), ready: Mutex::default(), waiting_bytes: AtomicUsize::new(0) }
+        Self { rate, map: RwLock::new(HashMap::new()), ready: Mutex::default(), waiting_bytes: AtomicUsize::new(0) }
     }
 
     /// Queues `line`, or counts it as dropped; returns whether it was queued.
@@ -93,7 +94,7 @@ impl GuestQueues {
     /// Whether a task of `component` may write on.
     pub(super) fn has_room(&self, component: &ComponentId) -> bool {
         let is_short = |queue: &Arc<GuestQueue>| queue.lock().queue.len() < TASK_LINES_WAITING;
-        self.waiting_bytes.load(Relaxed) < WAITING_BYTES_MAX / 4 && self.read().get(component).is_none_or(is_short)
+        self.waiting_bytes.load(Relaxed) < WAITING_BYTES_MAX / 4 && self.map.read().get(component).is_none_or(is_short)
     }
 
     /// As [`Self::push`]. A task has no `rate`.
@@ -101,7 +102,7 @@ impl GuestQueues {
         let queue = self.get_or_create(&line.component);
         let (kept, was_ready) = queue.push(line, rate, &self.waiting_bytes);
         if !was_ready {
-            self.ready.lock().unwrap_or_else(PoisonError::into_inner).push(queue);
+            self.ready.lock().push(queue);
         }
         kept
     }
@@ -110,13 +111,13 @@ impl GuestQueues {
     pub(super) fn count_lost(&self, component: &ComponentId) {
         let queue = self.get_or_create(component);
         if !queue.count_lost() {
-            self.ready.lock().unwrap_or_else(PoisonError::into_inner).push(queue);
+            self.ready.lock().push(queue);
         }
     }
 
     /// The queues with lines for the writer, which must call `take` for each.
     pub(super) fn take_ready(&self) -> Vec<Arc<GuestQueue>> {
-        std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.ready.lock())
     }
 
     /// Takes all lines of a queue.
@@ -131,33 +132,29 @@ impl GuestQueues {
 
     /// Dropped lines of `component`.
     pub(super) fn dropped(&self, component: &ComponentId) -> u64 {
-        self.read().get(component).map_or(0, |queue| queue.dropped.load(Relaxed))
+        self.map.read().get(component).map_or(0, |queue| queue.dropped.load(Relaxed))
     }
 
     /// Dropped lines of every component that has any.
     pub(super) fn dropped_by_component(&self) -> Vec<(ComponentId, u64)> {
         let lost = |queue: &Arc<GuestQueue>| (queue.component.clone(), queue.dropped.load(Relaxed));
-        let mut all: Vec<_> = self.read().values().map(lost).filter(|(_, count)| *count > 0).collect();
+        let mut all: Vec<_> = self.map.read().values().map(lost).filter(|(_, count)| *count > 0).collect();
         all.sort_unstable();
         all
     }
 
     /// Removes components that are not `assigned` and have an empty queue.
     pub(super) fn retain(&self, assigned: &HashSet<&ComponentId>) {
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         map.retain(|component, queue| assigned.contains(component) || queue.lock().is_ready);
     }
 
     fn get_or_create(&self, component: &ComponentId) -> Arc<GuestQueue> {
-        if let Some(queue) = self.read().get(component) {
+        if let Some(queue) = self.map.read().get(component) {
             return queue.clone();
         }
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         map.entry(component.clone()).or_insert_with(|| Arc::new(GuestQueue::new(component.clone(), self.rate))).clone()
-    }
-
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, HashMap<ComponentId, Arc<GuestQueue>>> {
-        self.map.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -175,7 +172,7 @@ impl GuestQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, GuestQueueState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Returns whether `line` was queued, and whether the queue was in `ready` before.
@@ -308,9 +305,9 @@ mod tests {
         let stays: ComponentId = "stays/web".parse().unwrap();
         let assigned = HashSet::from([&stays]);
         queues.retain(&assigned);
-        assert_eq!(queues.read().len(), 2, "a line is queued");
+        assert_eq!(queues.map.read().len(), 2, "a line is queued");
         queues.take_ready().iter().for_each(|queue| drop(queues.take(queue)));
         queues.retain(&assigned);
-        assert_eq!(queues.read().keys().collect::<Vec<_>>(), [&stays]);
+        assert_eq!(queues.map.read().keys().collect::<Vec<_>>(), [&stays]);
     }
 }

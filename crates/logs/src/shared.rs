@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
+use antidote::Mutex;
 use model::id::ComponentId;
 
 use crate::{
@@ -66,12 +67,10 @@ impl Shared {
 
     pub(crate) fn count_lost_access(&self, component: Option<ComponentId>, lines: u64) {
         self.access_dropped.fetch_add(lines, Ordering::Relaxed);
-        if let Ok(mut unreported) = self.access_unreported.lock() {
-            *unreported.entry(component).or_default() += lines;
-        }
+        *self.access_unreported.lock().entry(component).or_default() += lines;
     }
 
     pub(crate) fn take_access_unreported(&self) -> BTreeMap<Option<ComponentId>, u64> {
-        self.access_unreported.lock().map(|mut unreported| std::mem::take(&mut *unreported)).unwrap_or_default()
+        std::mem::take(&mut self.access_unreported.lock())
     }
 }

@@ -3,13 +3,11 @@
 use std::{
     future::poll_fn,
     net::IpAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
+use antidote::Mutex;
 use model::{
     problem::chain,
     provider::{ChannelBinding, DatabaseUrl, SslMode},
@@ -28,7 +26,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::{lock::locked, tls, watermarks::Watermarks};
+use crate::{tls, watermarks::Watermarks};
 
 /// How a cluster reaches a database. Has no `Debug`, because of the password.
 #[derive(Clone)]
@@ -147,13 +145,13 @@ impl AddressChoice {
     where
         F: Future<Output = Result<T, String>>,
     {
-        let preferred = *locked(&self.last_connected);
+        let preferred = *self.last_connected.lock();
         addresses.sort_by_key(|address| Some(*address) != preferred);
         let mut reasons = Vec::new();
         for &address in &addresses {
             match timeout(limit, connect(address)).await.unwrap_or_else(|_| Err(format!("no answer in {limit:?}"))) {
                 Ok(connected) => {
-                    *locked(&self.last_connected) = Some(address);
+                    *self.last_connected.lock() = Some(address);
                     return Ok(connected);
                 }
                 Err(reason) if addresses.len() == 1 => return Err(reason),

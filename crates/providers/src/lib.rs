@@ -11,7 +11,6 @@ mod connection;
 mod database;
 mod inventory;
 mod limits;
-mod lock;
 mod monitor;
 mod part;
 mod pool;

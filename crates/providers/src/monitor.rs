@@ -5,9 +5,10 @@
 use std::{
     collections::{BTreeSet, HashMap},
     convert::Infallible,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use tokio::{
     sync::{Notify, mpsc, watch},
     time::{MissedTickBehavior, interval, sleep, timeout},
@@ -17,7 +18,6 @@ use tokio_postgres::{Client, Notification, Row, error::SqlState};
 use crate::{
     connection::{Connection, Dialer, reason},
     limits::{ANNOUNCE_PAUSE, LOCKED_MAX, NOTIFICATION_TESTS, NOTIFICATIONS_MAX, PING_EVERY, PING_MAX, RECONNECT_PAUSE, SETUP_MAX},
-    lock::locked,
     pool::Pool,
     statement::{Statement, number, pipeline, script, sql},
 };
@@ -64,18 +64,18 @@ impl Monitor {
     }
 
     pub(crate) fn changes(&self, part: u64) -> watch::Receiver<()> {
-        locked(&self.waiters).entry(part).or_default().subscribe()
+        self.waiters.lock().entry(part).or_default().subscribe()
     }
 
     /// Wakes those who wait for `part`, here and at the other servers.
     pub(crate) fn announce(&self, part: u64) {
         self.wake(part);
-        locked(&self.unannounced).insert(part);
+        self.unannounced.lock().insert(part);
         self.has_news.notify_one();
     }
 
     fn wake(&self, part: u64) {
-        if let Some(waiters) = locked(&self.waiters).get(&part) {
+        if let Some(waiters) = self.waiters.lock().get(&part) {
             waiters.send_replace(());
         }
     }
@@ -167,7 +167,7 @@ impl Monitor {
                 }
                 () = self.has_news.notified(), if notifications_arrive => timeout(PING_MAX, self.tell_others(client)).await.map(|()| Ok(None)),
                 _ = pings.tick() => {
-                    locked(&self.waiters).retain(|_, waiters| !waiters.is_closed());
+                    self.waiters.lock().retain(|_, waiters| !waiters.is_closed());
                     self.pool.close_idle();
                     timeout(PING_MAX, obstacle(client)).await
                 }
@@ -183,7 +183,7 @@ impl Monitor {
 
     /// The ids of all parts of a cluster fit into one notification. One that is lost only delays a waiter until its next poll.
     async fn tell_others(&self, client: &Client) {
-        let parts: Vec<String> = std::mem::take(&mut *locked(&self.unannounced)).iter().map(u64::to_string).collect();
+        let parts: Vec<String> = std::mem::take(&mut *self.unannounced.lock()).iter().map(u64::to_string).collect();
         let _ = ask(client, sql("SELECT FROM pg_notify('shoal', $1)").with(parts.join(","))).await;
         sleep(ANNOUNCE_PAUSE).await;
     }

@@ -1,10 +1,8 @@
 //! The connections of calls. A call takes the first that is free, so one that the database refuses or is slow to open fails nothing.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
-};
+use std::{collections::VecDeque, sync::Arc};
 
+use antidote::Mutex;
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
@@ -13,7 +11,6 @@ use tokio::{
 use crate::{
     connection::{Connection, Dialer},
     limits::{IDLE_MAX, RECONNECT_PAUSE},
-    lock::locked,
 };
 
 pub(crate) struct Pool {
@@ -54,7 +51,7 @@ impl Pool {
         let _turn = self.turn.lock().await;
         loop {
             let changed = self.changed.notified();
-            let idle = std::iter::from_fn(|| locked(&self.state).idle.pop_back()).find(|(_, one)| !one.connection.client.is_closed());
+            let idle = std::iter::from_fn(|| self.state.lock().idle.pop_back()).find(|(_, one)| !one.connection.client.is_closed());
             if let Some((_, pooled)) = idle {
                 return pooled;
             }
@@ -65,7 +62,7 @@ impl Pool {
 
     /// None for a connection that was closed, which makes room for another.
     pub(crate) fn put_back(&self, pooled: Option<Pooled>) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let current = pooled.filter(|pooled| pooled.generation == state.generation);
         state.idle.extend(current.map(|pooled| (Instant::now(), pooled)));
         self.changed.notify_waiters();
@@ -73,23 +70,23 @@ impl Pool {
 
     /// Why the last attempt to connect has failed.
     pub(crate) fn refusal(&self) -> Option<String> {
-        locked(&self.state).refusal.as_ref().map(|(_, why)| why.clone())
+        self.state.lock().refusal.as_ref().map(|(_, why)| why.clone())
     }
 
     /// Closes all, those in use when they come back.
     pub(crate) fn clear(&self) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         *state = PoolState { generation: state.generation + 1, ..PoolState::default() };
     }
 
     /// Leaves unused connections to the other clients of the database.
     pub(crate) fn close_idle(&self) {
-        locked(&self.state).idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
+        self.state.lock().idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
     }
 
     /// Opens a connection in the background, unless there are enough, or one was just refused.
     fn grow(self: &Arc<Self>) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let Ok(slot) = self.slots.clone().try_acquire_owned() else { return };
         match &mut state.refusal {
             Some((at, _)) if at.elapsed() < RECONNECT_PAUSE => return,
@@ -99,7 +96,7 @@ impl Pool {
         let (pool, generation) = (self.clone(), state.generation);
         tokio::spawn(async move {
             let connected = pool.dialer.connect().await;
-            locked(&pool.state).refusal = connected.as_ref().err().map(|why| (Instant::now(), why.clone()));
+            pool.state.lock().refusal = connected.as_ref().err().map(|why| (Instant::now(), why.clone()));
             pool.put_back(connected.ok().map(|connection| Pooled { connection, generation, _slot: slot }));
         });
     }

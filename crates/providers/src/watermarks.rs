@@ -1,11 +1,8 @@
 //! The highest revision that this server has seen of each bucket and topic. By them it notices a database that has lost data, or went back to a backup.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::HashMap, sync::Arc};
 
-use crate::lock::locked;
+use antidote::Mutex;
 
 /// The origin and the id.
 type PartKey = ([u8; 16], u64);
@@ -17,14 +14,14 @@ pub struct Watermarks(Arc<Mutex<HashMap<PartKey, u64>>>);
 impl Watermarks {
     /// Records a committed `revision` of `part`, and returns the highest.
     pub(crate) fn raise(&self, part: PartKey, revision: u64) -> u64 {
-        *locked(&self.0).entry(part).and_modify(|highest| *highest = revision.max(*highest)).or_insert(revision)
+        *self.0.lock().entry(part).and_modify(|highest| *highest = revision.max(*highest)).or_insert(revision)
     }
 
     pub(crate) fn has(&self, part: PartKey) -> bool {
-        locked(&self.0).contains_key(&part)
+        self.0.lock().contains_key(&part)
     }
 
     pub(crate) fn forget(&self, part: PartKey) {
-        locked(&self.0).remove(&part);
+        self.0.lock().remove(&part);
     }
 }

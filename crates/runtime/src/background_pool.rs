@@ -10,7 +10,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,
     sync::{
-        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
     },
     task::{Context, Wake, Waker},
@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use antidote::{Condvar, Mutex, MutexGuard};
 use rustix::time::ClockId;
 
 use crate::{
@@ -224,7 +225,7 @@ impl Shared {
                 }
             }
             state.spare_sleepers += 1;
-            state = self.spare_work.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.spare_work.wait(state);
             state.spare_sleepers -= 1;
             return state;
         }
@@ -235,10 +236,10 @@ impl Shared {
         if let Some(alarm) = state.missing_alarm() {
             state.booked_alarm_nanos = Some(alarm);
             let left = Duration::from_nanos(alarm.saturating_sub(now));
-            state = self.booked_work.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = self.booked_work.wait_timeout(state, left).0;
             state.booked_alarm_nanos.take_if(|set| *set == alarm);
         } else {
-            state = self.booked_work.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.booked_work.wait(state);
         }
         state.booked_sleepers -= 1;
         state
@@ -258,8 +259,7 @@ impl Shared {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No guest runs under the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -311,7 +311,7 @@ impl PoolTask {
         if self.phase.compare_exchange(QUEUED, RUNNING, SeqCst, SeqCst).is_err() {
             return false;
         }
-        let mut slot = self.future.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.future.lock();
         let waker = Waker::from(Arc::clone(self));
         let future = slot.take().filter(|_| !self.is_aborted.load(SeqCst));
         let poll = || future.and_then(|mut future| future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending().then_some(future));
@@ -431,11 +431,11 @@ mod tests {
     fn spare_turns_move_to_normal_priority_and_back() {
         let setting = Arc::new(Mutex::new(SpareTurns::IdlePriority));
         let monitored = Arc::clone(&setting);
-        let pool = BackgroundPool::start(1, Box::new(move |_| *monitored.lock().unwrap())).unwrap();
+        let pool = BackgroundPool::start(1, Box::new(move |_| *monitored.lock())).unwrap();
         exhaust_common_booking(&pool);
         let (idle, normal) = ((SpareTurns::IdlePriority, "background"), (SpareTurns::NormalPriority, "booked"));
         for (spare_turns, name) in [idle, normal, idle] {
-            *setting.lock().unwrap() = spare_turns;
+            *setting.lock() = spare_turns;
             // Without a booking, nothing else wakes the thread that checks.
             while pool.shared.state().spare_turns != spare_turns {
                 pool.shared.state().next_check_nanos = 0;

@@ -5,7 +5,7 @@ use std::{
     cell::RefCell,
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{
             AtomicBool, AtomicU64,
             Ordering::{Relaxed, Release, SeqCst},
@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use antidote::Mutex;
 use wasmtime::{Engine, EngineWeak};
 
 use crate::limits;
@@ -187,8 +188,8 @@ impl TickerState {
 }
 
 /// Each change of a list is atomic under the lock, so it is consistent after a panic.
-fn lock<T>(list: &Mutex<Vec<T>>) -> std::sync::MutexGuard<'_, Vec<T>> {
-    list.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(list: &Mutex<Vec<T>>) -> antidote::MutexGuard<'_, Vec<T>> {
+    list.lock()
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Rate-limits log lines about repeated guest failures.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Instant,
-};
+use std::time::Instant;
+
+use antidote::Mutex;
 
 use crate::limits;
 
@@ -33,8 +32,7 @@ pub(crate) enum FailureDetail {
 impl FailureLog {
     /// Counts a failure. After the first ones of a window, only every doubling is logged.
     pub(crate) fn record(&self, now: Instant) -> FailureDetail {
-        // Both fields stay consistent after a panic.
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         if window.began.is_none_or(|began| now.duration_since(began) >= limits::FAILURES_WINDOW) {
             *window = Window { began: Some(now), failures: 0 };
         }

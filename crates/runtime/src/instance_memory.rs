@@ -3,7 +3,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{
             AtomicBool, AtomicU32, AtomicU64,
             Ordering::{Relaxed, SeqCst},
@@ -12,6 +12,7 @@ use std::{
     task::Waker,
 };
 
+use antidote::Mutex;
 use tokio::sync::oneshot;
 
 use crate::limits::MEMORY_UNIT_BYTES;
@@ -122,7 +123,7 @@ impl InstanceMemory {
 
     /// Wakes `waker` once, at the next release.
     pub(crate) fn wake_on_release(&self, waker: &Waker) {
-        let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watcher = self.watcher.lock();
         *watcher = Some(waker.clone());
         self.is_watched.store(true, SeqCst);
     }
@@ -156,7 +157,7 @@ impl InstanceMemory {
 
     fn enqueue(self: &Arc<Self>, units: u64, waiters_max: u32) -> Option<QueuedReservation<'_>> {
         let (sender, granted) = oneshot::channel();
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if queue.waiters.len() >= waiters_max as usize {
             return None;
         }
@@ -193,25 +194,20 @@ impl InstanceMemory {
         let before = self.state.fetch_add(units.wrapping_sub(reservations * RESERVATION), SeqCst);
         assert!(before % RESERVATION + units <= self.total, "memory is released once");
         if self.waiting.load(SeqCst) > 0 {
-            self.grant_waiters(&mut self.queue());
+            self.grant_waiters(&mut self.queue.lock());
         }
         self.wake_watcher();
     }
 
     pub(crate) fn wake_watcher(&self) {
         if self.is_watched.load(SeqCst) {
-            let mut watcher = self.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut watcher = self.watcher.lock();
             self.is_watched.store(false, SeqCst);
             let waker = watcher.take();
             // It may watch again at once.
             drop(watcher);
             waker.into_iter().for_each(Waker::wake);
         }
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // Each change is atomic under the lock, so the queue is consistent after a panic.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -280,7 +276,7 @@ impl Drop for QueuedReservation<'_> {
         if self.is_taken {
             return;
         }
-        let mut queue = self.instance.queue();
+        let mut queue = self.instance.queue.lock();
         match queue.waiters.iter().position(|waiter| waiter.ticket == self.ticket) {
             Some(index) => {
                 queue.waiters.remove(index);

@@ -2,13 +2,9 @@
 //! sandbox: once the request has waited for half of its time, the oldest one of its instance ends. Not earlier, since what
 //! it does may matter, such as sending a mail.
 
-use std::{
-    collections::VecDeque,
-    pin::pin,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, pin::pin, time::Duration};
 
+use antidote::Mutex;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::limits;
@@ -47,7 +43,7 @@ impl LingeringSandboxes {
 
     fn insert(&self, ordinal: u32, push: fn(&mut VecDeque<Lingering>, Lingering)) -> Displaced {
         let (displace, displaced) = oneshot::channel();
-        let mut all = self.all();
+        let mut all = self.0.lock();
         all.retain(|other| !other.displace.is_closed());
         push(&mut all, Lingering { ordinal, since: Instant::now(), displace });
         displaced
@@ -67,7 +63,7 @@ impl LingeringSandboxes {
     }
 
     pub(crate) fn displace_first(&self, ordinal: u32, age_min: Duration) {
-        let mut all = self.all();
+        let mut all = self.0.lock();
         let first =
             all.iter().position(|other| other.ordinal == ordinal && other.since.elapsed() >= age_min && !other.displace.is_closed());
         let first = first.and_then(|index| all.remove(index));
@@ -76,11 +72,6 @@ impl LingeringSandboxes {
             // It may just have ended by itself.
             let _ = first.displace.send(());
         }
-    }
-
-    fn all(&self) -> MutexGuard<'_, VecDeque<Lingering>> {
-        // Each change is atomic under the lock, so the list is consistent after a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Splits guest output into log lines and adds lines of the host about the guest.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use model::{
     id::{ComponentId, RevisionNumber},
@@ -126,7 +127,7 @@ impl SandboxLog {
     /// Calls `change` only if the start of this sandbox is recorded.
     pub(crate) fn update_start_record(&self, change: impl FnOnce(&mut StartRecord)) {
         if let Some(record) = self.0.start.get() {
-            change(&mut record.lock().unwrap_or_else(PoisonError::into_inner));
+            change(&mut record.lock());
         }
     }
 
@@ -135,7 +136,7 @@ impl SandboxLog {
     }
 
     pub(crate) fn start_record(&self) -> StartRecord {
-        self.0.start.get().map(|record| record.lock().unwrap_or_else(PoisonError::into_inner).clone()).unwrap_or_default()
+        self.0.start.get().map(|record| record.lock().clone()).unwrap_or_default()
     }
 
     /// Sets where resource usage is recorded.
@@ -181,7 +182,7 @@ impl SandboxLog {
     /// Sets the request of the following lines. Lines without a request have no trace.
     pub(crate) fn set_request(&self, request_id: Option<Arc<str>>, trace: Option<&Trace>) {
         let trace_id = trace.filter(|_| request_id.is_some()).and_then(Trace::id);
-        *self.0.request.lock().unwrap_or_else(PoisonError::into_inner) = RequestMark { request_id, trace_id };
+        *self.0.request.lock() = RequestMark { request_id, trace_id };
     }
 
     pub(crate) fn is_task(&self) -> bool {
@@ -203,7 +204,7 @@ impl SandboxLog {
             self.update_start_record(|record| record.printed(&text, stream == LogSource::Stderr));
         }
         let ProgramLog { component, revision, sink, .. } = &*self.0.source;
-        let known = self.0.request.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.0.request.lock().clone();
         let RequestMark { request_id, trace_id } = if known.request_id.is_some() { known } else { mark };
         let line = LogRecord { component: component.clone(), revision: *revision, stream, request_id, trace_id, text };
         match &self.0.task_output {
@@ -225,13 +226,12 @@ impl GuestOutput {
     }
 
     pub(crate) fn write_bytes(&self, bytes: &[u8]) {
-        // The buffer contains whole writes after a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes);
+        self.0.lock().write(bytes);
     }
 
     /// How many bytes the guest may write now.
     pub(crate) fn room(&self) -> usize {
-        match &self.0.lock().unwrap_or_else(PoisonError::into_inner).log.0.task_output {
+        match &self.0.lock().log.0.task_output {
             None => limits::OUTPUT_CHUNK_BYTES_MAX,
             Some(output) if output.has_room() => limits::TASK_OUTPUT_CHUNK_BYTES_MAX,
             Some(_) => 0,
@@ -240,7 +240,7 @@ impl GuestOutput {
 
     /// Logs an unfinished line.
     pub(crate) fn end_line(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).end_line();
+        self.0.lock().end_line();
     }
 }
 
@@ -357,7 +357,7 @@ mod tests {
 
     impl LogSink for CapturedRecords {
         fn write(&self, line: LogRecord) {
-            self.0.lock().unwrap().push(line);
+            self.0.lock().push(line);
         }
     }
 
@@ -376,7 +376,7 @@ mod tests {
             output.write(Bytes::copy_from_slice(bytes)).unwrap();
         }
         drop(output);
-        std::mem::take(&mut *captured.0.lock().unwrap())
+        std::mem::take(&mut *captured.0.lock())
     }
 
     fn check(writes: &[&[u8]], expected: &[&str]) {

@@ -4,9 +4,10 @@ use std::{
     borrow::Cow,
     collections::HashMap,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
+use antidote::Mutex;
 use model::{egress::Egress, upstream::UpstreamTls};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use wasmtime::{
@@ -202,7 +203,7 @@ impl Runtime {
 
     fn verify(&self, path: &Path) -> Result<Verified, OpenError> {
         let file = code_store::verify(path)?;
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         if verified.len() >= limits::VERIFIED_MAX {
             verified.clear();
         }
@@ -211,7 +212,7 @@ impl Runtime {
     }
 
     fn verify_once(&self, path: &Path) -> Result<Verified, OpenError> {
-        let known = self.verified.lock().unwrap_or_else(PoisonError::into_inner).get(path).copied();
+        let known = self.verified.lock().get(path).copied();
         known.filter(|known| FileIdentity::read(path).is_ok_and(|now| now == known.identity)).map_or_else(|| self.verify(path), Ok)
     }
 
@@ -231,7 +232,7 @@ impl Runtime {
     }
 
     fn load_shared(&self, engine: &Engine, path: PathBuf) -> Result<Arc<Module>, OpenError> {
-        let modules = || self.modules.lock().unwrap_or_else(PoisonError::into_inner);
+        let modules = || self.modules.lock();
         self.verify_once(&path)?;
         if let Some(module) = modules().get(&path).and_then(Weak::upgrade) {
             return Ok(module);

@@ -3,10 +3,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Instant,
 };
 
+use antidote::Mutex;
 use api::{peer::ARTIFACTS_PATH, v1::Principal};
 use axum::{
     body::Body,
@@ -44,12 +45,12 @@ struct ReplicatedArtifacts(Mutex<BTreeMap<Digest, Instant>>);
 
 impl ReplicatedArtifacts {
     fn contains(&self, digest: &Digest, now: Instant) -> bool {
-        let known = self.0.lock().expect("nothing panics while holding this");
+        let known = self.0.lock();
         known.get(digest).is_some_and(|since| now.duration_since(*since) < REPLICATED_CACHED_FOR)
     }
 
     fn insert(&self, digest: Digest, now: Instant) {
-        let mut known = self.0.lock().expect("nothing panics while holding this");
+        let mut known = self.0.lock();
         if known.len() >= REPLICATED_CACHED_MAX {
             known.clear();
         }
@@ -57,7 +58,7 @@ impl ReplicatedArtifacts {
     }
 
     fn clear(&self) {
-        self.0.lock().expect("nothing panics while holding this").clear();
+        self.0.lock().clear();
     }
 }
 
@@ -217,7 +218,7 @@ impl ArtifactReplicator {
         }
         if first.is_some() {
             // The leader needs this copy for a majority, and the disk may have been repaired.
-            *self.write_fault.lock().expect("nothing panics while holding this") = None;
+            *self.write_fault.lock() = None;
         }
         let mut reasons = Vec::new();
         for server in self.other_servers(first) {
@@ -280,7 +281,7 @@ impl ArtifactReplicator {
         self.replica.consensus.check_stall()?;
         retention::sweep(&self.replica, &self.local).await;
         self.local.check_space(size.unwrap_or(0))?;
-        let write_fault = || self.write_fault.lock().expect("nothing panics while holding this");
+        let write_fault = || self.write_fault.lock();
         let recent = write_fault().clone().filter(|(at, _)| at.elapsed() < WRITE_FAULT_KEPT_FOR);
         if let Some((_, cause)) = recent.filter(|_| !self.other_servers(None).is_empty()) {
             return Err(std::io::Error::other(cause).into());

@@ -1,10 +1,8 @@
 //! The context of the handlers: all parts of the control plane. No part imports it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::{node::SecretText, store_client::StoreClient};
 use control::admission::{route_certificates::certificate_view, secret_values};
 use control::membership::joining::RateLimitedCounter;

@@ -1,11 +1,8 @@
 //! Caches the public keys of the issuers in login rules. Keys are fetched on demand, so nothing but a login depends on an issuer.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use arc_swap::ArcSwapOption;
 use model::{login::LoginRule, policy::KeySource};
 use outbound::issuer::{IssuerOf, fetch_keys};
@@ -37,7 +34,7 @@ impl IssuerKeys {
     /// No cached key matches, and the keys cannot be fetched.
     pub(crate) async fn verify(&self, rules: &[LoginRule], source: &KeySource, token: &Unverified<'_>) -> Result<bool, String> {
         let issuer = {
-            let mut issuers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut issuers = self.0.lock();
             issuers.retain(|known, _| rules.iter().any(|rule| rule.issuer == known.issuer && rule.jwks_uri == known.jwks_uri));
             issuers.entry(source.clone()).or_default().clone()
         };

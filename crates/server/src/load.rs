@@ -1,11 +1,9 @@
 //! Forwards the load reports of workers to all other servers: they are the heartbeats, and each server may lead soon. Groups the reports
 //! of a short interval, for each server on its own, so that one that hangs delays no other.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::{
     load::{LoadReport, ProcessId},
     peer::LOADS_PATH,
@@ -58,8 +56,8 @@ impl LoadForwarder {
     pub(crate) fn accept(&self, report: LoadReport) {
         self.metrics.load_reports.inc();
         let shared = Arc::new(report.clone());
-        for outbox in locked(&self.outboxes).values() {
-            locked(&outbox.unsent).insert((report.node, report.health.process), shared.clone());
+        for outbox in self.outboxes.lock().values() {
+            outbox.unsent.lock().insert((report.node, report.health.process), shared.clone());
             outbox.news.notify_one();
         }
         self.receive(Via::Direct, vec![report]);
@@ -82,7 +80,7 @@ impl LoadForwarder {
             }
             let state = self.replica.state();
             for server in state.servers().map(|server| server.id).filter(|server| *server != self.replica.node) {
-                locked(&self.outboxes).entry(server).or_insert_with(|| {
+                self.outboxes.lock().entry(server).or_insert_with(|| {
                     let outbox = Arc::<Outbox>::default();
                     senders.spawn(self.clone().forward_to(server, outbox.clone()));
                     outbox
@@ -92,7 +90,7 @@ impl LoadForwarder {
                 biased;
                 () = self.replica.stop.cancelled() => return,
                 Some(ended) = senders.join_next() => match ended {
-                    Ok(server) => drop(locked(&self.outboxes).remove(&server)),
+                    Ok(server) => drop(self.outboxes.lock().remove(&server)),
                     Err(_) => return,
                 },
                 () = sleep(LOADS_EMPTY_AFTER) => {}
@@ -103,7 +101,7 @@ impl LoadForwarder {
     /// Returns `server` once it is removed.
     async fn forward_to(self: Arc<Self>, server: NodeId, outbox: Arc<Outbox>) -> NodeId {
         while self.replica.state().node(server).is_some() {
-            let reports = std::mem::take(&mut *locked(&outbox.unsent));
+            let reports = std::mem::take(&mut *outbox.unsent.lock());
             self.send(server, reports.values().map(Arc::as_ref).collect()).await;
             let leads =
                 matches!(&*self.replica.consensus.leadership().borrow(), Leadership::Following { leader, .. } if leader.id == server.0);
@@ -123,8 +121,4 @@ impl LoadForwarder {
             tracing::debug!(node.id = server.0, error = %chain(&error), "cannot forward load reports");
         }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

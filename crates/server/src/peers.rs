@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
+use antidote::Mutex;
 use api::{
     peer::{ServerAddress, StandingRequest},
     v1::ErrorBody,
@@ -99,7 +100,7 @@ impl Peers {
         let of =
             |node: &NodeRecord| Addresses { name: node.name.clone(), peer: node.addresses.peer.clone(), mesh: node.addresses.mesh.clone() };
         let addresses: BTreeMap<_, _> = state.nodes().map(|node| (node.id, of(node))).collect();
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         channels.retain(|(node, _), _| addresses.contains_key(node));
         drop(channels);
         self.addresses.store(Arc::new(addresses));
@@ -109,7 +110,7 @@ impl Peers {
     /// Adds an address from discovery, after `raft::clones` has allowed the change.
     pub(crate) fn add_discovered(&self, ServerAddress { node, peer }: ServerAddress) {
         if let Some(logged) = self.addresses.load().get(&node).filter(|logged| !logged.peer.is_empty()) {
-            self.discovered.lock().unwrap_or_else(PoisonError::into_inner).note(node, &logged.peer, peer);
+            self.discovered.lock().note(node, &logged.peer, peer);
         }
     }
 
@@ -134,7 +135,7 @@ impl Peers {
     /// The peer addresses of all servers.
     pub(crate) fn servers(&self) -> Vec<ServerAddress> {
         let addresses = self.addresses.load();
-        let discovered = self.discovered.lock().unwrap_or_else(PoisonError::into_inner);
+        let discovered = self.discovered.lock();
         let servers = addresses.iter().filter(|(_, logged)| !logged.peer.is_empty());
         servers.map(|(node, logged)| ServerAddress { node: *node, peer: discovered.address(*node, &logged.peer).to_owned() }).collect()
     }
@@ -241,13 +242,13 @@ impl Peers {
     /// The connection for `lane` to `node`. `fallback` is the address for nodes that the state does not list.
     pub(crate) fn channel(&self, node: NodeId, lane: Lane, fallback: Option<&str>) -> Channel {
         let addresses = self.addresses.load();
-        let discovered = self.discovered.lock().unwrap_or_else(PoisonError::into_inner);
+        let discovered = self.discovered.lock();
         let known = addresses.get(&node).map(|logged| match lane {
             Lane::Mesh => logged.mesh.as_str(),
             _ => discovered.address(node, &logged.peer),
         });
         let address = known.filter(|address| !address.is_empty()).or(fallback).unwrap_or_default();
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&(node, lane)).filter(|channel| channel.to() == address) {
             return channel.clone();
         }

@@ -4,10 +4,11 @@ use std::{
     io,
     net::{SocketAddr, TcpListener},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Instant,
 };
 
+use antidote::{Mutex, MutexGuard};
 use bootstrap::formation::with_port;
 use certificates::CertificateStore;
 use runtime::code_store::CodeStore;
@@ -143,7 +144,7 @@ impl Node {
 
     /// The code directory; the lock is held for one directory scan at most.
     pub fn code(&self) -> MutexGuard<'_, CodeDirectory> {
-        self.code.lock().unwrap_or_else(PoisonError::into_inner)
+        self.code.lock()
     }
 
     /// The content of the ready file, without join tokens.

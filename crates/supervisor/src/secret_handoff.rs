@@ -5,9 +5,9 @@ use std::{
     io::{self, IoSliceMut},
     mem::MaybeUninit,
     os::fd::OwnedFd,
-    sync::{Mutex, PoisonError},
 };
 
+use antidote::Mutex;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use tokio::{io::Interest, net::UnixDatagram};
 use worker::secret_handoff::SEALS;
@@ -18,7 +18,7 @@ pub struct SecretHandoffStore(Mutex<Option<OwnedFd>>);
 
 impl SecretHandoffStore {
     pub fn lend(&self) -> io::Result<Option<OwnedFd>> {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.0.lock();
         kept.as_ref().map(OwnedFd::try_clone).transpose()
     }
 
@@ -38,7 +38,7 @@ impl SecretHandoffStore {
 
     fn replace(&self, file: Option<OwnedFd>) {
         if file.is_some() {
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = file;
+            *self.0.lock() = file;
         }
     }
 }

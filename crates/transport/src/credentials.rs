@@ -1,11 +1,8 @@
 //! A node's key, certificate and trusted authorities: their files, and their replacement while connections stay open.
 
-use std::{
-    fs, io,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fs, io, path::Path, sync::Arc};
 
+use antidote::Mutex;
 use arc_swap::ArcSwap;
 use model::id::Timestamp;
 use rustls::{
@@ -252,7 +249,7 @@ impl LiveCredentials {
     /// # Errors
     /// The set does not contain the authority of the current certificate, or a file cannot be written.
     pub fn update_authorities(&self, list: &AuthorityList, directory: &Path) -> Result<bool, CredentialsError> {
-        let _lock = self.0.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = self.0.update_lock.lock();
         let current = self.current();
         if list.version <= current.authorities().version() {
             return Ok(false);
@@ -265,7 +262,7 @@ impl LiveCredentials {
     /// Switches to a renewed `certificate` for the same key, and to the authorities in `list` if it is newer. Writes
     /// both to `directory`.
     pub fn renew(&self, certificate: &[u8], list: Option<&AuthorityList>, directory: &Path) -> Result<(), CredentialsError> {
-        let _lock = self.0.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = self.0.update_lock.lock();
         let current = self.current();
         let authorities = match list.filter(|list| list.version > current.authorities().version()) {
             Some(list) => Authorities::from_list(list)?,

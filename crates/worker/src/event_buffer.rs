@@ -3,10 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use api::{
     node::{FailedTarget, Phase, Report, ReportedEvent, ReportedEventKind},
     time::Time,
@@ -133,7 +133,7 @@ impl EventBuffer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -7,13 +7,11 @@ use std::{
     net::SocketAddr,
     os::unix::net::UnixListener,
     path::Path,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
+use antidote::Mutex;
 use api::{
     endpoints::{ENDPOINTS_PATH, EndpointUpdate},
     load::{LOAD_PATH, LoadReport},
@@ -139,7 +137,7 @@ impl Engine for StubEngine {
     }
 
     fn has_code(&self, digest: Digest) -> bool {
-        self.code.lock().unwrap().contains(&digest)
+        self.code.lock().contains(&digest)
     }
 
     fn sandboxes(&self) -> (u32, u32) {
@@ -166,7 +164,7 @@ impl Engine for StubEngine {
     }
 
     fn forget_component(&self, component: &ComponentId) {
-        self.forgotten.lock().unwrap().push(component.to_string());
+        self.forgotten.lock().push(component.to_string());
     }
 
     async fn probe(&self, program: &Arc<Echo>) -> Result<(), JobError> {
@@ -422,7 +420,7 @@ async fn supervise(lifeline: UnixStream, engine: Arc<StubEngine>, listening: wat
             }
             ToSupervisor::Needs { .. } | ToSupervisor::MayStop {} => {}
             ToSupervisor::Compile { digest } => {
-                engine.code.lock().unwrap().insert(digest);
+                engine.code.lock().insert(digest);
                 let answer = serde_json::to_string(&ToWorker::Compiled { digest, millis: 1 }).unwrap();
                 writer.write_all(format!("{answer}\n").as_bytes()).await.unwrap();
             }

@@ -1,11 +1,8 @@
 //! The client of the public API: apps, nodes, events and logs. `cluster.rs`, `download.rs` and `watch.rs` add methods.
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use http::{HeaderValue, Method, StatusCode};
 use model::{
     Code,

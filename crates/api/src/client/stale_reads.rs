@@ -64,7 +64,8 @@ impl fmt::Debug for StaleReads {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+
+    use antidote::Mutex;
 
     use super::*;
 
@@ -72,7 +73,7 @@ mod tests {
     fn reports_first_stale_answer_once() {
         let reported = Arc::new(Mutex::new(Vec::new()));
         let heard = reported.clone();
-        let known = StaleReads::new(move |stale| heard.lock().expect("not poisoned").push(stale.node.clone()));
+        let known = StaleReads::new(move |stale| heard.lock().push(stale.node.clone()));
         assert_eq!(known.path("/v1/apps"), "/v1/apps?consistency=known");
         known.record(None);
         assert_eq!(known.path("/v1/apps?namespace=a"), "/v1/apps?namespace=a&consistency=known");
@@ -80,7 +81,7 @@ mod tests {
         known.record(Some(&stale("node-b")));
         known.clone().record(Some(&stale("node-c")));
         assert_eq!(known.path("/v1/apps"), "/v1/apps?consistency=stale");
-        assert_eq!(*reported.lock().expect("not poisoned"), ["node-b"]);
+        assert_eq!(*reported.lock(), ["node-b"]);
     }
 
     #[test]

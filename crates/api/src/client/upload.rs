@@ -1,11 +1,8 @@
 //! Streaming uploads of artifacts with progress.
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use bytes::Bytes;
 use futures_util::stream;
 use http::{Method, Request, header};
@@ -71,7 +68,7 @@ fn pieces(file: File, size: u64, progress: Progress) -> Body {
             Ok(count) => {
                 piece.truncate(count);
                 let sent = sent + count as u64;
-                progress.lock().unwrap_or_else(PoisonError::into_inner)(sent, size);
+                progress.lock()(sent, size);
                 Some((Ok(Frame::data(Bytes::from(piece))), (file, progress, sent)))
             }
             Err(error) => Some((Err(error.into()), (file, progress, sent))),

@@ -1,11 +1,8 @@
 //! Reports what a server waits for while a call takes long. A server that is only slow is not reported.
 
-use std::{
-    convert::Infallible,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{convert::Infallible, fmt, sync::Arc};
 
+use antidote::Mutex;
 use http::Method;
 use tokio::time::sleep;
 
@@ -51,7 +48,7 @@ impl WaitReporter {
     }
 
     fn report(&self, words: &str) {
-        let mut last = self.last_reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_reported.lock();
         if *last != words {
             words.clone_into(&mut last);
             (self.on_wait)(words);
@@ -112,10 +109,10 @@ mod tests {
 
         let heard = Arc::new(Mutex::new(Vec::new()));
         let out = heard.clone();
-        let reporter = WaitReporter::new(move |words| out.lock().expect("not poisoned").push(words.to_owned()));
+        let reporter = WaitReporter::new(move |words| out.lock().push(words.to_owned()));
         for words in ["a", "a", "b"] {
             reporter.clone().report(words);
         }
-        assert_eq!(*heard.lock().expect("not poisoned"), ["a", "b"]);
+        assert_eq!(*heard.lock(), ["a", "b"]);
     }
 }

@@ -1,10 +1,8 @@
 //! Converts the facts about a node between the API ([`Introduction`]) and the log ([`NodeFacts`]).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use antidote::Mutex;
 use api::peer::{Introduction, ServerAddress};
 use model::id::{NodeId, Timestamp};
 use state::{
@@ -87,7 +85,7 @@ pub fn update_from_worker(state: &State, now: Timestamp, node: NodeId, introduct
 fn warn_once(state: &State, node: &NodeRecord, refused: &Refused) {
     static LOGGED: Mutex<BTreeMap<NodeId, String>> = Mutex::new(BTreeMap::new());
     let reason = refused.problem().message;
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = LOGGED.lock();
     if logged.get(&node.id) != Some(&reason) {
         tracing::warn!(node.name = node.name, error.code = refused.code().as_str(), reason, "the update of a node was refused");
         logged.retain(|id, _| state.node(*id).is_some());

@@ -1,10 +1,11 @@
 //! What a server keeps beside its copy of the stored data, and what no command reads: the leader's clock, and removed data that is not freed yet.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use model::id::Timestamp;
 use storage::{Garbage, Storage, command::Command};
 
@@ -29,7 +30,7 @@ impl ReplicaState {
     pub(crate) fn observe(&mut self, storage: &Storage, command: &Command) -> Option<Arc<RemovedData>> {
         self.leader_time = command.time().map(|at| (at, Instant::now())).or(self.leader_time);
         let garbage = storage.garbage_of(command)?;
-        *self.removed.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(garbage);
+        *self.removed.0.lock() = Some(garbage);
         Some(std::mem::take(&mut self.removed))
     }
 
@@ -41,7 +42,7 @@ impl ReplicaState {
 
 impl Drop for RemovedData {
     fn drop(&mut self) {
-        let Some(mut garbage) = self.0.get_mut().unwrap_or_else(PoisonError::into_inner).take() else { return };
+        let Some(mut garbage) = self.0.get_mut().take() else { return };
         let free = move || {
             while garbage.free_some() {
                 std::thread::sleep(FREE_STEP_PAUSE);

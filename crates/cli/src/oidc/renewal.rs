@@ -1,10 +1,11 @@
 //! Turns a login into a token that the API client renews on demand.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use api::{
     client::{Client, ClientError, Token, TokenFuture, TokenSource},
     v1::{ErrorDetail, LoginAnswer},
@@ -40,7 +41,7 @@ pub(crate) fn renewable(login: impl Login, client: Client) -> Token {
 
 impl<L: Login> TokenSource for Renewal<L> {
     fn current(&self) -> Option<Token> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.lock().clone()
     }
 
     fn obtain(self: Arc<Self>, rejected: Option<Token>) -> TokenFuture {
@@ -60,7 +61,7 @@ impl<L: Login> TokenSource for Renewal<L> {
                 let result = runtime.block_on(self.login.api_token(&self.client, rejected));
                 *last_failure = result.as_ref().err().map(|error| (Instant::now(), error.clone()));
                 if let Ok(token) = &result {
-                    *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
+                    *self.current.lock() = Some(token.clone());
                 }
                 result
             });

@@ -62,8 +62,9 @@ fn has_escaped_control(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
+    use antidote::Mutex;
     use futures_util::TryStreamExt as _;
     use object_store::{
         ObjectStore as _,
@@ -85,7 +86,7 @@ mod tests {
 
     impl HttpService for Script {
         fn call<'this: 'call, 'call>(&'this self, _: HttpRequest) -> BoxFuture<'call, Result<HttpResponse, HttpError>> {
-            let (status, body) = self.0.lock().unwrap().remove(0);
+            let (status, body) = self.0.lock().remove(0);
             Box::pin(async move { Ok(http::Response::builder().status(status).header("etag", "1").body(body.into()).unwrap()) })
         }
     }

@@ -3,11 +3,9 @@
 //! The leader treats the member as unreachable. Only the reply is rejected, not the member's ID: the reply may come from a copy of
 //! an intact member.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, io, sync::Arc};
+
+use antidote::Mutex;
 
 use crate::{
     log::{LogId, Vote},
@@ -35,7 +33,7 @@ impl AckTracker {
         (previous, last): (Option<LogId>, Option<LogId>),
         reply: &AppendReply,
     ) -> io::Result<()> {
-        let mut acks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acks = self.0.lock();
         let known = acks.get_mut(&id).filter(|ack| ack.vote == vote);
         let upto = match reply {
             AppendReply::Whole => last,

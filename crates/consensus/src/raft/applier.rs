@@ -5,9 +5,10 @@ use std::{
     collections::BTreeMap,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use arc_swap::ArcSwap;
 use futures_util::{Stream, TryStreamExt};
 use openraft::{
@@ -80,7 +81,7 @@ impl AppliedState {
     /// Waits until the entry `index` is applied. Fails after [`Self::close`].
     pub(crate) async fn wait_applied(&self, index: u64) -> Result<(), oneshot::error::RecvError> {
         let reached = {
-            let mut waiting = self.applied_waiters.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = self.applied_waiters.lock();
             if *self.applied.borrow() >= index {
                 return Ok(());
             }
@@ -93,16 +94,16 @@ impl AppliedState {
 
     /// Fails all waiters.
     pub(crate) fn close(&self) {
-        self.applied_waiters.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.applied_waiters.lock().clear();
     }
 
     fn publish(&self, machine: &dyn AnyMachine, meta: SnapshotMeta, started: Option<(u64, u64)>) {
         let last = meta.last;
         self.published.store(Arc::new(PublishedState { machine: machine.share(), meta: Some(meta) }));
         if let Some(started) = started {
-            *self.term.lock().unwrap_or_else(PoisonError::into_inner) = started;
+            *self.term.lock() = started;
         }
-        let mut waiting = self.applied_waiters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.applied_waiters.lock();
         self.applied.send_replace(last.index);
         let later = waiting.split_off(&(last.index + 1));
         let reached = std::mem::replace(&mut *waiting, later);
@@ -340,18 +341,18 @@ fn store_snapshot(own: &Snapshots, content: SnapshotContent, restore: Restore) -
 }
 
 fn set_newest(newest: &Newest, meta: SnapshotMeta, name: String) {
-    let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut newest = newest.lock();
     if newest.as_ref().is_none_or(|(before, _)| before.last <= meta.last) {
         *newest = Some((meta, name));
     }
 }
 
 fn last_in(newest: &Newest) -> Option<LogId> {
-    newest.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(meta, _)| meta.last)
+    newest.lock().as_ref().map(|(meta, _)| meta.last)
 }
 
 fn newest_snapshot<R: AsyncRuntime>(newest: &Newest, snapshots: &Snapshots) -> io::Result<Option<SnapshotIn<R>>> {
-    let newest = newest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let newest = newest.lock().clone();
     let Some((meta, name)) = newest else { return Ok(None) };
     let content = SnapshotContent::Saved { snapshots: snapshots.clone(), name };
     Ok(Some(SnapshotOf::<Types<R>, _> { meta: to_raft_snapshot_meta(&meta)?, snapshot: content }))

@@ -6,9 +6,10 @@ use std::{
     io,
     marker::PhantomData,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use openraft::{
     AsyncRuntime, LogState, RaftLogReader,
     alias::EntryOf,
@@ -63,7 +64,7 @@ impl<R: AsyncRuntime> LogStore<R> {
     /// Closes the log. After an error, truncates it to the flushed part: the rest was never acknowledged, and may be
     /// readable without being durable.
     pub(crate) fn close(&self) {
-        let Some(mut log) = self.locked().take() else { return };
+        let Some(mut log) = self.log.lock().take() else { return };
         if self.status.check().is_err()
             && let Err(error) = log.recover()
         {
@@ -76,29 +77,21 @@ impl<R: AsyncRuntime> LogStore<R> {
     /// Never waits for the log, because a write to a stalled disk may hold it indefinitely. The last result applies meanwhile.
     pub(crate) fn check_writable(&self, bytes: usize) -> io::Result<()> {
         self.flushes.check()?;
-        let last_error = || self.space_error.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut log = match self.log.try_lock() {
-            Ok(log) => log,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return last_error().map_or(Ok(()), |kind| Err(kind.into())),
-        };
+        let last_error = || self.space_error.lock();
+        let Ok(mut log) = self.log.try_lock() else { return last_error().map_or(Ok(()), |kind| Err(kind.into())) };
         let space = log.as_mut().ok_or_else(closed)?.check_space(bytes);
         *last_error() = space.as_ref().err().map(io::Error::kind);
         space
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.locked().as_ref().is_some_and(|log| log.state().last.is_none() && log.state().vote.is_none())
-    }
-
-    fn locked(&self) -> MutexGuard<'_, Option<Box<dyn LogBackend>>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock().as_ref().is_some_and(|log| log.state().last.is_none() && log.state().vote.is_none())
     }
 
     /// Runs `act` on the open log. An error fails the member: only a restart shows what the disk holds.
     fn with_log<T>(&self, attempt: &str, act: impl FnOnce(&mut dyn LogBackend) -> io::Result<T>) -> io::Result<T> {
         self.status.check()?;
-        let mut log = self.locked();
+        let mut log = self.log.lock();
         let result = log.as_mut().ok_or_else(closed).and_then(|log| act(log.as_mut()));
         drop(log);
         result.inspect_err(|error| self.status.fail(format!("{attempt} failed: {error}")))

@@ -3,9 +3,10 @@
 
 use std::{
     io,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use openraft::{
     AsyncRuntime, Instant, ReadPolicy,
@@ -65,7 +66,7 @@ impl<R: AsyncRuntime> MessageHandler<R> {
         self.status.check()?;
         let message = match self.open_envelope(bytes)? {
             Message::PartV1(part) => {
-                let whole = self.incoming_parts.lock().unwrap_or_else(PoisonError::into_inner).add(from, &part)?;
+                let whole = self.incoming_parts.lock().add(from, &part)?;
                 let Some(whole) = whole else { return message::encode_reply(&MessageReply::PartV1) };
                 self.open_envelope(&whole)?
             }
@@ -224,7 +225,7 @@ impl<R: AsyncRuntime> MessageHandler<R> {
 
     /// Appends a chunk, and returns the file after the last one.
     fn assemble_snapshot(&self, from: u64, chunk: &SnapshotChunk) -> io::Result<Option<Box<dyn SnapshotWriter>>> {
-        let mut incoming = self.incoming_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incoming = self.incoming_snapshot.lock();
         if chunk.offset == 0 && !incoming.as_ref().is_some_and(|known| known.matches(from, chunk) && known.length > 0) {
             let writer = self.snapshots.create()?;
             *incoming = Some(IncomingSnapshot { from, term: chunk.vote.term, transfer: chunk.transfer, length: 0, writer });
@@ -243,7 +244,7 @@ impl<R: AsyncRuntime> MessageHandler<R> {
 
     /// The offset the sender should continue from.
     fn next_offset(&self, from: u64, chunk: &SnapshotChunk) -> u64 {
-        let incoming = self.incoming_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
+        let incoming = self.incoming_snapshot.lock();
         incoming.as_ref().filter(|known| known.matches(from, chunk)).map_or(0, |known| known.length)
     }
 }

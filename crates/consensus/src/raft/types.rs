@@ -1,7 +1,8 @@
 //! The type configuration of openraft, and conversions between its types and those of this crate.
 
-use std::{fmt, io, marker::PhantomData, sync::Mutex};
+use std::{fmt, io, marker::PhantomData};
 
+use antidote::Mutex;
 use bytes::Bytes;
 use openraft::{
     AsyncRuntime, EntryPayload, RaftTypeConfig,
@@ -112,7 +113,7 @@ impl CommandResponse {
     }
 
     pub(crate) fn into_response(self) -> Option<AnyResponse> {
-        self.0.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.0.into_inner()
     }
 }
 

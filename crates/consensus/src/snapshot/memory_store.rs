@@ -4,8 +4,10 @@
 use std::{
     collections::BTreeMap,
     io::{self, Cursor, Write},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use antidote::Mutex;
 
 use super::store::{SnapshotReader, SnapshotStore, SnapshotWriter};
 
@@ -37,18 +39,18 @@ impl MemorySnapshotStore {
 
     /// Simulates a disk with `bytes` above its reserve.
     pub fn set_capacity(&self, bytes: u64) {
-        self.files().capacity = Some(bytes);
+        self.0.lock().capacity = Some(bytes);
     }
 
     /// Simulates a power cut: reverts unsynced publications and removals.
     pub fn crash(&self) {
-        let mut files = self.files();
+        let mut files = self.0.lock();
         files.visible = files.flushed.clone();
     }
 
     /// Flips the bits `mask` of byte `at` in the file `name`. No effect beyond the end.
     pub fn damage(&self, name: &str, at: usize, mask: u8) {
-        let mut files = self.files();
+        let mut files = self.0.lock();
         let Some(mut bytes) = files.visible.get(name).map(|file| file.to_vec()) else { return };
         if let Some(byte) = bytes.get_mut(at) {
             *byte ^= mask;
@@ -56,19 +58,15 @@ impl MemorySnapshotStore {
         files.flushed.insert(name.to_owned(), bytes.clone().into());
         files.visible.insert(name.to_owned(), bytes.into());
     }
-
-    fn files(&self) -> MutexGuard<'_, Files> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl SnapshotStore for MemorySnapshotStore {
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.files().visible.keys().cloned().collect())
+        Ok(self.0.lock().visible.keys().cloned().collect())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn SnapshotReader>> {
-        let file = self.files().visible.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
+        let file = self.0.lock().visible.get(name).cloned().ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(Cursor::new(file)))
     }
 
@@ -77,13 +75,13 @@ impl SnapshotStore for MemorySnapshotStore {
     }
 
     fn spare_bytes(&self) -> io::Result<u64> {
-        let files = self.files();
+        let files = self.0.lock();
         let used = files.unpublished + files.visible.values().map(|file| file.len() as u64).sum::<u64>();
         Ok(files.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(used)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.files().visible.remove(name);
+        self.0.lock().visible.remove(name);
         Ok(())
     }
 
@@ -100,7 +98,7 @@ struct MemorySnapshotWriter {
 impl Write for MemorySnapshotWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes.extend_from_slice(bytes);
-        self.store.files().unpublished += bytes.len() as u64;
+        self.store.0.lock().unpublished += bytes.len() as u64;
         Ok(bytes.len())
     }
 
@@ -111,7 +109,7 @@ impl Write for MemorySnapshotWriter {
 
 impl Drop for MemorySnapshotWriter {
     fn drop(&mut self) {
-        self.store.files().unpublished -= self.bytes.len() as u64;
+        self.store.0.lock().unpublished -= self.bytes.len() as u64;
     }
 }
 
@@ -121,7 +119,7 @@ impl SnapshotWriter for MemorySnapshotWriter {
     }
 
     fn publish(self: Box<Self>, name: &str) -> io::Result<()> {
-        let mut files = self.store.files();
+        let mut files = self.store.0.lock();
         if files.publishes_before_flush {
             files.flushed = files.visible.clone();
         }

@@ -76,11 +76,10 @@ pub fn undo(state: &State, parsed: ParseRevision<'_>, undo: Undo) -> Change {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{admission::links::tests::app, views::fixture};
+    use crate::admission::links::tests::app;
 
     #[test]
     fn a_stored_revision_that_breaks_a_newer_rule_is_scaled_unless_the_scale_is_wrong() {
-        let state = fixture::founded_with(state::command::SCHEMA);
         let web: Name = "web".parse().unwrap();
         let mut stored = app("shop", "web: {source: 'SOURCE', volume: {to: files, paths: {data: /data}}}");
         stored.spec.components.get_mut(&web).unwrap().env.insert("DATA_DIR".to_owned(), "/tmp".to_owned());
@@ -88,7 +87,7 @@ mod tests {
         for (replicas, is_accepted) in [(0, true), (1, true), (2, false)] {
             let scale =
                 app("other", &format!("web: {{source: 'SOURCE', scale: {{replicas: {replicas}}}}}")).spec.components[&web].scale.clone();
-            assert_eq!(requested_scale(&state, &stored, &[(web.clone(), scale)].into()).is_ok(), is_accepted, "{replicas}");
+            assert_eq!(requested_scale(&stored, &[(web.clone(), scale)].into()).is_ok(), is_accepted, "{replicas}");
         }
     }
 }

@@ -1,11 +1,9 @@
 //! Checks of join requests before they are written: a dry run, the liveness of the node that is replaced, and
 //! rate-limited logging of rejections.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use antidote::Mutex;
 use api::v1::NodeState;
 use consensus::Leadership;
 use state::{Applied, Command, NodeRecord, Refused, State};
@@ -72,7 +70,7 @@ struct Terms {
 impl LeaderTenure {
     /// Records the leadership at `now`. Returns whether the term has changed.
     pub fn observe(&self, leadership: &Leadership, now: Instant) -> bool {
-        let mut terms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut terms = self.0.lock();
         terms.own = match (leadership, terms.own) {
             (Leadership::Leading { term, .. }, Some((known, at))) if known == *term => Some((known, at)),
             (Leadership::Leading { term, .. }, _) => Some((*term, now)),
@@ -84,7 +82,7 @@ impl LeaderTenure {
 
     /// How long this server has led at `now`. Zero for a follower and for a term that was not observed yet.
     pub fn duration(&self, leadership: &Leadership, now: Instant) -> Duration {
-        let since = self.0.lock().unwrap_or_else(PoisonError::into_inner).own;
+        let since = self.0.lock().own;
         match (leadership, since) {
             (Leadership::Leading { term, .. }, Some((known, at))) if known == *term => now.saturating_duration_since(at),
             _ => Duration::ZERO,
@@ -105,7 +103,7 @@ struct CounterState {
 impl RateLimitedCounter {
     /// Counts one event. Returns the count since the last report if a report is due.
     pub fn count(&self, now: Instant) -> Option<u64> {
-        let mut counter = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counter = self.0.lock();
         counter.unreported += 1;
         if counter.last_reported.is_some_and(|last| now.saturating_duration_since(last) < REJECTION_LOG_INTERVAL) {
             return None;

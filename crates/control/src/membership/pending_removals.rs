@@ -1,11 +1,9 @@
 //! Servers that this one is removing from the group. Keeps the reconcile loop from adding them again before the state
 //! has the removal.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
+use antidote::{Mutex, MutexGuard};
 use model::id::NodeId;
 
 /// Counts removals per node, because two requests can overlap.
@@ -33,7 +31,7 @@ impl PendingRemovals {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,8 @@
 //! The log index that every member should have reached by now.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use antidote::Mutex;
 use tokio::time::Instant;
 
 /// Under load all members lag by a few entries. A member that lacks an older entry is not replicating.
@@ -23,7 +21,7 @@ impl ReplicationDeadline {
     /// Samples the `last` index at `now` (`None` on a follower). Returns the index that members had `patience` to
     /// replicate.
     pub fn expected_index(&self, last: Option<u64>, now: Instant, patience: Duration) -> u64 {
-        let mut marks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marks = self.0.lock();
         let Some(last) = last else {
             *marks = Marks::default();
             return 0;

@@ -3,11 +3,12 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
+use antidote::Mutex;
 use api::pace::Pace;
 use model::{
     app::App,
@@ -36,7 +37,7 @@ impl AppCache {
     /// The app of `revision`. `None` if this version cannot read it.
     pub fn get(&self, revision: &Revision) -> Option<Arc<App>> {
         let key = (revision.app.clone(), revision.number);
-        let mut parsed = self.parsed.lock().expect("the lock is not poisoned");
+        let mut parsed = self.parsed.lock();
         if let Some((frozen, app)) = parsed.get(&key)
             && Arc::ptr_eq(frozen, &revision.frozen)
         {

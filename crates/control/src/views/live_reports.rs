@@ -3,9 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
+use antidote::{Mutex, MutexGuard};
 use api::{
     load::{LoadReport, ProcessId},
     node::{Report, ReportedEvent, UnchangedReport},
@@ -70,16 +71,8 @@ impl LiveReports {
         }
     }
 
-    fn liveness(&self) -> MutexGuard<'_, Liveness> {
-        self.liveness.lock().expect("the lock is not poisoned")
-    }
-
     pub(crate) fn faults(&self) -> MutexGuard<'_, NodeFaults> {
-        self.faults.lock().expect("the lock is not poisoned")
-    }
-
-    fn last_reports(&self) -> MutexGuard<'_, WorkerReports> {
-        self.reports.lock().expect("the lock is not poisoned")
+        self.faults.lock()
     }
 
     /// Reads which nodes an earlier leader has recorded as silent or faulty.
@@ -94,15 +87,15 @@ impl LiveReports {
                 _ => {}
             }
         }
-        *self.recorded_silent.lock().expect("the lock is not poisoned") = recorded;
-        *self.recorded_faults.lock().expect("the lock is not poisoned") = faulty;
+        *self.recorded_silent.lock() = recorded;
+        *self.recorded_faults.lock() = faulty;
     }
 
     /// Records events for the faults that have begun or ended since the last call. Leader only.
     pub fn record_fault_events(&self, state: &State, now: Timestamp) {
         let ObservedState { faults, steady, .. } = self.observed(state);
-        let mut recorded = self.recorded_faults.lock().expect("the lock is not poisoned");
-        let pending = &mut self.events.lock().expect("the lock is not poisoned").pending;
+        let mut recorded = self.recorded_faults.lock();
+        let pending = &mut self.events.lock().pending;
         let mut add = |node, kind, component, message| pending.push_back((now, node, NodeEvent { at: now, kind, component, message }));
         for (node, word) in recorded.extract_if(.., |node, _| steady.contains(node) || state.node(*node).is_none()) {
             add(node, NodeEventKind::NodeRecovered, None, format!("is no longer {word}, and gets its share of instances again"));
@@ -121,7 +114,7 @@ impl LiveReports {
     /// Records events for workers that became silent or returned since the last call. Leader only.
     pub fn record_silence_events(&self, state: &State, now: Timestamp) {
         let mut silent = self.observed(state).silent;
-        let mut recorded = self.recorded_silent.lock().expect("the lock is not poisoned");
+        let mut recorded = self.recorded_silent.lock();
         // A server that has just started has not missed them for long enough.
         silent.extend(recorded.iter().filter(|node| !self.reports().last.contains_key(node) && state.node(**node).is_some()));
         let gone = silent.difference(&recorded).map(|node| (*node, NodeEventKind::NodeSilent, "does not report any more"));
@@ -135,7 +128,7 @@ impl LiveReports {
         let event = |(node, kind, words): (NodeId, NodeEventKind, &str)| {
             (now, node, NodeEvent { at: now, kind, component: None, message: words.to_owned() })
         };
-        self.events.lock().expect("the lock is not poisoned").pending.extend(new.into_iter().map(event));
+        self.events.lock().pending.extend(new.into_iter().map(event));
         self.changes.send_modify(|version| *version += 1);
     }
 
@@ -155,7 +148,7 @@ impl LiveReports {
             pace,
             ..
         } = report;
-        let mut liveness = self.liveness();
+        let mut liveness = self.liveness.lock();
         liveness.record_report(via, node);
         liveness.set_pace(node, pace);
         drop(liveness);
@@ -163,7 +156,7 @@ impl LiveReports {
         let has_events = self.take_events((node, pid), report.events, now);
         // The last report may be of a copy of the machine, with the same process id and higher numbers.
         let is_ordered = self.faults().original(node).is_none();
-        let mut reports = self.last_reports();
+        let mut reports = self.reports.lock();
         let known = reports.last.get(&node);
         // After a clock step backwards the sequence restarts lower. If no newer report arrives, the lower one is the latest.
         let is_overtaken =
@@ -201,24 +194,24 @@ impl LiveReports {
 
     /// Takes a report again. Returns false if it is not the last report of its node at this server.
     pub fn repeat_report(&self, via: Via, UnchangedReport { node, pid, sequence }: UnchangedReport, now: Timestamp) -> bool {
-        let mut reports = self.last_reports();
+        let mut reports = self.reports.lock();
         if reports.last.get(&node).is_none_or(|known| (known.pid, known.sequence) != (pid, sequence)) {
             return false;
         }
         Arc::make_mut(&mut reports.last).entry(node).and_modify(|known| known.at = now);
         drop(reports);
-        self.liveness().record_report(via, node);
+        self.liveness.lock().record_report(via, node);
         true
     }
 
     /// Takes the load reports of `nodes` as signs of life.
     pub fn record_heartbeats(&self, via: Via, nodes: impl IntoIterator<Item = NodeId>, now: Timestamp) {
-        self.liveness().record_heartbeats(via, nodes, now);
+        self.liveness.lock().record_heartbeats(via, nodes, now);
     }
 
     /// As [`Self::record_heartbeats`], with the pace and the health of each node.
     pub fn record_load_reports(&self, via: Via, reports: &[LoadReport], now: Timestamp) {
-        let mut liveness = self.liveness();
+        let mut liveness = self.liveness.lock();
         liveness.record_heartbeats(via, reports.iter().map(|report| report.node), now);
         reports.iter().for_each(|report| liveness.set_pace(report.node, report.pace));
         drop(liveness);
@@ -234,8 +227,8 @@ impl LiveReports {
     /// Keeps all ages across a step of the clock.
     pub fn follow_clock(&self, step: &ClockStep) {
         self.faults().follow_clock(step);
-        self.events.lock().expect("the lock is not poisoned").pending.iter_mut().for_each(|(at, ..)| *at = step.correct(*at));
-        let mut reports = self.last_reports();
+        self.events.lock().pending.iter_mut().for_each(|(at, ..)| *at = step.correct(*at));
+        let mut reports = self.reports.lock();
         reports.listening_since = step.correct(reports.listening_since);
         Arc::make_mut(&mut reports.last).values_mut().for_each(|seen| seen.at = step.correct(seen.at));
     }
@@ -243,15 +236,15 @@ impl LiveReports {
     /// Drops nodes that `state` no longer has.
     pub fn retain_nodes(&self, state: &State) {
         let is_gone = |node: &NodeId| node.0 <= state.index().0 && state.node(*node).is_none();
-        self.liveness().forget(is_gone);
+        self.liveness.lock().forget(is_gone);
         self.faults().forget(is_gone);
-        Arc::make_mut(&mut self.last_reports().last).retain(|node, _| !is_gone(node));
-        self.events.lock().expect("the lock is not poisoned").last_sequences.retain(|node, _| !is_gone(node));
+        Arc::make_mut(&mut self.reports.lock().last).retain(|node, _| !is_gone(node));
+        self.events.lock().last_sequences.retain(|node, _| !is_gone(node));
     }
 
     /// Keeps new events. Returns whether there were any.
     fn take_events(&self, (node, pid): (NodeId, u32), reported: Vec<ReportedEvent>, now: Timestamp) -> bool {
-        let mut events = self.events.lock().expect("the lock is not poisoned");
+        let mut events = self.events.lock();
         let last = events.last_sequences.get(&node).filter(|(known, _)| *known == pid).map_or(0, |(_, sequence)| *sequence);
         let new: Vec<_> = reported.into_iter().filter(|event| event.sequence > last).collect();
         let Some(newest) = new.iter().map(|event| event.sequence).max() else { return false };
@@ -265,7 +258,7 @@ impl LiveReports {
     /// Takes the events to record, by node. An event that is not written is lost. Old events were recorded by the
     /// previous leader, and `state` skips those it has.
     pub fn take_unrecorded_events(&self, now: Timestamp) -> Vec<RecordEvents> {
-        let waiting = std::mem::take(&mut self.events.lock().expect("the lock is not poisoned").pending);
+        let waiting = std::mem::take(&mut self.events.lock().pending);
         let mut notes: BTreeMap<NodeId, Vec<NodeEvent>> = BTreeMap::new();
         let fresh = |at: &Timestamp| u128::from(now.millis_since(*at)) <= PENDING_EVENT_AGE_MAX.as_millis();
         for (_, node, event) in waiting.into_iter().filter(|(at, ..)| fresh(at)) {
@@ -275,23 +268,23 @@ impl LiveReports {
     }
 
     pub fn has_unrecorded_events(&self) -> bool {
-        !self.events.lock().expect("the lock is not poisoned").pending.is_empty()
+        !self.events.lock().pending.is_empty()
     }
 
     /// Lets time pass for the liveness of nodes, and notifies watchers when it has changed. No report announces that.
     pub fn check_liveness(&self, state: &State, role: Role, now: Timestamp) {
-        let mut checked_at = self.checked_at.lock().expect("the lock is not poisoned");
+        let mut checked_at = self.checked_at.lock();
         if pace_of(state) == Pace::Slow && u128::from(now.0.abs_diff(checked_at.0)) < SLOW_CHECK_EVERY.as_millis() {
-            return self.liveness().advance(role, now);
+            return self.liveness.lock().advance(role, now);
         }
         *checked_at = now;
-        let checked = (self.liveness().check(state, role, now), self.reports().silent_nodes(now));
-        self.last_reports().pace = pace_of(state);
+        let checked = (self.liveness.lock().check(state, role, now), self.reports().silent_nodes(now));
+        self.reports.lock().pace = pace_of(state);
         let last = self.reports().last;
         let has_news = self.faults().check(state, &checked.0, |node| last.get(node).is_some_and(|seen| seen.leaving), now);
-        let mut known = self.checked.lock().expect("the lock is not poisoned");
+        let mut known = self.checked.lock();
         if *known != checked || has_news {
-            self.last_reports().lost = Arc::new(checked.0.silent.clone());
+            self.reports.lock().lost = Arc::new(checked.0.silent.clone());
             *known = checked;
             self.changes.send_modify(|version| *version += 1);
         }
@@ -299,7 +292,7 @@ impl LiveReports {
 
     /// The quiet nodes at the last check.
     pub fn quiet_nodes(&self) -> BTreeSet<NodeId> {
-        self.checked.lock().expect("the lock is not poisoned").0.quiet.clone()
+        self.checked.lock().0.quiet.clone()
     }
 
     /// The nodes that a call should avoid: the quiet ones, and those with a fault.
@@ -311,7 +304,7 @@ impl LiveReports {
 
     /// The nodes that were quiet, silent or not known to follow a server at the last check.
     pub fn absent_nodes(&self) -> BTreeSet<NodeId> {
-        let checked = self.checked.lock().expect("the lock is not poisoned");
+        let checked = self.checked.lock();
         checked.0.quiet.iter().chain(&checked.0.silent).chain(&checked.0.unheard).copied().collect()
     }
 
@@ -321,14 +314,14 @@ impl LiveReports {
     }
 
     pub fn reports(&self) -> WorkerReports {
-        self.last_reports().clone()
+        self.reports.lock().clone()
     }
 
     /// The scheduler's input.
     pub fn observed(&self, state: &State) -> ObservedState {
         let nodes = match pace_of(state) {
-            Pace::Normal => self.liveness().states(state),
-            Pace::Slow => self.checked.lock().expect("the lock is not poisoned").0.clone(),
+            Pace::Normal => self.liveness.lock().states(state),
+            Pace::Slow => self.checked.lock().0.clone(),
         };
         let mut observed = self.reports().observed(state, nodes);
         self.faults().add_to(&mut observed);

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use antidote::Mutex;
 use api::load::LoadReport;
 use model::{
     gate::{self, Evidence, Verdict},
@@ -170,13 +171,13 @@ impl Received {
 impl LoadReports {
     /// Keeps the age of the reports across a step of the clock.
     pub fn follow_clock(&self, step: &ClockStep) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         nodes.values_mut().for_each(|received| received.at = step.correct(received.at));
     }
 
     /// Takes a report, unless a newer one of the same node has arrived.
     pub fn report(&self, report: LoadReport, now: Timestamp) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         let known = nodes.get(&report.node).filter(|known| known.counts(now));
         // If no newer report arrives, a lower sequence means that the node's clock went back.
         if known.is_some_and(|known| known.report.sequence >= report.sequence) {
@@ -202,7 +203,7 @@ impl LoadReports {
 
     /// The load of some apps only.
     pub fn current_of(&self, is_wanted: impl Fn(&AppId) -> bool, now: Timestamp) -> ClusterLoad {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         nodes.retain(|_, received| received.counts(now));
         let reports: Vec<Arc<LoadReport>> = nodes.values().map(|received| received.report.clone()).collect();
         drop(nodes);
@@ -231,7 +232,7 @@ impl LoadReports {
 
     /// What the sandboxes of each node hold, in bytes.
     pub fn used_memory(&self, now: Timestamp) -> BTreeMap<NodeId, u64> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes
             .iter()
             .filter(|(_, received)| received.counts(now))
@@ -251,7 +252,7 @@ impl LoadReports {
 
     /// See [`ClusterLoad::release_evidence`]. Cheap while there is none.
     pub fn release_evidence(&self, state: &State, now: Timestamp) -> BTreeMap<AppId, BTreeMap<Name, Evidence>> {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         let counting = nodes.values().filter(|received| !received.report.releases.is_empty() && received.counts(now));
         let reports = counting.map(|received| received.report.clone()).collect();
         drop(nodes);

@@ -5,12 +5,13 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Wake, Waker},
 };
 
+use antidote::{Mutex, MutexGuard};
 use model::id::{ComponentId, RevisionNumber};
 use tokio::sync::oneshot;
 
@@ -235,7 +236,7 @@ impl ComponentState {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -7,10 +7,11 @@ use std::{
     num::ParseIntError,
     pin::Pin,
     str::FromStr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::{Context, Poll, Waker},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
@@ -74,7 +75,7 @@ impl Uploads {
         }
         let state = Mutex::new(UploadState { body: Some(body), ..UploadState::default() });
         let upload = Arc::new(Upload { id, uploads: self.clone(), first_read: CancellationToken::new(), state });
-        lock(&self.0).insert(id, Arc::downgrade(&upload));
+        self.0.lock().insert(id, Arc::downgrade(&upload));
         Some(UploadReader(upload))
     }
 
@@ -94,7 +95,7 @@ impl Uploads {
     }
 
     fn find(&self, id: CallId) -> Option<Arc<Upload>> {
-        lock(&self.0).get(&id)?.upgrade()
+        self.0.lock().get(&id)?.upgrade()
     }
 }
 
@@ -106,13 +107,13 @@ impl Upload {
 
     /// Whether the component has read the body to its end, or dropped it.
     pub(crate) fn is_closed(&self) -> bool {
-        lock(&self.state).is_reader_dropped
+        self.state.lock().is_reader_dropped
     }
 
     /// Applies `change`, then discards the rest of the body if nobody will read it. A sender whose window stays full
     /// would block its client, and could not reset the stream.
     fn update(&self, change: impl FnOnce(&mut UploadState)) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         change(&mut state);
         let is_unwanted = state.is_cut() || (state.is_answered && state.is_reader_dropped);
         if !is_unwanted {
@@ -134,7 +135,7 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        lock(&self.uploads.0).remove(&self.id);
+        self.uploads.0.lock().remove(&self.id);
     }
 }
 
@@ -147,7 +148,7 @@ impl UploadState {
 impl UploadReader {
     pub(crate) fn poll_frame(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Incomplete>>> {
         self.0.first_read.cancel();
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let is_cut = state.is_cut();
         let Some(body) = state.body.as_mut().filter(|_| !is_cut) else { return Poll::Ready(Some(Err(Incomplete))) };
         let polled = Pin::new(body).poll_frame(cx).map_err(|_| Incomplete);
@@ -159,11 +160,11 @@ impl UploadReader {
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {
-        lock(&self.0.state).body.as_ref().is_some_and(Body::is_end_stream)
+        self.0.state.lock().body.as_ref().is_some_and(Body::is_end_stream)
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
-        lock(&self.0.state).body.as_ref().map(Body::size_hint).unwrap_or_default()
+        self.0.state.lock().body.as_ref().map(Body::size_hint).unwrap_or_default()
     }
 }
 
@@ -213,9 +214,4 @@ impl FromStr for UploadSignal {
             _ => Err(()),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change is a single step, so a panic leaves the state consistent.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

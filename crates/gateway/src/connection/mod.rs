@@ -16,13 +16,14 @@ pub(crate) mod write_timeout;
 use std::{
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     task::{Context, Waker},
     time::Duration,
 };
 
+use antidote::Mutex;
 use http::{HeaderMap, HeaderValue};
 use tokio::{sync::Notify, time::Instant};
 
@@ -149,7 +150,7 @@ impl Connection {
 
     /// Whether the next head may be released; otherwise `cx` is woken when it may.
     pub(crate) fn can_release_head(&self, cx: &Context<'_>) -> bool {
-        let mut head = self.next_head.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut head = self.next_head.lock();
         if head.facts.is_some() {
             head.waker = Some(cx.waker().clone());
         }
@@ -158,13 +159,13 @@ impl Connection {
 
     /// Stores the scan result of the head that hyper reads next.
     pub(crate) fn set_head_facts(&self, facts: HeadFacts, spelling: Spelling) {
-        let before = self.next_head.lock().unwrap_or_else(PoisonError::into_inner).facts.replace((facts, spelling));
+        let before = self.next_head.lock().facts.replace((facts, spelling));
         debug_assert!(before.is_none(), "a head was released before the service took the last one");
     }
 
     /// The scan result of the head that hyper has just read.
     pub(crate) fn take_head_facts(&self) -> Option<(HeadFacts, Spelling)> {
-        let mut head = self.next_head.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut head = self.next_head.lock();
         if let Some(waker) = head.waker.take() {
             waker.wake();
         }

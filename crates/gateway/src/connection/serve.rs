@@ -5,10 +5,11 @@ use std::{
     convert::Infallible,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, SystemTime},
 };
 
+use antidote::Mutex;
 use bytes::BytesMut;
 use http::{Request, Response, header};
 use http_body::Body as _;
@@ -60,7 +61,7 @@ const HEAD_MISMATCH: HeadFacts = HeadFacts { fault: Some(HeadFault::Bad(BadReque
 type NewestExchange = Mutex<Weak<Exchange>>;
 
 fn weak_exchange(newest: &NewestExchange) -> Weak<Exchange> {
-    newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    newest.lock().clone()
 }
 
 /// Serves one plain connection until it ends or the gateway drains.
@@ -374,7 +375,7 @@ impl<T: Stack> hyper::service::Service<Request<Incoming>> for StackService<T> {
         let mut exchange = Exchange::new(id, time, connection.clone(), &parts);
         exchange.spelling = spelling;
         let exchange = Arc::new(exchange);
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&exchange);
+        *self.newest.lock() = Arc::downgrade(&exchange);
         let request = Request::from_parts(parts, RequestBody::new(body, waits, exchange.clone()));
         self.stack.clone().oneshot(ReceivedRequest { request, facts, exchange })
     }

@@ -3,10 +3,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
+use antidote::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{connection::Connection, limits::Limits};
@@ -41,11 +42,11 @@ impl ConnectionSlots {
 
     /// Makes `connection` a candidate for eviction.
     pub(crate) fn track(&self, connection: &Arc<Connection>) {
-        push_weak(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner), connection);
+        push_weak(&mut self.open.lock(), connection);
     }
 
     fn evict_one_idle(&self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         for _ in 0..open.len() {
             let Some(connection) = open.pop_front().and_then(|connection| connection.upgrade()) else { continue };
             open.push_back(Arc::downgrade(&connection));

@@ -4,7 +4,7 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
 };
 
@@ -243,7 +243,7 @@ fn guard_form<B>(
     if scanner.forbidden.is_empty() {
         return Ok(());
     }
-    let mut current = exchange.form.get_or_init(Box::default).lock().unwrap_or_else(PoisonError::into_inner);
+    let mut current = exchange.form.get_or_init(Box::default).lock();
     let is_scanned = |method: &Method| current.as_ref().is_some_and(|current| current.forbidden.contains(method));
     if exchange.bytes_in.load(Ordering::Relaxed) == 0 {
         *current = Some(scanner);

@@ -1,11 +1,8 @@
 //! The keys of an issuer, and the tokens that they were found to have signed. Must never fetch a key: the owner of [`IssuerKeys`] does.
 
-use std::{
-    collections::HashMap,
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::HashMap, fmt, sync::Arc};
 
+use antidote::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
 use web_token::{Claims, Key, Unverified};
@@ -134,7 +131,7 @@ impl IssuerKeys {
 impl KeySet {
     /// The claims of `token`, if it was verified before.
     pub(super) fn recall(&self, token: &[u8]) -> Option<Arc<Claims>> {
-        let verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = self.verified.lock();
         verified.recent.get(token).or_else(|| verified.older.get(token)).cloned()
     }
 
@@ -142,7 +139,7 @@ impl KeySet {
     pub(super) fn verify(&self, token: &[u8], parsed: Unverified<'_>) -> Option<Arc<Claims>> {
         let key = self.keys.iter().filter(|key| parsed.names(key)).take(TOKEN_KEYS_TRIED_MAX).find(|key| parsed.is_signed_by(key))?;
         let claims = Arc::new(Claims { signer: key.digest, ..parsed.claims });
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner).insert(token, claims.clone());
+        self.verified.lock().insert(token, claims.clone());
         Some(claims)
     }
 }

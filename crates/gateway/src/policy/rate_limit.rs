@@ -1,12 +1,9 @@
 //! `rateLimit`: each gateway decides alone by the generic cell rate algorithm, and learns from time to time what the others have
 //! admitted. Owns the buckets of this node; must never wait, and never read a clock.
 
-use std::{
-    net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{net::IpAddr, time::Duration};
 
+use antidote::{Mutex, MutexGuard};
 use http::Request;
 use model::{policy::RequestValue, recent::RecentMap};
 use tokio::sync::Notify;
@@ -106,7 +103,7 @@ impl RateLimiter {
     pub(crate) fn take_spent(&self, count_max: usize) -> Vec<(u64, u64)> {
         let mut listed = Vec::new();
         for shard in &self.shards {
-            let Shard { buckets, used } = &mut *shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let Shard { buckets, used } = &mut *shard.lock();
             for key in used.drain(..) {
                 if let Some(bucket) = buckets.get_mut(key).filter(|bucket| bucket.is_listed) {
                     bucket.is_listed = false;
@@ -131,13 +128,13 @@ impl RateLimiter {
 
     /// The clients that it knows, and the bytes that they take.
     pub(crate) fn usage(&self) -> (usize, usize) {
-        let shards = self.shards.iter().map(|shard| shard.lock().unwrap_or_else(PoisonError::into_inner));
+        let shards = self.shards.iter().map(|shard| shard.lock());
         let each = shards.map(|shard| (shard.buckets.count(), shard.buckets.bytes() + shard.used.capacity() * size_of::<u64>()));
         each.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 
     fn shard(&self, key: u64) -> MutexGuard<'_, Shard> {
-        self.shards[key as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[key as usize % SHARDS].lock()
     }
 }
 

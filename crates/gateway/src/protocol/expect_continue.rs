@@ -4,10 +4,11 @@
 use std::{
     future::{Future, poll_fn},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Weak, atomic::Ordering},
     task::{Context, Poll},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
@@ -35,16 +36,16 @@ impl ExpectContinueBody {
     }
 
     pub(crate) fn poll_frame(&self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.lock().poll_frame(cx)
+        self.0.lock().poll_frame(cx)
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {
-        let state = self.lock();
+        let state = self.0.lock();
         state.first_frame.is_none() && state.body.is_end_stream()
     }
 
     pub(crate) fn size_hint(&self) -> SizeHint {
-        self.lock().body.size_hint()
+        self.0.lock().body.size_hint()
     }
 
     /// Returns the response after `100 Continue` was sent, if the component may still read the body. hyper does not
@@ -60,7 +61,7 @@ impl ExpectContinueBody {
             let is_error = response.status().is_client_error() || response.status().is_server_error();
             if !is_error && let Some(state) = Weak::upgrade(&body).map(Self) {
                 poll_fn(|cx| {
-                    state.lock().send_continue(cx);
+                    state.0.lock().send_continue(cx);
                     Poll::Ready(())
                 })
                 .await;
@@ -69,11 +70,6 @@ impl ExpectContinueBody {
             }
             Ok(response)
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ExpectContinueState> {
-        // Every change is a single step, so a panic leaves the state consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,12 +3,13 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use model::{
     gate::{Answer, Evidence, FailedRequest, Tally, Verdict},
     id::{AppId, ComponentId, Index, Name, RevisionNumber},
@@ -295,7 +296,7 @@ impl Counter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counted.lock()
     }
 }
 

@@ -5,11 +5,12 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use antidote::Mutex;
 use certificates::CertificateSet;
 use model::{Code, id::ComponentId};
 use prometheus_client::{
@@ -100,7 +101,13 @@ impl Metrics {
     pub fn stats(&self) -> GatewayStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         GatewayStats {
-            components: self.components().values().map(|component| component.metrics.stats(&component.id, component.waiting())).collect(),
+            components: self
+                .inner
+                .components
+                .lock()
+                .values()
+                .map(|component| component.metrics.stats(&component.id, component.waiting()))
+                .collect(),
             connections: self.inner.connections.iter().map(load).sum(),
             connections_open: self.inner.connections_open.iter().map(load).sum(),
         }
@@ -109,16 +116,12 @@ impl Metrics {
     /// A new component, which is exported until it is removed.
     pub(crate) fn add_component(&self, id: &ComponentId) -> Arc<ComponentState> {
         let component = Arc::new(ComponentState::new(id.clone()));
-        self.components().insert(id.clone(), component.clone());
+        self.inner.components.lock().insert(id.clone(), component.clone());
         component
     }
 
     pub(crate) fn remove_component(&self, id: &ComponentId) {
-        self.components().remove(id);
-    }
-
-    fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, Arc<ComponentState>>> {
-        self.inner.components.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.components.lock().remove(id);
     }
 
     /// Counts a response that the gateway made itself.
@@ -202,7 +205,7 @@ impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         // Idle components would add megabytes to each scrape.
         let is_used = |component: &&Arc<ComponentState>| component.waiting() > 0 || component.metrics.is_used();
-        let components: Vec<_> = self.components().values().filter(is_used).cloned().collect();
+        let components: Vec<_> = self.inner.components.lock().values().filter(is_used).cloned().collect();
         encode_by_code(&components, &mut encoder)?;
         encode_durations(&components, &mut encoder)?;
         encode_refused(&components, &mut encoder)?;
@@ -290,7 +293,7 @@ impl Metrics {
         broadcasts.encode_counter::<NoLabelSet, _, f64>(&counts.broadcasts.load(Ordering::Relaxed), None)?;
         let help = "WebSockets that have ended, by close code; 3000 stands for all application-defined codes";
         let mut closed = encoder.encode_descriptor("gateway_websockets_closed", help, None, MetricType::Counter)?;
-        for (code, count) in counts.closed.lock().unwrap_or_else(PoisonError::into_inner).clone() {
+        for (code, count) in counts.closed.lock().clone() {
             closed.encode_family(&[("code", code.to_string())])?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
         }
         Ok(())

@@ -4,11 +4,12 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::SystemTime,
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::future::{Either, Ready, ready};
@@ -138,7 +139,7 @@ impl Pending {
     fn new(routed: &mut RoutedRequest) -> Result<Self, SocketRefusal> {
         let accept = check(routed)?;
         let upgrader = routed.request.extensions_mut().remove::<Upgrader>().ok_or(SocketRefusal::Handshake)?;
-        let start = upgrader.0.lock().unwrap_or_else(PoisonError::into_inner).take().ok_or(SocketRefusal::Handshake)?;
+        let start = upgrader.0.lock().take().ok_or(SocketRefusal::Handshake)?;
         // Not the id of the request, which a proxy may choose.
         let id = RequestId::new(SystemTime::now());
         let (rule, exchange) = (&routed.route.rule, routed.exchange.clone());

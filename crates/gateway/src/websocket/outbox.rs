@@ -2,10 +2,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 
 use crate::limits::SOCKET_UNSENT_BYTES_MAX;
@@ -54,7 +54,7 @@ impl Payload {
 impl Outbox {
     /// Queues `message`, or overflows.
     pub(crate) fn push(&self, message: Payload) {
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         if queue.has_overflowed || queue.bytes + message.queued_bytes() > SOCKET_UNSENT_BYTES_MAX {
             return queue.overflow();
         }
@@ -65,16 +65,16 @@ impl Outbox {
 
     /// Drops what waits, and has the socket closed: its client would miss messages without knowing.
     pub(crate) fn overflow(&self) {
-        self.lock().overflow();
+        self.0.lock().overflow();
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.lock().bytes
+        self.0.lock().bytes
     }
 
     /// The next message, if `may_send`. Otherwise it is ready only after an overflow.
     pub(crate) fn poll_next(&self, cx: &Context<'_>, may_send: bool) -> Poll<Result<Payload, Overflow>> {
-        let mut queue = self.lock();
+        let mut queue = self.0.lock();
         if queue.has_overflowed {
             return Poll::Ready(Err(Overflow));
         }
@@ -88,10 +88,6 @@ impl Outbox {
         }
         queue.waker = Some(cx.waker().clone());
         Poll::Pending
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,10 +5,11 @@ use std::{
     convert::Infallible,
     future::{Future, pending, poll_fn},
     pin::{Pin, pin},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use http::{Extensions, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body;
@@ -106,7 +107,7 @@ impl<T: Stack> Session<T> {
         tracing::debug!(app = %self.socket.subscriber.app, close.code = close.code, close.reason = close.reason, "a WebSocket ended");
         // Clients choose the codes from 3000 on, and a metric needs a closed list.
         let counts = &self.connection.gateway.sockets.counts;
-        *counts.closed.lock().unwrap_or_else(PoisonError::into_inner).entry(close.code.min(3000)).or_default() += 1;
+        *counts.closed.lock().entry(close.code.min(3000)).or_default() += 1;
         let last = self.event(Payload { bytes: Bytes::new(), is_text: false }, Some(close.code));
         drop(self);
         let _ = last.await;

@@ -2,9 +2,10 @@
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Mutex, PoisonError},
     time::Instant,
 };
+
+use antidote::Mutex;
 
 use crate::{limits, logs::SandboxLog};
 
@@ -21,8 +22,7 @@ impl DenialLog {
     }
 
     fn rate_limit(&self, now: Instant, text: impl FnOnce() -> String) -> Option<String> {
-        // The list is consistent after a panic: each entry is pushed at once.
-        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock();
         logged.retain(|(at, _)| now.duration_since(*at) < limits::DENIALS_WINDOW);
         if logged.len() >= limits::DENIALS_LOGGED_MAX {
             return None;

@@ -1,7 +1,8 @@
 //! The recent crashes of a program with `reuse.keepRunning`. Its instance stays ready and no request need fail, so a release asks for them.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::collections::VecDeque;
 
+use antidote::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{CRASHES_KEPT_FOR, CRASHES_KEPT_MAX};
@@ -41,6 +42,6 @@ impl Crashes {
     }
 
     fn with<T>(&self, access: impl FnOnce(&mut History) -> T) -> T {
-        access(&mut self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+        access(&mut self.0.lock())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError},
+    sync::Arc,
 };
 
 use model::backoff::Backoff;
@@ -53,7 +53,7 @@ async fn supervise(program: Arc<Program>, mut running: watch::Receiver<BTreeSet<
             tasks.entry(ordinal).or_insert_with(spawn);
         }
         let is_checked = {
-            let mut until = lifecycle.checked_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut until = lifecycle.checked_until.lock();
             *until = until.filter(|until| ordinals.is_empty() && Instant::now() < *until);
             until.is_some()
         };

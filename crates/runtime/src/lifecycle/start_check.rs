@@ -1,6 +1,6 @@
 //! Checks that a program starts, before it gets requests.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 
@@ -60,7 +60,7 @@ impl Program {
         if result.is_err() || (self.keeps_running() && lifecycle.has_links && record.has_http_call) {
             self.reuse.end_all();
         }
-        *lifecycle.checked_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now() + SWITCH_GRACE);
+        *lifecycle.checked_until.lock() = Some(Instant::now() + SWITCH_GRACE);
         let Err(error) = result else { return Ok(()) };
         let redactor = &self.log().redactor;
         let (unreachable, is_certain) = match cause(&error, &record, lifecycle.has_links) {

@@ -3,11 +3,12 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Mutex, OnceLock, PoisonError,
+        OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
+use antidote::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 use super::crashes::Crashes;
@@ -39,7 +40,7 @@ impl Lifecycle {
     pub(crate) fn sandbox_created(&self, log: &SandboxLog) {
         if self.is_checking.load(Relaxed) {
             log.begin_start_record();
-            *self.checked.lock().unwrap_or_else(PoisonError::into_inner) = Some(log.clone());
+            *self.checked.lock() = Some(log.clone());
         }
     }
 
@@ -49,6 +50,6 @@ impl Lifecycle {
 
     pub(super) fn end_check(&self) -> Option<SandboxLog> {
         self.is_checking.store(false, Relaxed);
-        self.checked.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.checked.lock().take()
     }
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{
             AtomicBool, AtomicU64,
             Ordering::{Relaxed, SeqCst},
@@ -12,6 +12,7 @@ use std::{
     task::Waker,
 };
 
+use antidote::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::account::Account;
@@ -181,7 +182,7 @@ impl NodeMemory {
     }
 
     pub(super) fn borrowers(&self) -> MutexGuard<'_, BTreeMap<usize, Borrower>> {
-        self.borrowers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.borrowers.lock()
     }
 
     fn has_running_borrower(&self) -> bool {

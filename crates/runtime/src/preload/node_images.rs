@@ -1,7 +1,8 @@
 //! The images of all programs of a node, and their eviction.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use antidote::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use super::state::Preload;
@@ -26,14 +27,14 @@ impl NodeImages {
     }
 
     pub(crate) fn add(&self, preload: &Arc<Preload>) {
-        let mut programs = self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut programs = self.programs.lock();
         programs.retain(|other| other.strong_count() > 0);
         programs.push(Arc::downgrade(preload));
     }
 
     /// Evicts the least recently used image if there are more than `kept`. Returns whether there were.
     pub(crate) fn evict_beyond(&self, kept: usize) -> bool {
-        let programs: Vec<_> = self.programs.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect();
+        let programs: Vec<_> = self.programs.lock().iter().filter_map(Weak::upgrade).collect();
         let images: Vec<_> = programs.iter().filter_map(|preload| Some((preload.image_used()?, preload))).collect();
         let oldest = images.iter().min_by_key(|(used, _)| *used).filter(|_| images.len() > kept);
         oldest.inspect(|(_, preload)| preload.evict()).is_some()

@@ -2,12 +2,13 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use antidote::Mutex;
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
@@ -88,7 +89,7 @@ impl Origin {
     /// every further sandbox would fail too. The next request then makes a new image, at no more cost than a plain start. The cause may
     /// also be the request, so the image stays until it is replaced.
     pub(crate) fn crashed(&self) {
-        let mut state = self.preload.state();
+        let mut state = self.preload.state.lock();
         let State { phase: Phase::Ended { at, retry_at }, kept: Some(kept), .. } = &mut *state else { return };
         if self.started.elapsed() <= EARLY_CRASH_WITHIN && self.started >= *at + RETRY_DELAY_MIN && !kept.is_suspect {
             kept.is_suspect = true;
@@ -119,7 +120,7 @@ impl Preload {
 
     /// Counts a use of the program, and returns the running attempt. If an attempt is due, the caller also gets its end and must run it.
     pub(super) fn attempt(&self, reuses_sandboxes: bool) -> Option<(Attempt, Option<AttemptEnd>)> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         let has_expired = state.kept.take_if(|kept| self.age_max.is_some_and(|age_max| now - kept.made >= age_max)).is_some();
         if let Some(kept) = &mut state.kept {
             kept.used = now;
@@ -142,7 +143,7 @@ impl Preload {
     pub(super) fn succeed(&self, image: Image, took: Duration) {
         let (millis, mebibytes) = (took.as_millis(), image.bytes().div_ceil(1 << 20));
         self.log.write_host_line(format!("preloaded: the top level ran in {millis} ms; the image has {mebibytes} MiB"));
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         state.phase = Phase::Ended { at: now, retry_at: None };
         state.kept = Some(Kept { image, made: now, used: now, is_suspect: false });
         state.obstacle = None;
@@ -150,7 +151,7 @@ impl Preload {
     }
 
     pub(super) fn fail(&self, obstacle: Obstacle) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.phase = Phase::Ended { at: Instant::now(), retry_at: None };
         if let Some(kept) = &mut state.kept {
             kept.is_suspect = false;
@@ -162,7 +163,7 @@ impl Preload {
 
     /// Has the next request begin to replace the image, which serves until then: a plain start could be too slow for a health check.
     pub(crate) fn renew(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let State { phase: Phase::Ended { at, retry_at }, kept: Some(_), .. } = &mut *state
             && at.elapsed() >= RENEWAL_INTERVAL_MIN
         {
@@ -172,7 +173,7 @@ impl Preload {
 
     /// Drops the image, if there is one.
     pub(super) fn evict(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(kept) = state.kept.take() else { return };
         // Only an image that has lasted ends the backoff, or a full node would build and evict images in turn.
         if kept.made.elapsed() >= RETRY_DELAY_MAX {
@@ -196,33 +197,29 @@ impl Preload {
 
     /// The origin of a new sandbox.
     pub(crate) fn origin(self: &Arc<Self>) -> Origin {
-        let handler = self.state().kept.as_ref().map(|kept| Arc::clone(&kept.image.handler));
+        let handler = self.state.lock().kept.as_ref().map(|kept| Arc::clone(&kept.image.handler));
         self.sandboxes.fetch_add(1, Relaxed);
         Origin { handler, preload: Arc::clone(self), started: Instant::now() }
     }
 
     /// The time of the last request, if the program has an image.
     pub(super) fn image_used(&self) -> Option<Instant> {
-        self.state().kept.as_ref().map(|kept| kept.used)
+        self.state.lock().kept.as_ref().map(|kept| kept.used)
     }
 
     pub(crate) fn has_image(&self) -> bool {
-        self.state().kept.is_some()
+        self.state.lock().kept.is_some()
     }
 
     pub(super) fn obstacle(&self) -> Option<String> {
-        self.state().obstacle.as_ref().map(ToString::to_string)
+        self.state.lock().obstacle.as_ref().map(ToString::to_string)
     }
 
     pub(super) fn failure(&self) -> Option<SandboxError> {
-        if let Some(Obstacle::Failed(error)) = &self.state().obstacle { Some(error.clone()) } else { None }
+        if let Some(Obstacle::Failed(error)) = &self.state.lock().obstacle { Some(error.clone()) } else { None }
     }
 
     pub(super) fn was_tried(&self) -> bool {
-        !matches!(self.state().phase, Phase::Untried)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        !matches!(self.state.lock().phase, Phase::Untried)
     }
 }

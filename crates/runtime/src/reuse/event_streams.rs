@@ -1,11 +1,9 @@
 //! Reports event streams that occupy every serial sandbox of an instance. A stream may never end, unlike other responses.
 //! The requests that it delays wait in the gateway, so they cannot trigger the report.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use http::{HeaderMap, header};
 use tokio::task::AbortHandle;
 
@@ -31,16 +29,12 @@ impl EventStreams {
     pub(crate) fn track(self: &Arc<Self>, ordinal: u32, headers: &HeaderMap) -> Option<OpenStream> {
         const TYPE: &[u8] = b"text/event-stream";
         headers.get(header::CONTENT_TYPE)?.as_bytes().get(..TYPE.len()).filter(|start| start.eq_ignore_ascii_case(TYPE))?;
-        *self.open().entry(ordinal).or_default() += 1;
+        *self.open.lock().entry(ordinal).or_default() += 1;
         Some(OpenStream { streams: Arc::clone(self), ordinal, report: None })
     }
 
     fn count(&self, ordinal: u32) -> u32 {
-        self.open().get(&ordinal).copied().unwrap_or(0)
-    }
-
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u32, u32>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().get(&ordinal).copied().unwrap_or(0)
     }
 }
 
@@ -63,7 +57,7 @@ impl OpenStream {
 impl Drop for OpenStream {
     fn drop(&mut self) {
         self.report.iter().for_each(AbortHandle::abort);
-        self.streams.open().retain(|ordinal, count| {
+        self.streams.open.lock().retain(|ordinal, count| {
             *count -= u32::from(*ordinal == self.ordinal);
             *count > 0
         });

@@ -2,11 +2,12 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, atomic::Ordering::SeqCst},
+    sync::{Arc, Weak, atomic::Ordering::SeqCst},
     task::{Context, Poll},
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use tokio::{
     sync::oneshot,
     time::{Instant, Sleep},
@@ -204,8 +205,7 @@ impl SandboxPool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No guest runs under the lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 //! failure.
 
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst},
 };
 
+use antidote::{Mutex, MutexGuard};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http_body::Frame;
@@ -156,7 +157,7 @@ impl SharedSandbox {
     }
 
     pub(super) fn last_use(&self) -> MutexGuard<'_, LastUse> {
-        self.last_use.as_ref().expect("the program keeps running").lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_use.as_ref().expect("the program keeps running").lock()
     }
 
     pub(super) fn in_flight(&self) -> u32 {
@@ -171,7 +172,7 @@ impl SharedSandbox {
     /// The guest starts a request.
     pub(super) fn begin(&self, task: GuestTaskId, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
-        self.tasks().push((task, Arc::clone(request)));
+        self.tasks.lock().push((task, Arc::clone(request)));
         if self.last_use.is_some() && request.purpose != Purpose::Wake {
             let mut last = self.last_use();
             last.client = Some(Instant::now());
@@ -182,12 +183,12 @@ impl SharedSandbox {
     /// The guest has finished a request, and its response was read or dropped.
     pub(super) fn end(&self, task: GuestTaskId) {
         self.in_flight.fetch_sub(1, SeqCst);
-        self.tasks().retain(|(other, _)| *other != task);
+        self.tasks.lock().retain(|(other, _)| *other != task);
     }
 
     /// The request that one of `tasks` belongs to; otherwise the only active one.
     pub(super) fn find_failed_request(&self, tasks: impl Iterator<Item = GuestTaskId>) -> Option<Arc<PendingRequest>> {
-        let known = self.tasks();
+        let known = self.tasks.lock();
         let found = tasks.into_iter().find_map(|task| known.iter().find(|(other, _)| *other == task));
         found.or_else(|| if known.len() == 1 { known.first() } else { None }).map(|(_, request)| Arc::clone(request))
     }
@@ -255,16 +256,11 @@ impl SharedSandbox {
     pub(super) fn answer_summons(&self) {
         self.summoned_micros.store(NOT_SUMMONED, SeqCst);
     }
-
-    fn tasks(&self) -> MutexGuard<'_, Vec<(GuestTaskId, Arc<PendingRequest>)>> {
-        // Each change is atomic under the lock, so the list is consistent after a panic.
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl TraceLookup for SharedSandbox {
     fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace> {
-        self.tasks().iter().find(|(other, _)| *other == task).and_then(|(_, request)| request.trace.clone())
+        self.tasks.lock().iter().find(|(other, _)| *other == task).and_then(|(_, request)| request.trace.clone())
     }
 }
 
@@ -296,7 +292,7 @@ impl PendingRequest {
 
     /// Assigns the request to a sandbox. False when the client is gone.
     pub(super) fn assign_to(&self, sandbox: &Arc<SharedSandbox>) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_waiting = matches!(*state, RequestState::Waiting);
         if is_waiting {
             sandbox.add_waiter();
@@ -307,15 +303,10 @@ impl PendingRequest {
 
     /// Fails a request that no sandbox took, or that is invalid.
     pub(super) fn fail(&self, error: SandboxError) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let RequestState::Assigned(sandbox) = std::mem::replace(&mut *state, RequestState::Failed(error)) {
             sandbox.remove_waiter();
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, RequestState> {
-        // Each change is atomic under the lock, so the state is consistent after a panic.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -326,19 +317,19 @@ impl ResponseWaiter {
 
     /// The sandbox that has taken the request.
     pub(super) fn sandbox(&self) -> Option<Arc<SharedSandbox>> {
-        if let RequestState::Assigned(sandbox) = &*self.0.state() { Some(Arc::clone(sandbox)) } else { None }
+        if let RequestState::Assigned(sandbox) = &*self.0.state.lock() { Some(Arc::clone(sandbox)) } else { None }
     }
 
     /// Resets the CPU time limit: the guest has sent a part of its response.
     pub(crate) fn credit_response_frame(&self, piece: &Frame<Bytes>) {
-        if let RequestState::Assigned(sandbox) = &*self.0.state() {
+        if let RequestState::Assigned(sandbox) = &*self.0.state.lock() {
             sandbox.meter.credit_response_frame(piece);
         }
     }
 
     /// Why the sandbox failed, if it did.
     pub(crate) fn failure(&self) -> Option<SandboxError> {
-        match &*self.0.state() {
+        match &*self.0.state.lock() {
             RequestState::Assigned(sandbox) => sandbox.failure.get().map(|failure| failure.error_for(&self.0)),
             RequestState::Failed(error) => Some(error.clone()),
             RequestState::Waiting | RequestState::Abandoned => None,
@@ -347,7 +338,7 @@ impl ResponseWaiter {
 
     /// Waits for the reason why the response channel was closed.
     pub(super) async fn wait_for_failure(&self) -> SandboxError {
-        let sandbox = match &*self.0.state() {
+        let sandbox = match &*self.0.state.lock() {
             RequestState::Assigned(sandbox) => Arc::clone(sandbox),
             RequestState::Failed(error) => return error.clone(),
             RequestState::Waiting | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
@@ -358,7 +349,7 @@ impl ResponseWaiter {
 
 impl Drop for ResponseWaiter {
     fn drop(&mut self) {
-        if let RequestState::Assigned(sandbox) = std::mem::replace(&mut *self.0.state(), RequestState::Abandoned) {
+        if let RequestState::Assigned(sandbox) = std::mem::replace(&mut *self.0.state.lock(), RequestState::Abandoned) {
             sandbox.remove_waiter();
         }
     }

@@ -7,7 +7,7 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{
             AtomicBool, AtomicU64, AtomicUsize,
             Ordering::{Relaxed, SeqCst},
@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use futures_util::task::AtomicWaker;
 use tokio::time::Instant;
 
@@ -104,7 +105,7 @@ impl StartGate {
         let now = Instant::now();
         let is_known = self.has_image.load(Relaxed) || self.plain_start_millis.load(Relaxed) != u64::MAX;
         let computing_max = if is_known { self.cpus } else { self.first_starts };
-        self.starts_quickly() || self.guests().iter().filter(|guest| guest.state().counts(now)).count() < computing_max
+        self.starts_quickly() || self.guests.lock().iter().filter(|guest| guest.state().counts(now)).count() < computing_max
     }
 
     pub(super) fn set_queued(&self, queued: usize) {
@@ -147,17 +148,12 @@ impl StartGate {
             is_woken: false,
             task: Waker::noop().clone(),
         })));
-        self.guests().push(Arc::clone(&activity));
+        self.guests.lock().push(Arc::clone(&activity));
         Some(CpuClaim { gate: Arc::clone(self), activity, is_start, has_image: self.has_image.load(Relaxed), begun })
     }
 
     fn starts_quickly(&self) -> bool {
         self.start_nanos() <= limits::HEAVY_CPU_NANOS
-    }
-
-    fn guests(&self) -> MutexGuard<'_, Vec<Arc<Activity>>> {
-        // Each change is atomic under the lock, so the list is consistent after a panic.
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -221,7 +217,7 @@ impl CpuClaim {
 
 impl Drop for CpuClaim {
     fn drop(&mut self) {
-        self.gate.guests().retain(|other| !Arc::ptr_eq(other, &self.activity));
+        self.gate.guests.lock().retain(|other| !Arc::ptr_eq(other, &self.activity));
         self.gate.notify();
     }
 }
@@ -233,8 +229,7 @@ fn grace(start_nanos: u64) -> Duration {
 
 impl Activity {
     fn state(&self) -> MutexGuard<'_, ActivityState> {
-        // No guest runs under the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,10 +5,11 @@
 use std::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::Poll,
 };
 
+use antidote::Mutex;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     sync::OwnedMutexGuard,
@@ -82,7 +83,7 @@ impl ProgramVolume {
             },
         })?;
         let stop = CancellationToken::new();
-        *turns.holder() = Some(Holder { pool: self.pool.clone(), retired: self.retired.clone(), stop: stop.clone() });
+        *turns.holder.lock() = Some(Holder { pool: self.pool.clone(), retired: self.retired.clone(), stop: stop.clone() });
         Ok(Turn { mounts, program: self, stop, _lock: lock })
     }
 
@@ -106,15 +107,11 @@ impl ProgramVolume {
 impl Turns {
     /// Ends the sandbox of another program once that program has no queued requests. An endless response gets a limited time.
     fn press_holder(&self, waiter: &Weak<dyn Pool>, waits_since: Instant) {
-        let Some(holder) = self.holder().clone().filter(|holder| !holder.pool.ptr_eq(waiter)) else { return };
+        let Some(holder) = self.holder.lock().clone().filter(|holder| !holder.pool.ptr_eq(waiter)) else { return };
         let is_ending = holder.pool.upgrade().is_some_and(|pool| pool.end_unless_queued());
         if is_ending && holder.retired.is_cancelled() && waits_since.elapsed() >= limits::VOLUME_HANDOVER_MAX {
             holder.stop.cancel();
         }
-    }
-
-    fn holder(&self) -> MutexGuard<'_, Option<Holder>> {
-        self.holder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -128,7 +125,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *self.program.mounts.shared.turns.holder() = None;
+        *self.program.mounts.shared.turns.holder.lock() = None;
     }
 }
 

@@ -11,12 +11,13 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, SystemTime},
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use futures_util::Stream;
 use inspect::{InspectError, Inspection};
@@ -105,7 +106,7 @@ impl ArtifactStore {
             let permit = self.touching.clone().acquire_owned().await;
             let set_time = move || {
                 let _permit = permit;
-                let _removing = removing.lock().expect("nothing panics while holding this");
+                let _removing = removing.lock();
                 fs::File::open(path)?.set_modified(SystemTime::now())
             };
             tokio::task::spawn_blocking(set_time).await
@@ -144,14 +145,14 @@ impl ArtifactStore {
             if !self.is_full() {
                 break;
             }
-            let _removing = self.removing.lock().expect("nothing panics while holding this");
+            let _removing = self.removing.lock();
             // It may have been used since the directory was read.
             let last_used = fs::metadata(self.path(&artifact.digest)).and_then(|metadata| metadata.modified());
             if !last_used.is_ok_and(is_old) {
                 continue;
             }
             fs::remove_file(self.path(&artifact.digest))?;
-            self.inspections.lock().expect("nothing panics while holding the inspections").remove(&artifact.digest);
+            self.inspections.lock().remove(&artifact.digest);
             self.bytes.fetch_sub(artifact.bytes, Ordering::Relaxed);
             self.count.fetch_sub(1, Ordering::Relaxed);
             removed += 1;
@@ -176,7 +177,7 @@ impl ArtifactStore {
         if !self.touch(digest).await {
             return Ok(None);
         }
-        if let Some(known) = self.inspections.lock().expect("nothing panics while holding the inspections").get(digest) {
+        if let Some(known) = self.inspections.lock().get(digest) {
             return Ok(Some(known.clone()));
         }
         let path = self.path(digest);
@@ -186,7 +187,7 @@ impl ArtifactStore {
             Err(error) => Err(error),
         });
         let Some(inspection) = read.await.map_err(io::Error::other)?? else { return Ok(None) };
-        let mut known = self.inspections.lock().expect("nothing panics while holding the inspections");
+        let mut known = self.inspections.lock();
         if known.len() >= INSPECTIONS_CACHED_MAX {
             known.clear();
         }

@@ -1,6 +1,6 @@
 //! The reports of gateways about rate limits. The leader keeps the ledger; other servers pass them on.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use api::{
     limits::RATE_KEYS_MAX,
@@ -35,5 +35,5 @@ pub(crate) async fn charge(
         return Err(ApiError::new(Code::E0405, format!("a report about rate limits has more than {RATE_KEYS_MAX} keys"), ""));
     }
     let now = context.started.uptime().0 * 1_000_000;
-    Ok(JsonResponse(context.rates.lock().unwrap_or_else(PoisonError::into_inner).charge(&report, now)))
+    Ok(JsonResponse(context.rates.lock().charge(&report, now)))
 }

@@ -1,10 +1,8 @@
 //! Slots that all API tokens share, for uploads and streams. Limits how many a single token can hold.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::v1::ErrorDetail;
 use axum::{body::Body, http::header, response::Response};
 use futures_util::StreamExt;
@@ -37,7 +35,7 @@ impl TokenSlots {
     /// Returns a slot if `token` may have another one. Callers without a token are the local owner and not limited.
     pub fn try_acquire(&self, token: Option<TokenId>) -> Option<TokenSlot> {
         let Some(token) = token else { return Some(TokenSlot(None)) };
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.held.lock();
         let free = self.capacity.saturating_sub(held.values().sum());
         if held.get(&token).copied().unwrap_or_default() >= free {
             return None;
@@ -69,7 +67,7 @@ impl TokenSlots {
 impl Drop for TokenSlot {
     fn drop(&mut self) {
         let Some((slots, token)) = self.0.take() else { return };
-        let mut held = slots.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = slots.held.lock();
         match held.get_mut(&token) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(held.remove(&token)),

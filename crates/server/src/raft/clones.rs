@@ -1,11 +1,9 @@
 //! Keeps a clone of a server from taking the place of the original. The member is the process that answers at the
 //! server's current address: no other process changes that address or gets a vote.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::peer::ServerAddress;
 use bootstrap::founding::membership_check::MembershipProblem;
 use control::membership::address_change::{AddressChange, Responder, judge};
@@ -37,12 +35,12 @@ impl SenderChecks {
             return Ok(());
         }
         // The next message is checked again, because the address may change or the original may stop.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        self.0.lock().remove(&node);
         Err(ApiError::new(Code::E0611, format!("another process answers at the address of {node}"), "").status(CLONE_STATUS))
     }
 
     fn result_for(&self, peers: &Arc<Peers>, node: NodeId, process: u64) -> watch::Receiver<Option<bool>> {
-        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut senders = self.0.lock();
         if let Some(sender) = senders.get(&node).filter(|sender| sender.process == process) {
             return sender.is_clone.clone();
         }

@@ -3,10 +3,11 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use api::{
     peer::{CONSENSUS_PATH, STORAGE_CONSENSUS_PATH},
     v1::ErrorBody,
@@ -47,7 +48,7 @@ impl PeerNetwork {
     /// Logs when messages to a server begin to fail, periodically while they do, and when they arrive again: consensus retries many times a
     /// second.
     fn log_outcome(&self, to: u64, lane: Lane, outcome: Result<(), &io::Error>) {
-        let mut outages = self.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outages = self.outages.lock();
         let now = Instant::now();
         match outcome {
             Ok(()) => {

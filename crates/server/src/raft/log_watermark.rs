@@ -3,9 +3,10 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
+use antidote::Mutex;
 use bootstrap::founding::{
     log_watermark::{BarReason, LogWatermark},
     membership_check::{Group, MembershipProblem},
@@ -31,7 +32,7 @@ impl WatermarkFile {
     }
 
     pub(crate) fn latest(&self) -> LogWatermark {
-        LogWatermark { barred: self.barred.get().cloned(), ..self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone() }
+        LogWatermark { barred: self.barred.get().cloned(), ..self.latest.lock().clone() }
     }
 
     pub(crate) fn barred(&self) -> Option<MembershipProblem> {
@@ -56,7 +57,7 @@ impl WatermarkFile {
     pub(crate) async fn save(self: &Arc<Self>) -> bool {
         let file = self.clone();
         let written = tokio::task::spawn_blocking(move || {
-            let _writing = file.writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = file.writing.lock();
             file.latest().write(&file.data).inspect_err(|error| tracing::warn!(error = %error, "cannot save the index of the log"))
         });
         matches!(written.await, Ok(Ok(())))

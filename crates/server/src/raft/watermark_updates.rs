@@ -1,6 +1,6 @@
 //! Keeps the watermark file up to date with both Raft groups.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bootstrap::founding::{log_watermark::LogWatermark, node_facts::server_addresses};
 use tokio::time::{Instant, sleep};
@@ -13,7 +13,7 @@ use crate::{
 /// Takes over the current records of both groups. The record of a closed storage log stays.
 pub(crate) fn refresh(context: &ServerContext) -> LogWatermark {
     let own = context.replica.node;
-    let mut latest = context.watermark.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut latest = context.watermark.latest.lock();
     latest.set_control(own, context.replica.consensus.acknowledgments());
     if let (Ok(log), Some(group)) = (context.stores.member.consensus(), context.replica.consensus.state().0.storage_group()) {
         latest.set_storage(own, group.generation, log.acknowledgments());
@@ -23,7 +23,7 @@ pub(crate) fn refresh(context: &ServerContext) -> LogWatermark {
 
 fn refresh_addresses(context: &ServerContext) {
     let (own, others): (Vec<_>, _) = server_addresses(&context.state()).into_iter().partition(|server| server.node == context.replica.node);
-    let mut latest = context.watermark.latest.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut latest = context.watermark.latest.lock();
     latest.address = own.into_iter().next().map(|server| server.peer);
     latest.servers = others;
 }

@@ -1,10 +1,8 @@
 //! The databases that the providers of Stores and Queues name, each with its connections. Opens their Secrets, which never leave this process.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use arc_swap::ArcSwapOption;
 use control::admission::secret_values;
 use model::{
@@ -76,7 +74,7 @@ impl Databases {
             return Err(StoreError::Provider(format!("a restore drill does not reach the database of the {kind} `{}`", provided.id)));
         }
         let login = Login::of(state, provided);
-        let mut all = self.lock();
+        let mut all = self.open.lock();
         let open = match all.get(&login) {
             Some(open) => open.clone(),
             None => {
@@ -120,12 +118,12 @@ impl Databases {
 
     /// Also those that no provider names any more.
     pub(super) fn all(&self) -> Vec<Arc<OpenDatabase>> {
-        self.lock().values().cloned().collect()
+        self.open.lock().values().cloned().collect()
     }
 
     /// Its connections end with its last call.
     pub(super) fn close(&self, login: &Login) {
-        self.lock().remove(login);
+        self.open.lock().remove(login);
     }
 
     /// The current numbers of a Store or a Queue.
@@ -160,10 +158,6 @@ impl Databases {
             Some(Ok(survey)) if !survey.foreign.contains_key(&part) => Surveyed::Found(&survey.summary),
             Some(_) => Surveyed::Failed,
         }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Login, Arc<OpenDatabase>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

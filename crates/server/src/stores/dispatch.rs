@@ -1,10 +1,6 @@
 //! Answers the pulls and watches of workers. The leader of the storage group decides which worker gets which message.
 
-use std::{
-    collections::BTreeSet,
-    sync::{MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use api::peer::{STORAGE_PULL_PATH, STORAGE_WATCH_PATH};
 use consensus::Leadership;
@@ -54,7 +50,7 @@ impl StoreService {
         let process = options.map(|(process, _)| process);
         let may_wait = pull.free > 0 && options.is_none_or(|(_, may_wait)| may_wait);
         if let Some(process) = process {
-            self.leases().observe(process, clock::now());
+            self.member.leases.lock().observe(process, clock::now());
         }
         let located = self.member.databases.of_part(&self.member.replica.consensus.state().0, *topic);
         if let Some(located) = located {
@@ -82,9 +78,9 @@ impl StoreService {
         let (database, part) = (&located.open.database, located.part(topic));
         let take = |due: &[(u64, u64)]| {
             let bytes = |wanted| due.iter().find(|(id, _)| *id == wanted).map_or(0, |(_, bytes)| *bytes);
-            self.leases().take_among(process, (due.iter().map(|(id, _)| *id), bytes), subscription, pull, clock::now())
+            self.member.leases.lock().take_among(process, (due.iter().map(|(id, _)| *id), bytes), subscription, pull, clock::now())
         };
-        let of_others = || self.leases().leased(subscription, Some(pull.puller), clock::now());
+        let of_others = || self.member.leases.lock().leased(subscription, Some(pull.puller), clock::now());
         let until = Instant::now() + PULL_WAIT;
         let mut changes = database.changes(topic);
         loop {
@@ -125,9 +121,9 @@ impl StoreService {
         let mut changes = database.changes(topic);
         loop {
             changes.mark_unchanged();
-            let except: Vec<u64> = self.leases().leased((topic, &consumer), None, clock::now()).into_iter().collect();
+            let except: Vec<u64> = self.member.leases.lock().leased((topic, &consumer), None, clock::now()).into_iter().collect();
             let due = database.due(part, &consumer, &except, PULL_SPARE_MESSAGES).await.unwrap_or_default();
-            if self.leases().has_free_among(node, due.into_iter().map(|(id, _)| id), (topic, &consumer), clock::now()) {
+            if self.member.leases.lock().has_free_among(node, due.into_iter().map(|(id, _)| id), (topic, &consumer), clock::now()) {
                 return watched;
             }
             // Idle consumers share the survey, which shows when a delay has ended.
@@ -194,7 +190,7 @@ impl StoreService {
             }
             applied.mark_unchanged();
             let (answer, took) = {
-                let mut leases = self.leases();
+                let mut leases = self.member.leases.lock();
                 let begin = Instant::now();
                 // Read under the lock: with an older state, a message that another worker has settled and released would look free.
                 (look(&mut leases, &consensus.state().0, begin >= until), begin.elapsed())
@@ -212,9 +208,5 @@ impl StoreService {
                 return Err(StoreError::Unavailable("this server is shutting down".to_owned()));
             }
         }
-    }
-
-    fn leases(&self) -> MutexGuard<'_, Leases> {
-        self.member.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

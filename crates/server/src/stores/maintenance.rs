@@ -1,10 +1,6 @@
 //! The duties of the storage leader: members, the consumers of topics, and expired or deleted data.
 
-use std::{
-    collections::BTreeSet,
-    sync::{PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use api::peer::{STORAGE_REMOVE_PATH, STORAGE_TRANSFER_PATH};
 use consensus::{MembershipError, TransferError};
@@ -70,7 +66,7 @@ async fn reconcile_members(member: &StorageMember, consensus: &StorageConsensus)
 
 /// Gives the topics the limits and consumers that the control plane has for them.
 async fn configure_topics(member: &StorageMember, consensus: &StorageConsensus) -> Duration {
-    member.leases.lock().unwrap_or_else(PoisonError::into_inner).remove_expired(clock::now());
+    member.leases.lock().remove_expired(clock::now());
     let (declared, holdings) = (member.declared(), consensus.state().0.holdings());
     let index = declared.state.index();
     for topic in declared.topics.iter().filter(|_| member.is_established()) {

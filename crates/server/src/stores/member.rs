@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
+use antidote::Mutex;
 use api::v1::StorageStatus;
 use arc_swap::ArcSwapOption;
 use bootstrap::founding::storage_group::ReplicatedStorage;
@@ -91,7 +92,7 @@ impl StorageMember {
     }
 
     pub(crate) fn declared(&self) -> Arc<Declared> {
-        let mut cached = self.declared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.declared.lock();
         let state = &self.replica.consensus.state().0;
         if cached.state.index() != state.index() {
             let topics = subscriptions::of_all_topics(state, &|revision| self.apps.get(revision));
@@ -260,11 +261,11 @@ impl StorageMember {
     }
 
     pub(super) fn mark_leaving(&self, node: NodeId) {
-        self.leaving.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+        self.leaving.lock().insert(node, Instant::now());
     }
 
     pub(crate) fn leaving(&self) -> BTreeSet<NodeId> {
-        let mut leaving = self.leaving.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leaving = self.leaving.lock();
         leaving.retain(|_, since| since.elapsed() < STORAGE_REMOVAL_HOLD);
         leaving.keys().copied().collect()
     }

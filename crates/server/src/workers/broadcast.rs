@@ -1,13 +1,8 @@
 //! Wakes the streams of workers. Writing to thousands of them takes a while, and heartbeats must not wait for that.
 
-use std::{
-    collections::BTreeMap,
-    future::poll_fn,
-    sync::{Mutex, MutexGuard, PoisonError},
-    task::Poll,
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::poll_fn, task::Poll, time::Duration};
 
+use antidote::{Mutex, MutexGuard};
 use api::{
     node::Scope,
     pace::{broadcast_pause_max, broadcast_window},
@@ -68,7 +63,7 @@ impl Streams {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, watch::Sender<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

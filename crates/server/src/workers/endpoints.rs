@@ -2,12 +2,9 @@
 //!
 //! `control::views::endpoints` decides what the table contains.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::VecDeque, sync::Arc, time::Instant};
 
+use antidote::{Mutex, MutexGuard};
 use api::{endpoints::EndpointUpdate, node::Scope};
 use axum::{body::Bytes, response::Response};
 use control::views::{
@@ -164,7 +161,7 @@ impl EndpointStreams {
             self.lines().push(json_line(&update).into(), bytes_max);
             if !update.nodes.is_empty() || !update.removed_nodes.is_empty() {
                 let of_nodes = EndpointUpdate { components: Vec::new(), removed_components: Vec::new(), ..update };
-                locked(&self.node_lines).push(json_line(&of_nodes).into(), bytes_max);
+                self.node_lines.lock().push(json_line(&of_nodes).into(), bytes_max);
             }
         }
         self.index.send_replace(table.index());
@@ -172,7 +169,7 @@ impl EndpointStreams {
     }
 
     fn lines(&self) -> MutexGuard<'_, ChangeBuffer> {
-        locked(&self.lines)
+        self.lines.lock()
     }
 
     /// The table, once it has reached `since`. `None` while it does not list `node`: this server lags or the node was removed, and an
@@ -197,10 +194,6 @@ impl EndpointStreams {
     }
 }
 
-fn locked(lines: &Mutex<ChangeBuffer>) -> MutexGuard<'_, ChangeBuffer> {
-    lines.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The change is not buffered any more; a slow stream starts over with the full table.
 struct ChangeDropped;
 
@@ -223,7 +216,7 @@ impl StreamReader {
     /// The changes of nodes come first, because the index of a line never decreases.
     async fn own_line(&mut self) -> Option<Bytes> {
         let table = self.streams.table_for(self.node, self.since).await?;
-        let mut lines = locked(&self.streams.node_lines);
+        let mut lines = self.streams.node_lines.lock();
         match self.next.map(|number| (number, lines.change(number))) {
             Some((number, Ok(Some(change)))) => {
                 self.next = Some(number + 1);

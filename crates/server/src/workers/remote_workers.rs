@@ -1,11 +1,8 @@
 //! The workers of other nodes that follow this server. Counts them, and asks some to move while there are too many.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
+use antidote::Mutex;
 use model::id::NodeId;
 
 use crate::limits::SHED_EVERY;
@@ -36,17 +33,17 @@ pub(crate) struct ClusterSize {
 
 impl RemoteWorkerCount {
     pub(crate) fn count(&self, node: NodeId) -> CountedStream {
-        *self.following().streams.entry(node).or_default() += 1;
+        *self.0.lock().streams.entry(node).or_default() += 1;
         CountedStream(self.clone(), node)
     }
 
     pub(crate) fn connected(&self) -> usize {
-        self.following().streams.len()
+        self.0.lock().streams.len()
     }
 
     /// Whether `node` should move: then the number of workers that its next server must be below. Asks one worker per [`SHED_EVERY`].
     pub(crate) fn ask_to_move(&self, node: NodeId, now: Instant, size: impl FnOnce() -> ClusterSize) -> Option<u32> {
-        let mut following = self.following();
+        let mut following = self.0.lock();
         if !following.streams.contains_key(&node) || following.last_check.is_some_and(|last| now < last + SHED_EVERY) {
             return None;
         }
@@ -55,15 +52,11 @@ impl RemoteWorkerCount {
         drop(following);
         exceeded_share(connected, size()).and_then(|share| share.try_into().ok())
     }
-
-    fn following(&self) -> MutexGuard<'_, Following> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for CountedStream {
     fn drop(&mut self) {
-        let mut following = self.0.following();
+        let mut following = self.0.0.lock();
         let streams = following.streams.entry(self.1).or_insert(1);
         *streams -= 1;
         if *streams == 0 {

@@ -5,9 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use api::{
     node::{Report, UnchangedReport},
     pace::Pace,
@@ -98,7 +99,7 @@ impl ReportFanout {
         let (&Report { node, pid, sequence, .. }, state) = (report, self.replica.state());
         let body = Bytes::from(serde_json::to_vec(report).expect("a report has string keys only"));
         let (introduction, authorities) = (report.introduction.clone(), report.authorities.as_ref().map(|held| held.version));
-        let mut accepted = locked(&self.accepted);
+        let mut accepted = self.accepted.lock();
         accepted.insert(
             node,
             Arc::new(AcceptedReport { id: UnchangedReport { node, pid, sequence }, body: body.clone(), introduction, authorities }),
@@ -112,7 +113,7 @@ impl ReportFanout {
 
     /// The report that `id` stands for, if it was the last one that its worker has sent to this server.
     pub(crate) fn accepted(&self, id: UnchangedReport) -> Option<Arc<AcceptedReport>> {
-        locked(&self.accepted).get(&id.node).filter(|accepted| accepted.id == id).cloned()
+        self.accepted.lock().get(&id.node).filter(|accepted| accepted.id == id).cloned()
     }
 
     /// Tells every other server that a report is still true.
@@ -123,7 +124,7 @@ impl ReportFanout {
     fn queue_for_others(self: &Arc<Self>, add: impl Fn(&mut Queue)) {
         let state = self.replica.state();
         let senders_max = if pace_of(&state) == Pace::Slow { 1 } else { REPORT_SENDERS_MAX };
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         for server in state.servers().map(|server| server.id).filter(|server| *server != self.replica.node) {
             let queue = queues.entry(server).or_default();
             add(queue);
@@ -137,7 +138,7 @@ impl ReportFanout {
 
     /// The next messages for `server`. An empty list ends the sender that called.
     fn next(&self, server: NodeId, is_list: bool) -> Vec<Message> {
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(&server) else { return Vec::new() };
         let reports = if is_list { queue.pop_many() } else { queue.pop() };
         let messages: Vec<Message> = reports.map(Message::Reports).into_iter().chain(queue.pop_unchanged()).collect();
@@ -183,7 +184,7 @@ impl ReportFanout {
         }
         let complete: Vec<_> = ids.into_iter().filter_map(|id| self.accepted(id)).collect();
         // The queue exists while this sender runs.
-        let mut queues = locked(&self.queues);
+        let mut queues = self.queues.lock();
         let Some(queue) = queues.get_mut(&server) else { return };
         for report in complete {
             if !queue.reports.contains_key(&report.id.node) {
@@ -195,10 +196,6 @@ impl ReportFanout {
 
 fn post(path: &str, json: Bytes) -> Request<Body> {
     Request::post(path).header("content-type", "application/json").body(Body::from(json)).expect("a constant path is one")
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -4,11 +4,12 @@ use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
+use antidote::Mutex;
 use api::{
     client::{ClientError, Server, full},
     mesh::{CronCall, CronProgress, RECALL_PATH, STATUS_PATH, WorkerStatus},
@@ -100,7 +101,7 @@ impl WorkerClient {
 
     /// The nodes that `choose` returned for `namespace` a short time ago, or else returns now.
     pub(crate) fn sample(&self, namespace: Option<&Name>, choose: impl FnOnce() -> Vec<NodeId>) -> Vec<NodeId> {
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.samples.lock();
         samples.retain(|_, sample| sample.at.elapsed() < SAMPLE_KEPT_FOR);
         if samples.len() >= SAMPLES_KEPT_MAX {
             samples.pop_last();

@@ -1,10 +1,8 @@
 //! A bucket of the real state machine, behind a network that delays, loses and repeats messages.
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
+use antidote::Mutex;
 use model::id::Timestamp;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use storage::{
@@ -61,49 +59,45 @@ impl TestBucket {
     }
 
     pub(super) fn add_faults(&self, seed: u64) {
-        self.state().faults = Some(Dice::new(seed));
+        self.0.lock().faults = Some(Dice::new(seed));
     }
 
     pub(super) fn set_down(&self, is_down: bool) {
-        self.state().is_down = is_down;
+        self.0.lock().is_down = is_down;
     }
 
     pub(super) fn set_max_bytes(&self, max_bytes: u64) {
-        self.state().max_bytes = max_bytes;
+        self.0.lock().max_bytes = max_bytes;
     }
 
     pub(super) fn max_bytes(&self) -> u64 {
-        self.state().max_bytes
+        self.0.lock().max_bytes
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.state().storage.usage(1).bytes
+        self.0.lock().storage.usage(1).bytes
     }
 
     pub(super) fn calls(&self) -> u64 {
-        self.state().calls
+        self.0.lock().calls
     }
 
     pub(super) fn last_batch_keys(&self) -> usize {
-        self.state().last_batch_keys
+        self.0.lock().last_batch_keys
     }
 
     pub(super) fn keys(&self) -> Vec<String> {
-        let page = self.state().storage.list(1, &ListQuery::default(), Timestamp(0)).unwrap();
+        let page = self.0.lock().storage.list(1, &ListQuery::default(), Timestamp(0)).unwrap();
         page.items.into_iter().map(|item| item.key).collect()
     }
 
     pub(super) fn clear(&self) {
-        self.state().apply(vec![Write::Clear]).unwrap();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+        self.0.lock().apply(vec![Write::Clear]).unwrap();
     }
 
     /// 0 for a perfect network.
     fn roll(&self, end: u64) -> u64 {
-        self.state().faults.as_mut().map_or(0, |dice| dice.below(end))
+        self.0.lock().faults.as_mut().map_or(0, |dice| dice.below(end))
     }
 
     fn delay(&self, end_ms: u64) -> Duration {
@@ -111,15 +105,15 @@ impl TestBucket {
     }
 
     fn begin_call(&self) -> Result<(), StoreError> {
-        self.state().calls += 1;
+        self.0.lock().calls += 1;
         let is_refused = self.roll(20) == 1;
-        if is_refused || self.state().is_down { Err(StoreError::Unavailable("an outage".to_owned())) } else { Ok(()) }
+        if is_refused || self.0.lock().is_down { Err(StoreError::Unavailable("an outage".to_owned())) } else { Ok(()) }
     }
 
     async fn read<T>(&self, read: impl FnOnce(&Storage) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.begin_call()?;
         sleep(self.delay(5)).await;
-        let answer = read(&self.state().storage);
+        let answer = read(&self.0.lock().storage);
         sleep(self.delay(5)).await;
         answer
     }
@@ -129,7 +123,7 @@ impl TestBucket {
         let state = Arc::clone(&self.0);
         tokio::spawn(async move {
             sleep(delay).await;
-            state.lock().unwrap().apply(writes)
+            state.lock().apply(writes)
         })
     }
 }

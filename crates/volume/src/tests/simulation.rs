@@ -7,12 +7,13 @@ use std::{
     collections::BTreeMap,
     io::Read as _,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use antidote::Mutex;
 use tokio::{task::JoinHandle, time::sleep};
 
 use super::{
@@ -92,7 +93,7 @@ async fn a_snapshot_under_writes_is_a_state_that_the_owner_had() {
         let volume = attach(&bucket, 1, SMALL).await.unwrap();
         let task = tokio::spawn(Owner { grant: 1, volume, world: Arc::default(), history: history.clone(), dice: Dice::new(seed) }.work());
         for contents in [Contents::All, Contents::Paths(&only_a)].repeat(4) {
-            let acknowledged = history.lock().unwrap().acknowledged;
+            let acknowledged = history.lock().acknowledged;
             let snapshot = Snapshot::take(&*bucket, true, contents, tempfile::tempfile().unwrap(), drop).await.unwrap();
             let is_wanted = |name: &String| matches!(contents, Contents::All) || name == "a";
             let mut found = State::new();
@@ -100,7 +101,7 @@ async fn a_snapshot_under_writes_is_a_state_that_the_owner_had() {
                 snapshot.read(file).read_to_end(Arc::make_mut(found.entry(name).or_default())).unwrap();
             }
             let is_found = |state: &State| state.iter().filter(|(name, _)| is_wanted(name)).eq(&found);
-            assert!(history.lock().unwrap().states[acknowledged..].iter().any(is_found), "seed {seed}, {contents:?}");
+            assert!(history.lock().states[acknowledged..].iter().any(is_found), "seed {seed}, {contents:?}");
             sleep(Duration::from_millis(300)).await;
         }
         task.abort();
@@ -112,7 +113,7 @@ fn run(seed: u64) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let world = Arc::<World>::default();
     let result = runtime.block_on(simulate(seed, &world));
-    world.violation.lock().unwrap().take().or(result.err())
+    world.violation.lock().take().or(result.err())
 }
 
 async fn simulate(seed: u64, world: &Arc<World>) -> Result<(), String> {
@@ -146,7 +147,7 @@ async fn simulate(seed: u64, world: &Arc<World>) -> Result<(), String> {
         histories.push(history);
     }
     for (grant, pair) in histories.windows(2).enumerate() {
-        let (earlier, later) = (pair[0].lock().unwrap(), pair[1].lock().unwrap());
+        let (earlier, later) = (pair[0].lock(), pair[1].lock());
         if !earlier.states[earlier.acknowledged..].contains(&later.states[0]) {
             return Err(format!("the successor of grant {} found no state from the last acknowledged state on", grant + 1));
         }
@@ -172,7 +173,7 @@ impl Owner {
     async fn step(&mut self) -> Result<(), FileError> {
         let root = self.volume.root();
         let [name, other] = [(); 2].map(|()| self.dice.pick(&["a", "b", "c"]).to_owned());
-        let mut state = self.history.lock().unwrap().states.last().unwrap().clone();
+        let mut state = self.history.lock().states.last().unwrap().clone();
         let open = async || root.open(&name, OpenOptions::default()).await;
         match self.dice.below(20) {
             0..=7 if !state.contains_key(&name) => {
@@ -206,7 +207,7 @@ impl Owner {
             _ if read_all(&open().await?).await? == *state[&name] => {}
             _ => self.report("has read data that it did not write"),
         }
-        self.history.lock().unwrap().states.push(state);
+        self.history.lock().states.push(state);
         Ok(())
     }
 
@@ -216,13 +217,13 @@ impl Owner {
         if is_replaced {
             self.report("has answered after its replacement");
         }
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         history.acknowledged = history.states.len() - 1;
         Ok(())
     }
 
     fn report(&self, violation: &str) {
-        self.world.violation.lock().unwrap().get_or_insert_with(|| format!("grant {} {violation}", self.grant));
+        self.world.violation.lock().get_or_insert_with(|| format!("grant {} {violation}", self.grant));
     }
 }
 

@@ -5,9 +5,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use api::{
     node::{KnownServer, ReportAnswer},
     peer::{ServerAddress, ServerList},
@@ -118,22 +119,18 @@ impl Servers {
         Self { dialer, file, state: Mutex::new(ServersState { listed, regions, current: None, near: None, is_answered: false }) }
     }
 
-    fn state(&self) -> MutexGuard<'_, ServersState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// All servers, in the order of this worker.
     pub fn listed(&self) -> Vec<Server> {
-        self.state().listed.clone()
+        self.state.lock().listed.clone()
     }
 
     pub fn regions(&self) -> ServerRegions {
-        self.state().regions.clone()
+        self.state.lock().regions.clone()
     }
 
     /// A connection to a server in this region, if there is one. None while a far one is followed and answers: the near ones have failed then.
     pub fn near_channel(&self) -> Option<(Server, Channel)> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_answered && state.current.as_ref().is_some_and(|current| !state.regions.is_near(&current.server)) {
             return None;
         }
@@ -146,7 +143,7 @@ impl Servers {
 
     /// Uses the next server of this region after `failed`, unless that was replaced already.
     pub fn try_next_near(&self, failed: &Server) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let near = || state.listed.iter().filter(|server| state.regions.is_near(server));
         let next = near().skip_while(|server| *server != failed).nth(1).or(near().next()).filter(|next| *next != failed).cloned();
         if let Some(next) = next.filter(|_| state.near.as_ref().is_some_and(|(server, _)| server == failed)) {
@@ -160,7 +157,7 @@ impl Servers {
     }
 
     pub fn connection(&self) -> io::Result<Arc<Connection>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some(current) = &state.current {
             return Ok(current.clone());
         }
@@ -186,7 +183,7 @@ impl Servers {
 
     /// Follows `server` in place of `old`; false if that connection was replaced already.
     pub fn replace(&self, old: &Connection, server: Server) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if old.replaced.is_cancelled() {
             return false;
         }
@@ -196,14 +193,14 @@ impl Servers {
     }
 
     pub fn set_answered(&self, is_answered: bool) {
-        self.state().is_answered = is_answered;
+        self.state.lock().is_answered = is_answered;
     }
 
     /// Tries a server too, until the next answer to a report lists them all. Not while another answers: this may be a copy of that machine.
     pub fn add(&self, ServerAddress { node, peer }: ServerAddress) {
         let cluster = self.dialer.credentials.current().identity().cluster;
         let server = Server { expected: ExpectedPeer::Node(NodeIdentity { cluster, node, role: Role::Server }), address: peer };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !state.is_answered {
             state.listed.retain(|known| known.address != server.address);
             state.listed.push(server);
@@ -213,7 +210,7 @@ impl Servers {
     pub fn update_addresses(&self, answer: &ReportAnswer) {
         let listed = other_servers(answer, self.dialer.credentials.current().identity());
         let regions = ServerRegions::of(answer);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if listed.is_empty() || state.listed == listed && state.regions == regions {
             return;
         }

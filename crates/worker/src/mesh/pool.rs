@@ -9,9 +9,10 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use antidote::Mutex;
 use gateway::Target;
 use http::{HeaderMap, header};
 use model::id::ComponentId;
@@ -71,7 +72,7 @@ impl<C> NodePool<C> {
     /// Room on the first connection that has some, so that later ones become idle and close. `open` makes a connection
     /// with a stream window of so many bytes. `None` when all connections are full.
     pub fn stream(&self, window: Option<LargeWindow>, open: impl FnOnce(u32) -> C) -> Option<Stream<C>> {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         let (group, window_bytes) = if window.is_some() {
             (&mut connections.large, HOP_LARGE_WINDOW_BYTES)
         } else {
@@ -86,7 +87,7 @@ impl<C> NodePool<C> {
 
     /// Room for a tunnel, on a connection that carries no requests. The gateway limits the number of tunnels.
     pub fn tunnel_stream(&self, open: impl FnOnce() -> C) -> Stream<C> {
-        let mut connections = lock(&self.connections);
+        let mut connections = self.connections.lock();
         connections.tunnels.retain(|connection| connection.strong_count() > 0);
         let free =
             connections.tunnels.iter().filter(|connection| connection.strong_count() < HOP_STREAMS_MAX as usize).find_map(Weak::upgrade);
@@ -122,7 +123,7 @@ impl WindowBudget {
         if headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/event-stream")) {
             return None;
         }
-        let mut counts = lock(&self.0);
+        let mut counts = self.0.lock();
         if counts.total >= HOP_LARGE_WINDOWS_MAX {
             return None;
         }
@@ -138,17 +139,13 @@ impl WindowBudget {
 
 impl Drop for LargeWindow {
     fn drop(&mut self) {
-        let mut counts = lock(&self.budget.0);
+        let mut counts = self.budget.0.lock();
         counts.total -= 1;
         match counts.by_component.get_mut(&self.target.component) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = counts.by_component.remove(&self.target.component),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -207,7 +204,7 @@ mod tests {
         streams.extend((1..1_000).map(|app| stream(app, &plain)));
         assert_eq!(large(&streams), HOP_LARGE_WINDOWS_MAX as usize);
         drop(streams);
-        assert!(lock(&budget.0).by_component.is_empty());
+        assert!(budget.0.lock().by_component.is_empty());
         assert_eq!(*stream(0, &plain).connection(), HOP_LARGE_WINDOW_BYTES);
     }
 }

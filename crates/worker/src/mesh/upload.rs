@@ -3,11 +3,12 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use gateway::{
@@ -86,7 +87,7 @@ impl UploadBody {
                     Phase::Sending
                 }
                 Phase::Sending => {
-                    let polled = lock(&self.source).as_mut().map(|body| Pin::new(body).poll_frame(cx));
+                    let polled = self.source.lock().as_mut().map(|body| Pin::new(body).poll_frame(cx));
                     match polled {
                         None => Phase::Stopped,
                         Some(Poll::Pending) => return Poll::Pending,
@@ -96,7 +97,7 @@ impl UploadBody {
                             return Poll::Ready(Some(Ok(frame)));
                         }
                         Some(Poll::Ready(Some(Err(_)))) => {
-                            *lock(&self.source) = None;
+                            *self.source.lock() = None;
                             Phase::Cutting(signal(&self.stream, UploadSignal::Cut(self.id, self.sent_bytes), CUT_TIMEOUT))
                         }
                     }
@@ -123,7 +124,7 @@ impl Body for UploadBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        lock(&self.source).as_ref().is_some_and(Body::is_end_stream)
+        self.source.lock().as_ref().is_some_and(Body::is_end_stream)
     }
 }
 
@@ -132,7 +133,7 @@ impl UploadHandle {
     pub(super) fn close(&mut self) {
         self.is_closed = true;
         if let Some(source) = self.source.upgrade() {
-            *lock(&source) = None;
+            *source.lock() = None;
         }
     }
 
@@ -161,9 +162,4 @@ fn signal(stream: &Arc<Stream<Channel>>, signal: UploadSignal, within: Duration)
     let stream = stream.clone();
     let request = Request::post("/").header(mesh::SIGNAL_HEADER, signal.to_string()).body(empty_body()).expect("a signal is ASCII");
     Box::pin(async move { stream.connection().request(request, within).await.is_ok_and(|response| response.status().is_success()) })
-}
-
-fn lock(source: &Source) -> MutexGuard<'_, Option<RequestBody>> {
-    // Every change is a single step, so a panic leaves the state consistent.
-    source.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,11 +7,12 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Component, Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
+use antidote::Mutex;
 use api::node::AssignedFile;
 use model::id::Digest;
 
@@ -79,7 +80,7 @@ impl GuestFiles {
 
     /// Sets the lists that stay.
     pub fn set_wanted<'a>(&self, lists: impl Iterator<Item = &'a [AssignedFile]>) {
-        *self.wanted() = lists.filter_map(list_name).collect();
+        *self.wanted.lock() = lists.filter_map(list_name).collect();
     }
 
     /// Removes the directories of all other lists. Blocks.
@@ -88,17 +89,12 @@ impl GuestFiles {
         for entry in entries.flatten() {
             let name = entry.file_name();
             // The lock is held while removing, so that a list which becomes wanted meanwhile is not removed.
-            let wanted = self.wanted();
+            let wanted = self.wanted.lock();
             let keep = name.to_str().is_some_and(|name| name.starts_with('.') || wanted.contains(name));
             if !keep && let Err(error) = remove_directory(&entry.path()) {
                 tracing::warn!(path = %entry.path().display(), error = %error, "cannot remove unused guest files");
             }
         }
-    }
-
-    fn wanted(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        // The set is only replaced as a whole.
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -19,12 +19,13 @@ use std::{
     fmt,
     hash::{DefaultHasher, Hash, Hasher},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use api::node::{AssignedProgram, Wanted};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use model::{
@@ -270,7 +271,7 @@ impl<E: Engine> Programs<E> {
             Err(failure) => {
                 let component = &slot.assigned.component;
                 tracing::error!(component = %component, error.code = %failure.code, error = %failure.message, "cannot open unloaded code");
-                slot.idle().failed = Some((Instant::now(), failure.clone()));
+                slot.idle.lock().failed = Some((Instant::now(), failure.clone()));
                 Err(failure)
             }
         }
@@ -301,12 +302,12 @@ impl<E: Engine> Programs<E> {
             opened => opened,
         };
         let code = Arc::new(opened?);
-        self.codes().insert(digest, Arc::downgrade(&code));
+        self.codes.lock().insert(digest, Arc::downgrade(&code));
         Ok(code)
     }
 
     fn cached_code(&self, digest: Digest) -> Option<Arc<E::Code>> {
-        self.codes().get(&digest)?.upgrade()
+        self.codes.lock().get(&digest)?.upgrade()
     }
 
     /// Evicts the least recently used code until one more artifact may be opened.
@@ -319,7 +320,7 @@ impl<E: Engine> Programs<E> {
             };
             self.slots().iter().filter(|slot| slot.assigned.digest == digest).for_each(|slot| slot.unload());
             // Requests that begin meanwhile keep their program; its code does not count any more.
-            self.codes().remove(&digest);
+            self.codes.lock().remove(&digest);
             tracing::debug!(artifact = %digest.short(), "evicted code");
         }
         Ok(())
@@ -327,7 +328,7 @@ impl<E: Engine> Programs<E> {
 
     /// Artifacts that are open or being opened, without that of the caller.
     fn codes_open(&self) -> usize {
-        let mut codes = self.codes();
+        let mut codes = self.codes.lock();
         codes.retain(|_, code| code.strong_count() > 0);
         codes.len() + self.opening_codes.len().saturating_sub(1)
     }
@@ -335,7 +336,7 @@ impl<E: Engine> Programs<E> {
     fn least_recently_used(&self) -> Option<Digest> {
         let mut last_uses: HashMap<Digest, Option<Instant>> = HashMap::new();
         for slot in self.slots().iter().filter(|slot| slot.is_loaded()) {
-            let last_use = if slot.is_used(&*self.jobs.engine) { None } else { Some(slot.idle().last_use) };
+            let last_use = if slot.is_used(&*self.jobs.engine) { None } else { Some(slot.idle.lock().last_use) };
             let of_digest = last_uses.entry(slot.assigned.digest).or_insert(last_use);
             *of_digest = of_digest.zip(last_use).map(|(one, other)| one.max(other));
         }
@@ -350,15 +351,15 @@ impl<E: Engine> Programs<E> {
         for slot in self.slots().iter().filter(|slot| slot.is_loaded()) {
             if slot.is_used(&*self.jobs.engine) {
                 slot.used.store(false, Ordering::Relaxed);
-                slot.idle().last_use = Instant::now();
-            } else if slot.idle().last_use.elapsed() >= idle && !slot.has_preload_state() {
+                slot.idle.lock().last_use = Instant::now();
+            } else if slot.idle.lock().last_use.elapsed() >= idle && !slot.has_preload_state() {
                 slot.unload();
                 unloaded += 1;
                 continue;
             }
             left += 1;
         }
-        self.codes().retain(|_, code| code.strong_count() > 0);
+        self.codes.lock().retain(|_, code| code.strong_count() > 0);
         (unloaded, left)
     }
 
@@ -385,10 +386,6 @@ impl<E: Engine> Programs<E> {
         component.app.name.hash(&mut hasher);
         let number = usize::try_from(hasher.finish() % PROGRAM_SHARDS as u64).expect("it is smaller than a usize");
         &self.shards[number]
-    }
-
-    fn codes(&self) -> MutexGuard<'_, HashMap<Digest, Weak<E::Code>>> {
-        self.codes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -471,7 +468,7 @@ impl<E: Engine> ProgramSlot<E> {
     }
 
     fn load(&self, program: Arc<E::Program>, code: Arc<E::Code>) {
-        let mut cold = self.idle();
+        let mut cold = self.idle.lock();
         cold.last_use = Instant::now();
         cold.failed = None;
         self.loaded.store(Some(Arc::new(LoadedProgram { program, _code: code })));
@@ -483,10 +480,6 @@ impl<E: Engine> ProgramSlot<E> {
 
     /// A recent failure: opening the program again would fail the same way.
     fn recent_failure(&self) -> Option<JobError> {
-        self.idle().failed.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_FAILED_FOR).map(|(_, failure)| failure.clone())
-    }
-
-    fn idle(&self) -> MutexGuard<'_, IdleState> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        self.idle.lock().failed.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_FAILED_FOR).map(|(_, failure)| failure.clone())
     }
 }

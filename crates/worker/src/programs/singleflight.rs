@@ -4,9 +4,10 @@
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use antidote::Mutex;
 use tokio::{sync::watch, task::JoinSet};
 
 /// Runs by key. Dropping this aborts them.
@@ -27,7 +28,7 @@ struct RemoveOnDrop<K: Eq + Hash, V>(Weak<Mutex<Runs<K, V>>>, K);
 impl<K: Eq + Hash, V> Drop for RemoveOnDrop<K, V> {
     fn drop(&mut self) {
         if let Some(runs) = self.0.upgrade() {
-            runs.lock().unwrap_or_else(PoisonError::into_inner).results.remove(&self.1);
+            runs.lock().results.remove(&self.1);
         }
     }
 }
@@ -52,7 +53,7 @@ impl<K: Clone + Eq + Hash + Send + 'static, V: Clone + Send + Sync + 'static> Si
     where
         W: Future<Output = V> + Send + 'static,
     {
-        let mut runs = self.runs();
+        let mut runs = self.runs.lock();
         // Ended tasks are removed here, so that the set stays as small as the number of concurrent runs.
         while runs.tasks.try_join_next().is_some() {}
         if let Some(result) = runs.results.get(&key) {
@@ -72,11 +73,7 @@ impl<K: Clone + Eq + Hash + Send + 'static, V: Clone + Send + Sync + 'static> Si
 
     /// The number of runs.
     pub fn len(&self) -> usize {
-        self.runs().results.len()
-    }
-
-    fn runs(&self) -> MutexGuard<'_, Runs<K, V>> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock().results.len()
     }
 }
 

@@ -3,9 +3,10 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use gateway::{Broadcast, encode_broadcasts};
 use model::{id::NodeId, problem::chain};
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
@@ -55,7 +56,7 @@ impl Broadcaster {
     /// Delivers `broadcast` here, and queues it for all other nodes; or for none, if one that answers has no room.
     pub fn send(&self, broadcast: Broadcast) -> Result<(), BroadcastError> {
         // Locked first, so that all nodes get the broadcasts of this one in the same order.
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         if queues.values().any(|queue| queue.pushes_back(size(&broadcast))) {
             return Err(BroadcastError::Backpressure);
         }
@@ -80,7 +81,7 @@ impl Broadcaster {
     async fn send_queued(self, node: NodeId) {
         while let Some(batch) = self.next_batch(node) {
             let sent = self.mesh_client.broadcast(node, encode_broadcasts(batch.iter().map(Arc::as_ref)).into()).await;
-            self.queues().entry(node).and_modify(|queue| queue.is_unreachable = sent.is_err());
+            self.queues.lock().entry(node).and_modify(|queue| queue.is_unreachable = sent.is_err());
             if let Err(error) = sent {
                 tracing::debug!(node.id = %node, error = %chain(&error), "cannot send broadcasts");
                 self.lost.inc_by(batch.len() as u64);
@@ -89,7 +90,7 @@ impl Broadcaster {
     }
 
     fn next_batch(&self, node: NodeId) -> Option<Vec<Arc<Broadcast>>> {
-        let mut queues = self.queues();
+        let mut queues = self.queues.lock();
         let queue = queues.get_mut(&node)?;
         let (mut batch, before) = (Vec::new(), queue.bytes);
         while let Some(broadcast) = queue.broadcasts.pop_front_if(|_| before - queue.bytes < BROADCAST_BATCH_BYTES) {
@@ -100,10 +101,6 @@ impl Broadcaster {
             queues.remove(&node);
         }
         Some(batch).filter(|batch| !batch.is_empty())
-    }
-
-    fn queues(&self) -> MutexGuard<'_, HashMap<NodeId, Queue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

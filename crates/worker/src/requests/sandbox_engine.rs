@@ -2,10 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     task::Waker,
 };
 
+use antidote::Mutex;
 use api::{
     node::{AssignedProgram, FailedTarget},
     store_client::{QueueLinkClient, StoreClient},
@@ -155,15 +156,15 @@ impl SandboxEngine {
 
     /// The counters of a component. They live as long as it has a program on this node, loaded or not.
     pub fn figures(&self, component: &ComponentId) -> Arc<ComponentMetrics> {
-        let bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
-        let figures = self.components().entry(component.clone()).or_default().figures.clone();
+        let bookings = self.bookings.lock();
+        let figures = self.components.lock().entry(component.clone()).or_default().figures.clone();
         bookings.get(component).inspect(|booking| figures.set_booked(booking.bytes, booking.guaranteed_bytes));
         figures
     }
 
     /// The memory of the instances of a revision. A reloaded program shares the limit with the one that it replaces.
     fn instances(&self, component: &ComponentId, revision: RevisionNumber) -> Arc<InstanceMemories> {
-        let mut common = self.components();
+        let mut common = self.components.lock();
         let instances = &mut common.entry(component.clone()).or_default().instances;
         instances.retain(|other, memories| *other == revision || Arc::strong_count(memories) > 1);
         instances.entry(revision).or_default().clone()
@@ -192,7 +193,7 @@ impl SandboxEngine {
     /// A program with a Volume never runs without it.
     fn mounts(&self, assigned: &AssignedProgram) -> Result<Option<VolumeMounts>, JobError> {
         let Some(volume) = &assigned.volume else { return Ok(None) };
-        let shared = self.volumes.lock().unwrap_or_else(PoisonError::into_inner).get(&ProgramKey::of(assigned)).cloned();
+        let shared = self.volumes.lock().get(&ProgramKey::of(assigned)).cloned();
         let detached = || JobError::new(RetryPolicy::Limited, Code::E0444, format!("the Volume `{}` is not attached", volume.name));
         Ok(Some(VolumeMounts { shared: shared.ok_or_else(detached)?, paths: volume.paths.clone() }))
     }
@@ -203,11 +204,6 @@ impl SandboxEngine {
         // They were checked when they arrived.
         let earlier = assigned.earlier.iter().filter_map(|digest| self.sites.open(*digest, true).ok()).collect();
         Arc::new(AnyProgram::Site(site::Server::new(site, earlier, fallback)))
-    }
-
-    fn components(&self) -> MutexGuard<'_, BTreeMap<ComponentId, ComponentShared>> {
-        // Every change of the map is a single call, so a panic leaves it valid.
-        self.components.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -264,18 +260,18 @@ impl Engine for SandboxEngine {
     }
 
     fn set_volume(&self, key: &ProgramKey, volume: Option<Arc<SharedVolume>>) {
-        let mut volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut volumes = self.volumes.lock();
         volumes.remove(key);
         volumes.extend(volume.map(|volume| (key.clone(), volume)));
     }
 
     fn volumes(&self) -> Vec<(ComponentId, Arc<SharedVolume>)> {
-        let volumes = self.volumes.lock().unwrap_or_else(PoisonError::into_inner);
+        let volumes = self.volumes.lock();
         volumes.iter().map(|(key, volume)| (key.component.clone(), volume.clone())).collect()
     }
 
     fn counters(&self) -> Vec<(ComponentId, ComponentMetricsSnapshot)> {
-        self.components().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
+        self.components.lock().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
     }
 
     fn sandboxes(&self) -> (u32, u32) {
@@ -340,14 +336,14 @@ impl Engine for SandboxEngine {
     }
 
     fn room(&self, target: &gateway::Target) -> Option<Box<dyn gateway::Room>> {
-        let components = self.components();
+        let components = self.components.lock();
         let shared = components.get(&target.component)?;
         let revision = shared.instances.get(&target.revision)?.clone();
         Some(Box::new(SandboxRoom { room: revision.room(target.ordinal()?, shared.figures.clone())?, _revision: revision }))
     }
 
     fn sandbox_usage(&self, component: &ComponentId) -> Option<SandboxUsage> {
-        let components = self.components();
+        let components = self.components.lock();
         let shared = components.get(component)?;
         let in_use = shared.instances.values().filter(|memories| Arc::strong_count(memories) > 1);
         InstanceMemories::usage(in_use.map(Arc::as_ref), &shared.figures)
@@ -384,9 +380,9 @@ impl Engine for SandboxEngine {
             }
             booking.instances = booking.instances.max(program.placements.len() as u64);
         }
-        let mut bookings = self.bookings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bookings = self.bookings.lock();
         for (component, booking) in changed {
-            self.components().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes, booking.guaranteed_bytes));
+            self.components.lock().get(&component).inspect(|shared| shared.figures.set_booked(booking.bytes, booking.guaranteed_bytes));
             bookings.insert(component, booking);
         }
         if bookings.len() > 2 * state.placements().size() {
@@ -395,8 +391,8 @@ impl Engine for SandboxEngine {
     }
 
     fn take_memory_demand(&self, component: &ComponentId) -> u64 {
-        let instances = self.bookings.lock().unwrap_or_else(PoisonError::into_inner).get(component).map_or(0, |booking| booking.instances);
-        self.components().get(component).map_or(0, |shared| shared.figures.take_memory_demand() / instances.max(1))
+        let instances = self.bookings.lock().get(component).map_or(0, |booking| booking.instances);
+        self.components.lock().get(component).map_or(0, |shared| shared.figures.take_memory_demand() / instances.max(1))
     }
 
     fn used_memory(&self) -> Option<u64> {
@@ -404,7 +400,7 @@ impl Engine for SandboxEngine {
     }
 
     fn forget_component(&self, component: &ComponentId) {
-        self.components().remove(component);
+        self.components.lock().remove(component);
     }
 
     async fn probe(&self, program: &Arc<AnyProgram>) -> Result<(), JobError> {

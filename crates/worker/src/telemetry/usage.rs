@@ -1,11 +1,9 @@
 //! Resource usage of this worker, collected from the gateway, the engine and the logs. Rates are computed by the
 //! caller.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::{
     mesh::{FiguresQuery, WorkerFigures},
     time::Time,
@@ -64,12 +62,8 @@ impl<E: Engine> UsageSources<E> {
             tokio::time::sleep(SAMPLE_INTERVAL).await;
             let state = status.borrow().assignment.clone();
             let totals = self.components(&FiguresQuery::default(), &state, self.traffic.stats());
-            self.samples().push(Time(now()), totals.into_iter().map(|usage| (usage.component, usage.counts)).collect());
+            self.samples.lock().push(Time(now()), totals.into_iter().map(|usage| (usage.component, usage.counts)).collect());
         }
-    }
-
-    fn samples(&self) -> MutexGuard<'_, Samples> {
-        self.samples.lock().expect("no holder of the samples panics")
     }
 
     fn read(&self, query: &FiguresQuery, state: &AssignmentState) -> WorkerFigures {
@@ -118,7 +112,7 @@ impl<E: Engine> UsageSources<E> {
         for (component, (counts, _)) in &mut found {
             counts.log_lines_dropped = self.logs.dropped_of(component);
         }
-        let samples = self.samples();
+        let samples = self.samples.lock();
         let usage = |(component, (counts, latency))| {
             let recent = Some(samples.recent(&component, counts));
             ComponentUsage { component, node: self.node.clone(), since: self.since, counts, latency, recent }

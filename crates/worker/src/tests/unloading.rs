@@ -43,7 +43,7 @@ impl Node {
     /// Starts `component` with the code of `artifact`.
     async fn run(&self, component: &str, artifact: &str) -> ProgramKey {
         let digest = Digest::of(artifact.as_bytes());
-        self.engine.code.lock().unwrap().insert(digest);
+        self.engine.code.lock().insert(digest);
         let assigned = AssignedProgram { digest, ..place(component, 1, 1, Wanted::Run) };
         let key = ProgramKey::of(&assigned);
         let slot = self.programs.start(Arc::new(assigned), Default::default()).await.unwrap();
@@ -103,7 +103,7 @@ async fn recompiles_missing_code_on_request() {
     let node = Node::start(directory.path());
     let key = node.run("hello/web", "hello/web").await;
     node.sweep();
-    node.engine.code.lock().unwrap().clear();
+    node.engine.code.lock().clear();
     assert_eq!(node.open(&key).await.unwrap().name, "hello/web r1");
     assert!(node.engine.has_code(Digest::of(b"hello/web")));
 }
@@ -114,7 +114,7 @@ async fn failed_recompile_is_cached_briefly() {
     let node = Node::start(directory.path());
     let key = node.run("hello/web", "unknown to the control plane").await;
     node.sweep();
-    node.engine.code.lock().unwrap().clear();
+    node.engine.code.lock().clear();
     let failure = node.open(&key).await.err().expect("the artifact does not exist");
     assert_eq!((failure.code.as_str(), failure.retry), ("E0206", RetryPolicy::Never));
     let opened = node.opened();
@@ -151,7 +151,7 @@ async fn counters_live_until_last_program_is_removed() {
     node.programs.insert(&second, node.programs.start(Arc::new(assigned), Default::default()).await.unwrap());
     node.sweep();
     node.programs.remove(&first);
-    assert!(node.engine.forgotten.lock().unwrap().is_empty(), "another revision is still here");
+    assert!(node.engine.forgotten.lock().is_empty(), "another revision is still here");
     node.programs.remove(&second);
-    assert_eq!(*node.engine.forgotten.lock().unwrap(), ["hello/web"]);
+    assert_eq!(*node.engine.forgotten.lock(), ["hello/web"]);
 }

@@ -9,10 +9,11 @@ mod pulls;
 use std::{
     collections::{BTreeMap, BTreeSet},
     error::Error,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use antidote::Mutex;
 use api::{
     node::AssignedProgram,
     store_client::{StoreClient, TargetClient},
@@ -223,7 +224,7 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
             (delivery::settlement(&self.trigger, &delivery, &answer), answer.failure(), request_id)
         };
         if !matches!(settlement, Settlement::Retry { .. }) {
-            self.isolated().remove(&delivery.id);
+            self.isolated.lock().remove(&delivery.id);
         }
         self.progress.send_modify(|progress| progress.in_flight -= 1);
         // A message that is not settled is delivered again.
@@ -253,7 +254,7 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
         let name = || format!("message {} of {}/{}", delivery.id, self.trigger.from, self.trigger.topic);
         // Many sandboxes of their own would exceed what the component has asked for.
         let limits_sandboxes = self.program.reuse.as_ref().is_some_and(|reuse| reuse.sandboxes.is_some());
-        let mut isolation = self.isolated().get(&delivery.id).copied().unwrap_or(Isolation::Shared);
+        let mut isolation = self.isolated.lock().get(&delivery.id).copied().unwrap_or(Isolation::Shared);
         if crashes > 0 {
             isolation = if crashes >= CRASHES_SUSPECT { Isolation::Alone } else { isolation };
             self.log(format!("{} is redelivered after a crash of its worker ({crashes} of {CRASHES_MAX})", name()), None);
@@ -350,12 +351,8 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
         (answer, head.extensions.get().map(|ErrorCode(code)| *code))
     }
 
-    fn isolated(&self) -> MutexGuard<'_, BTreeMap<u64, Isolation>> {
-        self.isolated.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn remember(&self, id: u64, isolation: Isolation) {
-        let mut isolated = self.isolated();
+        let mut isolated = self.isolated.lock();
         isolated.insert(id, isolation);
         // Other workers may have settled the oldest.
         if isolated.len() > ISOLATED_MAX {

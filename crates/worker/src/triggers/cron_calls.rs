@@ -1,11 +1,9 @@
 //! The calls of cron triggers that the leader has given to this node. Each is made once and its result is kept, whoever asks and how
 //! often. Must never know a schedule.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use api::mesh::{CRON_PATH, CronCall, CronFailure, CronProgress};
 use axum::{
     Json, Router,
@@ -60,7 +58,7 @@ impl<S: BackendService> CronCalls<S> {
     fn progress(&self, call: CronCall) -> watch::Receiver<CronProgress> {
         let lost = |why: &str| watch::channel(CronProgress::Ended { failure: Some(CronFailure::lost(why)) }).1;
         let (id, attempt) = (TimerId { component: call.component.clone(), path: call.path.clone() }, (call.run, call.attempt));
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         match latest.get(&id) {
             Some(known) if known.attempt == attempt => return known.progress.clone(),
             Some(known) if known.attempt > attempt => return lost("a later attempt has begun"),
@@ -82,7 +80,7 @@ impl<S: BackendService> CronCalls<S> {
 }
 
 async fn answer<S: BackendService>(State(calls): State<Arc<Mutex<CronCalls<S>>>>, Query(call): Query<CronCall>) -> Json<CronProgress> {
-    let mut progress = calls.lock().unwrap_or_else(PoisonError::into_inner).progress(call);
+    let mut progress = calls.lock().progress(call);
     let _ = timeout(CRON_ANSWER_WAIT, progress.wait_for(|progress| *progress != CronProgress::Running)).await;
     Json(progress.borrow().clone())
 }

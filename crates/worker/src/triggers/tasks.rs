@@ -11,9 +11,10 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use api::{
     tasks::{OUTPUT_PATH, OutputOrder, SlotKey, SlotOrder, SlotReport, TASKS_PATH, TaskOrder, TaskReport},
     v1::RunOutput,
@@ -90,7 +91,7 @@ impl<R: TaskRunner> Tasks<R> {
         self.context.stopping.cancel();
         self.running.close();
         let _ = timeout(WORKER_DRAIN_MAX, self.running.wait()).await;
-        if !self.slots().by_key.is_empty() {
+        if !self.slots.lock().by_key.is_empty() {
             sleep(CRON_LINGER).await;
         }
     }
@@ -111,12 +112,12 @@ impl<R: TaskRunner> Tasks<R> {
     }
 
     fn output(&self, OutputOrder { job, request, bytes }: OutputOrder) -> RunOutput {
-        let pipe = self.slots().pipes.get(&(job, request.run)).cloned();
+        let pipe = self.slots.lock().pipes.get(&(job, request.run)).cloned();
         RunOutput { chunks: pipe.map(|pipe| pipe.read(&request.acknowledged, bytes)).unwrap_or_default() }
     }
 
     fn accept(&self, order: &TaskOrder) {
-        let mut slots = self.slots();
+        let mut slots = self.slots.lock();
         if order.index < slots.index {
             return;
         }
@@ -163,14 +164,10 @@ impl<R: TaskRunner> Tasks<R> {
             let report = slot.report.borrow().clone();
             SlotReport { lost_output: slot.pipe.as_ref().and_then(|pipe| pipe.lost()), ..report }
         };
-        let slots: Vec<SlotReport> = self.slots().by_key.values().map(report).collect();
+        let slots: Vec<SlotReport> = self.slots.lock().by_key.values().map(report).collect();
         let mut tag = DefaultHasher::new();
         (self.process, &ready).hash(&mut tag);
         slots.iter().filter(|slot| slot.has_ended).for_each(|slot| slot.key.hash(&mut tag));
         TaskReport { process: self.process, tag: tag.finish(), ready, slots }
-    }
-
-    fn slots(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

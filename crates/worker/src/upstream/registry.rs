@@ -4,11 +4,12 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
+use antidote::Mutex;
 use api::node::{AssignedProgram, FailedTarget};
 use logs::LogStore;
 use model::{
@@ -75,7 +76,7 @@ impl Upstreams {
             changed: self.changed.clone(),
         };
         let proxy = Arc::new(Proxy::start(upstream, assigned.resources.timeout.duration(), Arc::new(context)));
-        self.proxies().insert((assigned.component.clone(), assigned.revision), Arc::downgrade(&proxy));
+        self.proxies.lock().insert((assigned.component.clone(), assigned.revision), Arc::downgrade(&proxy));
         proxy
     }
 
@@ -101,16 +102,12 @@ impl Upstreams {
 
     fn targets(&self) -> Vec<(Arc<Target>, Arc<ServerSet>)> {
         let mut targets = Vec::new();
-        self.proxies().retain(|_, proxy| {
+        self.proxies.lock().retain(|_, proxy| {
             let Some(proxy) = proxy.upgrade() else { return false };
             targets.extend(proxy.targets.iter().map(|target| (target.clone(), proxy.servers.clone())));
             true
         });
         targets
-    }
-
-    fn proxies(&self) -> MutexGuard<'_, Proxies> {
-        self.proxies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,12 +5,13 @@ use std::{
     net::IpAddr,
     pin::pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use api::{
     time::Time,
     v1::{LogLine, LogStream},
@@ -154,7 +155,7 @@ impl ServerSet {
         let is_reserved = |connection: &Connection| connection.reuse == *claim && !connection.is_closed();
         let servers = self.servers.load();
         let server =
-            servers.iter().max_by_key(|server| server.idle().iter().rfind(|(idle, _)| is_reserved(idle)).map(|(_, since)| *since))?;
+            servers.iter().max_by_key(|server| server.idle.lock().iter().rfind(|(idle, _)| is_reserved(idle)).map(|(_, since)| *since))?;
         let (connection, _) = server.take_newest(is_reserved)?;
         connection.socket.is_quiet().then(|| (Lease::new(server), connection))
     }
@@ -258,7 +259,7 @@ impl Server {
         if connection.is_closed() {
             return;
         }
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         // The time is read under the lock, so that either this call or `prune_idle` sees the expiry.
         let now = Instant::now();
         if connection.is_expired(now) {
@@ -275,7 +276,7 @@ impl Server {
     pub fn prune_idle(&self) {
         let is_down = self.health().availability() == Availability::Down;
         let now = Instant::now();
-        self.idle().retain(|(connection, since)| {
+        self.idle.lock().retain(|(connection, since)| {
             if connection.is_expired(now) {
                 connection.socket.release_port();
                 return false;
@@ -304,11 +305,11 @@ impl Server {
     }
 
     pub fn health(&self) -> MutexGuard<'_, ServerHealth> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+        self.health.lock()
     }
 
     fn take_newest(&self, is_usable: impl Fn(&Connection) -> bool) -> Option<(Connection, Instant)> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         let newest = idle.iter().rposition(|(connection, _)| is_usable(connection))?;
         idle.remove(newest)
     }
@@ -316,10 +317,6 @@ impl Server {
     fn name(&self) -> String {
         let url = &self.target.url;
         if url.host() == self.address.to_string() { url.to_string() } else { format!("{url} at {}", self.address) }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, VecDeque<(Connection, Instant)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,11 +5,12 @@ use std::{
     mem::MaybeUninit,
     net::{IpAddr, Shutdown},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use antidote::Mutex;
 use hyper_util::rt::TokioIo;
 use model::upstream::Protocol;
 use runtime::EgressStream;
@@ -53,53 +54,53 @@ impl Socket {
     }
 
     pub fn own_address(&self) -> io::Result<IpAddr> {
-        Ok(self.lock().stream.inner().tcp().local_addr()?.ip())
+        Ok(self.0.lock().stream.inner().tcp().local_addr()?.ip())
     }
 
     /// Closes a socket that has nothing left to send. The server sees an ordinary end of the stream. The reset that follows frees the
     /// port, which would otherwise stay blocked for a minute.
     pub fn release_port(&self) {
-        let state = self.lock();
+        let state = self.0.lock();
         let socket = SockRef::from(state.stream.inner().tcp());
         let _ = socket.set_linger(Some(Duration::ZERO)).and_then(|()| socket.shutdown(Shutdown::Write));
     }
 
     /// Whether the server has neither closed it nor sent anything. The kernel knows that earlier than hyper.
     pub fn is_quiet(&self) -> bool {
-        let state = self.lock();
+        let state = self.0.lock();
         let peeked = SockRef::from(state.stream.inner().tcp()).peek(&mut [MaybeUninit::uninit()]);
         peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Call it before each HTTP/1 request.
     pub fn start_request(&self, spelling: Option<Spelling>) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.received_bytes = Some(0);
         state.spelling = spelling;
     }
 
     /// Returns the bytes received since [`Self::start_request`].
     pub fn stop_counting(&self) -> usize {
-        self.lock().received_bytes.take().unwrap_or(0)
+        self.0.lock().received_bytes.take().unwrap_or(0)
     }
 
     pub fn set_single_use(&self) {
-        self.lock().is_single_use = true;
+        self.0.lock().is_single_use = true;
     }
 
     pub fn is_single_use(&self) -> bool {
-        self.lock().is_single_use
+        self.0.lock().is_single_use
     }
 
     pub fn set_upgraded(&self) {
-        self.lock().protocol = None;
+        self.0.lock().protocol = None;
     }
 
     /// A server may close without reading the upload, and a failed write would make hyper discard the response or the GOAWAY that
     /// came before. So the read ends the connection. An HTTP/1 write stays pending. HTTP/2 does not read while a write is pending, so
     /// its write returns `discarded`.
     fn write<T>(&self, discarded: T, write: impl FnOnce(&mut SocketState) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let written = ready!(write(&mut state));
         let is_closed =
             written.as_ref().is_err_and(|error| matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset));
@@ -108,10 +109,6 @@ impl Socket {
             Some(Protocol::Http2) => Poll::Ready(Ok(discarded)),
             None => Poll::Ready(written),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SocketState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -135,7 +132,7 @@ impl SocketState {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let before = buffer.filled().len();
         match ready!(Pin::new(&mut state.stream).poll_read(cx, buffer)) {
             // Many servers close TLS without an alert. HTTP detects a cut body wherever it does so without TLS.
@@ -170,7 +167,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.is_single_use { Poll::Ready(Ok(())) } else { Pin::new(&mut state.stream).poll_shutdown(cx) }
     }
 }

@@ -1,11 +1,8 @@
 //! The tasks that hyper needs for one connection, and how they end.
 
-use std::{
-    future::poll_fn,
-    pin::pin,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{future::poll_fn, pin::pin, sync::Arc};
 
+use antidote::Mutex;
 use hyper::rt::Executor;
 use tokio::{io, runtime::Handle, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -43,7 +40,7 @@ impl<F: Future<Output: Send> + Send + 'static> Executor<F> for Tasks {
         self.tracker.spawn(self.cancel.clone().run_until_cancelled_owned(async move {
             let mut future = pin!(future);
             poll_fn(|cx| {
-                let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+                let _turn = turn.lock();
                 future.as_mut().poll(cx)
             })
             .await

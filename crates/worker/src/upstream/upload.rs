@@ -3,11 +3,12 @@
 use std::{
     collections::VecDeque,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
 use gateway::{BodyError, RequestBody};
 use http_body::{Body, Frame, SizeHint};
@@ -79,7 +80,7 @@ impl Upload {
         let Some(source) = &mut self.0 else { return Ok(Some(0)) };
         source.peeked = buffered.frames.into_iter().map(Ok).chain(source.peeked.drain(..)).collect();
         source.peeked_bytes = source.peeked.iter().flatten().filter_map(Frame::data_ref).map(Bytes::len).sum();
-        *source.progress.state.lock().unwrap_or_else(PoisonError::into_inner) = UploadState::AwaitsServer(Instant::now());
+        *source.progress.state.lock() = UploadState::AwaitsServer(Instant::now());
         Ok(buffered.is_complete.then_some(source.peeked_bytes))
     }
 
@@ -109,7 +110,7 @@ impl Progress {
     }
 
     fn state(&self) -> UploadState {
-        *self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.state.lock()
     }
 
     pub fn is_broken(&self) -> bool {
@@ -127,7 +128,7 @@ impl Body for Upload {
             Some(frame) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut source.body).poll_frame(cx),
         };
-        *source.progress.state.lock().unwrap_or_else(PoisonError::into_inner) = match &polled {
+        *source.progress.state.lock() = match &polled {
             Poll::Pending => UploadState::AwaitsClient,
             Poll::Ready(Some(Err(_))) => UploadState::Broken,
             Poll::Ready(_) => UploadState::AwaitsServer(Instant::now()),

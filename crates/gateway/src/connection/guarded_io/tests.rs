@@ -1,8 +1,9 @@
 //! Compares the scanner with hyper on the same bytes: hyper must frame everything that the scanner accepts in the same
 //! way. This is the test against request smuggling.
 
-use std::{convert::Infallible, future::ready, sync::Mutex};
+use std::{convert::Infallible, future::ready};
 
+use antidote::Mutex;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -72,9 +73,9 @@ async fn read_by_hyper(stream: Vec<u8>, piece: usize) -> (Vec<String>, usize) {
     let without = Mutex::new(0);
     let answer = |request: Request<Incoming>| {
         match connection.take_head_facts() {
-            Some((HeadFacts { fault: None }, _)) => seen.lock().expect("one thread").push(request.uri().to_string()),
+            Some((HeadFacts { fault: None }, _)) => seen.lock().push(request.uri().to_string()),
             Some(_) => {}
-            None => *without.lock().expect("one thread") += 1,
+            None => *without.lock() += 1,
         }
         async {
             let _ = request.into_body().collect().await;
@@ -101,7 +102,7 @@ async fn read_by_hyper(stream: Vec<u8>, piece: usize) -> (Vec<String>, usize) {
     };
     let both = async { tokio::join!(served, client_side) };
     let _ = tokio::time::timeout(std::time::Duration::from_secs(20), both).await.expect("the connection ends");
-    (seen.lock().expect("one thread").clone(), *without.lock().expect("one thread"))
+    (seen.lock().clone(), *without.lock())
 }
 
 /// A request assembled from parts that may be inconsistent.

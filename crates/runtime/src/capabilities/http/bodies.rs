@@ -3,11 +3,12 @@
 use std::{
     future::poll_fn,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
 
+use antidote::{Mutex, MutexGuard};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -77,8 +78,7 @@ impl RequestBody {
     }
 
     fn lock(&self) -> MutexGuard<'_, RequestBodyState> {
-        // After a panic the body may return anything: it belongs to the guest itself.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

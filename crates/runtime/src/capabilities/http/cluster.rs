@@ -3,9 +3,9 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, PoisonError},
 };
 
+use antidote::Mutex;
 use arc_swap::ArcSwap;
 use model::egress::is_protected;
 
@@ -51,16 +51,13 @@ impl ClusterSockets {
     /// Replaces the sockets of other nodes, each as `HOST:PORT`. Ignores invalid entries.
     pub(crate) fn set_blocked(&self, addresses: &[String]) {
         let addresses: Vec<NodeSocket> = addresses.iter().filter_map(|text| NodeSocket::parse(text)).collect();
-        self.last_resolved
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|name, _| addresses.iter().any(|socket| socket.host == *name));
+        self.last_resolved.lock().retain(|name, _| addresses.iter().any(|socket| socket.host == *name));
         self.node_sockets.store(addresses.into());
     }
 
     /// The addresses in `found`, or the last known ones when the lookup failed.
     pub(super) fn resolved_or_last(&self, name: String, found: Vec<IpAddr>) -> Vec<IpAddr> {
-        let mut last = self.last_resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_resolved.lock();
         if found.is_empty() {
             return last.get(&name).cloned().unwrap_or_default();
         }

@@ -4,10 +4,11 @@
 use std::{
     collections::VecDeque,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Instant,
 };
 
+use antidote::Mutex;
 use futures_util::FutureExt as _;
 use model::egress::Scheme;
 use tokio::sync::OwnedSemaphorePermit;
@@ -107,7 +108,7 @@ impl TcpEgress {
 
     fn remember(&self, name: &str, addresses: Vec<IpAddr>) -> Vec<IpAddr> {
         let addresses: Vec<IpAddr> = addresses.iter().map(IpAddr::to_canonical).collect();
-        let mut resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut resolved = self.resolved.lock();
         resolved.retain(|known| known.name != name || !addresses.contains(&known.address));
         resolved.extend(addresses.iter().map(|address| Resolved { address: *address, name: name.to_owned(), at: Instant::now() }));
         let surplus = resolved.len().saturating_sub(limits::RESOLVED_ADDRESSES_MAX);
@@ -121,7 +122,7 @@ impl TcpEgress {
         if ip.is_loopback() {
             return format!("localhost:{port}");
         }
-        let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        let resolved = self.resolved.lock();
         let name = resolved.iter().filter(|known| known.address == ip).map(|known| &known.name).min();
         name.map_or_else(|| SocketAddr::new(ip, port).to_string(), |name| format!("{name}:{port}"))
     }
@@ -140,7 +141,7 @@ impl TcpEgress {
     ) -> impl Future<Output = bool> + Send + Sync + use<> {
         let ip = address.ip().to_canonical();
         let names: Vec<Resolved> = {
-            let resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+            let resolved = self.resolved.lock();
             resolved.iter().rev().filter(|known| known.address == ip).cloned().collect()
         };
         let server = self.server_name(address);

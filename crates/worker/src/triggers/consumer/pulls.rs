@@ -5,9 +5,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
+use antidote::Mutex;
 use api::node::AssignedProgram;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use model::id::ComponentId;
@@ -102,7 +103,7 @@ impl Pulls {
 
     /// The consumers for the watch `number`: all, or those without a watch.
     fn assign_watch(&self, number: u64, is_of_all: bool) -> Vec<Watched> {
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         idle.retain(|_, consumer| !consumer.wake.is_closed());
         let assign = |(watched, consumer): (&Watched, &mut IdleConsumer)| {
             consumer.watch = Some(number);
@@ -119,7 +120,7 @@ impl Pulls {
             sleep(PULL_RETRY_PAUSE).await;
             consumers
         };
-        let mut idle = self.idle();
+        let mut idle = self.idle.lock();
         for watched in &due {
             idle.remove(watched);
         }
@@ -130,13 +131,9 @@ impl Pulls {
     /// Returns when `watched` should pull.
     async fn until_due(&self, watched: Watched) {
         let (wake, woken) = oneshot::channel();
-        self.idle().insert(watched, IdleConsumer { wake, watch: None });
+        self.idle.lock().insert(watched, IdleConsumer { wake, watch: None });
         self.became_idle.notify_one();
         let _ = woken.await;
-    }
-
-    fn idle(&self) -> MutexGuard<'_, BTreeMap<Watched, IdleConsumer>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

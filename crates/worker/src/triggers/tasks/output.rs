@@ -2,10 +2,11 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use antidote::Mutex;
 use api::v1::LogStream;
 use runtime::{LogRecord, LogSource, TaskOutput};
 
@@ -41,7 +42,7 @@ impl<R: TaskRunner> AttemptOutput<R> {
     }
 
     pub(super) fn last_lines(&self) -> String {
-        let mut lines = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = self.last_lines.lock();
         while lines.iter().map(|line| line.len() + 1).sum::<usize>() > TASK_LAST_LINES.1 {
             lines.pop_front();
         }
@@ -57,7 +58,7 @@ impl<R: TaskRunner> TaskOutput for AttemptOutput<R> {
             Some(pipe) => pipe.write(&self.id, line.stream, written, continues),
             None => {}
         }
-        let mut last = self.last_lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_lines.lock();
         // A backtrace must leave room for the message before it.
         last.push_back(line.text[..line.text.floor_char_boundary(TASK_LAST_LINES.1 / 4)].to_owned());
         if last.len() > TASK_LAST_LINES.0 {
@@ -68,7 +69,7 @@ impl<R: TaskRunner> TaskOutput for AttemptOutput<R> {
 
     fn has_room(&self) -> bool {
         let is_full = self.pipe.as_ref().is_some_and(|pipe| !pipe.has_room());
-        let mut wait = self.wait.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wait = self.wait.lock();
         if let Some(earlier) = std::mem::replace(&mut wait.refused_at, is_full.then(Instant::now)) {
             wait.total += earlier.elapsed();
         }
@@ -76,6 +77,6 @@ impl<R: TaskRunner> TaskOutput for AttemptOutput<R> {
     }
 
     fn waited(&self) -> Duration {
-        self.wait.lock().unwrap_or_else(PoisonError::into_inner).total
+        self.wait.lock().total
     }
 }

@@ -1,10 +1,8 @@
 //! The output of a run on its way to its reader. It stays until it is acknowledged, or until the reader is dropped, which is always reported.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
+use antidote::{Mutex, MutexGuard};
 use api::v1::{LogStream, OutputChunk, OutputPosition};
 use data_encoding::{BASE64, HEXLOWER};
 use tokio::{
@@ -133,7 +131,7 @@ impl Pipe {
 
     /// Drops a reader that has stalled.
     fn lock(&self) -> MutexGuard<'_, Buffer> {
-        let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffer = self.buffer.lock();
         let why = match () {
             () if buffer.bytes > RUN_OUTPUT_BYTES_MAX => "a task has not waited for the reader",
             () if buffer.bytes > 0 && buffer.waits_since.elapsed() >= RUN_READER_STALL_MAX => "the reader read nothing for a minute",

@@ -26,7 +26,7 @@ struct Stub(Instant, Mutex<Vec<String>>);
 
 impl TaskRunner for Stub {
     async fn run_task(self: &Arc<Self>, _: &ProgramKey, task: Task) -> TaskOutcome {
-        self.1.lock().expect("not poisoned").push(format!("{} at {}", task.id, self.0.elapsed().as_secs()));
+        self.1.lock().push(format!("{} at {}", task.id, self.0.elapsed().as_secs()));
         sleep(Duration::from_secs(1)).await;
         TaskOutcome::Exited(if task.id.starts_with("7.2.") { 3 } else { 0 })
     }
@@ -89,7 +89,7 @@ impl Node {
     }
 
     fn attempts(&self) -> Vec<String> {
-        self.tasks.context.runner.1.lock().expect("not poisoned").clone()
+        self.tasks.context.runner.1.lock().clone()
     }
 }
 
@@ -144,7 +144,7 @@ async fn an_outage_costs_no_retry_and_starts_no_task_twice_that_has_none() {
         assert!(timeout(Duration::from_secs(60), node.until_ended(order.clone())).await.is_err());
         order.slots[0].held_for = None;
         assert_eq!(node.until_ended(order).await.progress.failures, retries + 1);
-        let started = node.tasks.context.runner.1.lock().expect("not poisoned");
+        let started = node.tasks.context.runner.1.lock();
         assert_eq!((started[0].as_str(), started.iter().filter(|id| id.starts_with("7.2.1")).count()), ("7.2.1 at 60", first_attempts));
     }
 }

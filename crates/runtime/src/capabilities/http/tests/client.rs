@@ -1,10 +1,8 @@
 //! Tests the HTTP client: headers, connection pool, limits, timeouts.
 
-use std::{
-    sync::{Mutex, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
+use antidote::Mutex;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body_util::{Channel, StreamBody};
 use tokio::{
@@ -291,7 +289,7 @@ async fn unresolved_cluster_name_keeps_addresses_blocked() {
     let cluster = Arc::new(ClusterSockets::default());
     let resolved = Arc::new(Mutex::new(None));
     let answer = Arc::clone(&resolved);
-    let resolve = move |_: &str| answer.lock().unwrap().map(|address| vec![address]).ok_or_else(|| io::Error::other("no answer"));
+    let resolve = move |_: &str| answer.lock().map(|address| vec![address]).ok_or_else(|| io::Error::other("no answer"));
     let context = http_context_with_resolver(&cluster, resolve);
     cluster.set_blocked(&[format!("node.example:{}", server.address.port())]);
     let ask = async || get(&client_with_context(Arc::clone(&context), &[server.rule("127.0.0.1")]), &server.url("127.0.0.1")).await;
@@ -302,7 +300,7 @@ async fn unresolved_cluster_name_keeps_addresses_blocked() {
         (Some("10.0.0.9"), Ok("in")),
         (None, Ok("in")),
     ] {
-        *resolved.lock().unwrap() = address.map(|address| address.parse().unwrap());
+        *resolved.lock() = address.map(|address| address.parse().unwrap());
         assert_eq!(ask().await, expected.map(str::to_owned).map_err(str::to_owned), "{address:?}");
     }
     context.lookups.close();
@@ -320,7 +318,7 @@ async fn limits_dns_lookups_per_component() {
         if name == "silent.example" {
             asked.send(()).unwrap();
             // Blocks until the sender is dropped.
-            let _ = held.lock().unwrap().recv();
+            let _ = held.lock().recv();
         }
         Ok(vec![IpAddr::from([127, 0, 0, 1])])
     });
