@@ -14,7 +14,7 @@ pub enum AliasMatch {
     Suggestion(Failure),
 }
 
-const ALIASES: [(&str, &[&str]); 4] =
+pub(crate) const ALIASES: [(&str, &[&str]); 4] =
     [("ps", &["get", "instances"]), ("status", &["get", "apps"]), ("rollback", &["rollout", "undo"]), ("deploy", &["apply"])];
 
 /// Names, why there is no such command, and what to use.

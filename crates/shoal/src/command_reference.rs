@@ -8,6 +8,7 @@ use crate::dispatch::Cli;
 
 const HEAD: &str = "# Command reference\n\n\
     Every command with its arguments, as `shoal COMMAND --help` shows them. A flag overrides its environment variable.\n\
+    `shoal ps` is short for `shoal get instances`, and `shoal status` for `shoal get apps`.\n\
     Exit codes are in [exit-codes.md](exit-codes.md).\n\n## Options of every command\n";
 
 #[test]
@@ -27,6 +28,12 @@ fn section(page: &mut String, parent: &str, command: &Command) {
     let level = if parent == "shoal" { "##" } else { "###" };
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     let _ = writeln!(page, "\n{level} {name}\n\n{}.", about.trim_end_matches('.'));
+    let short = crate::command_aliases::ALIASES.iter().filter(|(_, words)| format!("shoal {}", words.join(" ")) == name);
+    let aliases = command.get_visible_aliases().map(|alias| format!("`{parent} {alias}`"));
+    let aliases: Vec<String> = aliases.chain(short.map(|(alias, _)| format!("`shoal {alias}`"))).collect();
+    if !aliases.is_empty() {
+        let _ = writeln!(page, "\nAlso: {}.", aliases.join(", "));
+    }
     arguments(page, command);
     command.get_subcommands().for_each(|inner| section(page, &name, inner));
 }

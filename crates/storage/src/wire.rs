@@ -9,7 +9,7 @@ use model::{
     queue::TopicId,
     store::BucketId,
 };
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     command::{Session, Write, Written},
@@ -99,12 +99,12 @@ fn check_message(message: &NewMessage) -> Result<(), StoreError> {
 }
 
 /// A pull of a worker, with its [`Target::Trigger`].
-pub type PullRequest = (Arc<Target>, Pull, Trailer<PullOptions>);
+pub type PullRequest = (Arc<Target>, Pull, PullOptions);
 
 /// A pull that a server has authorized, for the leader: the topic, the consumer, the pull, its process and whether it may wait.
-pub type LeaderPull = (u64, String, Pull, Trailer<(WorkerProcess, bool)>);
+pub type LeaderPull = (u64, String, Pull, (WorkerProcess, bool));
 
-pub type PullAnswer = Result<(Vec<Delivery>, Trailer<PullNotes>), StoreError>;
+pub type PullAnswer = Result<(Vec<Delivery>, PullNotes), StoreError>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PullOptions {
@@ -127,25 +127,6 @@ pub struct PullNotes {
 pub type Watched = (u64, ComponentId);
 
 pub type WatchAnswer = Result<Vec<Watched>, StoreError>;
-
-/// The end of a message, which nodes before 0.2.0 neither send nor read. Nothing may follow it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trailer<T>(pub Option<T>);
-
-impl<T: Serialize> Serialize for Trailer<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.0 {
-            Some(value) => value.serialize(serializer),
-            None => serializer.serialize_unit(),
-        }
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Trailer<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(T::deserialize(deserializer).ok()))
-    }
-}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct WriteBatch {

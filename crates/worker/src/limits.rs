@@ -364,7 +364,7 @@ pub const PULLS_WAITING_MAX: usize = 128;
 /// How much of a consumer's response is read for the reason of a failure. It far exceeds the stored reason, so that no secret value is cut before it is redacted.
 pub const FAILURE_TEXT_BYTES_MAX: usize = 16 << 10;
 
-/// Pulls under way that are answered at once. With the waiting ones fewer than the 200 streams of a server before 0.2.0.
+/// Pulls under way that are answered at once. With the waiting pulls, they stay below 200 streams of the connection.
 pub const PULLS_IMMEDIATE_MAX: usize = 64;
 
 /// Shortest time between two watches of idle consumers. Each lasts a second at most, so about fifty are open.

@@ -182,7 +182,7 @@ impl Client {
         self.put(&object_path(namespace, "secrets", name), request).await
     }
 
-    /// Sets and removes some values of a secret, as a new version. Servers before 0.2.0 answer with status 405.
+    /// Sets and removes some values of a secret, as a new version.
     pub async fn patch_secret(&self, namespace: &Name, name: &Name, patch: &SecretPatch) -> Result<WriteAnswer, ClientError> {
         let body = serde_json::to_vec(patch).expect("wire types have string keys only");
         self.call(Method::PATCH, &object_path(namespace, "secrets", name), Some(body)).await

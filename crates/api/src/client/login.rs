@@ -26,7 +26,7 @@ impl Client {
         let retry_secret = Some(transport::ApiToken::create().to_string());
         let request = LoginRequest { id_token, access_token, rule, retry_secret };
         match self.send_login(&request).await {
-            // The server or its leader is older than 0.5, or the two tokens exceed the size limit. The ID token may be sufficient.
+            // The two tokens may exceed the size limit. The ID token may be sufficient.
             Err(error) if request.access_token.is_some() && [Code::E0408, Code::E0409].iter().any(|code| error.code() == code.as_str()) => {
                 self.send_login(&LoginRequest { access_token: None, ..request }).await
             }

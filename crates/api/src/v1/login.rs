@@ -36,7 +36,7 @@ pub struct LoginRequest {
     /// The ID token. It can be exchanged only once.
     pub id_token: String,
     /// The access token that was issued with the ID token. If a rule with `deviceFlow` requires a claim that the ID token lacks, the
-    /// server sends the access token to the issuer's UserInfo endpoint. Servers before 0.5 refuse this field.
+    /// server sends the access token to the issuer's UserInfo endpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access_token: Option<String>,
     /// Evaluates only the rule with this name.

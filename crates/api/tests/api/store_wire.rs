@@ -1,5 +1,5 @@
 //! The binary messages about Stores and Queues. Their variants and fields are known by position, so a recorded message that is read and
-//! written back can still have changed its meaning. Here every variant of 0.2 stands beside its bytes: add cases, and change none.
+//! written back can still have changed its meaning. Here every variant stands beside its bytes: add cases, and change none.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use storage::{
     Entry, Item, ListQuery, Page, StoreError,
     command::{Condition, Refusal, Session, Write, Written},
     queue::{ConsumerStats, DeadLetter, Delivery, Message, NewMessage, Pull, Settlement, TopicCounters, TopicStats, WorkerProcess},
-    wire::{self, Change, LeaderPull, PullAnswer, PullNotes, PullOptions, PullRequest, Read, ReadResult, Target, Trailer, WriteBatch},
+    wire::{self, Change, LeaderPull, PullAnswer, PullNotes, PullOptions, PullRequest, Read, ReadResult, Target, WriteBatch},
 };
 
 #[track_caller]
@@ -145,19 +145,17 @@ fn reads_keep_their_bytes() {
 #[test]
 fn pulls_keep_their_bytes() {
     let pull = || Pull { puller: [3; 16], holding: [4, 5].into(), free: 6 };
-    let options = [None, Some(PullOptions { process: [8; 16], may_wait: true })];
+    let options = [PullOptions { process: [8; 16], may_wait: true }];
     check::<PullRequest>(
-        &options.map(|options| (Arc::new(trigger()), pull(), Trailer(options))),
+        &options.map(|options| (Arc::new(trigger()), pull(), options)),
         expect![[r#"
-        0303612f63070303030303030303030303030303030302040506
         0303612f630703030303030303030303030303030303020405060808080808080808080808080808080801
     "#]],
     );
-    let processes = [None, Some((WorkerProcess { node: 7, id: [8; 16] }, true))];
+    let processes = [(WorkerProcess { node: 7, id: [8; 16] }, true)];
     check::<LeaderPull>(
-        &processes.map(|process| (2, "c".into(), pull(), Trailer(process))),
+        &processes.map(|process| (2, "c".into(), pull(), process)),
         expect![[r#"
-        0201630303030303030303030303030303030302040506
         0201630303030303030303030303030303030302040506070808080808080808080808080808080801
     "#]],
     );
@@ -165,12 +163,11 @@ fn pulls_keep_their_bytes() {
     let headers = vec![("h".into(), "v".into())];
     let message = Message { at: Timestamp(4), due: Some(Timestamp(5)), headers, body: "b".into(), dead_letter };
     let notes = PullNotes { topic: 9, crashes: [(2, 1)].into() };
-    let answers = [Ok((vec![Delivery { id: 2, attempt: 3, message }], Trailer(Some(notes)))), Ok((vec![], Trailer(None)))];
+    let answers = [Ok((vec![Delivery { id: 2, attempt: 3, message }], notes))];
     check::<PullAnswer>(
         &answers,
         expect![[r#"
         0001020304010501016801760162010607016308017209010201
-        0000
     "#]],
     );
 }

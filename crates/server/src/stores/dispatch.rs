@@ -15,7 +15,7 @@ use storage::{
     Storage, StoreError,
     limits::{PULL_WAIT, WRITES_MAX},
     queue::{Leases, Pull, WorkerProcess},
-    wire::{LeaderPull, PullAnswer, PullNotes, PullRequest, Trailer, WatchAnswer, Watched},
+    wire::{LeaderPull, PullAnswer, PullNotes, PullRequest, WatchAnswer, Watched},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -33,11 +33,10 @@ use crate::{
 type LeaderWatch = (u64, Vec<Watched>);
 
 impl StoreService {
-    pub(crate) async fn pull(&self, node: NodeId, (target, pull, Trailer(options)): PullRequest) -> PullAnswer {
+    pub(crate) async fn pull(&self, node: NodeId, (target, pull, options): PullRequest) -> PullAnswer {
         let resource = self.resolve(StoreCaller::Worker(node), &[(target, ())], Access::Write).await?.pop();
         let Some(Resource::Subscription { topic, consumer, .. }) = resource.transpose()? else { return Err(wrong_kind()) };
-        let options = options.map(|options| (WorkerProcess { node: node.0, id: options.process }, options.may_wait));
-        let pull = (topic, consumer, pull, Trailer(options));
+        let pull = (topic, consumer, pull, (WorkerProcess { node: node.0, id: options.process }, options.may_wait));
         while_leader_is(&self.member.consensus()?, async |known| match known {
             Leadership::Leading { .. } => self.pull_as_leader(&pull).await,
             Leadership::Following { leader, .. } => self.forward(leader.id, (Lane::Pulls, STORAGE_PULL_PATH), &pull).await,
@@ -46,22 +45,16 @@ impl StoreService {
         .await
     }
 
-    pub(crate) async fn pull_as_leader(&self, (topic, consumer, pull, Trailer(options)): &LeaderPull) -> PullAnswer {
-        let process = options.map(|(process, _)| process);
-        let may_wait = pull.free > 0 && options.is_none_or(|(_, may_wait)| may_wait);
-        if let Some(process) = process {
-            self.member.leases.lock().observe(process, clock::now());
-        }
+    pub(crate) async fn pull_as_leader(&self, (topic, consumer, pull, (process, may_wait)): &LeaderPull) -> PullAnswer {
+        let (process, may_wait) = (*process, pull.free > 0 && *may_wait);
+        self.member.leases.lock().observe(process, clock::now());
         let located = self.member.databases.of_part(&self.member.replica.consensus.state().0, *topic);
         if let Some(located) = located {
             return self.pull_provided(&located?, (*topic, consumer), pull, (process, may_wait)).await;
         }
         self.wait_for(|leases, stored, is_last| {
-            let (deliveries, crashes) = match process {
-                Some(process) => leases.take_for(process, stored, (*topic, consumer), pull, clock::now()),
-                None => (leases.take(stored, (*topic, consumer), pull, clock::now()), Default::default()),
-            };
-            (!deliveries.is_empty() || !may_wait || is_last).then_some((deliveries, Trailer(Some(PullNotes { topic: *topic, crashes }))))
+            let (deliveries, crashes) = leases.take_for(process, stored, (*topic, consumer), pull, clock::now());
+            (!deliveries.is_empty() || !may_wait || is_last).then_some((deliveries, PullNotes { topic: *topic, crashes }))
         })
         .await
     }
@@ -72,13 +65,13 @@ impl StoreService {
         located: &Located,
         subscription: (u64, &str),
         pull: &Pull,
-        (process, may_wait): (Option<WorkerProcess>, bool),
+        (process, may_wait): (WorkerProcess, bool),
     ) -> PullAnswer {
         let (topic, consumer) = subscription;
         let (database, part) = (&located.open.database, located.part(topic));
         let take = |due: &[(u64, u64)]| {
             let bytes = |wanted| due.iter().find(|(id, _)| *id == wanted).map_or(0, |(_, bytes)| *bytes);
-            self.member.leases.lock().take_among(process, (due.iter().map(|(id, _)| *id), bytes), subscription, pull, clock::now())
+            self.member.leases.lock().take_among(Some(process), (due.iter().map(|(id, _)| *id), bytes), subscription, pull, clock::now())
         };
         let of_others = || self.member.leases.lock().leased(subscription, Some(pull.puller), clock::now());
         let until = Instant::now() + PULL_WAIT;
@@ -101,7 +94,7 @@ impl StoreService {
             }
             let left = until.saturating_duration_since(Instant::now());
             if !deliveries.is_empty() || !may_wait || left.is_zero() {
-                return Ok((deliveries, Trailer(Some(PullNotes { topic, crashes }))));
+                return Ok((deliveries, PullNotes { topic, crashes }));
             }
             let taken = of_others();
             if ids.is_empty() && due.iter().all(|(id, _)| !taken.contains(id)) {

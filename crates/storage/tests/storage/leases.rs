@@ -1,14 +1,11 @@
-//! Crashes of workers that hold messages, watches of idle consumers, and pulls between two versions.
+//! Crashes of workers that hold messages, and watches of idle consumers.
 
-use std::{collections::BTreeMap, sync::Arc};
-
-use model::id::{RevisionNumber, Timestamp};
+use model::id::Timestamp;
 use storage::{
-    Storage, StoreError,
+    Storage,
     command::{Batch, Command, Operation, Session},
     limits::{CRASH_MEMORY_MS, LEASE_MS},
-    queue::{Delivery, Leases, NewMessage, Pull, WorkerProcess},
-    wire::{self, PullAnswer, PullNotes, PullOptions, PullRequest, Target, Trailer},
+    queue::{Leases, NewMessage, Pull, WorkerProcess},
 };
 
 use crate::queue::ORDERS;
@@ -75,23 +72,4 @@ fn an_outage_or_an_orderly_stop_counts_against_no_message() {
     assert_eq!(leader.pull((1, 2), &[], 1), [(1, 1)], "a slow restart is a crash too");
     leader.now += CRASH_MEMORY_MS;
     assert_eq!(leader.pull((1, 3), &[], 1), [(1, 0)]);
-}
-
-#[test]
-fn nodes_without_trailers_read_and_send_pulls() {
-    let target = Arc::new(Target::Trigger { component: "shop/mail".parse().unwrap(), revision: RevisionNumber(1) });
-    let pull = Pull { puller: [1; 16], holding: [7].into(), free: 3 };
-    let old = (target.clone(), pull.clone());
-    let with = |options| -> PullRequest { (target.clone(), pull.clone(), Trailer(options)) };
-    let new = with(Some(PullOptions { process: [2; 16], may_wait: false }));
-    assert_eq!(wire::decode(&wire::encode(&new)), Ok(new.clone()));
-    assert_eq!(wire::decode(&wire::encode(&new)), Ok(old.clone()));
-    assert_eq!(wire::decode(&wire::encode(&old)), Ok(with(None)));
-    assert_eq!(wire::encode(&with(None)), wire::encode(&old));
-
-    let old: Result<Vec<Delivery>, StoreError> = Ok(Vec::new());
-    let new: PullAnswer = Ok((Vec::new(), Trailer(Some(PullNotes { topic: 4, crashes: BTreeMap::from([(7, 1)]) }))));
-    assert_eq!(wire::decode(&wire::encode(&new)), Ok(new.clone()));
-    assert_eq!(wire::decode::<PullAnswer>(&wire::encode(&old)), Ok(Ok((Vec::new(), Trailer(None)))));
-    assert_eq!(wire::decode(&wire::encode(&new)), Ok(old));
 }

@@ -344,7 +344,7 @@ impl<S: BackendService, E: Engine> Consumer<S, E> {
         if let Err(code) = timeout(self.program.resources.timeout.duration(), read).await.unwrap_or(Err(Code::E0505)) {
             return (Answer::Interrupted, Some(code));
         }
-        // The text of a failure is logged, and stored with a dead letter. An instance on a node before 0.5 has not redacted it.
+        // The text of a failure is logged, and stored with a dead letter.
         let redactor = if head.status.is_success() { None } else { self.context.programs.redactor(&ProgramKey::of(&self.program)) };
         let text = redactor.map(|redactor| redactor.redact(&String::from_utf8_lossy(&start))).unwrap_or_default();
         let answer = Answer::Response { status: head.status, retry_after: retry_after(&head.headers), text };

@@ -41,7 +41,7 @@ fn offence(line: &str, oldest: u32) -> Option<&'static str> {
     };
     if schema_constant(line).is_some_and(|(name, schema)| name != OLDEST_PEER && schema <= oldest) || compares {
         Some("a schema that every node has")
-    } else if follows(["elease 0.", "hoal 0.", "ersion 0."]).into_iter().any(is_old) && !line.contains("WASI") {
+    } else if follows(["elease 0.", "hoal 0.", "efore 0."]).into_iter().any(is_old) && !line.contains("WASI") {
         Some("a release that no node runs")
     } else {
         None
@@ -66,7 +66,7 @@ mod tests {
             ("crates/a/src/b.rs", "if state.has_schema(14) {", true),
             ("crates/a/src/b.rs", "// Release 0.4 omits it.", true),
             ("crates/a/src/b.rs", "// Release 0.5 omits it.", false),
-            ("crates/a/src/b.rs", "// Version 0.2 of WASI.", false),
+            ("crates/a/src/b.rs", "// Release 0.2 of WASI.", false),
             ("crates/state/src/replay.rs", "// Release 0.4 omits it.", false),
             ("crates/a/tests/b.rs", "if state.has_schema(14) {", false),
         ] {

@@ -16,7 +16,7 @@ use storage::{
     StoreError,
     limits::PULL_WAIT,
     queue::{Delivery, Pull},
-    wire::{PullOptions, Target, Trailer, Watched},
+    wire::{PullOptions, Target, Watched},
 };
 use tokio::{
     sync::{Notify, Semaphore, oneshot},
@@ -59,8 +59,8 @@ pub struct Puller<'a> {
 
 #[derive(Clone, Copy)]
 enum LastPull {
-    /// With the id of the topic; none from servers without watches.
-    Answered(Option<u64>),
+    /// With the id of the topic.
+    Answered(u64),
     /// So many in a row.
     Failed(u32),
 }
@@ -153,20 +153,19 @@ impl<'a> Puller<'a> {
         let _permit = if permit.is_some() { permit } else { immediate.acquire().await.ok() };
         let is_holding = !holding.is_empty();
         let pull = Pull { puller: self.id, holding, free: u32::try_from(room).unwrap_or(u32::MAX) };
-        let request = (self.target.clone(), pull, Trailer(Some(options)));
+        let request = (self.target.clone(), pull, options);
         // Stays set if this pull is dropped: its answer may have had messages.
         let had_lease = std::mem::replace(&mut self.has_lease, true);
         self.sent_at = Instant::now();
         let late = |_| StoreError::Unavailable("no server answered in time".to_owned());
-        let (deliveries, Trailer(notes)) = timeout(PULL_MAX, transport.pull(&request)).await.map_err(late).flatten().inspect_err(|_| {
+        let (deliveries, notes) = timeout(PULL_MAX, transport.pull(&request)).await.map_err(late).flatten().inspect_err(|_| {
             self.has_lease = had_lease;
             self.last = LastPull::Failed(if let LastPull::Failed(before) = self.last { before.saturating_add(1) } else { 1 });
         })?;
         self.has_lease = is_holding || !deliveries.is_empty();
-        self.last = LastPull::Answered(notes.as_ref().map(|notes| notes.topic));
-        let crashes = notes.map(|notes| notes.crashes).unwrap_or_default();
+        self.last = LastPull::Answered(notes.topic);
         let with_crashes = |delivery: Delivery| {
-            let crashes = crashes.get(&delivery.id).copied().unwrap_or(0);
+            let crashes = notes.crashes.get(&delivery.id).copied().unwrap_or(0);
             (delivery, crashes)
         };
         Ok(deliveries.into_iter().map(with_crashes).collect())
@@ -178,8 +177,8 @@ impl<'a> Puller<'a> {
         match self.last {
             LastPull::Failed(_) if self.has_lease => sleep(PULL_RETRY_PAUSE).await,
             LastPull::Failed(failures) => sleep(PULL_RETRY_PAUSE.saturating_mul(failures).min(PULL_WAIT)).await,
-            LastPull::Answered(Some(topic)) if !self.has_lease => self.pulls.until_due((topic, self.component.clone())).await,
-            LastPull::Answered(Some(topic)) if Instant::now() < renew_at => {
+            LastPull::Answered(topic) if !self.has_lease => self.pulls.until_due((topic, self.component.clone())).await,
+            LastPull::Answered(topic) if Instant::now() < renew_at => {
                 let _ = timeout_at(renew_at, self.pulls.until_due((topic, self.component.clone()))).await;
             }
             LastPull::Answered(_) => {}
