@@ -6,7 +6,6 @@ use antidote::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{CRASHES_KEPT_FOR, CRASHES_KEPT_MAX};
-use crate::program::Program;
 
 #[derive(Default)]
 pub(crate) struct Crashes(Mutex<History>);
@@ -18,13 +17,6 @@ struct History {
     faults: Option<u64>,
 }
 
-impl Program {
-    /// How often its sandbox was restarted after a fault of the program, in the last minutes in which it served.
-    pub fn recent_crashes(&self) -> u32 {
-        self.lifecycle.as_ref().map_or(0, |lifecycle| lifecycle.crashes.with(|history| history.restarts.len() as u32))
-    }
-}
-
 impl Crashes {
     /// A sandbox starts. Without new `faults`, the node has ended its predecessor, or it has none.
     pub(crate) fn note_start(&self, faults: u64, is_serving: bool) {
@@ -34,6 +26,10 @@ impl Crashes {
                 history.restarts.truncate(CRASHES_KEPT_MAX);
             }
         });
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        self.with(|history| history.restarts.len() as u32)
     }
 
     /// Only for a program that serves: a standby keeps its history for the comparison.

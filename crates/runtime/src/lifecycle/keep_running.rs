@@ -30,6 +30,11 @@ impl Program {
         self.keeps_running() && running.is_none_or(|ordinals| ordinals.borrow().is_empty())
     }
 
+    /// How often its sandbox was restarted after a fault of the program, in the last minutes in which it served.
+    pub fn recent_crashes(&self) -> u32 {
+        self.lifecycle.as_ref().map_or(0, |lifecycle| lifecycle.crashes.count())
+    }
+
     /// Sets the instances that run between requests. After the first call the program stays in use until [`Self::retire`].
     pub fn set_running_instances(self: &Arc<Self>, ordinals: BTreeSet<u32>) {
         let Some(lifecycle) = self.lifecycle.as_ref().filter(|_| self.keeps_running()) else { return };
