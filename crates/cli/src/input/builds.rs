@@ -20,7 +20,7 @@ use tokio::process::Command;
 use super::{
     build_record::{Difference, Product, Runs},
     documents::Documents,
-    watch_list::WatchList,
+    watch_list::{WatchList, entry_with_braces},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -166,8 +166,17 @@ async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Re
 }
 
 /// # Errors
-/// E0216 for each component that was not built from its present sources.
+/// E0216 for each component that was not built from its present sources, or a `watch` list that cannot tell.
 pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
+    for loaded in &documents.apps {
+        for (name, component) in &loaded.app.spec.components {
+            if let Some(entry) = component.build.as_ref().and_then(|build| entry_with_braces(&build.watch)) {
+                let id = loaded.app.id().component(name.clone());
+                let message = format!("`{}` in `build.watch` of {id} has braces, which are not expanded", entry.escape_debug());
+                return Err(Failure::new(Exit::Error, message, "write one entry for each alternative"));
+            }
+        }
+    }
     let builds: Vec<_> = of(documents).filter_map(|(id, work)| Some((id, work.command, work.product?))).collect();
     let outputs = builds.iter().map(|(.., product)| product.output.clone());
     let generated: BTreeSet<PathBuf> = documents.inputs.iter().map(|path| resolved(path)).chain(outputs).collect();
@@ -188,7 +197,9 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
             Some(Difference::Newer(path)) => format!("{} is newer than", shown(&path)),
         };
         let problem = Problem::new(Code::E0216, format!("{change} {}, the source of {id}", shown(&product.output)));
-        problems.push(problem.help("run `shoal build`, or apply with --build; to deploy the component as it is, add --prebuilt"));
+        let help = "run `shoal build`, or apply with --build; to deploy the component as it is, add --prebuilt; \
+                    if a file is not a source, add \"!PATH\" to `build.watch`";
+        problems.push(problem.help(help));
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::from_problems(problems.into_iter().collect(), Default::default())) }
 }

@@ -32,9 +32,9 @@ fn finding(line: &str) -> Option<&'static str> {
         ("SECRET_KEY", key) if key.contains("django-insecure-") => Some(
             "has the generated `SECRET_KEY`, which is refused on a public host; put a new key into a Secret, and read it from `os.environ`",
         ),
-        ("ALLOWED_HOSTS", "[]") => {
-            Some("has an empty `ALLOWED_HOSTS`, so Django answers 400 without `DEBUG`; list the hosts of the routes")
-        }
+        ("ALLOWED_HOSTS", "[]") => Some(
+            "has an empty `ALLOWED_HOSTS`, so Django answers 400 without `DEBUG`; list the hosts of the routes, and \".internal\" for links and triggers",
+        ),
         _ => None,
     }
 }

@@ -27,7 +27,8 @@ impl Form {
         if language == Language::Python && django::is_project(directory) {
             return Self::Stateless("Django is made for several processes".to_owned());
         }
-        let has_workers = |file: &&str| read_text(directory.join(file)).is_ok_and(|text| starts_workers(&commands_in(file, &text)));
+        let is_several = |commands: String| starts_workers(&commands) || configures_workers(&commands, directory);
+        let has_workers = |file: &&str| read_text(directory.join(file)).is_ok_and(|text| is_several(commands_in(file, &text)));
         let file = ["Procfile", "Dockerfile", "package.json"].into_iter().find(has_workers);
         file.map_or(Self::OneProcess, |file| Self::Stateless(format!("the start command in {file} has several workers")))
     }
@@ -103,8 +104,7 @@ fn commands_in(file: &str, text: &str) -> String {
 /// A number that the shell computes may be 1, so it does not count.
 fn starts_workers(commands: &str) -> bool {
     commands.lines().filter(|line| !line.trim_start().starts_with('#')).any(|line| {
-        let words: Vec<&str> =
-            line.split(|letter: char| letter.is_whitespace() || "\"',[]=".contains(letter)).filter(|word| !word.is_empty()).collect();
+        let words = words_of(line);
         let runs = |servers: &[&str]| words.iter().any(|word| servers.iter().any(|server| word.ends_with(server)));
         let values_of = |flags: [&'static str; 2]| {
             let attached = words.iter().filter_map(move |word| word.strip_prefix(flags[0]));
@@ -117,11 +117,44 @@ fn starts_workers(commands: &str) -> bool {
     })
 }
 
+/// Whether gunicorn takes several workers from its configuration file. A flag overrides that file.
+fn configures_workers(commands: &str, directory: &Path) -> bool {
+    commands.lines().filter(|line| !line.trim_start().starts_with('#')).any(|line| {
+        let words: Vec<&str> = words_of(line).into_iter().skip_while(|word| !word.ends_with("gunicorn")).collect();
+        if words.len() < 2 || line.contains(" install ") || words.iter().any(|word| word.starts_with("-w") || *word == "--workers") {
+            return false;
+        }
+        let file = words.windows(2).find(|pair| ["-c", "--config"].contains(&pair[0])).map_or("gunicorn.conf.py", |pair| pair[1]);
+        let text = read_text(directory.join(file)).unwrap_or_default();
+        let last = text.lines().rev().find_map(|line| line.trim_start().strip_prefix("workers")?.trim_start().strip_prefix('='));
+        last.and_then(|value| value.split('#').next()?.trim().parse::<u32>().ok()).is_some_and(|count| count > 1)
+    })
+}
+
+fn words_of(line: &str) -> Vec<&str> {
+    line.split(|letter: char| letter.is_whitespace() || "\"',[]=".contains(letter)).filter(|word| !word.is_empty()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn the_workers_of_gunicorn_may_be_in_its_configuration() {
+        for (command, file, text, is_several) in [
+            ("gunicorn -c live.py app:app", "live.py", "workers = 4  # cores", true),
+            ("gunicorn app:app", "gunicorn.conf.py", "workers=2", true),
+            ("gunicorn app:app", "gunicorn.conf.py", "# workers = 4\nworkers = count()", false),
+            ("gunicorn -w 1 app:app", "gunicorn.conf.py", "workers = 4", false),
+            ("python app.py", "gunicorn.conf.py", "workers = 4", false),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join(file), text).unwrap();
+            assert_eq!(configures_workers(command, project.path()), is_several, "{command}: {text}");
+        }
+    }
 
     #[test]
     fn only_a_project_for_several_processes_gets_several_sandboxes() {

@@ -1,6 +1,6 @@
 //! The app.yaml of a project in Go.
 
-use std::path::Path;
+use std::{collections::BTreeSet, path::Path};
 
 use model::id::Name;
 use serde_json::json;
@@ -9,7 +9,7 @@ use toolchains::Language;
 use super::{
     dockerfile,
     form::Form,
-    project::{names_in, read_text, shell_word, watch_list},
+    project::{Source, files_with, names_in, read_text, shell_word, watch_list},
 };
 use crate::failure::Failure;
 
@@ -39,10 +39,33 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
         rollout = form.rollout(),
         reuse = form.settings(Language::Go),
         command = json!(format!("shoal componentize {}", shell_word(&entry))),
-        watch = watch_list(directory, &["*.go", "go.*"], &OUTPUTS),
+        watch = watched(directory),
         files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
         env = json!(env),
     ))
+}
+
+/// `build.watch`. A usual output directory is a source if the program embeds it, or if it has Go files.
+fn watched(directory: &Path) -> serde_json::Value {
+    let embedded: BTreeSet<String> = files_with(directory, &[".go"]).iter().flat_map(embedded_by).collect();
+    let mut tops = Vec::new();
+    for path in &embedded {
+        tops.extend(glob::Pattern::new(path.split('/').next().unwrap_or_default()).ok());
+    }
+    let is_source = |name: &str| tops.iter().any(|top| top.matches(name)) || !files_with(&directory.join(name), &[".go"]).is_empty();
+    let outputs: Vec<_> = OUTPUTS.into_iter().filter(|name| !is_source(name)).map(str::to_owned).collect();
+    let patterns: Vec<_> = ["*.go", "go.*"].into_iter().chain(embedded.iter().map(String::as_str)).collect();
+    watch_list(directory, &patterns, &outputs)
+}
+
+/// The operands of `//go:embed`, relative to the project.
+fn embedded_by(source: &Source) -> Vec<String> {
+    let package = source.path.rfind('/').map_or("", |slash| &source.path[..=slash]);
+    let directives = source.text.lines().filter_map(|line| line.trim().strip_prefix("//go:embed"));
+    let operands = directives.flat_map(|rest| shlex::split(&rest.replace('`', "'")).unwrap_or_default());
+    // `watch` takes an entry for a pattern only if it has `*` or `?`.
+    let widened = |operand: &str| operand.split_once('[').map_or_else(|| operand.to_owned(), |(start, _)| format!("{start}*"));
+    operands.map(|operand| format!("{package}{}", widened(operand.trim_start_matches("all:")))).collect()
 }
 
 fn find_entry(directory: &Path) -> Result<String, Failure> {
@@ -74,6 +97,22 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn what_the_program_embeds_is_watched() {
+        for (file, text, expected) in [
+            ("main.go", "package main", "*.go go.* */ !bin !dist !tmp"),
+            ("main.go", "//go:embed VERSION `a.txt`\n\t//go:embed \"*.css\"", "*.go go.* *.css VERSION a.txt */ !bin !dist !tmp"),
+            ("main.go", "//go:embed all:dist", "*.go go.* dist */ !bin !tmp"),
+            ("web/web.go", "//go:embed dist/*", "*.go go.* web/dist/* */ !bin !dist !tmp"),
+            ("dist/embed.go", "//go:embed *", "*.go go.* */ !bin !tmp"),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            fs::create_dir_all(project.path().join(file).parent().unwrap()).unwrap();
+            fs::write(project.path().join(file), text).unwrap();
+            assert_eq!(watched(project.path()), json!(expected.split(' ').collect::<Vec<_>>()), "{text}");
+        }
+    }
 
     #[test]
     fn the_entry_is_the_only_or_the_usual_main_package() {

@@ -1,6 +1,10 @@
 //! The app.yaml of a project for Node.js.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use anyhow::Context as _;
 use model::id::Name;
@@ -40,7 +44,8 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
     // A server of the project's own can still serve the files of its framework.
     let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
     let outputs = outputs_named_by(&read_text(directory.join(&entry)).unwrap_or_default(), &package);
-    let needs_build = framework.is_some() || is_built(&entry, &package) || !outputs.is_empty();
+    let is_beside_source = entry.strip_suffix(".js").is_some_and(|stem| directory.join(format!("{stem}.ts")).is_file());
+    let needs_build = framework.is_some() || is_compiled(&entry, directory, &package) || is_beside_source || !outputs.is_empty();
     let script = Framework::build_script(&package).filter(|_| needs_build);
     let build = script.map(|script| format!(" --run {}", shell_word(script))).unwrap_or_default();
     let args = starter.map(|starter| starter.args(&package)).unwrap_or_default();
@@ -65,11 +70,34 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
         rollout = form.rollout(),
         reuse = form.settings(Language::Javascript),
         command = json!(command),
-        watch = project::watch_list(directory, &SOURCES, &[&OUTPUTS[..], &files].concat()),
+        watch = project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
         files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
         env = json!(env),
         args = args.unwrap_or_default(),
     ))
+}
+
+/// What cannot reach the component, or is written by its build. The directories in `files` are watched, because code may import from them.
+fn unwatched(directory: &Path, package: &Value, runs_script: bool) -> Vec<String> {
+    if !runs_script {
+        return ["coverage".to_owned()].into_iter().chain(project::database_patterns()).collect();
+    }
+    let has_sources = |path: &str| project::files_with(&directory.join(path), &[".ts"]).iter().any(|file| !file.path.ends_with(".d.ts"));
+    let own = compiler_outputs(directory, package).into_iter().filter(|path| !OUTPUTS.contains(&path.as_str()) && !has_sources(path));
+    OUTPUTS.into_iter().map(str::to_owned).chain(own).collect()
+}
+
+/// The directories of the project that `outDir` of TypeScript or a flag of the build script names. A tsconfig.json may have comments.
+fn compiler_outputs(directory: &Path, package: &Value) -> BTreeSet<String> {
+    let settings = project::names_in(directory).into_iter().filter(|name| name.starts_with("tsconfig") && name.ends_with(".json"));
+    let script = package["scripts"]["build"].as_str().map(str::to_owned);
+    let texts: Vec<String> = settings.filter_map(|name| read_text(directory.join(name)).ok()).chain(script).collect();
+    let lines = texts.iter().flat_map(|text| project::code_lines(text));
+    let words = lines.flat_map(|(line, _)| line.split(|letter: char| letter.is_whitespace() || "\"':,={}".contains(letter)));
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    let named = words.windows(2).filter(|pair| ["outDir", "--outDir", "--outdir", "--out-dir"].contains(&pair[0]));
+    let paths = named.map(|pair| pair[1].trim_start_matches("./").trim_end_matches('/'));
+    paths.filter(|path| !["", "."].contains(path) && !path.starts_with("..") && !path.starts_with(['/', '$'])).map(str::to_owned).collect()
 }
 
 /// The directories of the build for browsers that a server reads, as the servers of Vite's templates do.
@@ -100,14 +128,15 @@ fn find_entry(directory: &Path, package: &Value) -> Option<String> {
         let with_extension =
             [path.to_owned(), format!("{path}/index")].into_iter().flat_map(|stem| EXTENSIONS.map(|end| format!("{stem}.{end}")));
         let mut files = [path.to_owned()].into_iter().chain(with_extension).filter(|file| is_script(file));
-        files.find(|file| is_built(file, package) || directory.join(file).is_file())
+        files.find(|file| is_compiled(file, directory, package) || directory.join(file).is_file())
     };
     if let Some(started) = START_SCRIPTS.iter().flat_map(|script| started_by(script, directory, package)).find_map(|path| resolve(&path)) {
         return Some(started);
     }
     let usual: Vec<String> = package["main"].as_str().into_iter().chain(USUAL_ENTRIES).filter_map(resolve).collect();
     let listens = |text: &str| [".listen(", " serve(", "\nserve("].iter().any(|call| text.contains(call));
-    let is_server = |file: &&String| is_built(file, package) || read_text(directory.join(file)).is_ok_and(|text| listens(&text));
+    let is_server =
+        |file: &&String| is_compiled(file, directory, package) || read_text(directory.join(file)).is_ok_and(|text| listens(&text));
     if let Some(server) = usual.iter().find(is_server) {
         return Some(server.clone());
     }
@@ -166,6 +195,12 @@ fn is_built(entry: &str, package: &Value) -> bool {
     package["scripts"]["build"].is_string() && entry.trim_start_matches("./").split_once('/').is_some_and(is_output)
 }
 
+/// Whether the build script writes `entry`, in a usual directory or in one that the project names.
+fn is_compiled(entry: &str, directory: &Path, package: &Value) -> bool {
+    let is_inside = |output: &String| Path::new(entry.trim_start_matches("./")).starts_with(output);
+    is_built(entry, package) || package["scripts"]["build"].is_string() && compiler_outputs(directory, package).iter().any(is_inside)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,6 +213,7 @@ mod tests {
             let text = match path.file_name().unwrap().to_str().unwrap() {
                 "package.json" => package,
                 "ecosystem.config.js" => "module.exports = {apps: [{name: 'a', script: './lib/run.js'}]}",
+                "tsconfig.json" => "{\n// \"outDir\": \"src\",\n\"compilerOptions\": {\"outDir\": \"./lib/\"}}",
                 "www" | "http.js" => "app.listen(3000)",
                 "ssr.js" => "app.use(sirv('./dist/client')).listen(3000)",
                 _ => "",
@@ -192,6 +228,25 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_is_watched_unless_the_build_writes_it() {
+        for (start, build, file, is_watched) in [
+            ("a.js", "", "views/home.js", true),
+            ("a.js", "", "public/shared.js", true),
+            ("a.js", "", "dist/committed.js", true),
+            ("dist/a.js", "tsc", "dist/a.js", false),
+            ("lib/a.js", "tsc --outDir lib", "lib/a.d.ts", false),
+            ("lib/a.js", "tsc --outDir lib", "lib/a.ts", true),
+        ] {
+            let (project, top) = (tempfile::tempdir().unwrap(), file.split('/').next().unwrap());
+            fs::create_dir(project.path().join(top)).unwrap();
+            fs::write(project.path().join(file), "").unwrap();
+            fs::write(project.path().join("package.json"), json!({"scripts": {"build": build}}).to_string()).unwrap();
+            let text = manifest(project.path(), &"shop".parse().unwrap(), Some(start.to_owned()), &Form::OneProcess).ok().unwrap();
+            assert_eq!(!text.contains(&format!("\"!{top}\"")), is_watched, "{file}: {text}");
+        }
+    }
+
+    #[test]
     fn the_entry_is_what_npm_would_start() {
         for (package, files, expected) in [
             (
@@ -203,6 +258,10 @@ mod tests {
             ("\u{feff}{\"main\": \"gone.js\"}", &["src/index.ts"], Some("src/index.ts")),
             (r#"{"main": "my app;.js"}"#, &["my app;.js"], Some("'my app;.js'")),
             ("{}", &[], None),
+            (r#"{"scripts": {"start": "node lib/a.js", "build": "tsc"}}"#, &["tsconfig.json"], Some("lib/a.js --run build")),
+            (r#"{"scripts": {"start": "node src/a.js", "build": "tsc"}}"#, &["tsconfig.json", "src/a.js"], Some("src/a.js")),
+            (r#"{"scripts": {"start": "node es/a.js", "build": "babel src --out-dir es"}}"#, &[], Some("es/a.js --run build")),
+            (r#"{"scripts": {"start": "node a.js", "build": "tsc"}}"#, &["a.js", "a.ts"], Some("a.js --run build")),
             (r#"{"scripts": {"build": "nuxt build"}, "dependencies": {"nuxt": "4"}}"#, &[], Some(".output/server/index.mjs --run build")),
             (
                 r#"{"scripts": {"build": "react-router build"}, "dependencies": {"@react-router/serve": "7"}}"#,

@@ -99,11 +99,16 @@ pub fn names_in(directory: &Path) -> Vec<String> {
 
 /// `build.watch` as JSON: the files that match `patterns`, every directory except `outputs`, and the present data files. A pattern
 /// for data files would also match what commands print into the project.
-pub fn watch_list(project: &Path, patterns: &[&str], outputs: &[&str]) -> serde_json::Value {
+pub fn watch_list(project: &Path, patterns: &[&str], outputs: &[String]) -> serde_json::Value {
     let is_listed = |name: &str| patterns.iter().any(|pattern| glob::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(name)));
     let is_data = |name: &String| !name.starts_with('.') && DATA_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_listed(name);
     let listed = patterns.iter().chain(&["*/"]).map(|pattern| (*pattern).to_owned());
     listed.chain(names_in(project).into_iter().filter(is_data)).chain(outputs.iter().map(|name| format!("!{name}"))).collect()
+}
+
+/// The SQLite databases at any depth, as entries of `build.watch`. A local run of the program writes them.
+pub fn database_patterns() -> impl Iterator<Item = String> {
+    model::manifest::DATABASE_SUFFIXES.into_iter().map(|suffix| format!("**/*{suffix}"))
 }
 
 /// `text` as one word of a command of `sh`.

@@ -45,13 +45,14 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which module has the application", "name it: shoal init shop.api:app"))?;
     let package_file = format!("{}/__init__.py", entry.trim_end_matches('/'));
     let entry = if directory.join(&package_file).is_file() { package_file } else { entry };
+    let unwatched: Vec<_> = OUTPUTS.into_iter().map(str::to_owned).chain(project::database_patterns()).collect();
     Ok(format!(
         include_str!("../../../templates/python/existing.yaml"),
         name = name,
         rollout = form.rollout(),
         reuse = form.settings(Language::Python),
         command = json!(format!("shoal componentize {}{}{}", shell_word(&entry), unlisted_packages(directory), form.preload_flag())),
-        watch = project::watch_list(directory, &SOURCES, &OUTPUTS),
+        watch = project::watch_list(directory, &SOURCES, &unwatched),
         memory = memory_limits(directory),
         env = json!(settings),
     ))

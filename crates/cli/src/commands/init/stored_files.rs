@@ -21,6 +21,12 @@ const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
 const READ_ONLY_SIGNS: [&str; 4] = ["mode=ro", "immutable=1", "readonly:true", "open_readonly"];
 const UPLOAD_SIGNS: [&str; 7] = ["UPLOAD_FOLDER", "UPLOAD_DIR", "MEDIA_ROOT", "multer(", "diskStorage(", "uploadDir", "SaveUploadedFile("];
 
+/// Calls that return `/tmp`.
+const TMP_CALLS: [&str; 3] = ["gettempdir()", "os.tmpdir()", "os.TempDir()"];
+
+/// Returns a directory whose name marks its files as disposable.
+const SCRATCH_CALL: &str = "tempfile.mkdtemp()";
+
 /// With one of these words, files are usually only the fallback for development.
 const OTHER_DATABASES: [&str; 5] = ["postgres", "psycopg", "mysql", "dj_database_url", "mongodb"];
 const OBJECT_STORES: [&str; 4] = ["boto3", "storages.backends", "aws-sdk", "minio"];
@@ -54,7 +60,9 @@ impl StoredFiles {
         for Source { path, text } in sources {
             for (line, number) in code_lines(text) {
                 let literals = || paths_in(line);
-                let is_temporary = literals().any(|literal| literal.starts_with("/tmp"));
+                let is_temporary = literals().any(|literal| literal.starts_with("/tmp"))
+                    || line.contains(SCRATCH_CALL)
+                    || joined_to_tmp(line).is_some_and(|path| is_database(&path));
                 let is_django = has_sqlite && line.contains(DJANGO_SQLITE);
                 let database = literals().find(|literal| has_sqlite && is_database(literal));
                 let is_upload = has_local_uploads && UPLOAD_SIGNS.iter().any(|sign| line.contains(sign)) && !line.contains("multer()");
@@ -192,10 +200,22 @@ pub fn refuse_temporary_database(directory: &Path, language: Language, scope: Sc
 fn temporary_database(sources: &[Source], scope: Scope) -> Option<(String, String)> {
     let mut lines = sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
     let found = lines.find_map(|(file, number, line)| {
-        let path = paths_in(line).find(|path| is_database(path) && keeps_data_in_tmp("", path))?;
-        Some((format!("{}:{number}", file.escape_debug()), path.to_owned()))
+        let mut paths = paths_in(line).map(str::to_owned).chain(joined_to_tmp(line));
+        let path = paths.find(|path| is_database(path) && keeps_data_in_tmp("", path))?;
+        Some((format!("{}:{number}", file.escape_debug()), path))
     });
     found.filter(|_| has_sqlite(sources, scope))
+}
+
+/// The path of `join(gettempdir(), "app.db")`. None if a part of it is computed.
+fn joined_to_tmp(line: &str) -> Option<String> {
+    let (_, rest) = TMP_CALLS.iter().find_map(|call| line.split_once(*call))?;
+    let mut path = "/tmp".to_owned();
+    for argument in rest.strip_prefix(',')?.split(')').next()?.split(',') {
+        path.push('/');
+        path.push_str(argument.trim().strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?);
+    }
+    Some(path)
 }
 
 fn has_sqlite(sources: &[Source], scope: Scope) -> bool {
@@ -316,6 +336,20 @@ mod tests {
                 is_refused.then(|| "app:2".to_owned()),
                 "{path}"
             );
+        }
+    }
+
+    #[test]
+    fn a_path_that_is_joined_to_the_temporary_directory_is_in_tmp() {
+        for (line, refused) in [
+            ("sqlite3.connect(os.path.join(tempfile.gettempdir(), 'app.db'))", Some("/tmp/app.db")),
+            ("require('better-sqlite3')(path.join(os.tmpdir(), 'a', 'b.db'))", Some("/tmp/a/b.db")),
+            ("sqlite3.connect(os.path.join(tempfile.gettempdir(), 'scratch', 'app.db'))", None),
+            ("sqlite3.connect(os.path.join(tempfile.mkdtemp(), 'out.db'))", None),
+        ] {
+            let sources = [Source { path: "app".to_owned(), text: line.to_owned() }];
+            assert_eq!(temporary_database(&sources, Scope::All).map(|(_, path)| path).as_deref(), refused, "{line}");
+            assert_eq!(StoredFiles::of_sources(&sources, Scope::All), None, "{line}");
         }
     }
 
