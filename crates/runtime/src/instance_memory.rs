@@ -36,6 +36,8 @@ pub(crate) struct InstanceMemory {
     starved: AtomicU64,
     /// Requests that the instance has accepted, and that need no sandbox now. See [`crate::volumes::absence`].
     pub(crate) absent_requests: AtomicU32,
+    /// Requests that continue without their client in a concurrent sandbox with `reuse.keepRunning`.
+    pub(crate) unattended_requests: AtomicU32,
 }
 
 /// Its instance has no further room until it is dropped.
@@ -91,6 +93,7 @@ impl InstanceMemory {
             is_watched: AtomicBool::new(false),
             starved: AtomicU64::new(0),
             absent_requests: AtomicU32::new(0),
+            unattended_requests: AtomicU32::new(0),
         })
     }
 

@@ -68,6 +68,11 @@ impl InstanceRoom {
         in_sandboxes.saturating_add(self.memory.absent_requests.load(SeqCst))
     }
 
+    /// The requests without a client that take none of its room, neither of [`Self::requests_max`] nor of `maxInFlight`.
+    pub fn unattended(&self) -> u32 {
+        self.memory.unattended_requests.load(SeqCst).min(self.limits.requests_per_sandbox.saturating_sub(1))
+    }
+
     /// The cores that its sandboxes can use on a node of any size.
     pub fn cores(&self) -> u32 {
         self.limits.cores(self.metrics.estimate_bytes())

@@ -160,10 +160,11 @@ impl EndpointState {
         self.room.store(room.map(Arc::new));
     }
 
-    /// How many requests it takes now: its capacity, or fewer for lack of room.
+    /// How many requests it takes now: its capacity, or fewer for lack of room, beside those that take no room.
     pub(crate) fn requests_max(&self) -> u32 {
-        let room = if self.is_local() { self.room.load().as_ref().map(|room| room.requests_max()) } else { None };
-        self.capacity().min(room.unwrap_or(u32::MAX))
+        let limit = |room: &dyn Room| self.capacity().min(room.requests_max()).saturating_add(room.unattended());
+        let limited = if self.is_local() { self.room.load().as_deref().map(|room| limit(room.as_ref())) } else { None };
+        limited.unwrap_or_else(|| self.capacity())
     }
 
     fn warm_sandboxes(&self) -> u32 {

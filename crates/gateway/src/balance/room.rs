@@ -9,6 +9,11 @@ pub trait Room: Debug + Send + Sync {
     /// How many requests the instance can work on now, including those that it has. Called for every request.
     fn requests_max(&self) -> u32;
 
+    /// How many of its requests continue without a client, and count neither toward [`Room::requests_max`] nor toward its capacity.
+    fn unattended(&self) -> u32 {
+        0
+    }
+
     /// How many requests the instance can work on without starting or sharing a sandbox, including those that it has.
     fn warm_sandboxes(&self) -> u32 {
         0
@@ -24,6 +29,6 @@ pub trait Room: Debug + Send + Sync {
         false
     }
 
-    /// Wakes `waker` once, when [`Room::requests_max`] may have grown. Replaces the waker of an earlier call.
+    /// Wakes `waker` once, when [`Room::requests_max`] or [`Room::unattended`] may have grown. Replaces the waker of an earlier call.
     fn wake_on_growth(&self, waker: &Waker);
 }

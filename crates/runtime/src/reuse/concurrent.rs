@@ -12,6 +12,7 @@ use super::{
     enqueue,
     pool::{Queued, Request, SharedRequest},
     shared_sandbox::{PendingRequest, ResponseWaiter},
+    unattended::free_room,
 };
 use crate::{
     body::{ResponseContext, SandboxBody},
@@ -34,6 +35,7 @@ pub(super) async fn handle(
         context.ordinal,
         context.trace.as_ref(),
     );
+    let client_left = context.trace.as_ref().filter(|_| program.keeps_running()).and_then(|trace| trace.client_left.clone());
     let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.purpose, context.trace.take());
     let waiter = ResponseWaiter::new(&pending);
@@ -41,8 +43,15 @@ pub(super) async fn handle(
     let ticket = enqueue(&program, Request::Shared(request), &context, deadline, arrived);
     let mut queued = Queued { pool: &program.reuse, ticket, answer: answered };
     // Most requests are answered in the first turn of their sandbox, and need no timer.
-    let mut waited =
-        if queued.answer.is_empty() { timeout_at(deadline.at, &mut queued.answer).await } else { Ok((&mut queued.answer).await) };
+    let mut waited = match client_left {
+        _ if !queued.answer.is_empty() => Ok((&mut queued.answer).await),
+        None => timeout_at(deadline.at, &mut queued.answer).await,
+        Some(client_left) => tokio::select! {
+            biased;
+            waited = timeout_at(deadline.at, &mut queued.answer) => waited,
+            never = Box::pin(free_room(&program, context.ordinal, &waiter, client_left)) => match never {},
+        },
+    };
     // The timeout of a health check would end every start.
     let is_starting = || program.starts_slowly() && waiter.sandbox().is_none_or(|sandbox| sandbox.is_starting());
     if waited.is_err() && context.purpose == Purpose::HealthCheck && is_starting() {

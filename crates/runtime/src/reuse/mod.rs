@@ -13,6 +13,7 @@ mod shared_driver;
 pub(crate) mod shared_sandbox;
 pub(crate) mod standby;
 mod start_gate;
+mod unattended;
 
 use std::{
     collections::VecDeque,

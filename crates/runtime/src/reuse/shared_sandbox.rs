@@ -33,6 +33,8 @@ pub(super) struct SharedSandbox {
     in_flight: AtomicU32,
     /// Requests whose client still waits for or reads the response.
     waiters: AtomicU32,
+    /// Those among them that only the gateway waits for. Counted with `reuse.keepRunning`.
+    pub(super) unattended: AtomicU32,
     /// `reuse.maxConcurrent`.
     capacity: u32,
     /// Set with `reuse.keepRunning`.
@@ -96,6 +98,7 @@ impl SharedSandbox {
             waker: AtomicWaker::new(),
             in_flight: AtomicU32::new(0),
             waiters: AtomicU32::new(0),
+            unattended: AtomicU32::new(0),
             capacity: policy.concurrent_max,
             last_use: policy.keeps_running.then(Mutex::default),
             closed: AtomicBool::new(false),
@@ -132,7 +135,8 @@ impl SharedSandbox {
     }
 
     pub(super) fn free_capacity(&self) -> usize {
-        self.capacity.saturating_add(self.abandoned().min(self.abandoned_max())).saturating_sub(self.in_flight()) as usize
+        let without_client = self.abandoned() + self.unattended.load(SeqCst);
+        self.capacity.saturating_add(without_client.min(self.abandoned_max())).saturating_sub(self.in_flight()) as usize
     }
 
     /// A sandbox with `reuse.keepRunning` holds the state of all clients. This many abandoned requests neither take its room nor end it.

@@ -100,6 +100,10 @@ impl gateway::Room for SandboxRoom {
         self.room.requests_max()
     }
 
+    fn unattended(&self) -> u32 {
+        self.room.unattended()
+    }
+
     fn cores(&self) -> u32 {
         self.room.cores()
     }

@@ -253,3 +253,28 @@ fn sends_nothing_to_a_region_that_cannot_be_reached() {
     us.set_round_trip(Some(Duration::from_millis(80)));
     assert_eq!(bench.pick(1), ["node-2"]);
 }
+
+/// Its room, and its requests without a client.
+#[derive(Debug)]
+struct UnattendedRoom(u32, u32);
+
+impl Room for UnattendedRoom {
+    fn requests_max(&self) -> u32 {
+        self.0
+    }
+
+    fn unattended(&self) -> u32 {
+        self.1
+    }
+
+    fn wake_on_growth(&self, _: &Waker) {}
+}
+
+#[test]
+fn requests_without_a_client_take_neither_room_nor_capacity() {
+    for (room, unattended, expected) in [(4, 0, 4), (4, 3, 7), (100, 0, 10), (100, 30, 40)] {
+        let endpoint = Bench::new(&[10], &[], 1).set.locals()[0].clone();
+        endpoint.set_room(Some(Box::new(UnattendedRoom(room, unattended))));
+        assert_eq!(endpoint.requests_max(), expected, "{room} {unattended}");
+    }
+}
