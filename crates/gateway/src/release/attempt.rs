@@ -204,8 +204,11 @@ impl Drop for Attempt {
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),
             Outcome::Failed(result) => failed_request(&self.exchange, result),
             Outcome::TimedOut => {
-                counter.note_timeout(self.path);
-                failed_request(&self.exchange, NO_ANSWER.to_owned())
+                let failure = failed_request(&self.exchange, NO_ANSWER.to_owned());
+                if counter.note_timeout(self.path) {
+                    return counter.record_fault(self.path, format!("keeps failing {} ({NO_ANSWER})", failure.request), failure);
+                }
+                failure
             }
         };
         counter.record(

@@ -138,8 +138,8 @@ impl ReleaseCounts {
             let counted = counter.lock();
             let mut evidence = counted.evidence.clone();
             [evidence.crashes, evidence.old_crashes] = crashes;
-            evidence.is_stalled =
-                counted.stalls.is_undecided(Instant::now()) || counted.comparison.as_ref().is_some_and(Comparison::is_undecided);
+            evidence.is_stalled = counted.stalls.is_undecided(Instant::now())
+                || counted.comparison.as_ref().is_some_and(|comparison| comparison.is_undecided(&self.shared.gate));
             evidence.is_untested |= evidence.verdict == Verdict::Passing && counted.stalls.relies_on_old();
             let overload = counted.overload.filter(|overload| overload.is_recent(Instant::now()));
             evidence.is_overloaded = overload.is_some();
@@ -266,13 +266,14 @@ impl Counter {
         }
     }
 
-    pub(crate) fn note_timeout(&self, path: PathKeys) {
-        self.lock().comparison.iter_mut().for_each(|comparison| comparison.note_timeout(path));
+    /// Returns whether a revision that serves alone is shown to hang.
+    pub(crate) fn note_timeout(&self, path: PathKeys) -> bool {
+        self.lock().comparison.as_mut().is_some_and(|comparison| comparison.note_timeout(&self.shared.gate, path))
     }
 
     /// A permit for a safe request of the new revision to outlive its client, if that can show a hang.
     pub(crate) fn admit_witness(&self, path: PathKeys) -> Option<OwnedSemaphorePermit> {
-        let is_needed = self.lock().comparison.as_ref().is_some_and(|comparison| comparison.needs_witness(path));
+        let is_needed = self.lock().comparison.as_ref().is_some_and(|comparison| comparison.needs_witness(&self.shared.gate, path));
         is_needed.then(|| self.controls.clone().try_acquire_owned().ok()).flatten()
     }
 

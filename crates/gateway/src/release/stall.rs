@@ -82,6 +82,11 @@ impl PathKeys {
         elements.for_each(|one| one.hash(&mut hasher));
         Self { own: hasher.finish(), first }
     }
+
+    /// Stands for all paths of its method and depth.
+    pub(crate) fn coarse(self) -> Self {
+        Self { own: self.first, ..self }
+    }
 }
 
 impl Stalls {

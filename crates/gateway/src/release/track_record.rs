@@ -47,7 +47,15 @@ struct Slot {
 }
 
 impl TrackRecord {
+    /// The first request for a path also counts for its method and depth, so that paths that never repeat have a record.
     pub(crate) fn record(&self, revision: RevisionNumber, path: PathKeys, ending: Ending) {
+        if !self.count(revision, path, ending) {
+            self.count(revision, path.coarse(), ending);
+        }
+    }
+
+    /// Returns whether the path had a record.
+    fn count(&self, revision: RevisionNumber, path: PathKeys, ending: Ending) -> bool {
         let slots = self.0.get_or_init(|| (0..RECORDED_PATHS_MAX).map(|_| AtomicU64::new(0)).collect());
         let (revision, tag) = (revision.0 as u16, PathTag::of(path));
         let set = &slots[(path.own >> 32) as usize % (RECORDED_PATHS_MAX / WAYS) * WAYS..][..WAYS];
@@ -60,6 +68,7 @@ impl TrackRecord {
             (read().min_by_key(|(_, slot)| worth(slot)).expect("a set has slots").0, PathRecord::default())
         });
         bits.store(Slot { revision, tag, record: record.with(ending) }.to_bits(), Relaxed);
+        known.is_some()
     }
 
     pub(crate) fn of(&self, revision: RevisionNumber) -> HashMap<PathTag, PathRecord> {

@@ -64,14 +64,21 @@ async fn check(cases: &[(&str, &[Call], &[Call])], expected: Verdict) {
 #[tokio::test(start_paused = true)]
 async fn a_revision_that_does_worse_than_the_old_one_is_suspect() {
     let cases: &[(&str, &[Call], &[Call])] = &[
-        ("reads hang", &[("GET", QUICK, 3_000)], &[("GET", ENDLESS, 3_000)]),
         ("writes hang beside reads", &[("POST", QUICK, 1_000)], &[("GET", QUICK, 1_000), ("POST", ENDLESS, 1_000)]),
-        ("a path without a record hangs", &[], &[("GET", ENDLESS, 3_000)]),
-        ("such a path hangs beside another", &[], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
         ("writes fail", &[("POST", QUICK, 3_000)], &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)]),
         ("writes without a record fail", &[], &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)]),
     ];
     check(cases, Verdict::Suspect).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_whose_reads_reach_their_timeout_is_bad() {
+    let cases: &[(&str, &[Call], &[Call])] = &[
+        ("reads hang", &[("GET", QUICK, 3_000)], &[("GET", ENDLESS, 3_000)]),
+        ("reads hang beside writes", &[("GET", QUICK, 3_000)], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
+        ("nothing is answered, without a record", &[], &[("GET", ENDLESS, 3_000)]),
+    ];
+    check(cases, Verdict::Bad).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,6 +90,8 @@ async fn a_revision_that_does_no_worse_passes() {
         ("the same without a record", &[], &[("GET", SLOW, 3_000)]),
         ("endless polls", &[("GET", ENDLESS, 9_000), ("POST", ENDLESS, 9_000)], &[("GET", ENDLESS, 9_000), ("POST", ENDLESS, 9_000)]),
         ("new polls", &[("GET", "Status: 404", 3_000)], &[("GET", "Wait-Ms: 15000", 3_000), ("POST", ENDLESS, 3_000)]),
+        ("a new endless poll beside another path", &[], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
+        ("a poll that had data before", &[("GET", QUICK, 3_000)], &[("GET", "Wait-Ms: 15000", 3_000)]),
         ("clients that leave at once", &[("GET", QUICK, 3_000)], &[("GET", SLOW, 300)]),
         ("some clients leave", &[("GET", QUICK, 3_000)], &[("GET", SLOW, 3_000), ("GET", SLOW, 3_000), ("GET", QUICK, 3_000)]),
         ("writes fail in both", &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)], &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)]),

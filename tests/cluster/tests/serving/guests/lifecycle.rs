@@ -89,7 +89,9 @@ pub async fn check_rollbacks(node: &Node) {
     shoal(project.path(), "componentize app.ts").expect(0);
     let source = project.path().join("app.wasm");
     let apply = |fault: &str, reuse: &str| {
-        let settings = format!("scale: {{replicas: 1}}, reuse: {reuse}, env: {{FAULT: {fault}}}, routes: [{{host: {HOST}}}]");
+        // A hang shows only at the timeout.
+        let limit = if fault == "hang" { ", timeout: 10s" } else { "" };
+        let settings = format!("scale: {{replicas: 1}}, reuse: {reuse}, env: {{FAULT: {fault}}}, routes: [{{host: {HOST}{limit}}}]");
         let spec = format!("{{components: {{web: {{source: {}, {settings}}}}}}}", source.display());
         node.apply_with_permissions(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: faulty}}, spec: {spec}}}"))
     };
