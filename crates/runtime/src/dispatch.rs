@@ -90,8 +90,7 @@ impl Program {
         if context.purpose == Purpose::Client {
             self.metrics.count(&self.metrics.requests);
         }
-        let own = self.own_deadline();
-        let deadline = context.deadline.filter(|given| given.at < own.at).unwrap_or(own);
+        let deadline = self.own_deadline().shortened_by(context.deadline);
         // Only the language runtimes of Shoal wait for it.
         if let Some(trace) = context.trace.as_mut().filter(|_| self.lifecycle.is_some()) {
             trace.client_left.get_or_insert_default();

@@ -64,6 +64,8 @@ pub enum TimeoutSetting {
     Resources,
     /// `timeout` of a route.
     Route,
+    /// Both have the same value, and either may only follow the other.
+    ResourcesAndRoute,
     /// `health.http.timeout`.
     HealthCheck,
 }
@@ -72,6 +74,16 @@ impl Deadline {
     /// `limit` from now.
     pub fn after(limit: Duration, setting: TimeoutSetting) -> Self {
         Self { at: Instant::now() + limit, limit, setting }
+    }
+
+    /// The earlier of the program's own deadline and that of a request.
+    pub(crate) fn shortened_by(self, given: Option<Self>) -> Self {
+        match given.filter(|given| given.at < self.at) {
+            Some(given) if given.setting == TimeoutSetting::Route && given.limit == self.limit => {
+                Self { setting: TimeoutSetting::ResourcesAndRoute, ..given }
+            }
+            earlier => earlier.unwrap_or(self),
+        }
     }
 
     pub(crate) fn remaining(self) -> Duration {
@@ -84,6 +96,7 @@ impl TimeoutSetting {
         match self {
             Self::Resources => "`resources.timeout` of the component",
             Self::Route => "`timeout` of its route",
+            Self::ResourcesAndRoute => "`resources.timeout` of the component, and `timeout` of its route if that is set",
             Self::HealthCheck => "`health.http.timeout` of the component",
         }
     }
@@ -149,4 +162,23 @@ pub enum Scheme {
 pub(crate) trait TraceLookup: Send + Sync {
     /// The trace of the request that started `task`.
     fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_names_the_setting_to_raise() {
+        use TimeoutSetting::{HealthCheck, Resources, ResourcesAndRoute, Route};
+        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        let own = Deadline { at: start + seconds(30), limit: seconds(30), setting: Resources };
+        for (limit, setting, expected) in
+            [(2, Route, Route), (30, Route, ResourcesAndRoute), (60, Route, Resources), (30, HealthCheck, HealthCheck)]
+        {
+            let given = Deadline { at: start + seconds(limit - 1), limit: seconds(limit), setting };
+            let deadline = own.shortened_by(Some(given));
+            assert_eq!((deadline.at, deadline.setting), (given.at.min(own.at), expected), "{limit} {setting:?}");
+        }
+    }
 }
