@@ -16,6 +16,7 @@ import pickle
 import re
 import sqlite3
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from typing import Any
@@ -117,12 +118,21 @@ async def transfer() -> Any:
     return [urlopen(f"{os.environ['PEER']}/{step}").status for step in ("debit", "credit")]
 
 
+def set_later(signal: threading.Event) -> None:
+    time.sleep(0.3)
+    signal.set()
+
+
 async def timeouts() -> Any:
     with ThreadPoolExecutor() as pool:
         slow = pool.submit(time.sleep, 3)
         attempts = [lambda: slow.result(0.01), lambda: next(as_completed([slow], 0.01)), lambda: len(wait([slow], 0.01).not_done)]
         waits = [pool.submit(abs, 1).result(timeout=60), *map(result_of, attempts), slow.result(), slow.result(0)]
         waits += [list(pool.map(abs, [-2], timeout=60)), result_of(lambda: list(pool.map(time.sleep, [2], timeout=0.01)))]
+        signal = threading.Event()
+        signalled = pool.submit(set_later, signal)
+        signal.wait()
+        signalled.result(0.1)
         joined = pool.submit(time.sleep, 0.2)
     waits.append(joined.result(0))
     # Work that waits only for other work does not time out, whatever other timers the loop has.

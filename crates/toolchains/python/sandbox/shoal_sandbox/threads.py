@@ -20,13 +20,16 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
 from . import thread_pool
-from .futures import FinishedFuture, now
+from .futures import FinishedFuture, now, pass_until
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
 from .refusals import UPSTREAM, refused
 
 # The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
 left_loops: list[Any] = []
+
+# The futures whose work is running, the innermost last.
+working: list[FinishedFuture] = []
 
 
 def refuse_thread(*_: object, **__: object) -> NoReturn:
@@ -81,7 +84,10 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
-        perform(future, functools.partial(work, *arguments, **options))()
+        working.append(future)
+        deliver = perform(future, functools.partial(work, *arguments, **options))
+        working.pop()
+        deliver()
     future.has_run_since(begin)
     pool._ends_at = max(getattr(pool, "_ends_at", 0.0), future.ends_at)
     return future
@@ -132,8 +138,13 @@ class Lock:
     """`Condition`, `Event`, `Semaphore`, `Queue` and `Future` wait on one too. The C library's would ignore a timeout, or trap."""
 
     is_held = False
+    # The last work that has released it. The program may learn through it that the work is over, and no later wait may contradict that.
+    released_by: FinishedFuture | None = None
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
+        if self.released_by and not working:
+            pass_until(self.released_by.ends_at)
+            self.released_by = None
         if self.is_held and blocking:
             deadline = deadline_after(None if timeout < 0 else timeout)
             if left_loops and left_loops[-1] and not asyncio._get_running_loop():
@@ -148,6 +159,8 @@ class Lock:
     def release(self) -> None:
         if not self.is_held:
             raise RuntimeError("release unlocked lock")
+        if working:
+            self.released_by = working[0]
         self.is_held = False
 
     def __exit__(self, *_: object) -> None:
