@@ -353,6 +353,7 @@ mod tests {
         let unknown = |message: &str| {
             let mut instance = samples::instance("hello/web.2", 2, "unknown");
             instance["message"] = json!(message);
+            instance["cause"] = json!(message.contains("silent").then_some("silentNode"));
             json!({"components": [samples::component("web", 2, 1)], "instances": [samples::instance("hello/web.1", 2, "ready"), instance]})
         };
         check(

@@ -170,10 +170,10 @@ fn rejects_invalid_namespace_limits() {
 }
 
 #[test]
-fn canonical_namespace_omits_empty_limits() {
+fn canonical_namespace_keeps_the_removal_of_limits() {
     let canonical = |text: &str| parse(text, "team.yaml", &BTreeMap::new()).expect("it is right")[0].to_canonical();
     let mut without = canonical(&namespace("{}"));
-    assert_eq!(without["spec"], serde_json::json!({"quota": {}}));
+    assert_eq!(without["spec"], serde_json::json!({"quota": {}, "limits": {}}));
     let mut with = canonical(&namespace("{memory: 32Mi, queue: {length: 5}}"));
     assert_eq!(with["spec"], serde_json::json!({"quota": {}, "limits": {"memory": 32 << 20, "queueLength": 5}}));
     for form in [&mut without, &mut with] {

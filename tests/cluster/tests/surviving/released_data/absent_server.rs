@@ -8,8 +8,11 @@ use consensus::{Config, Consensus, GroupId, Leadership, MemberIdentity, NoNetwor
 use model::id::Timestamp;
 use serde_json::{Value, json};
 use state::{
-    Command,
-    command::{Change, CommandV1, CreateJoinToken, Join, JoinTokenProof, NodeAddresses, NodeFacts, NodeKeys, NodeRole, OLDEST_PEER_SCHEMA},
+    Command, Placement,
+    command::{
+        Change, CommandV1, CreateJoinToken, Join, JoinTokenProof, NodeAddresses, NodeFacts, NodeKeys, NodeRole, OLDEST_PEER_SCHEMA, Plan,
+        PlanStep,
+    },
 };
 use tempfile::TempDir;
 
@@ -20,7 +23,7 @@ pub(super) async fn check(release: &str) {
     check_site_and_api_keys(&node).await;
     until_served(&node, "settings", &[], "env PASSWORD=hunter2").await;
     assert_eq!(shoal(&node, "store get embedded/notes changed").await, "late");
-    check_pause(&node, "scale site=2", schema < OLDEST_PEER_SCHEMA).await;
+    check_pause(&node, "scale site/web=2", schema < OLDEST_PEER_SCHEMA).await;
     check_cluster(&node).await;
 }
 
@@ -69,6 +72,13 @@ async fn record_absent_server(data: &Path) -> u32 {
     let token =
         CreateJoinToken { id: id(), secret_hash, role: NodeRole::Server, expires_at: Timestamp(9), uses: None, note: String::new() };
     log.propose(Command::user(at, "ann", Change::CreateJoinToken(token))).await.expect("it leads").1.expect("a token");
+    // The oldest directory has no artifacts, and its worker would wait for the absent server to send them.
+    if log.state().0.app(&"site".parse().expect("an id")).is_none() {
+        let state = log.state().0.clone();
+        let stop = |one: &Placement| [PlanStep::Stop { placement: one.id, why: String::new() }, PlanStep::Forget { placement: one.id }];
+        let plan = Plan { at, based_on: state.index(), steps: state.placements().flat_map(stop).collect() };
+        log.propose(Command::V1(CommandV1::ApplyPlan(plan))).await.expect("it leads").1.expect("a plan");
+    }
     let node = NodeFacts {
         name: "absent".to_owned(),
         keys: NodeKeys { server: Some([2; 32]), worker: None },
