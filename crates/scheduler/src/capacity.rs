@@ -240,13 +240,19 @@ pub fn offered_memory(state: &State, node: &NodeRecord) -> u64 {
     match (node.is_worker(), node.is_server()) {
         (false, _) => 0,
         (true, false) => node.memory_bytes,
-        (true, true) => node.memory_bytes.saturating_sub(storage_memory(state)),
+        (true, true) => node.memory_bytes.saturating_sub(declared_memory(state)),
     }
 }
 
-/// The memory that all buckets, topics and Volumes reserve on each server, including the failed messages of topics.
+/// The most memory that all buckets, topics and Volumes can use on a server, including the failed messages of topics.
 pub fn storage_memory(state: &State) -> u64 {
+    let topics = state.queues().flat_map(state::QueueRecord::booked).fold(0, u64::saturating_add);
+    declared_memory(state).saturating_add(topics.saturating_mul(model::limits::TOPIC_RESERVE_FACTOR - 1))
+}
+
+/// The sum of their `maxBytes`. Failed messages are rare, so they take no capacity from instances.
+fn declared_memory(state: &State) -> u64 {
     let buckets = state.stores().flat_map(state::StoreRecord::booked);
-    let topics = state.queues().flat_map(state::QueueRecord::booked).map(|bytes| bytes.saturating_mul(model::limits::TOPIC_RESERVE_FACTOR));
+    let topics = state.queues().flat_map(state::QueueRecord::booked);
     buckets.chain(topics).chain(state.volumes().map(state::VolumeRecord::booked)).fold(0, u64::saturating_add)
 }
