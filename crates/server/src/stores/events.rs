@@ -84,8 +84,8 @@ async fn report_unknown_data(member: &StorageMember) {
 }
 
 async fn report_failed_messages(member: &StorageMember) {
-    // By topic: what was said last, and when.
-    let mut reported: BTreeMap<u64, (Notice, Instant)> = BTreeMap::new();
+    // By topic: what was said last, with the order of magnitude of its count, and when.
+    let mut reported: BTreeMap<u64, ((Notice, Option<u32>), Instant)> = BTreeMap::new();
     // By topic: its count of dropped messages before its failed messages began to be displaced.
     let mut baselines: BTreeMap<u64, u64> = BTreeMap::new();
     loop {
@@ -105,8 +105,9 @@ async fn report_failed_messages(member: &StorageMember) {
                     reported.remove(&topic.id);
                     continue;
                 };
-                if reported.get(&topic.id).is_none_or(|(known, _)| *known != notice) {
-                    reported.insert(topic.id, (notice, Instant::now()));
+                let said = (notice, dropped.checked_ilog2().filter(|_| notice == Notice::Dropping));
+                if reported.get(&topic.id).is_none_or(|(known, _)| *known != said) {
+                    reported.insert(topic.id, (said, Instant::now()));
                     let id = TopicId { queue: queue.id.clone(), topic: name.clone() };
                     let message = notice.message(&id, failed, dropped);
                     write(member, DataEventKind::FailedMessages, format!("queue/{}", queue.id), message).await;
