@@ -9,6 +9,7 @@ use std::{
 };
 
 use data_encoding::BASE64;
+use model::syntax::text;
 
 use crate::{
     failure::{Exit, Failure, io_error_text},
@@ -128,7 +129,10 @@ fn read_bounded(from: impl io::Read, what: &str) -> Result<Vec<u8>, Failure> {
     if bytes.len() as u64 > INPUT_BYTES_MAX {
         return Err(Failure::new(Exit::Error, format!("{what} is larger than 1 MiB"), "a secret holds passwords and keys, not files"));
     }
-    Ok(bytes)
+    // Components read a value only as text.
+    let text = text::decode(bytes)
+        .map_err(|error| Failure::new(Exit::Error, format!("{what}: {error}; nothing was changed"), error.help(what)))?;
+    Ok(text.into_bytes())
 }
 
 fn read_failure(what: &str, error: &io::Error) -> Failure {
@@ -196,12 +200,16 @@ mod tests {
     }
 
     #[test]
-    fn reads_files_byte_for_byte_up_to_the_limit() {
+    fn reads_files_as_text_up_to_the_limit() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("key");
-        fs::write(&path, b"\x00line\n").expect("written");
-        let read = SecretSources { keys: Vec::new(), files: vec![("k".to_owned(), path.clone())] }.read(false).expect("readable");
-        assert_eq!(BASE64.decode(read["k"].as_bytes()).expect("base64"), b"\x00line\n");
+        for (saved, expected) in
+            [(&b"pw\n"[..], Some("pw\n")), (b"\xef\xbb\xbfpw", Some("pw")), (b"\xff\xfep\0w\0", Some("pw")), (b"p\xe4ss", None)]
+        {
+            fs::write(&path, saved).expect("written");
+            let read = SecretSources { keys: Vec::new(), files: vec![("k".to_owned(), path.clone())] }.read(false).ok();
+            assert_eq!(read.map(|read| read["k"].clone()), expected.map(|text| BASE64.encode(text.as_bytes())), "{saved:?}");
+        }
         fs::write(&path, vec![0; INPUT_BYTES_MAX as usize + 1]).expect("written");
         assert!(SecretSources { keys: Vec::new(), files: vec![("k".to_owned(), path)] }.read(false).is_err(), "too large");
         assert!(parse_key_and_file("nofile").is_err() && parse_key_and_file("=x").is_err() && parse_key_and_file("k=").is_err());
