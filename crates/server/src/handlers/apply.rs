@@ -13,6 +13,7 @@ use axum::{
     Extension,
     body::Bytes,
     extract::{Request, State},
+    http::HeaderMap,
     response::{IntoResponse, Response},
 };
 use control::admission::{
@@ -54,6 +55,7 @@ pub(crate) async fn apply(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
     Query(check): Query<DataCheck>,
+    headers: HeaderMap,
     Json(request): Json<ApplyRequest>,
 ) -> Result<JsonResponse<ApplyAnswer>, ApiError> {
     let ApplyRequest { documents, expect, by, accept_permissions, signatures, defaults } = request;
@@ -63,6 +65,7 @@ pub(crate) async fn apply(
     let mut validated = documents.validate(expect, ArtifactSources { stored: &stored, declared: None })?;
     change_set::authorize(&caller.principal, &validated)?;
     signatures::check(&context.state(), &validated, &signatures)?;
+    super::previous_cli::check_sites(&context, &headers, &validated.apps).await?;
     let key = caller.idempotency_key.as_ref().map(|key| change_set::idempotency_key(&context.cluster_key, key, &validated));
     let caller = Caller { idempotency_key: key, ..caller };
     let mut retry = ConflictRetry::of(validated.unversioned_documents());
@@ -72,7 +75,7 @@ pub(crate) async fn apply(
         match write_documents(&context, &caller, &by, &mut validated, &defaults, revisions, check).await {
             // The retry checks everything again, including permissions: another write may have changed what is gained.
             Err(refused) if retry.should_retry(refused.detail()) => retry.count_retry(),
-            ended => return ended.map(JsonResponse),
+            ended => return ended.map(JsonResponse).map_err(|refusal| super::previous_cli::make_final(&headers, refusal)),
         }
     }
 }

@@ -6,7 +6,7 @@ use api::v1::{
     AppView, DataCheck, DeleteAnswer, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered, UndoRequest,
     WatchEvent,
 };
-use axum::{Extension, extract::State, response::Response};
+use axum::{Extension, extract::State, http::HeaderMap, response::Response};
 use control::admission::{
     caller::Caller,
     links, plan_preview, principal,
@@ -27,7 +27,7 @@ use state::{
 };
 use utoipa::ToSchema;
 
-use super::data_warnings::DataWarnings;
+use super::{data_warnings::DataWarnings, previous_cli, private_sites};
 use crate::{
     api_error::ApiError,
     clock,
@@ -175,6 +175,7 @@ pub(crate) async fn undo(
     Extension(caller): Extension<Caller>,
     AppPath(app): AppPath,
     Query(check): Query<DataCheck>,
+    headers: HeaderMap,
     Json(request): Json<UndoRequest>,
 ) -> Result<JsonResponse<ObjectAnswer>, ApiError> {
     let now = clock::now();
@@ -183,9 +184,12 @@ pub(crate) async fn undo(
     check_references_for_undo(&context, &app, &change_request, now)?;
     let data = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await;
     let before = context.state();
-    let effects =
-        proposal::prepare(&before, &change_request).map(|after| control::admission::effects::of_undo(&before, &after.state, &app));
-    data.refuse_if(check, None, effects.unwrap_or_default())?;
+    let mut effects = Vec::new();
+    if let Ok(after) = proposal::prepare(&before, &change_request) {
+        effects = control::admission::effects::of_undo(&before, &after.state, &app);
+        effects.extend(private_sites::of_undo(&context, &before, &after.state, &app).await);
+    }
+    data.refuse_if(check, None, effects).map_err(|refusal| previous_cli::make_final(&headers, refusal))?;
     let written = context.write_queue.write(change_request).await?;
     let state_view = context.state_view();
     let mut answer = plan_preview::object_answers(&written.applied, &state_view.state, |app| state_view.urls_of(app))

@@ -16,7 +16,7 @@ use control::{
 };
 use model::{id::Digest, routing::route::is_local_host};
 
-use super::why_site;
+use super::private_sites;
 use crate::{api_error::ApiError, context::ServerContext, extract::JsonResponse, https_support, limits::WORKER_ANSWER_MAX};
 
 pub(crate) async fn list(
@@ -33,25 +33,9 @@ pub(crate) async fn list(
         without_https: https_support::node_without_https(&context, &state).await.filter(|_| context.settings.orders_certificates),
     };
     let mut items = findings::all(&state, &|revision| context.apps.get(revision), &gateways);
-    items.extend(published_private_files(&context, &state).await);
+    items.extend(private_sites::findings(&context, &state).await);
     items.extend(unchecked_django(&context, &state).await);
     Ok(JsonResponse(List { resource_version: state.index(), items, next: None }))
-}
-
-/// An exempt site was packed with the inputs of `apply` and with private keys.
-async fn published_private_files(context: &ServerContext, state: &state::State) -> Vec<Finding> {
-    let routed =
-        state.apps().filter(|record| !record.is_deleting).filter_map(|record| state.revision(&record.id, record.routed_revision()?));
-    let exempt: Vec<_> = routed.filter(|revision| state.is_exempt(revision)).filter_map(|revision| context.apps.get(revision)).collect();
-    let mut found = Vec::new();
-    for app in exempt {
-        for (name, component) in app.spec.components.iter().filter(|(_, one)| !one.routes.is_empty() && one.upstream.is_none()) {
-            let Some(Some(path)) = why_site::examine(context, component, |site| site.private_file()).await else { continue };
-            let help = "apply its manifest again, and rotate the keys and values that it has published".to_owned();
-            found.push(Finding { subject: format!("app {}", app.id()), message: format!("the site `{name}` publishes /{path}"), help });
-        }
-    }
-    found
 }
 
 /// Only a running program knows its settings, and a build of 0.5 does not check them.

@@ -20,6 +20,8 @@ pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod peer;
+mod previous_cli;
+mod private_sites;
 pub(crate) mod queues;
 pub(crate) mod raft;
 pub(crate) mod rate;
