@@ -25,7 +25,7 @@ GENERATED_KEY = "django-insecure-"
 def dangers(settings: Any) -> list[str]:
     found = []
     if settings.DEBUG:
-        found.append("`DEBUG` shows its settings and source code: set `DEBUG = False`, and list the host and `.internal` in `ALLOWED_HOSTS`")
+        found.append("`DEBUG` shows its settings and source code: set `DEBUG = False`, and add the host and `.internal` to `ALLOWED_HOSTS`")
     # `settings` itself raises an error for an empty key, which a project may never use.
     keys = [settings._wrapped.SECRET_KEY, *getattr(settings, "SECRET_KEY_FALLBACKS", ())]
     if any(os.fsdecode(key).startswith(GENERATED_KEY) for key in keys if isinstance(key, str | bytes)):
