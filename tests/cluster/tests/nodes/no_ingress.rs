@@ -57,7 +57,7 @@ async fn links_follow_their_targets_and_work_without_a_control_plane() {
 
     for file in ["assignment.json", "endpoints.json"] {
         let saved = fs::read_to_string(inner.data().join("worker").join(file)).unwrap();
-        assert!(!saved.contains("other") && !saved.contains(".localhost"), "{saved}");
+        assert!(!saved.contains("other") && !saved.contains(r#""host":"#), "{saved}");
     }
     cluster.stop().await;
     until_answers(&edge.http, "a1 s4").await;
