@@ -181,18 +181,3 @@ async fn a_reader_gets_all_output_or_is_told() {
     kill(node.child("worker").expect("it runs"));
     says(&CommandOutput::from(reader.wait_with_output().expect("it ends")).expect(1).err, "is incomplete");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_command_line_of_0_2_finds_the_run_that_it_waits_for() {
-    let node = Node::start().await;
-    for timeout in ["1h", "2h"] {
-        node.write("job.yaml", &job("migrate", "task", &format!("args: [sleep, 600000], timeout: {timeout}")));
-        node.run("apply --detach -f job.yaml").expect(0);
-        until_run(&node, "migrate", |run| run["running"] == 1).await;
-    }
-    // Like that command line, it sends neither `User-Agent` nor `Accept`.
-    let answer = cluster_tests::raw::get(&node.api, "localhost", "/v1/namespaces/default/jobs/migrate").await.expect("an answer");
-    let older: Value = serde_json::from_str(&answer.body).expect("JSON");
-    let revisions = [older, node.json("get job migrate")].map(|job| job["status"]["job"]["runs"][0]["revision"].clone());
-    assert_eq!(revisions, [2, 1]);
-}

@@ -96,7 +96,11 @@ async fn new_code_starts_only_after_its_migration_has_succeeded() {
     node.apply(&format!("{}---\n{}", volume(""), old(""))).expect(0);
     assert_eq!(request(&node.http, "PUT", "/code", "old").await.unwrap().status, 200);
 
-    let release = |arguments| node.apply_with_permissions(&format!("{}---\n{}", app(PATIENT), job(arguments)));
+    let apply = |manifest: &str| {
+        node.write("app.yaml", manifest);
+        node.run("apply -f app.yaml --accept-permissions --yes")
+    };
+    let release = |arguments| apply(&format!("{}---\n{}", app(PATIENT), job(arguments)));
     for _ in 0..2 {
         let output = release("exit, '1'");
         let said = format!("{}{}", output.out, output.err);
@@ -104,7 +108,7 @@ async fn new_code_starts_only_after_its_migration_has_succeeded() {
         assert_eq!(read(&node.http, "/code").await, "old");
     }
     // A failed Job does not hold back code that has already run.
-    node.apply_with_permissions(&old("env: {TURN: two}")).expect(0);
+    apply(&old("env: {TURN: two}")).expect(0);
     assert_eq!(read(&node.http, "/code").await, "old");
 
     release("append, /mnt/migrated, once").expect(0);
