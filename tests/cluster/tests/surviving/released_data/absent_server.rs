@@ -34,15 +34,17 @@ async fn the_oldest_data_directory_is_readable_and_resumes() {
     check_pause(&node, "delete app hello --yes --detach", true).await;
 }
 
-/// Checks the refusal of `change`, and follows its advice.
+/// Checks whether `change` is refused, removes the absent server, and repeats the change.
 async fn check_pause(node: &Node, change: &str, is_paused: bool) {
     if is_paused {
         let refused = node.until_says(change, "E0414").await.err;
         assert!(refused.contains("shoal member remove absent --lost"), "{refused}");
         let doctor = node.shoal(&["doctor", "--data-dir", node.data().to_str().expect("a path")]).expect(1).out;
         assert!(doctor.contains("scheduling are paused"), "{doctor}");
-        node.until_says("member remove absent --lost --yes", "member/absent").await;
+    } else {
+        shoal(node, change).await;
     }
+    node.until_says("member remove absent --lost --yes", "member/absent").await;
     shoal(node, change).await;
 }
 
