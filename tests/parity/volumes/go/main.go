@@ -25,7 +25,7 @@ func expect(actual any, expected string) {
 }
 
 func compare() {
-	inMemory, inVolume := results("/tmp"), results(data)
+	inMemory, inVolume := results("/tmp/scratch"), results(data)
 	var differences []string
 	for index, expected := range inMemory {
 		if inVolume[index] != expected {

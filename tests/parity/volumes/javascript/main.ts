@@ -13,7 +13,7 @@ const seed = (): string => fs.readFileSync(SEED, "utf8");
 const tasks: Record<string, () => unknown> = {
   ...sqliteTasks,
   async compare() {
-    expect(await results(DATA), await results("/tmp"));
+    expect(await results(DATA), await results("/tmp/scratch"));
   },
   mounts() {
     const listed = ["/", "/srv", "/srv/www"].map((path) => fs.readdirSync(path));

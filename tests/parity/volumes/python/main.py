@@ -22,7 +22,7 @@ def expect(actual: object, expected: object) -> None:
 
 
 def compare() -> None:
-    for in_memory, in_volume in zip(results(Path("/tmp")), results(DATA), strict=True):
+    for in_memory, in_volume in zip(results(Path("/tmp/scratch")), results(DATA), strict=True):
         expect(in_volume, in_memory)
 
 
