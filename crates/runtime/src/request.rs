@@ -33,7 +33,7 @@ pub struct RequestContext {
     pub purpose: Purpose,
 }
 
-/// Why a request is sent. Only those of clients are counted as requests.
+/// Why a request is sent. The request metrics count only requests from clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// For a client, a link or a trigger.

@@ -66,7 +66,7 @@ pub(super) struct Runs {
     rewritten: Option<BTreeSet<PathBuf>>,
     /// The same from the previous record.
     known: BTreeSet<PathBuf>,
-    /// Those of the last run that the build is not known to write.
+    /// The files that changed in the last run and that the build is not known to write.
     unexplained: BTreeSet<PathBuf>,
     after: Contents,
 }
@@ -81,7 +81,7 @@ impl Runs {
         self.before = contents(&product.sources());
     }
 
-    /// Returns a source that the run may have read before it changed. `outputs` are those of all builds.
+    /// Returns a source that the run may have read before it changed. `outputs` lists the outputs of all builds.
     pub(super) fn end(&mut self, product: &Product, outputs: &[&Path]) -> Option<PathBuf> {
         self.after = contents(&product.sources());
         let is_generated = |path: &Path| {

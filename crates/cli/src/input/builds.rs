@@ -212,7 +212,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_source_that_changes_during_a_build_is_never_recorded_as_built() {
-        // `step` comes after the source was read, and `$run` counts from 1. The runs are those of two builds.
+        // `step` comes after the source was read, and `$run` counts from 1. The runs belong to two builds.
         for (step, runs, is_current) in [
             ("true", [1, 2], true),
             ("echo $run > src/Cargo.lock", [1, 2], true),

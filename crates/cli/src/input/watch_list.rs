@@ -53,7 +53,7 @@ impl WatchList {
         list
     }
 
-    /// The files and directories that the entries stand for now.
+    /// The files and directories that the entries currently match.
     pub fn expand(&self) -> Vec<PathBuf> {
         let matched = self.patterns.iter().flat_map(|pattern| {
             let entries = fs::read_dir(&pattern.directory).into_iter().flatten().flatten();

@@ -27,7 +27,7 @@ pub(crate) struct Comparison {
 #[derive(Debug, Default)]
 struct ComparedPath {
     old: Option<PathRecord>,
-    /// It stands for several paths. Its record may be that of quite different ones, so it only excuses.
+    /// It covers several paths. Its record may come from other paths, so it can excuse a failure but cannot prove one.
     is_coarse: bool,
     /// The answers of the new revision.
     new: Tally,
