@@ -334,6 +334,9 @@ pub struct AssignedProgram {
     /// What a component of Spin expects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spin: Option<model::spin::Spin>,
+    /// The port of a program that is its own server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen: Option<model::listen::Listen>,
     /// The servers that answer its requests. It then has no artifact, and `egress` decides which targets it may reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<model::upstream::Upstream>,
@@ -502,7 +505,10 @@ pub struct AssignedRoute {
     /// The component is an upstream in this revision.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upstream: bool,
-    /// The targets of that upstream. A gateway closes the tunnels to a target that was removed.
+    /// The component has `listen` in this revision, so it takes WebSockets itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub listens: bool,
+    /// The targets of an upstream. A gateway closes the tunnels to a target that was removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
     /// The requests that it does not pass on. Empty for a revision that is exempt.
@@ -536,6 +542,7 @@ impl AssignedRoute {
             api_keys: None,
             site: None,
             upstream: false,
+            listens: false,
             targets: Vec::new(),
             privacy: Privacy::default(),
         }

@@ -2,8 +2,8 @@
 
 use model::{Code, frozen::Frozen, problem::Problem};
 use state::{
-    State,
-    command::{Change, LONE_ROLLBACK_SCHEMA, OLDEST_PEER_SCHEMA, SCHEMA},
+    Revision, State,
+    command::{Change, LISTEN_SCHEMA, LONE_ROLLBACK_SCHEMA, OLDEST_PEER_SCHEMA, SCHEMA},
 };
 
 /// Something in a revision that the nodes of the previous release would get wrong.
@@ -14,12 +14,15 @@ struct Feature {
     is_used: fn(&Frozen) -> bool,
 }
 
-const FEATURES: [Feature; 1] = [Feature {
-    name: "`reuse.keepRunning` with `autoRollback`",
-    path: "spec.rollout",
-    schema: LONE_ROLLBACK_SCHEMA,
-    is_used: |frozen| frozen.serves_alone() && frozen.rollout().auto_rollback,
-}];
+const FEATURES: [Feature; 2] = [
+    Feature {
+        name: "`reuse.keepRunning` with `autoRollback`",
+        path: "spec.rollout",
+        schema: LONE_ROLLBACK_SCHEMA,
+        is_used: |frozen| frozen.serves_alone() && frozen.rollout().auto_rollback,
+    },
+    Feature { name: "`listen`", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::listens },
+];
 
 const UPGRADE_HELP: &str = concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on that machine, and start it again");
 
@@ -35,11 +38,25 @@ pub fn unsupported_app(state: &State, freeze: impl FnOnce() -> Frozen) -> Option
     })
 }
 
-/// E0414 for a node that is older than the previous release. It would ignore `auth` or a Volume, so it may not join, and gets no
-/// assignment.
-pub fn unsupported_node(name: &str, release: &str, schema: u32) -> Option<Problem> {
-    let message = || format!("{name} runs shoal {release}, and this cluster needs 0.5 or later on every node");
-    (schema < OLDEST_PEER_SCHEMA).then(|| Problem::new(Code::E0414, message()).help(UPGRADE_HELP))
+/// E0414 for a node that is older than the previous release, or cannot run a stored revision. It would ignore `auth`, a Volume or `listen`,
+/// so it may not join, and gets no assignment.
+pub fn unsupported_node(state: &State, name: &str, release: &str, schema: u32) -> Option<Problem> {
+    let need = match schema {
+        LISTEN_SCHEMA.. => return None,
+        OLDEST_PEER_SCHEMA.. => format!("the app {} uses `listen`, which needs 0.6", listening_revision(state)?.app),
+        _ => "this cluster needs 0.5".to_owned(),
+    };
+    Some(Problem::new(Code::E0414, format!("{name} runs shoal {release}, and {need} or later on every node")).help(UPGRADE_HELP))
+}
+
+/// The lowest schema that [`unsupported_node`] accepts for the nodes of `state`.
+pub fn oldest_node_schema(state: &State) -> u32 {
+    state.node_below(LISTEN_SCHEMA).and_then(|_| listening_revision(state)).map_or(OLDEST_PEER_SCHEMA, |_| LISTEN_SCHEMA)
+}
+
+/// Earlier revisions count, because a rollback may start them.
+fn listening_revision(state: &State) -> Option<&Revision> {
+    state.all_revisions().find(|revision| revision.frozen.listens())
 }
 
 /// Whether a server that is older than the previous release keeps the schema down. The leader then schedules nothing, because `apply`
@@ -107,6 +124,20 @@ mod tests {
             let problem = unsupported_app(&state, || deploy(fields).frozen);
             assert_eq!(problem.is_some_and(|problem| problem.message.contains("two runs shoal")), is_refused, "{fields} {schema}");
         }
+    }
+
+    #[test]
+    fn listen_and_a_node_of_the_previous_release_never_meet() {
+        let mut state = fixture::founded_with(SCHEMA);
+        let joins = |state: &State| unsupported_node(state, "two", "0.5.0", OLDEST_PEER_SCHEMA).map(|problem| problem.message);
+        assert_eq!(joins(&state), None);
+        fixture::apply(&mut state, fixture::user_command(Change::Deploy(deploy("listen: {port: 80}"))));
+        assert!(joins(&state).is_some_and(|message| message.contains("shop uses `listen`")));
+        assert_eq!(unsupported_node(&state, "two", "0.6.0", SCHEMA), None);
+
+        fixture::join(&mut state, fixture::worker("two", 3, OLDEST_PEER_SCHEMA));
+        assert_eq!(oldest_node_schema(&state), LISTEN_SCHEMA);
+        assert!(unsupported_app(&state, || deploy("listen: {port: 81}").frozen).is_some());
     }
 
     #[test]

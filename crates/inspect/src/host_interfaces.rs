@@ -143,11 +143,13 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
     }
     let field =
         [("routes", !component.routes.is_empty()), ("triggers", component.triggers.is_some())].into_iter().find(|(_, is_set)| *is_set);
-    if let Some((field, _)) = field.filter(|_| !handles_http(inspection)) {
-        problems.push(handler_problem(inspection, name, field));
+    if component.listen.is_some() {
+        problems.extend(crate::listen::problem(inspection, name));
+    } else {
+        problems.extend(field.filter(|_| !handles_http(inspection)).map(|(field, _)| handler_problem(inspection, name, field)));
+        problems.extend(reuse_problem(inspection, component, name));
+        problems.extend(crate::lifecycle::problem(inspection, component, name));
     }
-    problems.extend(reuse_problem(inspection, component, name));
-    problems.extend(crate::lifecycle::problem(inspection, component, name));
     problems.extend(crate::volumes::problem(inspection, component, name));
     problems.extend(inspection.needs.unmet(component, name));
     problems
@@ -333,6 +335,10 @@ fn without_interface(Interface { package, name, .. }: &Interface<'_>) -> String 
 fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem {
     let message = format!("component `{name}` has {field}, but exports no `wasi:http/incoming-handler` or `wasi:http/handler`");
     let (label, help) = match inspection.handler {
+        Handler::Command if crate::listen::can_listen(inspection) => (
+            "a program (`wasi:cli/run`) without `listen`".to_owned(),
+            "if it is a server, name its port:   listen: {port: 8080}   ; otherwise use `kind: Job`".to_owned(),
+        ),
         Handler::Command => (
             "a program that runs once (`wasi:cli/run`)".to_owned(),
             "use `kind: Job` to run it to completion, or answer requests instead (in Rust `#[wstd::http_server]`)".to_owned(),
@@ -355,6 +361,8 @@ fn handler_problem(inspection: &Inspection, name: &Name, field: &str) -> Problem
 fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
     let (field, what) = if component.files.iter().any(|file| !file.to.starts_with(crate::sites::WEB_ROOT)) {
         ("files", "`files` outside /www")
+    } else if component.listen.is_some() {
+        ("listen", "`listen`")
     } else {
         component.triggers.as_ref().map(|_| ("triggers", "`triggers`"))?
     };

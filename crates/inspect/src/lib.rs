@@ -14,6 +14,7 @@ mod interface;
 mod language;
 pub mod lifecycle;
 pub mod limits;
+pub mod listen;
 pub mod permission;
 mod requirements;
 mod scan;

@@ -17,6 +17,7 @@ use crate::{
     kinds::Kind,
     limits::{TIMEOUT_DEFAULT, VOLUME_QUEUE_WAIT_DEFAULT},
     links::Links,
+    listen::Listen,
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
     queue::{MessageTrigger, Triggers},
@@ -108,6 +109,9 @@ pub struct Component {
     /// The servers that answer its requests, if it has no source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upstream: Option<Upstream>,
+    /// The port of a program that is its own server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen: Option<Listen>,
     /// How the bytes are made on the developer's machine; the cluster never runs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<Build>,

@@ -91,6 +91,7 @@ codes! {
     E0316 "outgoing requests wait"
     E0317 "event streams occupy every sandbox"
     E0318 "Django has development settings on a public host"
+    E0319 "the program does not serve HTTP on its port"
     E0401 "routes collide"
     E0402 "not found"
     E0403 "changed in the meantime"

@@ -112,6 +112,11 @@ impl Frozen {
         self.derived().kept_running.contains(component)
     }
 
+    /// Whether a component has `listen`.
+    pub fn listens(&self) -> bool {
+        self.derived().listens
+    }
+
     /// Whether no other revision may get requests beside this one, because a component keeps its state and its timers in one process.
     pub fn serves_alone(&self) -> bool {
         !self.derived().kept_running.is_empty()

@@ -23,6 +23,7 @@ pub mod job;
 pub mod kinds;
 pub mod limits;
 pub mod links;
+pub mod listen;
 pub mod login;
 pub mod machine_name;
 pub mod manifest;

@@ -10,7 +10,7 @@ use crate::{
 record! {
     /// How sandboxes are reused.
     pub REUSE "Reuse" as Reuse {
-        /// A fresh sandbox per request, one request after the other, or several at once (WASI 0.3 only). Concurrent requests in a sandbox all fail when one of them traps or exceeds a budget.
+        /// A fresh sandbox per request, one request after the other, or several at once (WASI 0.3 or `listen`). Concurrent requests in a sandbox all fail when one of them traps or exceeds a budget.
         /// With `fresh` the other fields have no effect.
         "mode": Shape::Word(&["fresh", "serial", "concurrent"]) => optional mode: Option<ReuseMode>,
         /// How many sandboxes an instance keeps; by default, as many as its requests need.
@@ -22,7 +22,7 @@ record! {
         /// Age at which a sandbox is replaced.
         "maxAge": Shape::Duration => optional max_age: Option<Millis>,
         /// Each instance of the serving revision keeps its sandbox, whose timers and goroutines also run between requests.
-        /// Requires `sandboxes: 1`, `maxRequests: 0`, a `scale` without `min: 0`, no canary, and a component
+        /// Requires `sandboxes: 1`, `maxRequests: 0`, a `scale` without `min: 0`, no canary, and either `listen` or a component
         /// built by `shoal componentize`.
         "keepRunning": Shape::Boolean => optional keep_running: Option<bool>,
     }

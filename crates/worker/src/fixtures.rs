@@ -152,6 +152,7 @@ pub fn place(component: &str, revision: u64, placement: u64, wanted: Wanted) -> 
         provided: None,
         is_task: false,
         spin: None,
+        listen: None,
         upstream: None,
         has_known_targets: false,
         checks_start: false,
@@ -199,6 +200,7 @@ pub fn route(host: &str, component: &str, revision: u64) -> AssignedRoute {
         api_keys: None,
         site: None,
         upstream: false,
+        listens: false,
         targets: Vec::new(),
     }
 }

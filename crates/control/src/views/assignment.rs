@@ -388,6 +388,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         has_cron: !spec.cron_triggers().is_empty(),
         is_task: app.spec.job.is_some(),
         spin: spec.spin.clone(),
+        listen: spec.listen.clone(),
         upstream: spec.upstream.clone(),
         has_known_targets: false,
         checks_start: false,
@@ -503,6 +504,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
         component.routes.iter().map(move |from| AssignedRoute {
             site: site.clone(),
             upstream: component.upstream.is_some(),
+            listens: component.listen.is_some(),
             targets: component.upstream.iter().flat_map(|upstream| &upstream.targets).map(ToString::to_string).collect(),
             certificate: certificate(from),
             https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },

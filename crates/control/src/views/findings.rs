@@ -30,7 +30,7 @@ pub struct Gateways {
 pub fn all(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways) -> Vec<Finding> {
     let of_apps = state.apps().filter(|record| !record.is_deleting).flat_map(|record| of_app(state, parsed, gateways, record));
     let of_nodes = state.nodes().filter_map(|node| {
-        let problem = unsupported_node(&node.name, &node.release, node.schema)?;
+        let problem = unsupported_node(state, &node.name, &node.release, node.schema)?;
         Some(Finding { subject: format!("node {}", node.name), message: problem.message, help: problem.help })
     });
     let paused = pause(state).map(|problem| Finding { subject: "cluster".to_owned(), message: problem.message, help: problem.help });

@@ -27,6 +27,7 @@ pub fn component() -> Component {
         links: Links::default(),
         triggers: None,
         spin: None,
+        listen: None,
         volume: None,
         upstream: None,
         health: None,

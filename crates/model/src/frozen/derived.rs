@@ -18,6 +18,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct Derived {
     pub(super) has_links: bool,
+    pub(super) listens: bool,
     pub(super) has_triggers: bool,
     pub(super) cron: Vec<(Name, CronTrigger)>,
     pub(super) has_auth: bool,
@@ -78,6 +79,7 @@ impl Derived {
     /// Only the leader and the views read these. `apply` must not.
     fn add_whole(&mut self, app: &App) {
         self.work = work_of(app);
+        self.listens = app.spec.components.values().any(|component| component.listen.is_some());
         self.with_data = components_with_data(app);
         self.has_links = app.spec.components.values().any(|component| !component.links.is_empty());
         for (name, _, route) in app.routes() {

@@ -5,8 +5,8 @@ use super::{
     shape::{Shape, record, record_of},
 };
 use crate::{
-    health::HEALTH, limits::REPLICAS_MAX, links::LINKS, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE, rollout::ROLLOUT,
-    routing::route::ROUTE, spin::SPIN, upstream::UPSTREAM, volume::VOLUME_MOUNT,
+    health::HEALTH, limits::REPLICAS_MAX, links::LINKS, listen::LISTEN, placement::PLACEMENT, queue::TRIGGERS, reuse::REUSE,
+    rollout::ROLLOUT, routing::route::ROUTE, spin::SPIN, upstream::UPSTREAM, volume::VOLUME_MOUNT,
 };
 
 const INSTANCES: Shape = Shape::Integer { min: 0, max: REPLICAS_MAX as u64 };
@@ -44,6 +44,8 @@ record! {
         "upstream": record_of!(UPSTREAM),
         /// How the component is built on the developer's machine. The cluster never runs the build.
         "build": record_of!(BUILD),
+        /// Runs a command-line program that listens on a port as a service. `reuse` then defaults to one long-lived sandbox per instance, which takes `maxInFlight` requests at once.
+        "listen": record_of!(LISTEN),
         /// Environment variables of the guest.
         "env": Shape::Map(&Shape::Raw),
         /// Values for `wasi:config/store`, or only `{config: NAME}` to refer to a Config.

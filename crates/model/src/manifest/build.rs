@@ -108,7 +108,10 @@ fn component(values: &Json) -> Component {
         }
     }
     component.egress.allow = rules(component.egress.allow);
-    component.reuse = component.reuse.filter(|reuse| *reuse != Reuse::default());
+    component.reuse = match component.listen {
+        Some(_) if component.upstream.is_none() => Some(super::listen::reuse(&values["reuse"], component.resources.max_in_flight)),
+        _ => component.reuse.filter(|reuse| *reuse != Reuse::default()),
+    };
     component
 }
 

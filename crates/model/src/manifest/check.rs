@@ -149,6 +149,7 @@ impl Check {
             self.add(problem.help("write the file's path: source: ./app.wasm"), path("source"));
         }
         self.spin(name, component);
+        self.listen(name, component);
         self.upstream(name, component);
         for (key, value) in &component.env {
             if key.is_empty() || key.contains(['=', '\0']) {

@@ -77,6 +77,7 @@ impl Check {
     fn task(&mut self, app: &App, task: &Component) {
         let foreign = [
             ("upstream", task.upstream.is_some()),
+            ("listen", task.listen.is_some()),
             ("routes", !task.routes.is_empty()),
             ("reuse", task.reuse.is_some()),
             ("health", task.health.is_some()),

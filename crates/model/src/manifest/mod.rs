@@ -11,6 +11,7 @@ mod finding;
 mod host;
 mod http_syntax;
 mod job;
+mod listen;
 mod logins;
 mod objects;
 mod operation;

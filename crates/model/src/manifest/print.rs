@@ -144,6 +144,12 @@ fn component(component: &Component, limits: &Limits) -> Json {
             }
             Some(routes)
         }
+        // `listen` has its own defaults.
+        "reuse" if component.listen.is_some() => {
+            let mut reuse = printed_value(field, canonical.get("reuse")?)?;
+            ["maxConcurrent", "maxRequests"].into_iter().for_each(|name| reuse[name] = canonical["reuse"][name].clone());
+            Some(reuse)
+        }
         "files" => {
             let file = |file: &FileMount| json!({"from": source(&file.source), "to": file.to});
             Some(component.files.iter().map(file).collect()).filter(|_| !component.files.is_empty())

@@ -69,6 +69,7 @@ mod egress_warnings;
 mod form;
 mod jobs;
 mod keep_running;
+mod listen;
 mod objects;
 mod parsing;
 mod placement;

@@ -35,7 +35,8 @@ const RUNS_ELSEWHERE: &str = "remove it: Shoal forwards requests to the server, 
 type IsSet = fn(&Component) -> bool;
 
 /// The fields that only a guest uses.
-const GUEST_FIELDS: [(&str, IsSet); 16] = [
+const GUEST_FIELDS: [(&str, IsSet); 17] = [
+    ("listen", |component| component.listen.is_some()),
     ("build", |component| component.build.is_some()),
     ("env", |component| !component.env.is_empty()),
     ("config", |component| !component.config.is_empty() || component.config_from.is_some()),

@@ -49,7 +49,7 @@ pub(crate) async fn join(
         None => CommandV1::Join(join.clone()),
     });
     reject_before_writing(&context, &command).await?;
-    if let Some(problem) = version_gate::unsupported_node(&join.node.name, &join.node.release, join.node.schema) {
+    if let Some(problem) = version_gate::unsupported_node(&context.state(), &join.node.name, &join.node.release, join.node.schema) {
         count_rejected_join(&context, &problem.message);
         return Err(ApiError::of_problem(problem));
     }

@@ -110,8 +110,9 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
         return Ok(());
     }
     quorum_contact::require_contact(context)?;
-    match context.state().node(node) {
-        Some(record) => unsupported_worker(record).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem))),
+    let state = context.state();
+    match state.node(node) {
+        Some(_) => unsupported_worker(&state, node).map_or(Ok(()), |problem| Err(ApiError::of_problem(problem))),
         None => {
             let help = "if the servers were started from data older than this node, join it again with a token and an empty data directory";
             Err(ApiError::new(NO_LEADER, format!("the server that was asked does not know {node}"), help)
@@ -122,8 +123,9 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
 
 /// A worker reports its release only once it has an assignment, so the record of its node decides. Reports are always accepted, and
 /// they record an upgrade or a downgrade.
-fn unsupported_worker(record: &NodeRecord) -> Option<Problem> {
-    control::version_gate::unsupported_node(&record.name, &record.release, record.schema)
+fn unsupported_worker(state: &state::State, node: NodeId) -> Option<Problem> {
+    let record = state.node(node)?;
+    control::version_gate::unsupported_node(state, &record.name, &record.release, record.schema)
 }
 
 /// Ends the stream for a remote worker once this server loses contact with the cluster, or the worker turns out to be too old.
@@ -132,7 +134,7 @@ fn while_in_contact(context: Arc<ServerContext>, node: NodeId, response: Respons
         return response;
     }
     let lost = quorum_contact::contact_lost(context.clone());
-    let is_supported = move |_: &_| std::future::ready(context.state().node(node).and_then(unsupported_worker).is_none());
+    let is_supported = move |_: &_| std::future::ready(unsupported_worker(&context.state(), node).is_none());
     response.map(|body| Body::from_stream(body.into_data_stream().take_while(is_supported).take_until(lost)))
 }
 

@@ -72,6 +72,9 @@ pub const PRIVATE_BY_DEFAULT_SCHEMA: u32 = 19;
 /// The first schema whose nodes roll back a program that keeps running, without sending requests to two revisions.
 pub const LONE_ROLLBACK_SCHEMA: u32 = 19;
 
+/// The first schema whose nodes run a program with `listen`.
+pub const LISTEN_SCHEMA: u32 = 19;
+
 /// The first schema in which a run can wait for a retry without an instance.
 pub const POSTPONE_SCHEMA: u32 = 19;
 
