@@ -148,7 +148,7 @@ fn reading(part: u64, batch: &Batch) -> Reading<'_> {
                 needs.contents.extend(ids.iter().copied().map(signed));
                 needs.failed.extend(ids.iter().copied().map(signed));
             }
-            Operation::Purge { .. } | Operation::PurgeFailed { .. } => {}
+            Operation::Purge { .. } | Operation::PurgeFailed { .. } | Operation::WarnFailed { .. } => {}
         }
     }
     keys.map_or(Reading::Messages(needs), Reading::Keys)
@@ -163,7 +163,8 @@ fn size(operation: &Operation) -> usize {
         | Operation::Redrive { .. }
         | Operation::RedriveTo { .. }
         | Operation::Purge { .. }
-        | Operation::PurgeFailed { .. } => 0,
+        | Operation::PurgeFailed { .. }
+        | Operation::WarnFailed { .. } => 0,
     }
 }
 
@@ -217,6 +218,7 @@ impl Locked {
             Operation::RedriveTo { topic, ids, consumer } => self.topics.redrive(*topic, ids, Some(consumer)),
             Operation::Purge { topic } => self.topics.purge_failed(*topic) + self.topics.purge(*topic),
             Operation::PurgeFailed { topic } => self.topics.purge_failed(*topic),
+            Operation::WarnFailed { topic } => self.topics.warn_failed(*topic),
         };
         Ok(vec![Written::Messages { count }])
     }

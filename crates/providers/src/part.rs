@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use model::id::Timestamp;
 use serde::{Deserialize, Serialize};
 use storage::{
     DeclaredAt, StoreError,
-    queue::{BulkCounters, TopicCounters},
+    queue::{BulkCounters, FailedStats, TopicCounters},
 };
 use tokio_postgres::Row;
 
@@ -87,6 +88,23 @@ pub(crate) struct Failed {
     generation: i64,
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
+    #[serde(default)]
+    pub(crate) warned_at: Option<Timestamp>,
+}
+
+impl TopicState {
+    /// `oldest_at` is not among the sums. The size limit does not depend on it.
+    pub(crate) fn failed_stats(&self, oldest_at: Option<Timestamp>) -> FailedStats {
+        let Failed { messages, bytes, warned_at, .. } = self.failed;
+        FailedStats { messages, bytes, max_bytes: self.max_bytes, oldest_at, warned_at }
+    }
+
+    /// For a `change` that may bring the failed messages near their limit.
+    pub(crate) fn change_failed(&mut self, change: impl FnOnce(&mut Self)) {
+        let before = self.failed_stats(None);
+        change(self);
+        self.failed.warned_at = self.failed_stats(None).warning_after(before);
+    }
 }
 
 impl Failed {

@@ -155,8 +155,8 @@ impl Topic {
     /// Adds `letter` to the failed messages, and returns its id. The upkeep makes room for it.
     fn keep(&mut self, letter: Message) -> u64 {
         let (id, bytes) = (self.next_id(letter.at), letter.bytes());
-        let failed = &mut self.state().failed;
-        (failed.messages, failed.bytes) = (failed.messages + 1, failed.bytes + bytes);
+        self.state()
+            .change_failed(|TopicState { failed, .. }| (failed.messages, failed.bytes) = (failed.messages + 1, failed.bytes + bytes));
         self.failed.insert(id, Held { bytes, content: Some(letter), is_new: true });
         id
     }
@@ -351,6 +351,13 @@ impl Topics {
         (topic.failed, topic.removed_failed) = Default::default();
         topic.state().bulk_counters.purged += count;
         count
+    }
+
+    /// Returns how many failed messages there are.
+    pub(crate) fn warn_failed(&mut self, topic: u64) -> u64 {
+        let Some(topic) = self.all.get_mut(&topic).filter(|topic| topic.head.failed().messages > 0) else { return 0 };
+        topic.state().failed.warned_at = Some(self.now);
+        topic.head.failed().messages
     }
 
     /// Leaves the failed messages. Returns how many others there were.

@@ -197,7 +197,8 @@ impl Database {
         if as_of < topic.configured_as_of {
             return call.commit(Vec::new()).await;
         }
-        (topic.retention_ms, topic.max_bytes, topic.configured_as_of) = (settings.retention_ms, settings.max_bytes, as_of);
+        (topic.retention_ms, topic.configured_as_of) = (settings.retention_ms, as_of);
+        topic.change_failed(|topic| topic.max_bytes = settings.max_bytes);
         topic.declared_at = declared_at.clone();
         let had_consumers = !topic.consumers.is_empty();
         for name in consumers {
@@ -284,15 +285,14 @@ impl Call<'_> {
 
 /// `row` has the column of `oldest_failed!`.
 fn failed_stats(topic: &TopicState, row: &Row) -> FailedStats {
-    let oldest_at = optional_number(row, "oldest_failed").map(Timestamp);
-    FailedStats { messages: topic.failed.messages, bytes: topic.failed.bytes, max_bytes: topic.max_bytes, oldest_at }
+    topic.failed_stats(optional_number(row, "oldest_failed").map(Timestamp))
 }
 
 /// `row` is of [`CHORES`].
 fn has_expired_messages(topic: &TopicState, row: &Row) -> bool {
     let failed = failed_stats(topic, row);
     let ends_at = optional_number(row, "oldest").zip(topic.retention_ms).map(|(at, retention_ms)| at.saturating_add(retention_ms));
-    let mut ends = ends_at.into_iter().chain(failed.next_expiry().map(|at| at.0));
+    let mut ends = ends_at.into_iter().chain(failed.deleted_at().map(|at| at.0));
     ends.any(|at| at <= number(row, "now"))
 }
 
@@ -304,7 +304,7 @@ async fn expire_failed(call: &mut Call<'_>, head: &mut Head) -> Result<Vec<State
     let mut removed: Vec<i64> = Vec::new();
     for row in call.one(sql(text).with(space).with(REMOVED_PER_STEP)).await? {
         let stats = failed_stats(topic, &row);
-        if stats.next_expiry().is_none_or(|at| at.0 > number(&row, "now")) {
+        if stats.deleted_at().is_none_or(|at| at.0 > number(&row, "now")) {
             break;
         }
         topic.counters.count_removal_of_oldest(stats);

@@ -247,7 +247,7 @@ async fn run_tasks(context: &Arc<ServerContext>, writes: mpsc::Receiver<batch::Q
     };
     tasks.spawn(stores::lifecycle::run(context.stores.member.clone(), storage));
     tasks.spawn(stores::ledger::run(context.stores.member.clone()));
-    tasks.spawn(stores::events::run(context.stores.member.clone()));
+    tasks.spawn(stores::events::run(context.stores.clone()));
     tasks.spawn(stores::upkeep::run(context.stores.member.clone()));
     let probe = raft::startup_probe::run(replica.clone(), data.clone(), context.settings.profile);
     tasks.spawn(async move {

@@ -77,6 +77,7 @@ pub enum Operation {
         topic: u64,
     },
     /// As `Settle`, but a message that it would drop is added to the failed messages of its topic. The result then has its id among them.
+    /// While they have no room, the message stays for a retry, and a second result counts 0.
     SettleOrKeep {
         topic: u64,
         consumer: String,
@@ -93,6 +94,10 @@ pub enum Operation {
         topic: u64,
         ids: Vec<u64>,
         consumer: String,
+    },
+    /// Records that an event has announced the deletion of failed messages. None is deleted before.
+    WarnFailed {
+        topic: u64,
     },
 }
 
@@ -232,7 +237,8 @@ impl Operation {
             | Self::Redrive { topic, .. }
             | Self::RedriveTo { topic, .. }
             | Self::Purge { topic }
-            | Self::PurgeFailed { topic } => *topic,
+            | Self::PurgeFailed { topic }
+            | Self::WarnFailed { topic } => *topic,
         }
     }
 }

@@ -77,9 +77,18 @@ pub const DEAD_LETTER_FULL_DELAY_MS: u64 = 60_000;
 /// How long a topic keeps a failed message, in milliseconds: 14 days outlast most absences of an operator. Part of the format.
 pub const FAILED_RETENTION_MS: u64 = 14 * 86_400_000;
 
-/// How long a topic keeps a failed message even above the size limit, in milliseconds: the event and the alert reach an operator first.
-/// Part of the format.
+/// Milliseconds from the warning to the deletion of a failed message: time for an operator to react. Part of the format.
 pub const FAILED_NOTICE_MS: u64 = 3_600_000;
+
+/// The same while a topic has used up its memory, and refuses publishers: Prometheus needs a minute each to scrape, to evaluate
+/// and to notify. Part of the format.
+pub const FAILED_ALERT_MS: u64 = 180_000;
+
+/// Milliseconds before the end of its retention from which a failed message is warned about: a weekend. Part of the format.
+pub const FAILED_EXPIRY_WARNING_MS: u64 = 3 * 86_400_000;
+
+/// The share of their size limit from which failed messages are warned about. Part of the format.
+pub const FAILED_WARNING_PERCENT: u64 = 80;
 
 /// Longest pause between two attempts of a message, unless its consumer asks for more.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);

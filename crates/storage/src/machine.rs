@@ -79,6 +79,7 @@ impl Storage {
             Operation::RedriveTo { topic, ids, consumer } => self.redrive(at, *topic, ids, Some(consumer), version),
             Operation::Purge { topic } => self.topics.get_mut(topic).map_or(0, |topic| topic.purge(version)),
             Operation::PurgeFailed { topic } => self.topics.get_mut(topic).map_or(0, Topic::purge_failed),
+            Operation::WarnFailed { topic } => self.topics.get_mut(topic).map_or(0, |topic| topic.warn_failed(at)),
         };
         Ok(vec![Written::Messages { count }])
     }
@@ -135,7 +136,9 @@ impl Storage {
         // The control plane may have gone back too, and then has buckets that were dropped here.
         self.dropped = RedBlackTreeMapSync::default();
         for id in self.topic_ids().collect::<Vec<_>>() {
-            let head = &mut self.topics.get_mut(&id).expect("it was just listed").head;
+            let Topic { head, failed, .. } = self.topics.get_mut(&id).expect("it was just listed");
+            // The event of the warning may be lost.
+            failed.warned_at = None;
             head.last_id = after(head.last_id);
             head.configured_as_of = 0;
         }

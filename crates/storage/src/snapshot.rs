@@ -74,6 +74,8 @@ enum Record<'a> {
         id: u64,
         message: Cow<'a, Message>,
     },
+    /// After the failed messages of its topic.
+    FailedWarning(Timestamp),
 }
 
 /// Why records are not a valid state.
@@ -125,6 +127,7 @@ impl Storage {
                 }
                 Record::Message { id, message } => storage.restored_topic(current)?.insert(id, message.into_owned()),
                 Record::FailedMessage { id, message } => storage.restored_topic(current)?.failed.insert(id, message.into_owned()),
+                Record::FailedWarning(at) => storage.restored_topic(current)?.failed.warned_at = Some(at),
                 Record::IdempotencyKey { id, key, until } => storage.restored_topic(current)?.keys.insert(id, key, until),
                 Record::Consumer { name } => storage.restored_topic(current)?.add_consumer(name.into_owned(), Pending::default()),
                 Record::BulkCounters(counters) => storage.restored_topic(current)?.bulk_counters = counters,
@@ -158,6 +161,7 @@ impl Storage {
 fn topic_records(id: u64, topic: &Topic) -> impl Iterator<Item = Record<'_>> {
     let messages = topic.messages.iter().map(|(id, message)| Record::Message { id: *id, message: Cow::Borrowed(message) });
     let failed = topic.failed.messages.iter().map(|(id, message)| Record::FailedMessage { id: *id, message: Cow::Borrowed(message) });
+    let failed = failed.chain(topic.failed.warned_at.map(Record::FailedWarning));
     let keys = topic.keys.iter().map(|(id, key, until)| Record::IdempotencyKey { id, key, until });
     let consumers = topic.consumers.iter().flat_map(|(name, pending)| {
         let ready = pending.ready.iter().map(|id| Record::Pending { id: *id, delay: None });

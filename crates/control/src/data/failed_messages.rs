@@ -3,12 +3,6 @@
 use model::{data_parts::counted, id::Timestamp, quantity::Bytes, queue::TopicId};
 use storage::queue::FailedStats;
 
-/// How long before the expiry of a failed message the last event is written: a weekend.
-const EXPIRY_NOTICE_MS: u64 = 3 * 86_400_000;
-
-/// The share of their limit from which failed messages are reported as about to be displaced.
-const FULL_PERCENT_MIN: u64 = 80;
-
 /// What there is to say. An event is written when it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Notice {
@@ -21,12 +15,10 @@ pub enum Notice {
 impl Notice {
     /// None without failed messages. `dropped` counts the messages that the topic has dropped since the last other notice.
     pub fn of(failed: FailedStats, dropped: u64, now: Timestamp) -> Option<Self> {
-        let left_ms = failed.next_expiry()?.0.saturating_sub(now.0);
-        // Large messages displace each other long before they reach the share.
-        let lacks_room = failed.bytes + failed.bytes / failed.messages.max(1) > failed.max_bytes;
-        Some(if lacks_room || failed.bytes.saturating_mul(100) >= failed.max_bytes.saturating_mul(FULL_PERCENT_MIN) {
+        failed.oldest_at?;
+        Some(if failed.is_nearly_full() {
             if dropped > 0 { Self::Dropping } else { Self::NearlyFull }
-        } else if left_ms <= EXPIRY_NOTICE_MS {
+        } else if failed.is_expiring(now) {
             Self::Expiring
         } else {
             Self::Kept
@@ -63,7 +55,7 @@ mod tests {
             // Another consumer of the topic has `deadLetter: none`.
             (10, 100, 3, 0, Notice::Kept),
         ] {
-            let failed = FailedStats { messages, bytes, max_bytes: 1_000, oldest_at: Some(Timestamp(0)) };
+            let failed = FailedStats { messages, bytes, max_bytes: 1_000, oldest_at: Some(Timestamp(0)), warned_at: None };
             assert_eq!(Notice::of(failed, dropped, Timestamp(days * 86_400_000)), Some(expected), "{failed:?}");
         }
     }

@@ -12,20 +12,28 @@ use state::{
     Command, EventKind, State,
     command::{CommandV1, DataEvent, DataEventKind},
 };
-use storage::{Contents, command::FAILED_MESSAGES_SCHEMA, queue::FailedStats};
-use tokio::time::{Instant, sleep};
+use storage::{
+    Contents,
+    command::{FAILED_MESSAGES_SCHEMA, Operation, Session},
+    queue::FailedStats,
+};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{databases::Surveyed, member::StorageMember};
+use super::{databases::Surveyed, member::StorageMember, service::StoreService};
 use crate::{
     clock,
     leading::while_deciding,
-    limits::{DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, FAILED_MESSAGES_EVENT_EVERY, UNKNOWN_DATA_EVERY},
+    limits::{
+        DATABASE_EVENT_AFTER, DATABASE_SURVEY_EVERY, FAILED_MESSAGES_EVENT_EVERY, FAILED_WARNING_EVENT_AGE_MAX, HANDLER_MAX,
+        UNKNOWN_DATA_EVERY,
+    },
 };
 
 /// Runs until the process stops.
-pub(crate) async fn run(member: Arc<StorageMember>) {
+pub(crate) async fn run(stores: Arc<StoreService>) {
+    let member = &stores.member;
     let lead = || async {
-        tokio::join!(report_outages(&member), report_unknown_data(&member), report_failed_messages(&member));
+        tokio::join!(report_outages(member), report_unknown_data(member), report_failed_messages(&stores));
     };
     while_deciding(&member.replica, lead).await;
 }
@@ -48,7 +56,7 @@ async fn report_outages(member: &StorageMember) {
                 match failure {
                     Some(error) => write(member, DataEventKind::DatabaseDown, object.clone(), error.to_string()).await,
                     None => write(member, DataEventKind::DatabaseUp, object.clone(), "its database can be used again".to_owned()).await,
-                }
+                };
             }
             reported.insert(object, (is_down, agreed_at));
         }
@@ -83,7 +91,8 @@ async fn report_unknown_data(member: &StorageMember) {
     }
 }
 
-async fn report_failed_messages(member: &StorageMember) {
+async fn report_failed_messages(stores: &StoreService) {
+    let member = &stores.member;
     // By topic: what was said last, with the order of magnitude of its count, and when.
     let mut reported: BTreeMap<u64, ((Notice, Option<u32>), Instant)> = BTreeMap::new();
     // By topic: its count of dropped messages before its failed messages began to be displaced.
@@ -97,7 +106,8 @@ async fn report_failed_messages(member: &StorageMember) {
             for (name, topic) in &queue.topics {
                 let Some((failed, total)) = failed_stats(member, &state, topic.id) else { continue };
                 let dropped = total.saturating_sub(*baselines.entry(topic.id).or_insert(total));
-                let notice = Notice::of(failed, dropped, clock::now());
+                let now = clock::now();
+                let notice = Notice::of(failed, dropped, now);
                 if notice != Some(Notice::Dropping) {
                     baselines.insert(topic.id, total);
                 }
@@ -106,15 +116,28 @@ async fn report_failed_messages(member: &StorageMember) {
                     continue;
                 };
                 let said = (notice, dropped.checked_ilog2().filter(|_| notice == Notice::Dropping));
-                if reported.get(&topic.id).is_none_or(|(known, _)| *known != said) {
+                let needs_warning = failed.needs_warning(now);
+                let is_recent = |at: &Instant| !needs_warning || at.elapsed() < FAILED_WARNING_EVENT_AGE_MAX;
+                if !reported.get(&topic.id).is_some_and(|(known, at)| *known == said && is_recent(at)) {
+                    let message = notice.message(&TopicId { queue: queue.id.clone(), topic: name.clone() }, failed, dropped);
+                    if !write(member, DataEventKind::FailedMessages, format!("queue/{}", queue.id), message).await {
+                        continue;
+                    }
                     reported.insert(topic.id, (said, Instant::now()));
-                    let id = TopicId { queue: queue.id.clone(), topic: name.clone() };
-                    let message = notice.message(&id, failed, dropped);
-                    write(member, DataEventKind::FailedMessages, format!("queue/{}", queue.id), message).await;
+                }
+                if needs_warning {
+                    record_warning(stores, topic.id).await;
                 }
             }
         }
     }
+}
+
+/// Starts the time after which `topic` deletes failed messages. After a failure the topic still needs the warning, so the next round repeats it.
+async fn record_warning(stores: &StoreService, topic: u64) {
+    let session = Session { id: transport::random(), sequence: 1 };
+    let recorded = timeout(HANDLER_MAX, stores.apply(session, vec![(0, Operation::WarnFailed { topic })])).await;
+    tracing::debug!(topic, ?recorded, "tried to record a warning about failed messages");
 }
 
 /// With the count of the topic's dropped messages. None while this server does not know them.
@@ -133,9 +156,9 @@ async fn until(member: &StorageMember, condition: impl Fn(&State) -> bool) -> St
     member.replica.consensus.state().0.clone()
 }
 
-async fn write(member: &StorageMember, kind: DataEventKind, object: String, message: String) {
+/// Returns whether the event is in the log.
+async fn write(member: &StorageMember, kind: DataEventKind, object: String, message: String) -> bool {
     let event = DataEvent { at: clock::now(), kind, object, message };
-    if let Err(error) = member.replica.consensus.propose(Command::V1(CommandV1::DataEvent(event))).await {
-        tracing::debug!(%error, "cannot write an event about stored data");
-    }
+    let proposed = member.replica.consensus.propose(Command::V1(CommandV1::DataEvent(event))).await;
+    proposed.inspect_err(|error| tracing::debug!(%error, "cannot write an event about stored data")).is_ok()
 }

@@ -95,7 +95,7 @@ impl StoreService {
     }
 
     /// Applies each operation in its back end, all at the same time.
-    async fn apply(&self, session: Session, operations: Vec<(u32, Operation)>) -> Result<Answers, StoreError> {
+    pub(super) async fn apply(&self, session: Session, operations: Vec<(u32, Operation)>) -> Result<Answers, StoreError> {
         let split = SplitWrites::new(&self.member.databases, &self.member.replica.consensus.state().0, session, operations);
         let SplitWrites { embedded, transactions, refused: mut answers } = split;
         let is_split = usize::from(!embedded.is_empty()) + transactions.len() > 1;

@@ -80,6 +80,7 @@ pub fn fate(trigger: &MessageTrigger, written: &[Written]) -> String {
     match (written, trigger.dead_letter_topic()) {
         ([Written::Published { id, .. }], _) => format!("is kept as the failed message {id}:   shoal queue retry {from}/{topic}"),
         ([Written::Messages { count: 0 }], _) => "was no longer pending".to_owned(),
+        ([_, Written::Messages { count: 0 }], _) => "stays in its topic, because the failed messages have no room yet".to_owned(),
         ([_], Some(dead)) => format!("goes to {from}/{dead}"),
         _ => "is dropped".to_owned(),
     }

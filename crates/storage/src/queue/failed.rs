@@ -1,4 +1,5 @@
-//! The failed messages that a topic keeps. They are apart from its other messages, so they take no room from a publisher.
+//! The failed messages that a topic keeps, apart from its other messages. [`FailedStats`] decides for all storages when one is deleted:
+//! never before a warning has been recorded, and has had time to reach an operator.
 
 use model::id::Timestamp;
 use rpds::RedBlackTreeMapSync;
@@ -6,7 +7,7 @@ use rpds::RedBlackTreeMapSync;
 use super::message::Message;
 use crate::{
     command::TopicSettings,
-    limits::{FAILED_NOTICE_MS, FAILED_RETENTION_MS},
+    limits::{FAILED_ALERT_MS, FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS, FAILED_WARNING_PERCENT},
 };
 
 /// What a consumer wants done with a message that has failed for good.
@@ -35,12 +36,15 @@ pub struct FailedStats {
     pub max_bytes: u64,
     /// When the oldest one failed.
     pub oldest_at: Option<Timestamp>,
+    /// The last [`Operation::WarnFailed`](crate::command::Operation::WarnFailed), unless they have come near their limit since.
+    pub warned_at: Option<Timestamp>,
 }
 
 /// Dead letters whose origin is the topic itself. Their ids are of the same sequence as those of its other messages.
 #[derive(Clone, Default)]
 pub(crate) struct FailedMessages {
     pub(crate) messages: RedBlackTreeMapSync<u64, Message>,
+    pub(crate) warned_at: Option<Timestamp>,
     bytes: u64,
     /// Sum of the checksums of all messages.
     checksum: u64,
@@ -57,16 +61,70 @@ impl FailurePolicy {
     }
 }
 
+/// All of this is part of the format.
 impl FailedStats {
-    /// When the oldest one is deleted. Part of the format.
-    pub fn next_expiry(&self) -> Option<Timestamp> {
-        let kept_ms = if self.exceeds_limit() { FAILED_NOTICE_MS } else { FAILED_RETENTION_MS };
-        self.oldest_at.map(|at| Timestamp(at.0.saturating_add(kept_ms)))
+    /// When the oldest one is deleted. None until a warning has covered it.
+    pub fn deleted_at(&self) -> Option<Timestamp> {
+        let earliest = self.after_warning(FAILED_NOTICE_MS)?;
+        if self.exceeds_limit() {
+            Some(earliest)
+        } else {
+            self.retention_end().filter(|_| self.is_age_covered()).map(|end| end.max(earliest))
+        }
     }
 
-    /// Whether the oldest one has to make room. The newest always stays. Part of the format.
+    /// When the oldest one is expected to be deleted. None without a message.
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        self.deleted_at().or(self.retention_end())
+    }
+
+    /// Whether the oldest one may be deleted before [`Self::deleted_at`], for a topic that has used up its memory.
+    pub(crate) fn gives_way(&self, now: Timestamp) -> bool {
+        self.exceeds_limit() && self.after_warning(FAILED_ALERT_MS).is_some_and(|at| at <= now)
+    }
+
+    /// Whether a deletion is near that no warning has covered.
+    pub fn needs_warning(&self, now: Timestamp) -> bool {
+        self.is_nearly_full() && self.warned_at.is_none() || self.is_expiring(now) && !self.is_age_covered()
+    }
+
+    /// The warning that is left after a change from `before`. An earlier warning has not announced that they came near their limit.
+    pub fn warning_after(&self, before: Self) -> Option<Timestamp> {
+        self.warned_at.filter(|_| before.is_nearly_full() || !self.is_nearly_full())
+    }
+
+    /// Whether the retention of the oldest one ends soon after `now`.
+    pub fn is_expiring(&self, now: Timestamp) -> bool {
+        self.retention_end().is_some_and(|end| end.0 <= now.0.saturating_add(FAILED_EXPIRY_WARNING_MS))
+    }
+
+    /// Large messages displace each other long before they reach the share.
+    pub fn is_nearly_full(&self) -> bool {
+        let Some(average_bytes) = self.bytes.checked_div(self.messages) else { return false };
+        self.bytes + average_bytes > self.max_bytes
+            || self.bytes.saturating_mul(100) >= self.max_bytes.saturating_mul(FAILED_WARNING_PERCENT)
+    }
+
+    /// Whether the oldest one has to make room. The newest always stays.
     pub fn exceeds_limit(&self) -> bool {
         self.bytes > self.max_bytes && self.messages > 1
+    }
+
+    /// What they take from the room of the other messages in the memory of the servers.
+    pub(crate) fn borrowed_bytes(&self) -> u64 {
+        if self.exceeds_limit() { self.bytes - self.max_bytes } else { 0 }
+    }
+
+    fn is_age_covered(&self) -> bool {
+        self.warned_at.is_some_and(|at| self.is_expiring(at))
+    }
+
+    fn retention_end(&self) -> Option<Timestamp> {
+        self.oldest_at.map(|at| Timestamp(at.0.saturating_add(FAILED_RETENTION_MS)))
+    }
+
+    fn after_warning(&self, millis: u64) -> Option<Timestamp> {
+        self.warned_at.map(|at| Timestamp(at.0.saturating_add(millis)))
     }
 }
 
@@ -92,11 +150,11 @@ impl FailedMessages {
 
     pub(crate) fn stats(&self, max_bytes: u64) -> FailedStats {
         let oldest_at = self.messages.first().map(|(_, message)| message.at);
-        FailedStats { messages: self.messages.size() as u64, bytes: self.bytes, max_bytes, oldest_at }
+        FailedStats { messages: self.messages.size() as u64, bytes: self.bytes, max_bytes, oldest_at, warned_at: self.warned_at }
     }
 
-    /// What the hash of the state covers: nothing while there is no message. Part of the format.
+    /// What the hash of the state covers: nothing before the first message. Part of the format.
     pub(crate) fn hashed(&self) -> impl Iterator<Item = u64> {
-        (!self.messages.is_empty()).then_some([self.bytes, self.checksum]).into_iter().flatten()
+        (!self.messages.is_empty()).then_some([self.bytes, self.checksum]).into_iter().flatten().chain(self.warned_at.map(|at| at.0))
     }
 }

@@ -58,13 +58,13 @@ impl Storage {
             _ => policy.destination(topic, message),
         };
         match destination {
-            Destination::DeadLetter(target) => match self.topic_mut(target).and_then(|dead| dead.append(letter, target.max_bytes, None)) {
-                Ok(_) => {
-                    self.topics.get_mut(&target.id).expect("it has the letter").fit_reserve(target.max_bytes);
-                    self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1)
-                }
+            Destination::DeadLetter(target) => match self.add_dead_letter(now, target, letter) {
+                Ok(_) => self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1),
                 Err(_) => self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS),
             },
+            Destination::Kept if !self.topics.get_mut(&topic).expect("it was just read").admits_failure(now) => {
+                [self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS), vec![Written::Messages { count: 0 }]].concat()
+            }
             Destination::Kept => {
                 self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1);
                 vec![Written::Published { id: self.topics.get_mut(&topic).expect("it was just read").keep(letter), duplicate: false }]
@@ -73,6 +73,12 @@ impl Storage {
                 self.finish((topic, consumer, id), |counters| counters.dropped += 1).repeat(1 + usize::from(policy.dead_letter.is_some()))
             }
         }
+    }
+
+    fn add_dead_letter(&mut self, now: Timestamp, target: TopicSettings, letter: Message) -> Result<u64, Refusal> {
+        let dead = self.topic_mut(target)?;
+        dead.admit(now, &letter, target.max_bytes)?;
+        dead.append(letter, target.max_bytes, None)
     }
 
     fn finish(&mut self, (topic, consumer, id): (u64, &str, u64), count: impl FnOnce(&mut TopicCounters)) -> Vec<Written> {
@@ -104,13 +110,15 @@ impl Storage {
             if version == CommandVersion::V2 {
                 message.return_to(origin.topic);
             }
+            // A failed message only moves within the memory of its topic.
+            if origin.topic != topic {
+                source.admit(now, &message, source.head.max_bytes).ok()?;
+            }
             source.append(Message { at: now, ..message }, source.head.max_bytes, Some(consumer)).ok()?;
             source.bulk_counters.redriven += u64::from(version == CommandVersion::V2);
             let holder = self.topics.get_mut(&topic)?;
             holder.failed.remove(id);
             holder.remove(id);
-            let source = self.topics.get_mut(&origin.topic)?;
-            source.fit_reserve(source.head.max_bytes);
             Some(())
         };
         ids.iter().filter_map(|id| give_back(*id)).count() as u64

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{id::Timestamp, limits::TOPIC_RESERVE_FACTOR};
+use model::id::Timestamp;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ pub struct TopicCounters {
 }
 
 impl TopicCounters {
-    /// Counts the oldest of the `failed` messages, whose [`FailedStats::next_expiry`] has come.
+    /// Counts the oldest of the `failed` messages, whose [`FailedStats::deleted_at`] has come.
     pub fn count_removal_of_oldest(&mut self, failed: FailedStats) {
         if failed.exceeds_limit() { self.dropped += 1 } else { self.expired += 1 }
     }
@@ -179,8 +179,8 @@ impl Topic {
         }
         let due = (new.delay_ms > 0).then(|| Timestamp(now.0.saturating_add(new.delay_ms)));
         let message = Message { at: now, due, headers: new.headers.clone(), body: new.body.clone(), dead_letter: None };
+        self.admit(now, &message, max_bytes)?;
         let id = self.append(message, max_bytes, None)?;
-        self.fit_reserve(max_bytes);
         if let Some(key) = new.key {
             self.keys.insert(id, key, Timestamp(now.0.saturating_add(DEDUPLICATION_MS)));
             if self.keys.count() > 1_024 + max_bytes / DEDUPLICATION_KEY_BYTES {
@@ -206,21 +206,49 @@ impl Topic {
         Ok(id)
     }
 
-    /// Adds `letter` to the failed messages, and returns its id.
-    pub(crate) fn keep(&mut self, letter: Message) -> u64 {
-        self.head.last_id += 1;
-        self.failed.insert(self.head.last_id, letter);
-        self.fit_reserve(self.head.max_bytes);
-        self.head.last_id
+    /// Refuses a `message` that is new to this topic while failed messages hold its room.
+    pub(crate) fn admit(&mut self, now: Timestamp, message: &Message, max_bytes: u64) -> Result<(), Refusal> {
+        let own_bytes = self.bytes + message.bytes();
+        if own_bytes <= max_bytes && self.reclaim(now, max_bytes - own_bytes) {
+            return Ok(());
+        }
+        Err(Refusal::TopicFull { needed_bytes: own_bytes + self.failed_stats().borrowed_bytes(), max_bytes })
     }
 
-    /// Above their own limit, failed messages use the room that the other messages leave. The oldest give that room back at once, so
-    /// the topic stays within its reserved memory and refuses no publisher for them.
-    pub(crate) fn fit_reserve(&mut self, max_bytes: u64) {
-        while self.failed_stats().exceeds_limit() && self.bytes() > max_bytes.saturating_mul(TOPIC_RESERVE_FACTOR) {
+    /// Whether a further failed message can be kept. That message may exceed the reserved memory.
+    pub(crate) fn admits_failure(&mut self, now: Timestamp) -> bool {
+        self.reclaim(now, self.head.max_bytes.saturating_sub(self.bytes))
+    }
+
+    /// Above their own limit, failed messages borrow the `spare_bytes` that the other messages leave, so a topic needs twice its
+    /// `maxBytes` at most. Deletes those that do not fit, if their warning allows it. Returns whether the rest fit.
+    fn reclaim(&mut self, now: Timestamp, spare_bytes: u64) -> bool {
+        while self.failed_stats().borrowed_bytes() > spare_bytes {
+            if !self.failed_stats().gives_way(now) {
+                return false;
+            }
             self.failed.remove_oldest();
             self.head.counters.dropped += 1;
         }
+        true
+    }
+
+    /// Adds `letter` to the failed messages, and returns its id.
+    pub(crate) fn keep(&mut self, letter: Message) -> u64 {
+        let before = self.failed_stats();
+        self.head.last_id += 1;
+        self.failed.insert(self.head.last_id, letter);
+        self.failed.warned_at = self.failed_stats().warning_after(before);
+        self.head.last_id
+    }
+
+    /// Returns how many failed messages there are.
+    pub(crate) fn warn_failed(&mut self, now: Timestamp) -> u64 {
+        let count = self.failed_stats().messages;
+        if count > 0 {
+            self.failed.warned_at = Some(now);
+        }
+        count
     }
 
     pub(crate) fn failed_stats(&self) -> FailedStats {
@@ -292,7 +320,9 @@ impl Topic {
         if as_of < self.head.configured_as_of {
             return;
         }
+        let before = self.failed_stats();
         self.head = TopicHead { retention_ms: settings.retention_ms, max_bytes: settings.max_bytes, configured_as_of: as_of, ..self.head };
+        self.failed.warned_at = self.failed_stats().warning_after(before);
         if consumers.is_empty() {
             self.unclaimed = self.all_pending();
             self.consumers.clear();
@@ -361,7 +391,7 @@ impl Topic {
     }
 
     pub(crate) fn next_expiry(&self) -> Option<Timestamp> {
-        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).chain(self.failed_stats().next_expiry()).min()
+        self.oldest_expiry().map(|(at, _)| at).into_iter().chain(self.keys.next_expiry()).chain(self.failed_stats().deleted_at()).min()
     }
 
     /// Removes one message or idempotency key whose time is over, if there is one.
@@ -372,7 +402,7 @@ impl Topic {
             return true;
         }
         let failed = self.failed_stats();
-        if failed.next_expiry().is_some_and(|at| at <= now) {
+        if failed.deleted_at().is_some_and(|at| at <= now) {
             self.head.counters.count_removal_of_oldest(failed);
             return self.failed.remove_oldest();
         }

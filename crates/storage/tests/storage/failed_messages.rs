@@ -2,9 +2,9 @@
 
 use model::id::Timestamp;
 use storage::{
-    command::{Command, Operation, Outcome, TopicSettings, Written},
-    limits::{FAILED_NOTICE_MS, FAILED_RETENTION_MS},
-    queue::NewMessage,
+    command::{Command, Operation, Outcome, Refusal, TopicSettings, Written},
+    limits::{FAILED_ALERT_MS, FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS},
+    queue::{NewMessage, Settlement},
     wire,
 };
 
@@ -53,33 +53,95 @@ fn with_burst(messages: usize) -> Fixture {
     fixture
 }
 
-fn publish_large(fixture: &mut Fixture) {
-    let published = fixture.publish(NewMessage { body: vec![0; 250_000].into(), ..NewMessage::default() });
-    assert!(matches!(published, Outcome::Written(_)));
+fn try_publish_large(fixture: &mut Fixture) -> Outcome {
+    let outcome = fixture.publish(NewMessage { body: vec![0; 250_000].into(), ..NewMessage::default() });
     assert!(fixture.storage.holdings()[0].bytes <= 2 * ORDERS.max_bytes);
+    outcome
+}
+
+fn publish_large(fixture: &mut Fixture) {
+    assert!(matches!(try_publish_large(fixture), Outcome::Written(_)));
 }
 
 fn dropped(fixture: &Fixture) -> u64 {
     fixture.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.dropped
 }
 
-#[test]
-fn a_burst_above_the_limit_is_kept_for_the_notice_period() {
-    let mut fixture = with_burst(6);
-    let due = fixture.now + FAILED_NOTICE_MS;
-    assert_eq!(fixture.storage.next_expiry(), Some(Timestamp(due)));
-    fixture.apply(Command::Expire { at: Timestamp(due - 1) });
-    assert_eq!((failed_ids(&fixture).len(), dropped(&fixture)), (6, 0));
-    fixture.apply(Command::Expire { at: Timestamp(due) });
-    assert_eq!((failed_ids(&fixture), dropped(&fixture)), (vec![6, 8, 10, 12], 2));
+fn needs_warning(fixture: &Fixture) -> bool {
+    fixture.storage.failed_stats(ORDERS.id).needs_warning(Timestamp(fixture.now))
+}
+
+fn warn(fixture: &mut Fixture) {
+    fixture.operate(Operation::WarnFailed { topic: ORDERS.id });
+}
+
+/// Returns how many failed messages are left after `millis`.
+fn left_after(fixture: &mut Fixture, millis: u64) -> usize {
+    fixture.now += millis;
+    fixture.apply(Command::Expire { at: Timestamp(fixture.now) });
+    failed_ids(fixture).len()
 }
 
 #[test]
-fn a_topic_stays_within_its_reserve_and_refuses_no_publisher() {
-    let mut fixture = with_burst(10);
-    assert_eq!((failed_ids(&fixture).len(), dropped(&fixture)), (8, 2));
+fn the_notice_period_for_a_burst_counts_from_its_warning() {
+    let mut fixture = with_burst(6);
+    assert_eq!((left_after(&mut fixture, 2 * FAILED_NOTICE_MS), needs_warning(&fixture)), (6, true));
+    warn(&mut fixture);
+    assert_eq!((left_after(&mut fixture, FAILED_NOTICE_MS - 1), needs_warning(&fixture)), (6, false));
+    assert_eq!((left_after(&mut fixture, 1), failed_ids(&fixture), dropped(&fixture)), (4, vec![6, 8, 10, 12], 2));
+}
+
+#[test]
+fn a_warning_does_not_cover_the_next_burst_or_a_lower_limit() {
+    for max_bytes in [ORDERS.max_bytes, 300_000] {
+        let mut fixture = with_burst(4);
+        warn(&mut fixture);
+        fixture.operate(Operation::Redrive { topic: ORDERS.id, ids: failed_ids(&fixture)[..2].to_vec() });
+        fixture.ids(ORDERS).into_iter().for_each(|id| fixture.settle("a", id, Settlement::Done));
+        fixture.apply(Command::ConfigureTopic {
+            topic: TopicSettings { max_bytes, ..ORDERS },
+            consumers: ["a".to_owned()].into(),
+            as_of: 5,
+        });
+        while !fixture.storage.failed_stats(ORDERS.id).exceeds_limit() {
+            publish_large(&mut fixture);
+            fail_in(&mut fixture, ORDERS, "a", None);
+        }
+        assert_eq!((fixture.storage.next_expiry(), needs_warning(&fixture)), (None, true), "{max_bytes}");
+    }
+}
+
+#[test]
+fn a_topic_without_memory_refuses_publishers_only_until_the_alert_has_had_its_time() {
+    let mut fixture = with_burst(8);
+    let is_refused = |fixture: &mut Fixture| matches!(try_publish_large(fixture), Outcome::Refused(Refusal::TopicFull { .. }));
+    fixture.now += FAILED_NOTICE_MS;
+    assert!(is_refused(&mut fixture));
+    warn(&mut fixture);
+    fixture.now += FAILED_ALERT_MS - 1;
+    assert_eq!((is_refused(&mut fixture), dropped(&fixture)), (true, 0));
+    fixture.now += 1;
+    for _ in 0..20 {
+        publish_large(&mut fixture);
+        fail_in(&mut fixture, ORDERS, "a", None);
+    }
     (0..4).for_each(|_| publish_large(&mut fixture));
-    assert_eq!((failed_ids(&fixture), fixture.ids(ORDERS).len()), (vec![14, 16, 18, 20], 4));
+    assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (4, 4, 24));
+}
+
+/// Each consumer adds its own failed message, so these can fill the memory without a publisher.
+#[test]
+fn a_failure_without_room_stays_in_its_topic() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
+    let mut fixture = Fixture::with_messages(&names, 0);
+    publish_large(&mut fixture);
+    let last = names.map(|name| fail_in(&mut fixture, ORDERS, name, None))[8].clone();
+    assert_eq!(last, Outcome::Written(vec![Written::Messages { count: 1 }, Written::Messages { count: 0 }]));
+    assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (8, 1, 0));
+    warn(&mut fixture);
+    fixture.now += FAILED_ALERT_MS;
+    fail_in(&mut fixture, ORDERS, "i", None);
+    assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (8, 0, 1));
 }
 
 #[test]
@@ -90,16 +152,21 @@ fn a_retry_displaces_no_failed_message() {
 }
 
 #[test]
-fn a_failed_message_expires_after_14_days() {
-    let mut fixture = Fixture::with_messages(&["a"], 1);
-    fixture.now = 7;
-    fail_in(&mut fixture, ORDERS, "a", None);
-    assert_eq!(fixture.storage.next_expiry(), Some(Timestamp(7 + 14 * 24 * 3_600_000)));
-    for (after_ms, left) in [(FAILED_RETENTION_MS - 1, 1), (FAILED_RETENTION_MS, 0)] {
-        fixture.apply(Command::Expire { at: Timestamp(7 + after_ms) });
-        assert_eq!(failed_ids(&fixture).len(), left);
+fn a_failed_message_expires_after_14_days_and_its_warning() {
+    // The second cluster was down at the time of the warning.
+    for (warned_after_ms, left_ms) in
+        [(FAILED_RETENTION_MS - FAILED_EXPIRY_WARNING_MS, FAILED_EXPIRY_WARNING_MS), (2 * FAILED_RETENTION_MS, FAILED_NOTICE_MS)]
+    {
+        let mut fixture = Fixture::with_messages(&["a"], 1);
+        fail_in(&mut fixture, ORDERS, "a", None);
+        assert!(!needs_warning(&fixture));
+        // This is too early to cover it.
+        warn(&mut fixture);
+        assert_eq!((left_after(&mut fixture, warned_after_ms), needs_warning(&fixture)), (1, true));
+        warn(&mut fixture);
+        assert_eq!([left_ms - 1, 1].map(|millis| left_after(&mut fixture, millis)), [1, 0]);
+        assert_eq!(fixture.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.expired, 1);
     }
-    assert_eq!(fixture.storage.topic_stats(ORDERS.id, Timestamp(0)).counters.expired, 1);
 }
 
 #[test]
@@ -133,4 +200,7 @@ fn the_operations_and_the_record_keep_their_bytes() {
     assert_eq!(record, [&b"\x0d\x02\x00\x00"[..], trail, b"\x00\x01\x01\x01\x01a\x03\x0astatus 400"].concat());
     assert!(wire::encode(fixture.log.last().expect("a command")).ends_with(b"\x05\x01\x01a\x01\x02\x03\x0astatus 400\x00"));
     assert_eq!(wire::encode(&Operation::PurgeFailed { topic: 1 }), b"\x06\x01"[..]);
+    warn(&mut fixture);
+    assert!(wire::encode(fixture.log.last().expect("a command")).ends_with(b"\x08\x01"));
+    assert!(fixture.storage.records().any(|record| record == b"\x0e\x00"));
 }

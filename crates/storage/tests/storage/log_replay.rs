@@ -16,7 +16,7 @@ use test_support::{
 };
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::RedriveTo", "Operation::SettleOrKeep"];
+const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::RedriveTo", "Operation::SettleOrKeep", "Operation::WarnFailed"];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -62,7 +62,7 @@ fn count(coverage: &mut Coverage, operation: &Operation, outcome: &Outcome) {
     for result in results {
         cover!(coverage, result, Written: Set Deleted Added Cleared Published Messages);
     }
-    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge SettleOrKeep PurgeFailed RedriveTo);
+    cover!(coverage, operation, Operation: Write Publish Settle Redrive Purge SettleOrKeep PurgeFailed RedriveTo WarnFailed);
     match operation {
         Operation::Settle { settlement, .. } => cover!(coverage, settlement, Settlement: Done Retry Fail),
         Operation::Write { writes, .. } => {
@@ -134,6 +134,7 @@ fn operation(bucket: u64, version: u64) -> impl Strategy<Value = Operation> {
         6 => (topic(bucket), "[ab]").prop_map(|(topic, consumer)| Operation::RedriveTo { topic: topic.id, ids: (1..14).collect(), consumer }),
         1 => topic(bucket).prop_map(|topic| Operation::Purge { topic: topic.id }),
         3 => topic(bucket).prop_map(|topic| Operation::PurgeFailed { topic: topic.id }),
+        3 => topic(bucket).prop_map(|topic| Operation::WarnFailed { topic: topic.id }),
     ]
 }
 

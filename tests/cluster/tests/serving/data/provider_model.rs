@@ -313,7 +313,7 @@ async fn a_watch_from_before_a_forgotten_deletion_must_list_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_messages_stay_for_an_hour_above_their_limit_and_for_14_days_below_it() {
+async fn failed_messages_stay_for_an_hour_after_their_warning_and_for_14_days_below_their_limit() {
     let Some(postgres) = Postgres::start().await else { return };
     let mut pair = Pair::new(&postgres);
     pair.align_ids(&postgres).await;
@@ -330,8 +330,22 @@ async fn failed_messages_stay_for_an_hour_above_their_limit_and_for_14_days_belo
         let keep = Operation::SettleOrKeep { topic: topic.id, consumer: "a".to_owned(), id, settlement, dead_letter: None };
         pair.apply(sequence + 1, vec![(0, keep)]).await;
     }
-    for (later_ms, is_due, left) in [(0, false, "3"), (DAY_MS / 24, true, "2"), (13 * DAY_MS, false, "2"), (DAY_MS, true, "0")] {
-        postgres.sql(&format!("UPDATE shoal.messages SET at = at - {later_ms}"));
+    let steps = [
+        (false, DAY_MS, false, "3"),
+        (true, 0, false, "3"),
+        (false, DAY_MS / 24, true, "2"),
+        (false, 11 * DAY_MS, false, "2"),
+        (false, 3 * DAY_MS, false, "2"),
+        (true, DAY_MS / 24, true, "0"),
+    ];
+    for (sequence, (warns, later_ms, is_due, left)) in (7..).zip(steps) {
+        if warns {
+            pair.apply(sequence, vec![(0, Operation::WarnFailed { topic: topic.id })]).await;
+        }
+        postgres.sql(&format!(
+            "UPDATE shoal.messages SET at = at - {later_ms}; UPDATE shoal.parts SET topic = jsonb_set(topic::jsonb, '{{failed,warned_at}}', \
+             to_jsonb((topic::jsonb #>> '{{failed,warned_at}}')::bigint - {later_ms})) WHERE topic::jsonb #>> '{{failed,warned_at}}' IS NOT NULL"
+        ));
         assert!(answer(|| pair.database.chores()).await.expect("an answer").parts.contains(&(part.clone(), is_due)));
         answer(|| pair.database.expire(&part)).await.expect("an answer");
         assert_eq!(postgres.sql("SELECT count(*) FROM shoal.messages"), left);

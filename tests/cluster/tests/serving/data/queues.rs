@@ -18,7 +18,8 @@ on_both_backends!(
     messages_wait_for_a_consumer_and_are_deleted_only_on_request,
     commands_say_beforehand_how_many_messages_they_delete_or_repeat,
     a_message_keeps_its_identity_and_ends_in_a_ring,
-    failed_messages_are_kept_unless_the_consumer_drops_them
+    failed_messages_are_kept_unless_the_consumer_drops_them,
+    an_event_starts_the_notice_period_of_failed_messages
 );
 
 /// Continues the manifest of `orders`. The consumer quotes this password when it refuses the message `poison`.
@@ -252,6 +253,25 @@ async fn a_message_keeps_its_identity_and_ends_in_a_ring(backend: &mut Backend) 
         (node.shoal(&["logs", "orders"]).out.matches("bad: attempt 1 of /checkout order-7 ").count() == 3).then_some(())
     })
     .await;
+}
+
+async fn an_event_starts_the_notice_period_of_failed_messages(backend: &mut Backend) {
+    let node = backend.node().await;
+    node.apply(&orders("{replicas: 1}", "").replace("deadLetter: dead,", "").replace("orders: {}", "orders: {maxBytes: 4Ki}")).expect(0);
+    let mut failed = Value::Null;
+    while failed["bytes"].as_u64().is_none_or(|bytes| bytes <= 4 << 10) {
+        node.shoal(&["queue", "publish", "shop/orders", "bad 0 400"]).expect(0);
+        let has_failed = |topic: &Value| topic["failed"]["messages"] != failed["messages"];
+        failed = eventually("a failed message", || async { queue::topic(&node, "orders").filter(has_failed) }).await["failed"].take();
+    }
+    // Without a recorded warning, the next expiry is in 14 days.
+    eventually("an expiry within two hours", || async {
+        let view: api::v1::FailedView = serde_json::from_value(queue::topic(&node, "orders")?["failed"].take()).ok()?;
+        (u128::from(view.next_expiry_at.0.0) < std::time::UNIX_EPOCH.elapsed().ok()?.as_millis() + 7_200_000).then_some(())
+    })
+    .await;
+    assert!(node.run("get events").out.contains("will soon delete the oldest to stay below 4Ki"));
+    assert_eq!(queue::topic(&node, "orders").expect("the topic")["totals"]["dropped"], 0);
 }
 
 async fn failed_messages_are_kept_unless_the_consumer_drops_them(backend: &mut Backend) {
