@@ -17,6 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -41,7 +42,7 @@ use crate::{
     balance::queue::{Admission, EndpointScope, Permit, QueueTicket},
     body::{
         RequestBody,
-        forwarded::{Upload, UploadReader, Uploads},
+        forwarded::{RemoteClient, Upload, UploadReader, Uploads},
     },
     clock,
     connection::Connection,
@@ -57,7 +58,7 @@ use crate::{
     state::GatewayState,
     target::Target,
     telemetry::{request_id::RequestId, trace},
-    unattended::{Continuation, aborted},
+    unattended::{Continuation, aborted, outlives_client},
     websocket::channels::decode_broadcasts,
 };
 
@@ -233,7 +234,7 @@ pub struct MeshService<S> {
 
 /// A request of another gateway.
 enum Received {
-    Call(CallHeader, Request<Option<UploadReader>>),
+    Call(CallHeader, Request<Option<UploadReader>>, Option<RemoteClient>),
     /// A signal or broadcasts.
     Message(Uploads, Request<Incoming>),
 }
@@ -258,7 +259,8 @@ impl<S: BackendService> MeshService<S> {
         let received = match parse_header::<CallHeader>(request.headers(), CALL_HEADER) {
             Some(call) => {
                 let id = call.id.unwrap_or_else(CallId::random);
-                Received::Call(call, request.map(|body| self.uploads.register(id, body)))
+                let client = outlives_client(request.method()).then(|| self.uploads.watch_client(id));
+                Received::Call(call, request.map(|body| self.uploads.register(id, body)), client)
             }
             None => Received::Message(self.uploads.clone(), request),
         };
@@ -267,10 +269,16 @@ impl<S: BackendService> MeshService<S> {
             let next_abort = aborts.clone().notified_owned();
             let (mut upload, mut has_id) = (None, false);
             let answered = match received {
-                Received::Call(call, request) => {
+                Received::Call(call, request, client) => {
                     upload = request.body().as_ref().map(|reader| reader.0.clone());
                     has_id = call.id.is_some();
-                    handle(backend, &connection, call, request).await
+                    let left = OptionFuture::from(client.as_ref().map(|client| client.left.cancelled()));
+                    tokio::select! {
+                        biased;
+                        answered = handle(backend, &connection, call, request) => answered,
+                        // The dropped call continues as if a local client had left. The empty response frees the permit of the sender.
+                        Some(()) = left => Ok(Response::new(ResponseBody::Own { inner: Full::default() })),
+                    }
                 }
                 Received::Message(uploads, request) => Box::pin(handle_message(&connection.gateway, uploads, request)).await,
             };

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::OptionFuture;
 use http::{Method, Request, Response, header};
 use http_body::Body;
 use http_body_util::BodyExt as _;
@@ -30,7 +31,8 @@ pub struct Attendance {
 pub(crate) struct Continuation {
     attendance: Attendance,
     exchange: Arc<Exchange>,
-    endpoint: Arc<EndpointState>,
+    /// None for a call that has yet to choose it.
+    endpoint: Option<Arc<EndpointState>>,
     deadline: Instant,
     declared_bytes: Option<u64>,
 }
@@ -54,17 +56,29 @@ impl Continuation {
         endpoint: &Arc<EndpointState>,
         deadline: Instant,
     ) -> Option<Self> {
-        if matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
+        if !outlives_client(request.method()) {
             return None;
         }
         let attendance = Attendance::default();
-        // Only the other node knows whether it has started the request, and a reset of the hop would cut its upload.
+        // Only the other node knows whether it has started the request. A reset of the hop would cut its upload, so the backend sends
+        // a signal instead, and the other node takes over.
         if !endpoint.is_local() {
             attendance.started.get_or_init(|| ());
         }
         request.extensions_mut().insert(attendance.clone());
-        let declared_bytes = request.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        Some(Self { attendance, exchange: exchange.clone(), endpoint: endpoint.clone(), deadline, declared_bytes })
+        Some(Self {
+            attendance,
+            exchange: exchange.clone(),
+            endpoint: Some(endpoint.clone()),
+            deadline,
+            declared_bytes: declared_bytes(request),
+        })
+    }
+
+    /// For a request of any method that continues from now on, and whose instance does not learn that the client has left.
+    pub(crate) fn unnoticed<B>(request: &Request<B>, exchange: &Arc<Exchange>, deadline: Instant) -> Self {
+        let attendance = Attendance { started: Arc::new(OnceLock::from(())), ..Attendance::default() };
+        Self { attendance, exchange: exchange.clone(), endpoint: None, deadline, declared_bytes: declared_bytes(request) }
     }
 
     pub(crate) fn protect<F: Future<Output: Reply> + Send + 'static>(self, call: F) -> Finishing<F> {
@@ -86,7 +100,7 @@ impl Continuation {
             tokio::select! {
                 biased;
                 () = exchange.connection.gateway.abort_all.cancelled() => {}
-                () = aborted(&exchange, &endpoint) => {}
+                Some(()) = OptionFuture::from(endpoint.as_ref().map(|endpoint| aborted(&exchange, endpoint))) => {}
                 () = tokio::time::sleep_until(deadline) => {}
                 () = async { call.await.discard().await } => {}
             }
@@ -132,6 +146,14 @@ impl<R: Reply, Held: Send> Reply for (R, Held) {
         let (reply, _held) = self;
         reply.discard().await;
     }
+}
+
+fn declared_bytes<B>(request: &Request<B>) -> Option<u64> {
+    request.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
+pub(crate) fn outlives_client(method: &Method) -> bool {
+    !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
 }
 
 /// Ready when the instance is stopped and has aborted the request.

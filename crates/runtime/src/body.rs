@@ -26,6 +26,7 @@ use crate::{
         event_streams::OpenStream,
         policy::SandboxMode,
         shared_sandbox::ResponseWaiter,
+        unattended::Unattended,
     },
 };
 
@@ -70,6 +71,8 @@ pub(crate) struct ResponseContext {
     ordinal: u32,
     /// Set when the request may finish without its client.
     pub(crate) continuation: Option<Box<Continuation>>,
+    /// Set when it continues without its client in a sandbox that keeps running.
+    pub(crate) unattended: Option<Box<Unattended>>,
     client_left: Option<CancellationToken>,
 }
 
@@ -87,7 +90,7 @@ impl Drop for ResponseContext {
 impl ResponseContext {
     pub(crate) fn new(method: &Method, program: Arc<Program>, request_id: Arc<str>, ordinal: u32, trace: Option<&Trace>) -> Self {
         let client_left = trace.and_then(|trace| trace.client_left.clone());
-        Self { program, request_id, has_body: method != Method::HEAD, ordinal, continuation: None, client_left }
+        Self { program, request_id, has_body: method != Method::HEAD, ordinal, continuation: None, unattended: None, client_left }
     }
 
     /// The log of this request; the sandbox may serve another one by now. Created on demand, because most bodies log

@@ -206,6 +206,12 @@ pub(crate) const HOST_CALL_WITH_BUCKETS_BYTES_MAX: usize = 2 * storage::limits::
 /// Handles per guest: a request with headers and streams needs about ten.
 pub(crate) const HANDLES_MAX: usize = 10_000;
 
+/// Requests without a client that a sandbox with `reuse.keepRunning` has beside its `concurrent_max` others: as many as its handles
+/// allow, and no fewer than of the others.
+pub(crate) fn without_client_max(concurrent_max: u32) -> u32 {
+    (HANDLES_MAX as u32 / 10).saturating_sub(concurrent_max).max(concurrent_max)
+}
+
 /// The same for a component with a Volume, which has a single sandbox. A program may write a whole file in one call.
 pub(crate) const HOST_CALL_WITH_VOLUME_BYTES_MAX: usize = 64 << 20;
 

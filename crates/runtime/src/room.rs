@@ -6,7 +6,11 @@ use std::{
     task::Waker,
 };
 
-use crate::{component_metrics::ComponentMetrics, instance_memory::InstanceMemory, limits::MEMORY_UNIT_BYTES};
+use crate::{
+    component_metrics::ComponentMetrics,
+    instance_memory::InstanceMemory,
+    limits::{MEMORY_UNIT_BYTES, without_client_max},
+};
 
 /// The settings that limit the requests of each instance of a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +74,7 @@ impl InstanceRoom {
 
     /// The requests without a client that take none of its room, neither of [`Self::requests_max`] nor of `maxInFlight`.
     pub fn unattended(&self) -> u32 {
-        self.memory.unattended_requests.load(SeqCst).min(self.limits.requests_per_sandbox.saturating_sub(1))
+        self.memory.unattended_requests.load(SeqCst).min(without_client_max(self.limits.requests_per_sandbox))
     }
 
     /// The cores that its sandboxes can use on a node of any size.

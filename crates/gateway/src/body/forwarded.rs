@@ -25,18 +25,34 @@ use crate::random;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CallId(u64);
 
-/// A message about the upload of a forwarded request.
+/// A message about a forwarded request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UploadSignal {
     /// Answered when the component starts to read. The sender cancels it if the request ends first.
     AwaitRead(CallId),
     /// The upload has failed: the component gets an error after this many bytes.
     Cut(CallId, u64),
+    /// The client of an unsafe request has left. Unlike a reset, this lets the upload finish. Nodes of 0.5 refuse it.
+    ClientLeft(CallId),
 }
 
-/// The uploads in progress, at most one for each open stream. Cheap to clone.
+/// The requests that a signal may concern, at most one for each open stream. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Uploads(Arc<Mutex<HashMap<CallId, Weak<Upload>>>>);
+pub(crate) struct Uploads(Arc<Mutex<Calls>>);
+
+#[derive(Debug, Default)]
+struct Calls {
+    uploads: HashMap<CallId, Weak<Upload>>,
+    clients: HashMap<CallId, CancellationToken>,
+}
+
+/// The client of a forwarded request, until the response.
+#[derive(Debug)]
+pub(crate) struct RemoteClient {
+    id: CallId,
+    uploads: Uploads,
+    pub(crate) left: CancellationToken,
+}
 
 /// One upload, shared by its reader and its response. When both are dropped, HTTP/2 tells the sender to stop.
 #[derive(Debug)]
@@ -75,8 +91,12 @@ impl Uploads {
         }
         let state = Mutex::new(UploadState { body: Some(body), ..UploadState::default() });
         let upload = Arc::new(Upload { id, uploads: self.clone(), first_read: CancellationToken::new(), state });
-        self.0.lock().insert(id, Arc::downgrade(&upload));
+        self.0.lock().uploads.insert(id, Arc::downgrade(&upload));
         Some(UploadReader(upload))
+    }
+
+    pub(crate) fn watch_client(&self, id: CallId) -> RemoteClient {
+        RemoteClient { id, uploads: self.clone(), left: self.0.lock().clients.entry(id).or_default().clone() }
     }
 
     /// A signal follows its request on the same connection, so an unknown upload has already ended.
@@ -91,11 +111,12 @@ impl Uploads {
                     upload.update(|state| state.cut_after_bytes = Some(bytes));
                 }
             }
+            UploadSignal::ClientLeft(id) => self.0.lock().clients.get(&id).into_iter().for_each(CancellationToken::cancel),
         }
     }
 
     fn find(&self, id: CallId) -> Option<Arc<Upload>> {
-        self.0.lock().get(&id)?.upgrade()
+        self.0.lock().uploads.get(&id)?.upgrade()
     }
 }
 
@@ -135,7 +156,13 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        self.uploads.0.lock().remove(&self.id);
+        self.uploads.0.lock().uploads.remove(&self.id);
+    }
+}
+
+impl Drop for RemoteClient {
+    fn drop(&mut self) {
+        self.uploads.0.lock().clients.remove(&self.id);
     }
 }
 
@@ -199,6 +226,7 @@ impl fmt::Display for UploadSignal {
         match self {
             Self::AwaitRead(id) => write!(out, "await-read {id}"),
             Self::Cut(id, bytes) => write!(out, "cut {id} {bytes}"),
+            Self::ClientLeft(id) => write!(out, "client-left {id}"),
         }
     }
 }
@@ -211,6 +239,7 @@ impl FromStr for UploadSignal {
         match (words.next(), words.next(), words.next()) {
             (Some("await-read"), Some(id), _) => Ok(Self::AwaitRead(id.parse().map_err(drop)?)),
             (Some("cut"), Some(id), Some(bytes)) => Ok(Self::Cut(id.parse().map_err(drop)?, bytes.parse().map_err(drop)?)),
+            (Some("client-left"), Some(id), _) => Ok(Self::ClientLeft(id.parse().map_err(drop)?)),
             _ => Err(()),
         }
     }

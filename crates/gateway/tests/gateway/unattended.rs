@@ -5,15 +5,18 @@ use std::{
     time::Duration,
 };
 
-use gateway::{Attendance, CallError, Instances, Link, LocalRequest};
+use gateway::{
+    Attendance, CallError, Instances, Link, LocalRequest,
+    mesh::{CALL_HEADER, CallId, SIGNAL_HEADER, UploadSignal},
+};
 use http::Response;
 use http_body_util::{BodyExt as _, Full, StreamBody, channel::Channel};
 use tokio::sync::Semaphore;
 
 use crate::{
-    forwarding::pair,
+    forwarding::{connect, pair},
     memory::{MemoryBench, after, patient},
-    support::{Bench, DEADLINE, Stub, StubBody, bench_target, one_endpoint, table, wait_until},
+    support::{Bench, DEADLINE, Stub, StubBody, bench_target, one_endpoint, table, wait_until, with_deadline},
 };
 
 /// A guest that has started, reads its request after the gate, and works on while its response is read.
@@ -118,6 +121,33 @@ async fn it_continues_on_another_node_where_half_an_upload_is_an_error() {
         there.stub.gate.as_ref().expect("a gate").add_permits(1);
         wait_until("a free slot", || there.handle.in_flight(&bench_target()) == 0).await;
         assert_eq!((outcomes(&there)[0].as_str(), there.stub.dropped.load(Ordering::SeqCst)), (read, 0));
+    }
+}
+
+#[tokio::test]
+async fn after_the_signal_of_its_sender_a_forwarded_request_is_answered_and_continues_if_it_has_started() {
+    for (path, continues) in [("/commit", true), ("/wait", false)] {
+        let (_, there) = pair(Stub { gate: Some(Semaphore::new(0)), ..Stub::default() }, 100).await;
+        let (mut connection, id) = (connect(&there).await, CallId::random());
+        let mut send = |name, value: String, body| {
+            let request = http::Request::post(format!("https://node.internal{path}")).header(name, value);
+            connection.send_request(request.body(body).expect("a request"))
+        };
+        let (mut upload, body) = Channel::new(1);
+        let answer = send(CALL_HEADER, format!("hello/web r1 30000 0 0 - {id}"), body.boxed_unsync());
+        wait_until("a guest that works", || there.calls() == 1).await;
+        let signal = send(SIGNAL_HEADER, UploadSignal::ClientLeft(id).to_string(), StubBody::default());
+        let (answer, signal) = with_deadline("both responses", async { tokio::join!(answer, signal) }).await;
+        assert!(signal.expect("a response").status().is_success());
+        assert_eq!(there.handle.in_flight(&bench_target()), u32::from(continues), "{path}");
+        if continues {
+            upload.send_data("four".into()).await.expect("the upload is still open");
+            drop(upload);
+            there.stub.gate.as_ref().expect("a gate").add_permits(1);
+            wait_until("a free slot", || there.handle.in_flight(&bench_target()) == 0).await;
+            assert_eq!(outcomes(&there), ["read 4", "sent"]);
+        }
+        assert!(answer.expect("a response").status().is_success());
     }
 }
 

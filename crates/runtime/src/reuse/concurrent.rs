@@ -12,7 +12,7 @@ use super::{
     enqueue,
     pool::{Queued, Request, SharedRequest},
     shared_sandbox::{PendingRequest, ResponseWaiter},
-    unattended::free_room,
+    unattended::Unattended,
 };
 use crate::{
     body::{ResponseContext, SandboxBody},
@@ -28,14 +28,14 @@ pub(super) async fn handle(
     mut deadline: Deadline,
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
-    let response_context = ResponseContext::new(
+    let mut response_context = ResponseContext::new(
         request.method(),
         Arc::clone(&program),
         Arc::clone(&context.request_id),
         context.ordinal,
         context.trace.as_ref(),
     );
-    let client_left = context.trace.as_ref().filter(|_| program.keeps_running()).and_then(|trace| trace.client_left.clone());
+    let client_left = context.trace.as_ref().filter(|_| program.reuse.policy.keeps_running).and_then(|trace| trace.client_left.clone());
     let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.purpose, context.trace.take());
     let waiter = ResponseWaiter::new(&pending);
@@ -49,7 +49,10 @@ pub(super) async fn handle(
         Some(client_left) => tokio::select! {
             biased;
             waited = timeout_at(deadline.at, &mut queued.answer) => waited,
-            never = Box::pin(free_room(&program, context.ordinal, &waiter, client_left)) => match never {},
+            () = Box::pin(client_left.cancelled()) => {
+                response_context.unattended = waiter.sandbox().map(|sandbox| Box::new(Unattended::new(&program, context.ordinal, sandbox)));
+                timeout_at(deadline.at, &mut queued.answer).await
+            }
         },
     };
     // The timeout of a health check would end every start.

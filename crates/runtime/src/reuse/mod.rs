@@ -13,7 +13,7 @@ mod shared_driver;
 pub(crate) mod shared_sandbox;
 pub(crate) mod standby;
 mod start_gate;
-mod unattended;
+pub(crate) mod unattended;
 
 use std::{
     collections::VecDeque,

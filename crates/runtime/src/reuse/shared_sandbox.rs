@@ -136,12 +136,8 @@ impl SharedSandbox {
 
     pub(super) fn free_capacity(&self) -> usize {
         let without_client = self.abandoned() + self.unattended.load(SeqCst);
-        self.capacity.saturating_add(without_client.min(self.abandoned_max())).saturating_sub(self.in_flight()) as usize
-    }
-
-    /// A sandbox with `reuse.keepRunning` holds the state of all clients. This many abandoned requests neither take its room nor end it.
-    fn abandoned_max(&self) -> u32 {
-        if self.last_use.is_some() { self.capacity - 1 } else { 0 }
+        let allowance = if self.last_use.is_some() { limits::without_client_max(self.capacity) } else { 0 };
+        self.capacity.saturating_add(without_client.min(allowance)).saturating_sub(self.in_flight()) as usize
     }
 
     /// Ends the sandbox once its other clients are served, unless it keeps running and can still take requests.
@@ -153,7 +149,7 @@ impl SharedSandbox {
         let cause = match self.abandoned() + 1 {
             _ if self.is_draining() => return,
             _ if purpose == Purpose::Wake => "the program does not respond".to_owned(),
-            abandoned if abandoned > self.abandoned_max() => format!("{abandoned} abandoned requests have not finished"),
+            abandoned if abandoned >= self.capacity => format!("{abandoned} abandoned requests have not finished"),
             _ => return,
         };
         self.meter.log().write_host_line(format!("{cause}; the sandbox is restarted, and loses its memory"));

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use futures_util::{future::join_all, poll};
 use http_body_util::{BodyExt, Channel};
 use model::app::{Reuse, ReuseMode};
-use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, SandboxError, Settings};
+use runtime::{ComponentMetrics, InstanceMemories, LogSource, Program, ProgramConfig, RequestContext, SandboxError, Settings, Trace};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     sandbox_reuse::{config_with_reuse, fetch_number, reuse_with_mode},
@@ -308,10 +309,35 @@ async fn abandoned_requests_leave_their_places_in_a_sandbox_that_keeps_running()
     });
     assert_eq!(fetch_number(&service.program, "/count").await, 1);
     let _stream = service.program.handle(get("/drip?ms=1000"), request_context("request-2")).await.unwrap();
-    for _ in 0..3 {
+    for _ in 0..40 {
         service.give_up("/sleep?ms=20000").await;
     }
     assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await, Ok(2));
+}
+
+/// The gateway keeps waiting for a write whose client has left.
+#[tokio::test(start_paused = true)]
+async fn writes_without_a_client_take_no_place_up_to_their_own_bound() {
+    let service = Service::with("keeper", ReuseMode::Concurrent, 1, |config| {
+        config.reuse = config.reuse.take().map(|reuse| Reuse { max_concurrent: 4, keep_running: Some(true), ..reuse });
+        config.timeout = Duration::from_secs(600);
+    });
+    assert_eq!(fetch_number(&service.program, "/count").await, 1);
+    let mut writes = Vec::new();
+    for (count, has_room) in [(999, true), (1, false)] {
+        for _ in 0..count {
+            let client_left = CancellationToken::new();
+            let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap();
+            let trace = Trace { parent, state: None, request_id: None, depth: 0, client_left: Some(client_left.clone()), deadline: None };
+            let context = RequestContext { trace: Some(trace), ..request_context("request-2") };
+            let mut write = Box::pin(service.program.handle(get("/sleep?ms=500000"), context));
+            assert!(timeout(MOMENT, &mut write).await.is_err());
+            client_left.cancel();
+            assert!(poll!(&mut write).is_pending());
+            writes.push(write);
+        }
+        assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await.ok(), has_room.then_some(2));
+    }
 }
 
 /// The guest counts the requests that it has seen. A restart resets that count.

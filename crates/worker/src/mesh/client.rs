@@ -3,12 +3,14 @@
 
 use std::{
     collections::HashMap,
+    convert::Infallible,
     sync::{Arc, OnceLock},
 };
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use gateway::{CallError, CallErrorKind, LocalRequest, Retry, mesh};
+use futures_util::future::OptionFuture;
+use gateway::{Attendance, CallError, CallErrorKind, LocalRequest, Retry, mesh};
 use http::{HeaderMap, Request, Response, header};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Empty, Full};
@@ -24,7 +26,7 @@ use crate::{
     mesh::{
         pool::{NodePool, WindowBudget},
         remote_body::RemoteBody,
-        upload::UploadBody,
+        upload::{UploadBody, signal},
     },
 };
 
@@ -131,6 +133,7 @@ impl MeshClient {
         request.headers_mut().insert(mesh::CALL_HEADER, call);
         exclude_from_hpack(request.headers_mut());
         let await_read = request.headers().contains_key(header::EXPECT).then(|| deadline.saturating_duration_since(Instant::now()));
+        let client_left = request.extensions_mut().remove().map(|Attendance { client_left, .. }| client_left);
         let mut upload = None;
         let request = request.map(|body| {
             if body.is_end_stream() {
@@ -143,7 +146,16 @@ impl MeshClient {
         });
         Ok(async move {
             let left = deadline.saturating_duration_since(Instant::now());
-            let mut response = stream.connection().request(request, left).await.map_err(|error| call_error(&error))?;
+            let report_disconnect = client_left.map(|client_left| async {
+                client_left.cancelled_owned().await;
+                signal(&stream, mesh::UploadSignal::ClientLeft(id), left).await;
+                std::future::pending::<Infallible>().await
+            });
+            let mut response = tokio::select! {
+                biased;
+                response = stream.connection().request(request, left) => response.map_err(|error| call_error(&error))?,
+                Some(never) = OptionFuture::from(report_disconnect) => match never {},
+            };
             if let Some(failure) = mesh::error_from_response(response.status(), response.headers()) {
                 return Err(failure);
             }

@@ -158,7 +158,7 @@ impl UploadHandle {
 }
 
 /// Sends `signal` on the connection of its request. Returns whether the node confirmed it.
-fn signal(stream: &Arc<Stream<Channel>>, signal: UploadSignal, within: Duration) -> BoxFuture<'static, bool> {
+pub(super) fn signal(stream: &Arc<Stream<Channel>>, signal: UploadSignal, within: Duration) -> BoxFuture<'static, bool> {
     let stream = stream.clone();
     let request = Request::post("/").header(mesh::SIGNAL_HEADER, signal.to_string()).body(empty_body()).expect("a signal is ASCII");
     Box::pin(async move { stream.connection().request(request, within).await.is_ok_and(|response| response.status().is_success()) })

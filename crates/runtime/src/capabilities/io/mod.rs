@@ -21,6 +21,10 @@ impl Capability for Io {
     type State = ResourceTable;
 
     fn grant(config: &ProgramConfig, _: &HostContext) -> Result<usize, OpenError> {
+        // It also has requests without a client. As the only sandbox of its instance, it may have the open files of many.
+        if config.reuse.as_ref().is_some_and(model::app::Reuse::keeps_running) {
+            return Ok(limits::HANDLES_MAX);
+        }
         // With files, each resource may be an open file.
         if config.files.is_some() {
             return Ok(limits::RESOURCES_WITH_FILES_MAX);

@@ -1,6 +1,6 @@
 //! A started request that may change data finishes when its client leaves.
 
-use cluster_tests::{guest, node::Node};
+use cluster_tests::{cluster::Cluster, eventually, guest, node::Node, raw};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -68,4 +68,25 @@ async fn a_fresh_sandbox_ends_with_its_client_only_for_a_safe_method() {
         let written = timeout(DEADLINE, call.write_all(&response.concat())).await.expect("the guest reads or ends");
         assert_eq!(written.is_ok(), finishes, "{method}");
     }
+}
+
+/// The node of the instance counts a request as abandoned only if it has learned of the disconnect.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_of_the_instance_takes_over_a_forwarded_write() {
+    let (mut cluster, peer) = (Cluster::start(1, 0).await, Peer::start().await);
+    cluster.join_worker("home").await;
+    let [edge, home] = &cluster.nodes[..] else { panic!("two nodes") };
+    let (source, settings) = (guest("caller"), peer.settings());
+    let placed = "scale: {replicas: 1}, placement: {nodeSelector: {node: home}}";
+    let web = format!("{{source: {}, {placed}, routes: [{{host: copy.localhost}}], {settings}}}", source.display());
+    let app = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: copy}}, spec: {{components: {{web: {web}}}}}}}");
+    edge.apply_with_permissions(&app).expect(0);
+    eventually("an abandoned request", || async {
+        let mut call = peer.leave_during(edge, "copy", &format!("POST /?url={}/step", peer.url), "/step").await;
+        call.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
+        let metrics = raw::get(&home.metrics, "localhost", "/metrics").await.ok()?.body;
+        let counts = |line: &str| line.starts_with("shoal_component_abandoned_total{") && !line.ends_with(" 0");
+        metrics.lines().any(counts).then_some(())
+    })
+    .await;
 }
