@@ -224,16 +224,6 @@ pub const STALL_PATHS_MAX: usize = 256;
 /// Paths in the track record of one component, at 8 bytes each: the busy part of an API, when its ids do not count.
 pub const RECORDED_PATHS_MAX: usize = 128;
 
-/// A request that takes this long is recorded as slow: a client with a short timeout might have given up.
-pub const SLOW_AFTER: Duration = Duration::from_millis(400);
-
-/// A client that has waited this long has given up on a revision that serves alone. Twice [`SLOW_AFTER`], and below the common timeout of 1 s.
-pub const LOST_AFTER: Duration = Duration::from_millis(800);
-
-/// Time without a success on a path after which such clients count as failures. A rollback costs the program its memory, so a pause for
-/// a lazy import or a reconnect must not cause one.
-pub const HANG_AFTER: Duration = Duration::from_secs(10);
-
 /// Requests of one component that run at once without a client, to show whether the new revision hangs.
 pub const TIMEOUT_CONTROLS_MAX: usize = 3;
 

@@ -26,7 +26,7 @@ use crate::{
     error_response,
     exchange::Exchange,
     headers::{X_REQUEST_ID, strip_forged_proxy_status, strip_hop_by_hop},
-    limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX, SLOW_AFTER},
+    limits::{ABANDONED_AFTER, ACCESS_PATH_BYTES_MAX},
     policy::{
         ResponsePolicy, caching,
         compress::{self, GzipBody},
@@ -389,9 +389,9 @@ impl Recorder {
     /// `None` if the request says nothing about its path. A path that is refused quickly may be a long poll in the next revision.
     fn ending(&self, elapsed: Duration) -> Option<Ending> {
         match self.status.as_u16() {
-            499 => (elapsed >= ABANDONED_AFTER).then_some(Ending { has_failed: false, is_slow: true }),
+            499 => (elapsed >= ABANDONED_AFTER).then_some(Ending { has_failed: false, is_unanswered: true }),
             status if is_refusal(status) || status == 405 => None,
-            _ => self.has_failed().map(|has_failed| Ending { has_failed, is_slow: elapsed >= SLOW_AFTER }),
+            status => self.has_failed().map(|has_failed| Ending { has_failed, is_unanswered: status == 504 }),
         }
     }
 }

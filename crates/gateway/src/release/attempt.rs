@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::{
     error::CallErrorKind,
     exchange::Exchange,
-    limits::FAILED_PATH_BYTES_MAX,
+    limits::{ABANDONED_AFTER, FAILED_PATH_BYTES_MAX},
     protocol::grpc,
     refusal::Refusal,
     release::{
@@ -196,9 +196,7 @@ impl Drop for Attempt {
             Outcome::Unserved if self.is_new && !is_safe && (self.lacks_room || self.exchange.endpoint().is_none()) => {
                 return counter.note_overload();
             }
-            Outcome::Abandoned if self.is_new => {
-                return counter.note_lost(self.path, is_safe, self.exchange.started, failed_request(&self.exchange, NO_ANSWER.to_owned()));
-            }
+            Outcome::Abandoned if self.is_new && self.exchange.started.elapsed() >= ABANDONED_AFTER => return counter.note_lost(self.path),
             Outcome::Abandoned | Outcome::Unserved => return,
             _ if !self.is_new => return counter.record(self.path, Answer::Old { failed: outcome != Outcome::Answered, is_safe }),
             Outcome::Answered => return counter.record(self.path, Answer::New { is_safe }),

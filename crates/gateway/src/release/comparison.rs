@@ -1,55 +1,44 @@
 //! Compares a revision that serves alone with the track record of the old revision, which gets no request. Pure.
 //!
-//! An error counts unless the old revision failed as often. An unanswered request may be a long poll: it counts only if the old revision was
-//! quick on its path, or if the new one answers nothing at all. A safe request also has to reach its timeout.
+//! A request fails if it gets an error, or no response until its timeout. Only the record of the old revision excuses that. A client that
+//! leaves decides nothing: it makes later requests run without their clients.
 
 use std::collections::HashMap;
 
-use model::{gate::Tally, rollout::Gate};
-use tokio::time::Instant;
+use model::{
+    gate::{FAILURES_IN_A_ROW, Tally},
+    rollout::Gate,
+};
 
 use crate::{
-    limits::{HANG_AFTER, LOST_AFTER, STALL_PATHS_MAX},
+    limits::STALL_PATHS_MAX,
     release::{
         stall::PathKeys,
         track_record::{PathRecord, PathTag},
     },
 };
 
-/// The paths of one component. Those without a record are counted together, by method and depth.
+/// The paths of one component. As in the track record, the first request for a path counts for its method and depth.
 #[derive(Debug)]
 pub(crate) struct Comparison {
     paths: HashMap<PathTag, ComparedPath>,
-    /// The new revision has had a success on any path.
-    has_answered: bool,
 }
 
 #[derive(Debug, Default)]
 struct ComparedPath {
-    old: Option<PathRecord>,
-    /// It covers several paths. Its record may come from other paths, so it can excuse a failure but cannot prove one.
-    is_coarse: bool,
+    /// Empty without a record, which excuses nothing.
+    old: PathRecord,
     /// The answers of the new revision.
     new: Tally,
     /// The requests whose clients have given up since the last success.
-    lost: Option<LostRequests>,
+    lost: u32,
     /// The requests that have reached their timeout since the last success.
     timeouts: u32,
 }
 
-#[derive(Debug)]
-struct LostRequests {
-    since: Instant,
-    count: u32,
-    /// Those that have been counted as failures.
-    reported: u32,
-    is_safe: bool,
-}
-
 impl Comparison {
     pub(crate) fn new(old: HashMap<PathTag, PathRecord>) -> Self {
-        let paths = old.into_iter().map(|(tag, old)| (tag, ComparedPath { old: Some(old), ..ComparedPath::default() })).collect();
-        Self { paths, has_answered: false }
+        Self { paths: old.into_iter().map(|(tag, old)| (tag, ComparedPath::after(old))).collect() }
     }
 
     fn tag(&self, path: PathKeys) -> PathTag {
@@ -57,21 +46,19 @@ impl Comparison {
         if self.paths.contains_key(&own) { own } else { PathTag::of(path.coarse()) }
     }
 
-    /// `None` if too many paths are watched.
+    /// Where a request that has ended is counted. `None` if too many methods and depths are watched.
     fn watch(&mut self, path: PathKeys) -> Option<&mut ComparedPath> {
         let tag = self.tag(path);
-        if self.paths.len() >= STALL_PATHS_MAX && !self.paths.contains_key(&tag) {
-            return None;
+        if self.paths.len() < STALL_PATHS_MAX {
+            let old = self.paths.get(&tag).map(|known| known.old).unwrap_or_default();
+            self.paths.entry(PathTag::of(path)).or_insert(ComparedPath::after(old));
         }
-        let compared = self.paths.entry(tag).or_default();
-        compared.is_coarse = tag != PathTag::of(path);
-        Some(compared)
+        (self.paths.len() < 2 * STALL_PATHS_MAX || self.paths.contains_key(&tag)).then(|| self.paths.entry(tag).or_default())
     }
 
     pub(crate) fn note_success(&mut self, path: PathKeys) {
-        self.has_answered = true;
         if let Some(path) = self.watch(path) {
-            (path.new, path.lost, path.timeouts) = (path.new.with(false), None, 0);
+            (path.new, path.lost, path.timeouts) = (path.new.with(false), 0, 0);
         }
     }
 
@@ -79,58 +66,42 @@ impl Comparison {
     pub(crate) fn note_failure(&mut self, gate: &Gate, path: PathKeys) -> bool {
         let Some(path) = self.watch(path) else { return false };
         path.new = path.new.with(true);
-        path.old.map(PathRecord::failures).is_some_and(|old| old.failed > 0 && !path.new.exceeds(gate, old))
+        path.old.failures().failed > 0 && !path.new.exceeds(gate, path.old.failures())
     }
 
-    /// Returns whether the new revision is shown to hang.
+    /// Returns whether the new revision is shown to hang. If not, the request is also noted as a failure.
     pub(crate) fn note_timeout(&mut self, gate: &Gate, path: PathKeys) -> bool {
-        let has_answered = self.has_answered;
-        let Some(path) = self.watch(path) else { return false };
+        let Some(path) = self.paths.get_mut(&self.tag(path)) else { return false };
         path.timeouts += 1;
-        path.is_worse(gate, path.timeouts, has_answered)
+        path.is_worse(gate, path.timeouts)
     }
 
-    /// A client has given up a request. Returns how many such requests now count as failures: only unsafe ones do, which get no witness.
-    pub(crate) fn note_lost(&mut self, gate: &Gate, path: PathKeys, is_safe: bool, begun: Instant, now: Instant) -> u32 {
-        if now.duration_since(begun) < LOST_AFTER {
-            return 0;
+    /// A client has given up a request.
+    pub(crate) fn note_lost(&mut self, path: PathKeys) {
+        if let Some(path) = self.watch(path) {
+            path.lost = path.lost.saturating_add(1);
         }
-        let Some(path) = self.watch(path) else { return 0 };
-        let count = path.lost.as_ref().map_or(0, |lost| lost.count) + 1;
-        let is_worse = !is_safe && !path.is_coarse && path.is_worse(gate, count, true);
-        let lost = path.lost.get_or_insert(LostRequests { since: begun, count: 0, reported: 0, is_safe });
-        lost.count = count;
-        if is_worse && now.duration_since(lost.since) >= HANG_AFTER { count - std::mem::replace(&mut lost.reported, count) } else { 0 }
     }
 
-    /// Whether a request for `path` should outlive its client, because only its end can tell a hang from a long poll.
+    /// Whether a request for `path` should outlive its client, because only its end can tell a hang from a slow response.
     pub(crate) fn needs_witness(&self, gate: &Gate, path: PathKeys) -> bool {
-        self.paths.get(&self.tag(path)).is_some_and(|path| path.needs_witness(gate, self.has_answered))
+        self.paths.get(&self.tag(path)).is_some_and(|path| path.is_worse(gate, path.lost))
     }
 
     /// Whether a path may hang, and further requests will tell.
     pub(crate) fn is_undecided(&self, gate: &Gate) -> bool {
-        self.paths.values().any(|path| {
-            let can_tell = path.lost.as_ref().is_some_and(|lost| lost.is_safe || !path.is_coarse);
-            let was_quick = path.delays(self.has_answered).is_some_and(|old| old.failed == 0);
-            can_tell && was_quick || path.needs_witness(gate, self.has_answered)
-        })
+        self.paths.values().any(|path| path.lost > 0 && path.is_worse(gate, path.lost.max(FAILURES_IN_A_ROW)))
     }
 }
 
 impl ComparedPath {
-    /// What unanswered requests are measured by. `None` if they prove nothing.
-    fn delays(&self, has_answered: bool) -> Option<Tally> {
-        (!self.is_coarse || !has_answered).then(|| self.old.map(PathRecord::delays).unwrap_or_default())
+    fn after(old: PathRecord) -> Self {
+        Self { old, ..Self::default() }
     }
 
-    /// Whether the delays of the old revision do not explain a row of `unanswered` requests.
-    fn is_worse(&self, gate: &Gate, unanswered: u32, has_answered: bool) -> bool {
-        self.delays(has_answered).is_some_and(|old| Tally { answered: unanswered, failed: unanswered }.exceeds(gate, old))
-    }
-
-    fn needs_witness(&self, gate: &Gate, has_answered: bool) -> bool {
-        self.lost.as_ref().is_some_and(|lost| lost.is_safe && self.is_worse(gate, lost.count, has_answered))
+    /// Whether the record of the old revision does not explain a row of `unanswered` requests.
+    fn is_worse(&self, gate: &Gate, unanswered: u32) -> bool {
+        Tally { answered: unanswered, failed: unanswered }.exceeds(gate, self.old.unanswered())
     }
 }
 
@@ -153,21 +124,31 @@ mod tests {
         Comparison::new(record.of(RevisionNumber(1)))
     }
 
+    /// `*` is a slug that never repeats. A healthy path of the same depth gets requests in between.
     #[test]
-    fn three_timeouts_show_a_hang_if_the_path_was_quick_or_nothing_is_answered() {
+    fn a_path_hangs_unless_the_old_revision_left_its_requests_unanswered() {
         let gate = RolloutSpec::usual().gate;
-        for (before, is_slow, has_answered, hangs) in [
-            ("/room/red", false, true, true),
-            ("/room/red", true, false, false),
-            ("/room/blue", false, true, false),
-            ("/room/blue", false, false, true),
-            ("/room/blue", true, false, false),
-            ("/", false, true, false),
-            ("/", false, false, true),
+        for (before, is_unanswered, asked, hangs) in [
+            ("/room/red", false, "/room/red", true),
+            ("/room/red", true, "/room/red", false),
+            ("/room/blue", false, "/room/red", true),
+            ("/room/blue", true, "/room/red", false),
+            ("/room/blue", false, "/room/*", true),
+            ("/room/blue", true, "/room/*", false),
+            ("/", true, "/room/red", true),
+            ("/", true, "/room/*", true),
         ] {
-            let mut comparison = Comparison { has_answered, ..after(&[before], Ending { has_failed: false, is_slow }) };
-            let shown = [(); 3].map(|()| comparison.note_timeout(&gate, get("/room/red")));
-            assert_eq!(shown, [false, false, hangs], "{before} {is_slow} {has_answered}");
+            let mut comparison = after(&[before], Ending { has_failed: false, is_unanswered });
+            let is_shown = ('a'..='j').any(|slug| {
+                let path = get(&asked.replace('*', &slug.to_string()));
+                comparison.note_success(get("/api/list"));
+                if !comparison.needs_witness(&gate, path) {
+                    comparison.note_lost(path);
+                    return false;
+                }
+                comparison.note_timeout(&gate, path)
+            });
+            assert_eq!((is_shown, comparison.is_undecided(&gate)), (hangs, hangs), "{before} {is_unanswered} {asked}");
         }
     }
 
@@ -175,8 +156,8 @@ mod tests {
     fn a_new_slug_inherits_the_failures_of_the_others() {
         let gate = RolloutSpec::usual().gate;
         for has_failed in [true, false] {
-            let mut comparison = after(&["/user/ada", "/user/bob"], Ending { has_failed, is_slow: false });
-            let excused = ["/user/cy", "/user/di", "/user/ed", "/orders"].map(|path| comparison.note_failure(&gate, get(path)));
+            let mut comparison = after(&["/user/ada", "/user/bob"], Ending { has_failed, is_unanswered: false });
+            let excused = ["/user/cy", "/user/di", "/user/di", "/orders"].map(|path| comparison.note_failure(&gate, get(path)));
             assert_eq!(excused, [has_failed, has_failed, has_failed, false]);
         }
     }

@@ -257,13 +257,8 @@ impl Counter {
     }
 
     /// The client of a request has left before the new revision answered.
-    pub(crate) fn note_lost(&self, path: PathKeys, is_safe: bool, begun: Instant, failure: FailedRequest) {
-        let (gate, counted) = (&self.shared.gate, &mut *self.lock());
-        let Some(comparison) = &mut counted.comparison else { return };
-        for _ in 0..comparison.note_lost(gate, path, is_safe, begun, Instant::now()) {
-            let answer = Answer::Unconfirmed { failure: failure.clone(), is_safe, was_counted: false };
-            self.change(&mut counted.evidence, |evidence| evidence.record(gate, path.own, answer));
-        }
+    pub(crate) fn note_lost(&self, path: PathKeys) {
+        self.lock().comparison.iter_mut().for_each(|comparison| comparison.note_lost(path));
     }
 
     /// Returns whether a revision that serves alone is shown to hang.
@@ -271,7 +266,7 @@ impl Counter {
         self.lock().comparison.as_mut().is_some_and(|comparison| comparison.note_timeout(&self.shared.gate, path))
     }
 
-    /// A permit for a safe request of the new revision to outlive its client, if that can show a hang.
+    /// A permit for a request of the new revision to outlive its client, if that can show a hang.
     pub(crate) fn admit_witness(&self, path: PathKeys) -> Option<OwnedSemaphorePermit> {
         let is_needed = self.lock().comparison.as_ref().is_some_and(|comparison| comparison.needs_witness(&self.shared.gate, path));
         is_needed.then(|| self.controls.clone().try_acquire_owned().ok()).flatten()

@@ -19,14 +19,13 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::future::Either;
 use http::{Response, StatusCode};
+use http_body::Body;
 use http_body_util::{BodyExt as _, Full};
 use model::Code;
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, timeout_at},
-};
+use tokio::time::{Instant, timeout_at};
 use tower::{Service, ServiceExt as _};
 
 use self::{
@@ -35,11 +34,12 @@ use self::{
 };
 use crate::{
     body::RequestBody,
-    error::{CallError, CallErrorKind, Retry},
+    error::{BoxError, CallError, CallErrorKind, Retry},
     limits::RECHECK_WAIT_MIN,
     refusal::Refusal,
     request::{Choice, Destination, MessageBody, RoutedRequest},
     response_body::GuestBody,
+    unattended::Continuation,
 };
 
 #[derive(Debug, Clone)]
@@ -50,7 +50,7 @@ pub(crate) struct Release<S> {
 impl<S, B> Service<RoutedRequest> for Release<S>
 where
     S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal, Future: Send> + Clone + Send + 'static,
-    B: Send + 'static,
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
     type Response = S::Response;
     type Error = Refusal;
@@ -65,9 +65,12 @@ where
         let inner = self.inner.clone();
         Either::Right(Box::pin(async move {
             let exchange = routed.exchange.clone();
-            let counter = choice.counter.as_ref().filter(|_| choice.is_new && choice.is_safe);
+            let counter = choice.counter.as_ref().filter(|_| choice.is_new);
             let response = match counter.and_then(|counter| counter.admit_witness(PathKeys::of(&exchange.method, exchange.uri.path()))) {
-                Some(permit) => serve_as_witness(inner, routed, *choice, permit).await?,
+                Some(permit) => {
+                    let continuation = Continuation::unnoticed(&routed.request, &exchange, routed.deadline);
+                    continuation.protect(async move { (serve(inner, routed, *choice).await, permit) }).await.0?
+                }
                 None => serve(inner, routed, *choice).await?,
             };
             response.body().endpoint().into_iter().for_each(|endpoint| exchange.set_endpoint(endpoint.clone()));
@@ -124,20 +127,6 @@ where
         return Ok(found);
     }
     reply
-}
-
-/// Runs the request until its response or its timeout, even if its client leaves.
-async fn serve_as_witness<S, B>(inner: S, routed: RoutedRequest, choice: Choice, permit: OwnedSemaphorePermit) -> Reply<B>
-where
-    S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal, Future: Send> + Clone + Send + 'static,
-    B: Send + 'static,
-{
-    let (abort, after) = (routed.exchange.connection.gateway.abort_all.clone(), routed.route.rule.timeout);
-    let task = tokio::spawn(async move {
-        let _permit = permit;
-        abort.run_until_cancelled(serve(inner, routed, choice)).await
-    });
-    task.await.ok().flatten().unwrap_or(Err(Refusal::Timeout { after }))
 }
 
 /// Whether the other revision may get a request after this `reply` of an upstream. No target gets what a target has

@@ -28,15 +28,15 @@ pub(crate) struct PathTag([u8; 3]);
 pub(crate) struct PathRecord {
     requests: u8,
     failed: u8,
-    slow: u8,
+    unanswered: u8,
 }
 
 /// How one request has ended.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ending {
     pub(crate) has_failed: bool,
-    /// It took long, or its client left before the response.
-    pub(crate) is_slow: bool,
+    /// It reached its timeout, or its client left before the response.
+    pub(crate) is_unanswered: bool,
 }
 
 struct Slot {
@@ -63,8 +63,9 @@ impl TrackRecord {
         let known = read().find(|(_, slot)| slot.revision == revision && slot.tag == tag).map(|(bits, slot)| (bits, slot.record));
         let (bits, record) = known.unwrap_or_else(|| {
             // Paths that are asked for once must not displace what excuses the next revision.
-            let worth =
-                |Slot { revision: other, record, .. }: &Slot| (*other == revision, record.failed > 0 || record.slow > 0, record.requests);
+            let worth = |Slot { revision: other, record, .. }: &Slot| {
+                (*other == revision, record.failed > 0 || record.unanswered > 0, record.requests)
+            };
             (read().min_by_key(|(_, slot)| worth(slot)).expect("a set has slots").0, PathRecord::default())
         });
         bits.store(Slot { revision, tag, record: record.with(ending) }.to_bits(), Relaxed);
@@ -89,9 +90,9 @@ impl PathRecord {
         Tally { answered: self.requests.into(), failed: self.failed.into() }
     }
 
-    /// With the slow requests as `failed`.
-    pub(crate) fn delays(self) -> Tally {
-        Tally { answered: self.requests.into(), failed: self.slow.into() }
+    /// With the unanswered requests as `failed`.
+    pub(crate) fn unanswered(self) -> Tally {
+        Tally { answered: self.requests.into(), failed: self.unanswered.into() }
     }
 
     /// Halved when it is full.
@@ -100,21 +101,21 @@ impl PathRecord {
         Self {
             requests: self.requests / divisor + 1,
             failed: self.failed / divisor + u8::from(ending.has_failed),
-            slow: self.slow / divisor + u8::from(ending.is_slow),
+            unanswered: self.unanswered / divisor + u8::from(ending.is_unanswered),
         }
     }
 }
 
 impl Slot {
     fn from_bits(bits: u64) -> Self {
-        let [low, high, tag @ .., requests, failed, slow] = bits.to_le_bytes();
-        Self { revision: u16::from_le_bytes([low, high]), tag: PathTag(tag), record: PathRecord { requests, failed, slow } }
+        let [low, high, tag @ .., requests, failed, unanswered] = bits.to_le_bytes();
+        Self { revision: u16::from_le_bytes([low, high]), tag: PathTag(tag), record: PathRecord { requests, failed, unanswered } }
     }
 
     fn to_bits(&self) -> u64 {
         let ([low, high], [first, second, third]) = (self.revision.to_le_bytes(), self.tag.0);
-        let PathRecord { requests, failed, slow } = self.record;
-        u64::from_le_bytes([low, high, first, second, third, requests, failed, slow])
+        let PathRecord { requests, failed, unanswered } = self.record;
+        u64::from_le_bytes([low, high, first, second, third, requests, failed, unanswered])
     }
 }
 
@@ -125,16 +126,16 @@ mod tests {
     #[test]
     fn keeps_the_recent_shares_of_a_path_among_many_others() {
         let (record, one, two) = (TrackRecord::default(), RevisionNumber(1), RevisionNumber(2));
-        let (orders, quick) = (PathKeys::of(&http::Method::POST, "/orders"), Ending { has_failed: false, is_slow: false });
+        let (orders, quick) = (PathKeys::of(&http::Method::POST, "/orders"), Ending { has_failed: false, is_unanswered: false });
         for number in 0..4_000 {
-            record.record(one, orders, Ending { has_failed: number < 1_000 || number % 4 == 0, is_slow: false });
+            record.record(one, orders, Ending { has_failed: number < 1_000 || number % 4 == 0, is_unanswered: false });
         }
         for letter in ('\u{100}'..).take(10 * RECORDED_PATHS_MAX) {
             record.record(one, PathKeys::of(&http::Method::GET, &format!("/{letter}")), quick);
         }
         let kept = record.of(one)[&PathTag::of(orders)];
         let Tally { answered, failed } = kept.failures();
-        assert!(answered >= 128 && failed.abs_diff(answered / 4) <= 2 && kept.delays().failed == 0, "{kept:?}");
+        assert!(answered >= 128 && failed.abs_diff(answered / 4) <= 2 && kept.unanswered().failed == 0, "{kept:?}");
         assert_eq!((record.of(one).len(), record.of(two).len()), (RECORDED_PATHS_MAX, 0));
     }
 }

@@ -64,7 +64,6 @@ async fn check(cases: &[(&str, &[Call], &[Call])], expected: Verdict) {
 #[tokio::test(start_paused = true)]
 async fn a_revision_that_does_worse_than_the_old_one_is_suspect() {
     let cases: &[(&str, &[Call], &[Call])] = &[
-        ("writes hang beside reads", &[("POST", QUICK, 1_000)], &[("GET", QUICK, 1_000), ("POST", ENDLESS, 1_000)]),
         ("writes fail", &[("POST", QUICK, 3_000)], &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)]),
         ("writes without a record fail", &[], &[("GET", QUICK, 3_000), ("POST", BROKEN, 3_000)]),
     ];
@@ -72,11 +71,16 @@ async fn a_revision_that_does_worse_than_the_old_one_is_suspect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revision_whose_reads_reach_their_timeout_is_bad() {
+async fn a_revision_whose_requests_reach_their_timeout_is_bad() {
     let cases: &[(&str, &[Call], &[Call])] = &[
         ("reads hang", &[("GET", QUICK, 3_000)], &[("GET", ENDLESS, 3_000)]),
         ("reads hang beside writes", &[("GET", QUICK, 3_000)], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
+        ("writes hang beside reads", &[("POST", QUICK, 1_000)], &[("GET", QUICK, 1_000), ("POST", ENDLESS, 1_000)]),
+        ("a slow path hangs", &[("GET", SLOW, 9_000)], &[("GET", ENDLESS, 9_000)]),
+        ("clients leave very soon", &[("GET", QUICK, 300)], &[("GET", ENDLESS, 300)]),
         ("nothing is answered, without a record", &[], &[("GET", ENDLESS, 3_000)]),
+        ("a hang or an endless poll beside another path, without a record", &[], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
+        ("the same for writes", &[], &[("GET", QUICK, 3_000), ("POST", ENDLESS, 3_000)]),
     ];
     check(cases, Verdict::Bad).await;
 }
@@ -89,8 +93,9 @@ async fn a_revision_that_does_no_worse_passes() {
         ("slow, with clients that leave", &[("GET", SLOW, 9_000)], &[("GET", SLOW, 3_000)]),
         ("the same without a record", &[], &[("GET", SLOW, 3_000)]),
         ("endless polls", &[("GET", ENDLESS, 9_000), ("POST", ENDLESS, 9_000)], &[("GET", ENDLESS, 9_000), ("POST", ENDLESS, 9_000)]),
-        ("new polls", &[("GET", "Status: 404", 3_000)], &[("GET", "Wait-Ms: 15000", 3_000), ("POST", ENDLESS, 3_000)]),
-        ("a new endless poll beside another path", &[], &[("POST", QUICK, 3_000), ("GET", ENDLESS, 3_000)]),
+        ("new polls", &[("GET", "Status: 404", 3_000)], &[("GET", "Wait-Ms: 15000", 3_000), ("POST", "Wait-Ms: 15000", 3_000)]),
+        ("a write that now waits for data", &[("POST", QUICK, 3_000)], &[("POST", "Wait-Ms: 15000", 3_000)]),
+        ("healthy, without a record", &[], &[("GET", QUICK, 3_000), ("POST", QUICK, 3_000)]),
         ("a poll that had data before", &[("GET", QUICK, 3_000)], &[("GET", "Wait-Ms: 15000", 3_000)]),
         ("clients that leave at once", &[("GET", QUICK, 3_000)], &[("GET", SLOW, 300)]),
         ("some clients leave", &[("GET", QUICK, 3_000)], &[("GET", SLOW, 3_000), ("GET", SLOW, 3_000), ("GET", QUICK, 3_000)]),
