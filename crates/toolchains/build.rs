@@ -6,12 +6,20 @@ use std::{env, fs, io, path::Path};
 const JAVASCRIPT: [&str; 5] = ["package.json", "package-lock.json", "tsconfig.json", "build", "runtime"];
 const PYTHON: [&str; 4] = ["requirements.txt", "wit", "builder", "sandbox"];
 const GO: [&str; 2] = ["glue", "adapt"];
-const RECIPES: [&str; 6] =
-    ["engine", "recipes/__init__.py", "recipes/workshop", "recipes/javascript", "recipes/python_base", "recipes/python_packages"];
+const RUST: [&str; 1] = ["crates"];
+const RECIPES: [&str; 7] = [
+    "engine",
+    "recipes/__init__.py",
+    "recipes/c_compiler.py",
+    "recipes/workshop",
+    "recipes/javascript",
+    "recipes/python_base",
+    "recipes/python_packages",
+];
 
 fn main() -> io::Result<()> {
     let out = env::var_os("OUT_DIR").ok_or_else(|| io::Error::other("cargo sets OUT_DIR"))?;
-    for (language, names) in [("javascript", &JAVASCRIPT[..]), ("python", &PYTHON), ("go", &GO)] {
+    for (language, names) in [("javascript", &JAVASCRIPT[..]), ("python", &PYTHON), ("go", &GO), ("rust", &RUST)] {
         fs::write(Path::new(&out).join(format!("{language}.rs")), toolchain(language, names)?)?;
     }
     fs::write(Path::new(&out).join("recipes.rs"), toolchain(".", &RECIPES)?)

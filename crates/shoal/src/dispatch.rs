@@ -53,7 +53,7 @@ enum Command {
     Init(init::InitArgs),
     /// Run the build commands of the components.
     Build(build::BuildArgs),
-    /// Turn a Node.js, Python or Go program into a component.
+    /// Turn a Node.js, Python, Go or Rust program into a component.
     Componentize(componentize::ComponentizeArgs),
     /// List, install or build the engines for JavaScript and Python.
     Engines(engines::EnginesArgs),

@@ -64,6 +64,14 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Writes a component. `shoal dev` must never read half of it.
+pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let partial = path.with_extension("partial");
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    fs::write(&partial, content)?;
+    fs::rename(partial, path)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,7 +21,7 @@ use self::{
     installation::{Installation, TESTED_ADVICE},
     overlay::Overlay,
 };
-use crate::{error::Error, progress::Progress};
+use crate::{cache::replace, error::Error, progress::Progress};
 
 /// Package os brings the exports of the component, so a program that does not use it gets this file.
 const IMPORTS_OF_MAIN: (&str, &str) = ("shoal_imports.go", "package main\n\nimport _ \"os\"\n");
@@ -78,12 +78,4 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
 
 async fn output_of(command: Command) -> anyhow::Result<Output> {
     tokio::process::Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await.context("starting Go")
-}
-
-/// `shoal dev` must never read half a component.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let partial = path.with_extension("partial");
-    fs::create_dir_all(path.parent().unwrap_or(path))?;
-    fs::write(&partial, content)?;
-    fs::rename(partial, path)
 }

@@ -10,6 +10,7 @@ pub enum Language {
     Go,
     Javascript,
     Python,
+    Rust,
 }
 
 impl Language {
@@ -20,17 +21,26 @@ impl Language {
         if has_extension(entry, "py") || names_application || path.join("__init__.py").is_file() {
             return Self::Python;
         }
-        let has_go_files = fs::read_dir(path).into_iter().flatten().flatten().any(|file| has_extension(&file.path(), "go"));
-        if has_go_files || has_extension(entry, "go") { Self::Go } else { Self::Javascript }
+        let has_go_files = fs::read_dir(&path).into_iter().flatten().flatten().any(|file| has_extension(&file.path(), "go"));
+        if has_go_files || has_extension(entry, "go") {
+            return Self::Go;
+        }
+        let is_cargo = has_extension(entry, "rs") || entry.ends_with("Cargo.toml") || path.join("Cargo.toml").is_file();
+        if is_cargo { Self::Rust } else { Self::Javascript }
     }
 
-    /// The language of the server in `project`. Projects in Python and Go often have a package.json for their pages.
+    /// The language of the server in `project`. Projects in other languages often have a package.json for their pages, and a
+    /// Cargo.toml without src/main.rs may describe an extension for Python or Node.js.
     pub fn of_project(project: &Path) -> Self {
         let package = fs::read(project.join("package.json")).unwrap_or_default();
         let package = model::syntax::text::decode_lossy(&package);
+        let (is_python, runs_node) = (PYTHON_PROJECT.iter().any(|name| project.join(name).is_file()), package.contains("\"node "));
+        let is_extension = (is_python || runs_node) && !project.join("src/main.rs").is_file();
         if project.join("go.mod").is_file() {
             Self::Go
-        } else if PYTHON_PROJECT.iter().any(|name| project.join(name).is_file()) && !package.contains("\"node ") {
+        } else if project.join("Cargo.toml").is_file() && !is_extension {
+            Self::Rust
+        } else if is_python && !runs_node {
             Self::Python
         } else {
             Self::Javascript
@@ -53,7 +63,11 @@ mod tests {
         fs::write(project.path().join("a:b.js"), "").unwrap();
         fs::create_dir(project.path().join("shop")).unwrap();
         fs::write(project.path().join("shop/__init__.py"), "").unwrap();
+        fs::create_dir(project.path().join("api")).and_then(|()| fs::write(project.path().join("api/Cargo.toml"), "")).unwrap();
         for (entry, expected) in [
+            ("api", Language::Rust),
+            ("api/Cargo.toml", Language::Rust),
+            ("src/bin/api.rs", Language::Rust),
             (".", Language::Go),
             ("main.go", Language::Go),
             ("src/app.py", Language::Python),

@@ -1,8 +1,9 @@
-//! Turns programs in JavaScript, Python and Go into components, on the user's machine. Nodes do not use this crate.
+//! Turns programs in JavaScript, Python, Go and Rust into components, on the user's machine. Nodes do not use this crate.
 //!
 //! The runtimes of the languages are in the directories beside `src/`. The `shoal` binary carries their sources, and unpacks them into the user's cache.
 //! Their compiled parts are the [`engines`], which the binary does not contain.
 
+mod authorities;
 mod cache;
 pub mod engines;
 mod error;
@@ -11,6 +12,7 @@ pub mod javascript;
 mod language;
 mod progress;
 pub mod python;
+pub mod rust;
 mod unsupported;
 
 pub use cache::is_installed;

@@ -29,6 +29,7 @@ impl Language {
             Self::Go => include_str!("../go/unsupported.json"),
             Self::Javascript => include_str!("../javascript/build/unsupported.json"),
             Self::Python => include_str!("../python/builder/unsupported.json"),
+            Self::Rust => include_str!("../rust/unsupported.json"),
         };
         serde_json::from_str(list).expect("the lists are valid, as a test of `init` checks")
     }

@@ -1,4 +1,4 @@
-//! `shoal componentize`: turns a program for Node.js, Python or Go into a component. The toolchains do the work.
+//! `shoal componentize`: turns a program for Node.js, Python, Go or Rust into a component. The toolchains do the work.
 
 use std::{
     io,
@@ -22,7 +22,7 @@ use crate::{
 
 #[derive(Debug, Args, Serialize)]
 pub struct ComponentizeArgs {
-    /// The file that Node.js or Python would run, a Python application as `MODULE:NAME`, or the directory of a Go main package.
+    /// The file that Node.js or Python would run, a Python application as `MODULE:NAME`, the directory of a Go main package or a Cargo package, or the source file of a Rust binary.
     #[arg(value_name = "ENTRY")]
     entry: PathBuf,
     /// The component to write. It can be the source of an App or of a Job.
@@ -43,6 +43,10 @@ pub struct ComponentizeArgs {
     /// Python: also install this package, such as an optional database driver; can be repeated.
     #[arg(long = "with", value_name = "PACKAGE")]
     packages: Vec<String>,
+    /// Rust: also turn on these features of the package: `postgres,metrics`.
+    #[arg(long, value_name = "FEATURES", value_delimiter = ',')]
+    #[serde(skip)]
+    features: Vec<String>,
 }
 
 pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
@@ -55,14 +59,21 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         let message = format!("--with is for Python, and {} is {language:?}", args.entry.display());
         return Err(Failure::usage(message, "remove --with, and add the package to the dependencies of the project"));
     }
-    if language == Language::Go && args.preload {
-        let message = format!("--preload is for JavaScript and Python, and {} is Go", args.entry.display());
-        return Err(Failure::usage(message, "remove --preload; a Go program runs `main` in each sandbox"));
+    if language != Language::Rust && !args.features.is_empty() {
+        return Err(Failure::usage(format!("--features is for Rust, and {} is {language:?}", args.entry.display()), "remove --features"));
+    }
+    if matches!(language, Language::Go | Language::Rust) && args.preload {
+        let message = format!("--preload is for JavaScript and Python, and {} is {language:?}", args.entry.display());
+        return Err(Failure::usage(message, format!("remove --preload; a {language:?} program runs `main` in each sandbox")));
     }
     let progress = |line: &str| session.terminal.hint(line);
     let mut builder = Command::from(match language {
         Language::Go => {
             return toolchains::go::componentize(&args.entry, &args.to, &progress).await.map(|()| Exit::Done).map_err(Failure::from);
+        }
+        Language::Rust => {
+            let built = toolchains::rust::componentize(&args.entry, &args.features, &args.to, &progress);
+            return built.map(|()| Exit::Done).map_err(Failure::from);
         }
         Language::Javascript => toolchains::javascript::builder(&progress, &download_progress(&session.terminal)).await?,
         Language::Python => toolchains::python::builder(&progress, &download_progress(&session.terminal)).await?,

@@ -46,6 +46,16 @@ pub fn python_variables(store: &Store) -> Result<[(&'static str, PathBuf); 4], E
     ])
 }
 
+/// The directory with `clang` and `ar` for WASI. The first call downloads them.
+pub fn c_compiler() -> Result<PathBuf, Error> {
+    let (store, mut command) = (Store::open()?, python().into_std());
+    command.args(["-B", "-E", "-s", "-m", "recipes.c_compiler"]).arg(work_directory(&store)).current_dir(sources(&store)?);
+    let output = command.stderr(Stdio::inherit()).output().ok().filter(|output| output.status.success());
+    let help = "it needs Python 3.10 or later with pip or venv; or name your own compiler in CC_wasm32_wasip2";
+    let output = output.ok_or_else(|| Error::new("a crate needs a C compiler, which cannot be installed", help))?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim_end().into())
+}
+
 fn python() -> Command {
     let mut command = Command::new("python3");
     command.stdin(Stdio::null()).kill_on_drop(true);

@@ -13,7 +13,10 @@ pub use self::{
     install::{install, install_default},
     store::Store,
 };
-pub(crate) use self::{build::python_variables, recipe::Recipe};
+pub(crate) use self::{
+    build::{c_compiler, python_variables},
+    recipe::Recipe,
+};
 use crate::{
     error::Error,
     progress::{Download, Progress},

@@ -8,7 +8,6 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use data_encoding::BASE64;
 use model::id::Digest;
 use serde::Deserialize;
 
@@ -145,9 +144,7 @@ impl Patch {
 
 /// A file of Go with Mozilla's root certificates.
 fn authorities() -> String {
-    let block = |certificate: &[u8]| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(certificate));
-    let blocks: String = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|certificate| block(certificate)).collect();
-    format!("package x509\n\nconst shoalAuthorities = `{blocks}`\n")
+    format!("package x509\n\nconst shoalAuthorities = `{}`\n", crate::authorities::as_pem())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::Value;
-use toolchains::Language;
+use toolchains::{Language, rust::Workspace};
 
 use super::project::read_text;
 
@@ -35,12 +35,13 @@ pub struct Dependency {
     pub is_native_addon: bool,
 }
 
-/// For JavaScript, only the direct dependencies of a production install. Python's names are normalized.
+/// For JavaScript and Rust, only the direct dependencies of a production install. Python's names are normalized.
 pub fn of(project: &Path, language: Language) -> BTreeMap<String, Dependency> {
     match language {
         Language::Go => of_go(&read(project, "go.mod")),
         Language::Javascript => of_javascript(project),
         Language::Python => of_python(project),
+        Language::Rust => of_rust(project),
     }
 }
 
@@ -70,6 +71,12 @@ fn of_go(module: &str) -> BTreeMap<String, Dependency> {
         _ => path.to_owned(),
     };
     requirements.map(|(path, _)| (without_major(path), Dependency::default())).collect()
+}
+
+/// The build checks the indirect dependencies.
+fn of_rust(project: &Path) -> BTreeMap<String, Dependency> {
+    let programs = Workspace::around(project).map(|workspace| workspace.programs).unwrap_or_default();
+    programs.into_iter().flat_map(|program| program.dependencies).map(|name| (name, Dependency::default())).collect()
 }
 
 fn of_javascript(project: &Path) -> BTreeMap<String, Dependency> {

@@ -11,7 +11,7 @@ const SECRET_PARTS: [&str; 8] = ["PASS", "PW", "PWD", "KEYS", "AUTH", "SALT", "D
 const SECRET_WORDS: [&str; 7] = ["SECRET", "PASSW", "PASSPHRASE", "TOKEN", "CREDENTIAL", "WEBHOOK", "AUTHORIZATION"];
 
 /// The starts of names that configure the image, its tools or its addresses, and not the program.
-const OF_THE_IMAGE: [&str; 20] = [
+const OF_THE_IMAGE: [&str; 22] = [
     "PATH=",
     "HOME=",
     "LANG=",
@@ -31,6 +31,8 @@ const OF_THE_IMAGE: [&str; 20] = [
     "GOARCH=",
     "GOPATH=",
     "CGO_",
+    "CARGO_",
+    "RUSTUP_",
     "HOST=",
 ];
 

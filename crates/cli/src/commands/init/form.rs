@@ -52,9 +52,10 @@ impl Form {
     }
 
     /// The `reuse` and `scale` lines of the component, with their comments.
-    pub fn settings(&self, language: Language) -> String {
+    pub fn settings(&self, language: Language) -> Vec<String> {
         let (several, single) = match language {
             Language::Python => ("mode: serial, sandboxes: 4", "mode: serial, sandboxes: 1"),
+            Language::Rust => ("sandboxes: 2, maxConcurrent: 50", "sandboxes: 1, maxConcurrent: 1000"),
             Language::Go | Language::Javascript => {
                 ("mode: concurrent, sandboxes: 2, maxConcurrent: 50", "mode: concurrent, sandboxes: 1, maxConcurrent: 100")
             }
@@ -67,7 +68,7 @@ impl Form {
                 "scale: {replicas: 1}".to_owned(),
             ]
         };
-        let lines = match self {
+        match self {
             Self::OneProcess => one_process("`keepRunning`, write `scale: {min: 0, max: 100}`"),
             Self::WithVolume(_) => one_process("`volume`, `rollout` and `keepRunning`, raise `replicas`"),
             Self::Stateless(_) => vec![
@@ -75,8 +76,7 @@ impl Form {
                 "# state in memory or runs timers, set `sandboxes: 1` and `keepRunning: true`, and add `scale: {replicas: 1}`.".to_owned(),
                 format!("reuse: {{{several}, maxRequests: 0}}"),
             ],
-        };
-        lines.join("\n      ")
+        }
     }
 
     /// The `rollout` line of the app, with its comment.

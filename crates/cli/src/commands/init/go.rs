@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use model::id::Name;
-use serde_json::json;
 use toolchains::Language;
 
 use super::{
     dockerfile,
-    form::Form,
+    manifest::Server,
     project::{Source, files_with, names_in, read_text, shell_word, watch_list},
 };
 use crate::failure::Failure;
@@ -22,7 +20,7 @@ const OUTPUTS: [&str; 3] = ["bin", "dist", "tmp"];
 /// Which of several programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
+pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
     let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
     // A program that does not read it would listen on another port than the node expects.
@@ -33,16 +31,13 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
     if reads_port {
         env.entry("PORT".to_owned()).or_insert_with(|| "8080".to_owned());
     }
-    Ok(format!(
-        include_str!("../../../templates/go/existing.yaml"),
-        name = name,
-        rollout = form.rollout(),
-        reuse = form.settings(Language::Go),
-        command = json!(format!("shoal componentize {}", shell_word(&entry))),
-        watch = watched(directory),
-        files = files.map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
-        env = json!(env),
-    ))
+    Ok(Server {
+        command: format!("shoal componentize {}", shell_word(&entry)),
+        watch: watched(directory),
+        directories: Some(files.map(str::to_owned).collect()),
+        env,
+        ..Server::default()
+    })
 }
 
 /// `build.watch`. A usual output directory is a source if the program embeds it, or if it has Go files.
@@ -95,6 +90,8 @@ fn is_main_package(directory: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use serde_json::json;
 
     use super::*;
 

@@ -7,14 +7,14 @@ use std::{
 };
 
 use anyhow::Context as _;
-use model::id::Name;
-use serde_json::{Value, json};
+use serde_json::Value;
 use toolchains::Language;
 
 use super::{
     dockerfile,
     form::Form,
     frameworks::{self, Framework},
+    manifest::{Resources, Server},
     project::{self, read_text, shell_word},
 };
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ const OUTPUTS: [&str; 4] = ["build", "dist", "out", "coverage"];
 const SOURCES: [&str; 9] =
     ["*.[jt]s", "*.[cm][jt]s", "*.[jt]sx", "*.html", "*.vue", "package*.json", "tsconfig*.json", "*.lock", "*-lock.yaml"];
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
+pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Server, Failure> {
     let text = fs::read(directory.join("package.json"))
         .and_then(|bytes| Ok(model::syntax::text::decode(bytes)?))
         .context("reading package.json")?;
@@ -63,18 +63,18 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
     let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
-    let args = (!args.is_empty()).then(|| format!("\n      args: {}", json!(args)));
-    Ok(format!(
-        include_str!("../../../templates/javascript/existing.yaml"),
-        name = name,
-        rollout = form.rollout(),
-        reuse = form.settings(Language::Javascript),
-        command = json!(command),
-        watch = project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
-        files = files.iter().map(|name| format!("{{from: ./{name}, to: /app/{name}}}")).collect::<Vec<_>>().join(", "),
-        env = json!(env),
-        args = args.unwrap_or_default(),
-    ))
+    Ok(Server {
+        command,
+        watch: project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
+        resources: Some(Resources {
+            comment: "These limits also apply to the start of the program. Argon2 alone can take 64Mi.",
+            limits: "memory: 192Mi, cpuTime: 20s, queue: {wait: 20s}".to_owned(),
+        }),
+        directories: Some(files.into_iter().map(str::to_owned).collect()),
+        env,
+        args,
+        ..Server::default()
+    })
 }
 
 /// What cannot reach the component, or is written by its build. The directories in `files` are watched, because code may import from them.
@@ -203,8 +203,12 @@ fn is_compiled(entry: &str, directory: &Path, package: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::input::documents::{Documents, FileArgs};
+    use serde_json::json;
+
+    use super::{
+        super::manifest::{Storage, load},
+        *,
+    };
 
     fn command(package: &str, files: &[&str]) -> Option<String> {
         let project = tempfile::tempdir().unwrap();
@@ -220,10 +224,8 @@ mod tests {
             };
             fs::write(path, text).unwrap();
         }
-        let path = project.path().join("app.yaml");
-        fs::write(&path, manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).ok()?).unwrap();
-        let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
-        let build = documents.apps[0].app.spec.components.values().next()?.build.as_ref()?;
+        let server = server(project.path(), None, &Form::OneProcess).ok()?;
+        let build = load(project.path(), Language::Javascript, &server, &Storage::default()).pop()?.build?;
         Some(build.command.strip_prefix("shoal componentize ")?.to_owned())
     }
 
@@ -241,7 +243,7 @@ mod tests {
             fs::create_dir(project.path().join(top)).unwrap();
             fs::write(project.path().join(file), "").unwrap();
             fs::write(project.path().join("package.json"), json!({"scripts": {"build": build}}).to_string()).unwrap();
-            let text = manifest(project.path(), &"shop".parse().unwrap(), Some(start.to_owned()), &Form::OneProcess).ok().unwrap();
+            let text = server(project.path(), Some(start.to_owned()), &Form::OneProcess).ok().unwrap().watch.to_string();
             assert_eq!(!text.contains(&format!("\"!{top}\"")), is_watched, "{file}: {text}");
         }
     }

@@ -1,4 +1,4 @@
-//! `shoal init`: writes the app.yaml for the project of Node.js, Python or Go in this directory. Never overwrites a file.
+//! `shoal init`: writes the app.yaml for the project of Node.js, Python, Go or Rust in this directory. Never overwrites a file.
 
 mod dependencies;
 mod django;
@@ -7,8 +7,10 @@ mod form;
 mod frameworks;
 mod go;
 mod javascript;
+mod manifest;
 mod project;
 mod python;
+mod rust;
 mod stored_files;
 mod verdict;
 
@@ -21,6 +23,7 @@ use toolchains::Language;
 
 use self::{
     form::Form,
+    manifest::Manifest,
     stored_files::{Scope, StoredFiles},
     verdict::Verdict,
 };
@@ -111,8 +114,8 @@ fn language_of(directory: &Path, args: &InitArgs) -> Result<Language, Failure> {
         None => Language::of_project(directory),
     };
     if language == Language::Javascript && !directory.join("package.json").exists() {
-        let help = "run this command in a Node.js, Python or Go project, or create a project with `shoal new`";
-        return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml or go.mod", help));
+        let help = "run this command in a Node.js, Python, Go or Rust project, or create a project with `shoal new`";
+        return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml, go.mod or Cargo.toml", help));
     }
     Ok(language)
 }
@@ -148,11 +151,13 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
         None if args.stateless => Form::Stateless("it is declared stateless".to_owned()),
         None => Form::of_project(directory, language),
     };
-    let text = match language {
-        Language::Go => go::manifest(directory, &name, args.entry.clone(), &form),
-        Language::Javascript => javascript::manifest(directory, &name, args.entry.clone(), &form),
-        Language::Python => python::manifest(directory, &name, args.entry.clone(), &form),
+    let server = match language {
+        Language::Go => go::server(directory, args.entry.clone()),
+        Language::Javascript => javascript::server(directory, args.entry.clone(), &form),
+        Language::Python => python::server(directory, args.entry.clone(), &form),
+        Language::Rust => rust::server(directory, args.entry.clone(), &form),
     }?;
+    server.hint.iter().for_each(|hint| session.terminal.hint(hint));
     session.terminal.hint(form.summary(language));
     let omitted = dockerfile::environment(directory).omitted.join(", ");
     if !omitted.is_empty() {
@@ -160,10 +165,10 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
             "the Dockerfile has secrets, paths or computed values in {omitted}; add what the app needs as `secrets` or `env`"
         ));
     }
-    let (text, hints) = match stored {
-        Some(stored) => stored.add_to(&text, directory, &name),
-        None => stored_files::add_read_only_databases(&text, directory, language),
+    let (storage, hints) = match stored {
+        Some(stored) => stored.storage(&server, directory, &name),
+        None => stored_files::read_only_databases(&server, directory, language),
     };
     hints.iter().for_each(|hint| session.terminal.hint(hint));
-    Ok(text)
+    Ok(Manifest { name: &name, language, form: &form, server: &server, storage: &storage }.render())
 }

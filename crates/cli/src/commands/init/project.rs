@@ -9,7 +9,8 @@ use std::{
 use toolchains::Language;
 
 /// Directories with dependencies, build outputs, tests, tools and code for browsers.
-const SKIPPED: [&str; 20] = [
+const SKIPPED: [&str; 21] = [
+    "target",
     "node_modules",
     "vendor",
     "build",
@@ -57,6 +58,7 @@ pub fn sources(project: &Path, language: Language) -> Vec<Source> {
         Language::Go => &[".go"],
         Language::Javascript => &[".js", ".ts", ".mjs", ".mts", ".cjs"],
         Language::Python => &[".py"],
+        Language::Rust => &[".rs"],
     };
     files_with(project, extensions)
 }

@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use model::id::Name;
-use serde_json::json;
 use toolchains::Language;
 
 use super::{
     dependencies, dockerfile,
     form::Form,
+    manifest::{Resources, Server},
     project::{self, SERVERS, read_text, shell_word},
     verdict,
 };
@@ -36,7 +35,7 @@ struct Start {
     settings: BTreeMap<String, String>,
 }
 
-pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &Form) -> Result<String, Failure> {
+pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Server, Failure> {
     let Start { application, settings } =
         COMMAND_FILES.iter().find_map(|file| start_in(&read_text(directory.join(file)).ok()?)).unwrap_or_default();
     let settings: BTreeMap<_, _> =
@@ -46,16 +45,16 @@ pub fn manifest(directory: &Path, name: &Name, entry: Option<String>, form: &For
     let package_file = format!("{}/__init__.py", entry.trim_end_matches('/'));
     let entry = if directory.join(&package_file).is_file() { package_file } else { entry };
     let unwatched: Vec<_> = OUTPUTS.into_iter().map(str::to_owned).chain(project::database_patterns()).collect();
-    Ok(format!(
-        include_str!("../../../templates/python/existing.yaml"),
-        name = name,
-        rollout = form.rollout(),
-        reuse = form.settings(Language::Python),
-        command = json!(format!("shoal componentize {}{}{}", shell_word(&entry), unlisted_packages(directory), form.preload_flag())),
-        watch = project::watch_list(directory, &SOURCES, &unwatched),
-        memory = memory_limits(directory),
-        env = json!(settings),
-    ))
+    Ok(Server {
+        command: format!("shoal componentize {}{}{}", shell_word(&entry), unlisted_packages(directory), form.preload_flag()),
+        watch: project::watch_list(directory, &SOURCES, &unwatched),
+        resources: Some(Resources {
+            comment: "These limits also apply to the import of the program.",
+            limits: format!("{}, reserve: 128Mi, cpuTime: 20s, queue: {{wait: 20s}}", memory_limits(directory)),
+        }),
+        env: settings,
+        ..Server::default()
+    })
 }
 
 /// The flags that install the frameworks of a project without any list of packages, such as a new project of Django.
@@ -131,8 +130,10 @@ fn only_application(directory: &Path) -> Option<String> {
 mod tests {
     use std::fs;
 
-    use super::*;
-    use crate::input::documents::{Documents, FileArgs};
+    use super::{
+        super::manifest::{Storage, load},
+        *,
+    };
 
     #[test]
     fn the_command_of_a_server_names_the_application_and_its_settings() {
@@ -150,13 +151,10 @@ mod tests {
 
     #[test]
     fn a_project_with_argon2_gets_memory_for_its_hashes() {
-        for (hasher, limit) in [("PBKDF2PasswordHasher", "{memory: 192Mi,"), ("Argon2PasswordHasher", "{memory: 320Mi,")] {
+        for (hasher, limit) in [("PBKDF2PasswordHasher", "memory: 192Mi,"), ("Argon2PasswordHasher", "memory: 320Mi,")] {
             let project = tempfile::tempdir().unwrap();
             fs::write(project.path().join("app.py"), format!("PASSWORD_HASHERS = ['{hasher}']")).unwrap();
-            assert!(
-                manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).is_ok_and(|text| text.contains(limit)),
-                "{hasher}"
-            );
+            assert!(memory_limits(project.path()).starts_with(limit), "{hasher}");
         }
     }
 
@@ -176,12 +174,8 @@ mod tests {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, manage).unwrap();
             }
-            let build = manifest(project.path(), &"shop".parse().unwrap(), None, &Form::OneProcess).ok().and_then(|text| {
-                let path = project.path().join("app.yaml");
-                fs::write(&path, text).unwrap();
-                let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
-                documents.apps[0].app.spec.components.values().next()?.build.clone()
-            });
+            let server = server(project.path(), None, &Form::OneProcess).ok();
+            let build = server.and_then(|server| load(project.path(), Language::Python, &server, &Storage::default()).pop()?.build);
             assert_eq!(build.as_ref().and_then(|build| build.command.strip_prefix("shoal componentize ")), expected);
             assert!(build.is_none_or(|build| ["*.py", "*/", "*.lock"].iter().all(|one| build.watch.contains(&(*one).to_owned()))));
         }

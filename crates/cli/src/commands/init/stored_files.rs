@@ -11,10 +11,12 @@ use model::{
     manifest::{DATABASE_SUFFIXES, keeps_data_in_tmp},
     problem::Problem,
 };
-use serde_json::json;
 use toolchains::Language;
 
-use super::project::{Source, code_lines, names_in, shell_word, sources};
+use super::{
+    manifest::{Server, Storage},
+    project::{self, Source, code_lines, names_in, shell_word},
+};
 use crate::failure::Failure;
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
@@ -82,34 +84,13 @@ impl StoredFiles {
         Some(Self { evidence: evidence?, paths, has_django_database })
     }
 
-    /// Adds the Volume, and Django's migration Job, to the manifest of an App that `init` has written. Also returns hints for the user.
-    pub fn add_to(&self, app: &str, directory: &Path, name: &Name) -> (String, Vec<String>) {
-        let field = |key: &str| app.lines().find_map(|line| line.trim_start().strip_prefix(key)?.strip_prefix(": ")).unwrap_or_default();
-        let packaged: Vec<_> = field("files").split("to: /app/").skip(1).filter_map(|rest| rest.split('}').next()).collect();
+    /// The Volume, and Django's migration Job. Also returns hints for the user.
+    pub fn storage(&self, server: &Server, directory: &Path, name: &Name) -> (Storage, Vec<String>) {
+        let packaged: Vec<_> = server.directories.iter().flatten().map(String::as_str).collect();
         let mounts = self.mounts(&packaged);
         let hints = self.hints(directory, name, &mounts);
-        if mounts.is_empty() {
-            return (app.to_owned(), hints);
-        }
-        let volume = volume_line(name, &mounts);
-        let mut text = app.replacen(
-            "      routes:",
-            &format!("      # What the program writes to these paths is kept.\n      {volume}\n      routes:"),
-            1,
-        );
-        text += &format!("---\napiVersion: shoal.dev/v1\nkind: Volume\nmetadata: {{name: \"{name}\"}}\nspec: {{maxBytes: 128Mi}}\n");
-        if self.has_django_database && directory.join("manage.py").is_file() {
-            let (watch, env, packages) = (field("watch"), field("env"), super::python::unlisted_packages(directory));
-            text += &format!(
-                include_str!("../../../templates/python/migration.yaml"),
-                name = name,
-                watch = watch,
-                env = env,
-                volume = volume,
-                packages = packages
-            );
-        }
-        (text, hints)
+        let migrates = self.has_django_database && directory.join("manage.py").is_file();
+        (Storage { mounts, migration_flags: migrates.then(|| super::python::unlisted_packages(directory)), ..Storage::default() }, hints)
     }
 
     /// The keys and values of `volume.paths`. A mount must not contain `packaged`, the names in `/app` that `files` provides.
@@ -156,9 +137,9 @@ impl StoredFiles {
     }
 }
 
-/// Adds the databases that the program only reads to `files` of an App without a Volume, because no build contains a database.
+/// The databases that a program without a Volume only reads. They belong in `files`, because no build contains a database.
 /// Also returns hints for the user.
-pub fn add_read_only_databases(app: &str, directory: &Path, language: Language) -> (String, Vec<String>) {
+pub fn read_only_databases(server: &Server, directory: &Path, language: Language) -> (Storage, Vec<String>) {
     let sources = sources(directory, language);
     let lines = sources.iter().flat_map(|source| code_lines(&source.text)).filter(|(line, _)| is_read_only(line));
     let named: BTreeSet<&str> = lines.flat_map(|(line, _)| paths_in(line)).filter(|path| is_database(path)).collect();
@@ -168,16 +149,19 @@ pub fn add_read_only_databases(app: &str, directory: &Path, language: Language) 
         if found.is_empty() {
             hints.push(format!("the program reads the database `{}`; add it to `files`", path.escape_debug()));
         }
-        let unlisted = found.iter().filter(|file| file.split_once('/').is_none_or(|(top, _)| !app.contains(&format!("to: /app/{top}}}"))));
-        entries.extend(unlisted.map(|file| format!("{{from: {}, to: {}}}", json!(format!("./{file}")), json!(format!("/app/{file}")))));
+        let is_packaged = |top: &str| server.directories.iter().flatten().any(|name| name == top);
+        entries.extend(found.into_iter().filter(|file| file.split_once('/').is_none_or(|(top, _)| !is_packaged(top))));
     }
-    let list = Vec::from_iter(entries).join(", ");
-    let text = match app.split_once("      files: [") {
-        _ if list.is_empty() => app.to_owned(),
-        Some((before, rest)) => format!("{before}      files: [{list}{}{rest}", if rest.starts_with(']') { "" } else { ", " }),
-        None => app.replacen("      routes:", &format!("      files: [{list}]\n      routes:"), 1),
-    };
-    (text, hints)
+    (Storage { databases: Vec::from_iter(entries), ..Storage::default() }, hints)
+}
+
+/// In a URL of sqlx the path follows the scheme as it is, so three slashes start an absolute path.
+fn sources(directory: &Path, language: Language) -> Vec<Source> {
+    let mut sources = project::sources(directory, language);
+    for source in sources.iter_mut().filter(|_| language == Language::Rust) {
+        source.text = source.text.replace("\"sqlite://", "sqlite \"").replace("\"sqlite:", "sqlite \"");
+    }
+    sources
 }
 
 fn is_read_only(line: &str) -> bool {
@@ -240,12 +224,6 @@ fn existing_data(project: &Path, path: &str) -> Vec<String> {
     [path.to_owned()].into_iter().chain(below).filter(|place| !path.is_empty() && !path.starts_with('/') && has_data(place)).collect()
 }
 
-/// The `volume` line of a component or a Job.
-fn volume_line(name: &Name, mounts: &BTreeMap<Name, String>) -> String {
-    let paths: Vec<_> = mounts.iter().map(|(key, path)| format!("\"{key}\": {}", json!(path))).collect();
-    format!("volume: {{to: \"{name}\", paths: {{{}}}}}", paths.join(", "))
-}
-
 /// The path in `sqlite:///app.db` or `file:app.db?mode=rwc`.
 fn path_of_literal(literal: &str) -> &str {
     let path = literal.split_once(":///").map_or(literal.trim_start_matches("file:"), |(_, path)| path);
@@ -263,8 +241,10 @@ fn is_database(path: &str) -> bool {
 mod tests {
     use std::fs;
 
-    use super::*;
-    use crate::input::documents::{Documents, FileArgs};
+    use super::{
+        super::{Form, manifest::load, python},
+        *,
+    };
 
     #[test]
     fn a_default_django_project_gets_a_volume_a_migration_and_a_hint_about_its_database() {
@@ -274,14 +254,10 @@ mod tests {
             fs::write(project.path().join(file), text).unwrap();
         }
         let stored = StoredFiles::find(project.path(), Language::Python, Scope::WithoutFallbacks).unwrap();
-        let app = super::super::python::manifest(project.path(), &name, None, &super::super::Form::WithVolume(stored.evidence.clone()))
-            .ok()
-            .unwrap();
-        let (text, hints) = stored.add_to(&app, project.path(), &name);
-        fs::write(project.path().join("app.yaml"), &text).unwrap();
-        let documents = Documents::load(&FileArgs::single(project.path().join("app.yaml")), None).expect("a valid manifest");
-        let components = documents.apps.iter().flat_map(|document| document.app.spec.components.values());
-        assert_eq!(components.filter(|component| component.volume.is_some()).count(), 2, "{text}");
+        let server = python::server(project.path(), None, &Form::OneProcess).ok().unwrap();
+        let (storage, hints) = stored.storage(&server, project.path(), &name);
+        let components = load(project.path(), Language::Python, &server, &storage);
+        assert_eq!(components.iter().filter(|component| component.volume.is_some()).count(), 2);
         assert!(
             matches!(&hints[..], [hint] if hint.ends_with("shoal volume cp db.sqlite3 shop:/project/db.sqlite3 --replace")),
             "{hints:?}"
@@ -297,7 +273,8 @@ mod tests {
             fs::write(project.path().join(file), text).unwrap();
         }
         let commands = |scope| {
-            let (_, hints) = StoredFiles::find(project.path(), Language::Python, scope).unwrap().add_to("", project.path(), &name);
+            let (_, hints) =
+                StoredFiles::find(project.path(), Language::Python, scope).unwrap().storage(&Server::default(), project.path(), &name);
             hints.iter().filter_map(|hint| Some(hint.split_once("shoal volume cp ")?.1)).collect::<Vec<_>>().join(", ")
         };
         assert_eq!(commands(Scope::WithoutFallbacks), "media/. shop:/project/media/ --replace");
@@ -305,19 +282,26 @@ mod tests {
     }
 
     #[test]
+    fn a_url_of_sqlx_has_a_relative_or_an_absolute_path() {
+        for (url, expected) in
+            [("sqlite:a.db", "a.db"), ("sqlite://data/a.db?mode=rwc", "data/a.db"), ("sqlite:///data/a.db", "/data/a.db")]
+        {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("main.rs"), format!("Pool::connect(\"{url}\")")).unwrap();
+            assert_eq!(StoredFiles::find(project.path(), Language::Rust, Scope::All).unwrap().paths, [expected]);
+        }
+    }
+
+    #[test]
     fn a_read_only_database_is_added_to_the_files() {
         let project = tempfile::tempdir().unwrap();
         fs::write(project.path().join("app.py"), "connect('file:places.db?mode=ro')\nconnect('file:gone.db?immutable=1')").unwrap();
         fs::write(project.path().join("places.db"), "").unwrap();
-        let entry = r#"{from: "./places.db", to: "/app/places.db"}"#;
-        for (app, expected) in [
-            ("      routes: []", format!("      files: [{entry}]\n      routes: []")),
-            ("      files: []", format!("      files: [{entry}]")),
-            ("      files: [a]", format!("      files: [{entry}, a]")),
-        ] {
-            let hint = "the program reads the database `gone.db`; add it to `files`".to_owned();
-            assert_eq!(add_read_only_databases(app, project.path(), Language::Python), (expected, vec![hint]));
-        }
+        let server = Server { command: "true".to_owned(), watch: ["app.py"].into(), ..Server::default() };
+        let (storage, hints) = read_only_databases(&server, project.path(), Language::Python);
+        assert_eq!(storage.databases, ["places.db"]);
+        assert_eq!(hints, ["the program reads the database `gone.db`; add it to `files`"]);
+        assert_eq!(load(project.path(), Language::Python, &server, &storage)[0].files.len(), 1);
     }
 
     #[test]

@@ -93,6 +93,9 @@ pub fn imports(line: &str, name: &str, language: Language) -> bool {
     let quotes_name = || line.split(['"', '\'']).skip(1).step_by(2).any(|path| path == name || path.starts_with(&format!("{name}/")));
     match language {
         Language::Go => quotes_name(),
+        Language::Rust => line
+            .split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter))
+            .any(|path| path.split_once("::").is_some_and(|(first, _)| first == name.replace('-', "_"))),
         Language::Javascript => {
             ["from ", "import", "require("].iter().any(|word| line.contains(word)) && !line.starts_with("import type ") && quotes_name()
         }

@@ -8,8 +8,5 @@ spec:{rollout}
       build:
         command: {command}
         watch: {watch}
-      {reuse}
-      # The files that the program reads at run time. Its working directory is /app.
-      files: [{files}]
-      env: {env}
+      {settings}
       routes: [{{host: {name}.localhost}}]
