@@ -18,6 +18,7 @@ use crate::{
     error::SandboxError,
     guest_task::GuestTask,
     handler::GuestResponse,
+    listen::websocket::WebSocketInput,
     logs::SandboxLog,
     program::Program,
     request::Trace,
@@ -179,13 +180,14 @@ impl SandboxBody {
         response_context: ResponseContext,
     ) -> Result<http::Response<Self>, SandboxError> {
         let (head, body) = response.into_parts();
-        if head.status.is_informational() {
+        if head.status.is_informational() && head.extensions.get::<WebSocketInput>().is_none() {
             return Err(response_context.bad_response(format!("{} is not a final status", head.status)));
         }
         let bodiless = !response_context.has_body || head.status == StatusCode::NO_CONTENT || head.status == StatusCode::NOT_MODIFIED;
         let declared = head.headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let remaining = match declared {
             _ if bodiless => RemainingBody::Complete,
+            _ if head.status.is_informational() => RemainingBody::Unknown,
             Some(0) => RemainingBody::Complete,
             Some(bytes) => RemainingBody::Bytes(bytes),
             None => RemainingBody::Unknown,

@@ -146,8 +146,8 @@ impl Program {
         let own = request.extensions().get::<OwnSandbox>();
         while own.is_some_and(|own| own.evicts_idle) && self.reuse.evict_oldest() {}
         let mode = match own {
-            // The only sandbox of a Volume is in the pool, which does not report the start of a request.
-            Some(own) if self.volume.is_some() => {
+            // The only sandbox of a Volume is in the pool, which does not report the start of a request. So is a listening program.
+            Some(own) if self.volume.is_some() || self.reuse.policy.listen.is_some() => {
                 own.started.get_or_init(|| ());
                 self.reuse.policy.mode
             }

@@ -81,8 +81,8 @@ pub enum OpenError {
         /// wasmtime's message.
         reason: String,
     },
-    /// The component of a Job is not a program.
-    #[error("the component exports no `wasi:cli/run` of WASI 0.2 or 0.3, which a Job needs: {reason}")]
+    /// The component of a Job, or with `listen`, is not a program.
+    #[error("the component exports no `wasi:cli/run` of WASI 0.2 or 0.3, which a Job and `listen` need: {reason}")]
     NotCommand {
         /// wasmtime's message.
         reason: String,
@@ -192,6 +192,14 @@ pub enum SandboxError {
         /// What is wrong.
         reason: String,
     },
+    /// A program with `listen` does not serve HTTP on its port.
+    #[error("the program {reason}")]
+    NotServing {
+        /// What it does instead.
+        reason: String,
+        /// The cause cannot be another server or a busy node.
+        is_certain: bool,
+    },
     /// The request is invalid for a guest.
     #[error("the request cannot be handed to a component: {reason}")]
     BadRequest {
@@ -258,6 +266,7 @@ impl SandboxError {
             Self::HostLimit { .. } => Code::E0312,
             Self::Ended { .. } => Code::E0314,
             Self::NodeMemory { .. } => Code::E0315,
+            Self::NotServing { .. } => Code::E0319,
             Self::VolumeLost { has_begun: true, .. } => Code::E0431,
             Self::VolumeLost { has_begun: false, .. } => Code::E0444,
             Self::BadRequest { .. } => Code::E0507,

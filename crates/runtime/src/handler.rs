@@ -1,5 +1,5 @@
 //! Calls the HTTP handler of a component in either version of `wasi:http`: converts the request for the guest and
-//! returns its response. For a Job the handler is `wasi:cli/run`.
+//! returns its response. For a Job, and with `listen`, the handler is `wasi:cli/run`.
 
 use std::{
     convert::Infallible,
@@ -37,6 +37,7 @@ use crate::{
     error::{OpenError, SandboxError},
     memory_limit::Unused,
     meter::CpuMeter,
+    program_config::ProgramConfig,
     request::{Scheme, Started},
     volumes::turn::unless_interrupted,
 };
@@ -79,12 +80,16 @@ impl Handler {
     ///
     /// # Errors
     /// It exports none.
-    pub(crate) fn from_linked(linked: &InstancePre<HostState>, is_task: bool) -> Result<Self, OpenError> {
-        if is_task {
+    pub(crate) fn from_linked(linked: &InstancePre<HostState>, config: &ProgramConfig) -> Result<Self, OpenError> {
+        if config.listen.is_some() {
+            let command = cli02::CommandPre::new(linked.clone()).map(Self::Command02);
+            return command.map_err(|error| OpenError::NotCommand { reason: format!("{error:#}") });
+        }
+        if config.is_task {
             return Self::command(linked.clone()).map_err(|error| OpenError::NotCommand { reason: format!("{error:#}") });
         }
         Self::http(linked.clone()).map_err(|error| match Self::command(linked.clone()) {
-            Ok(_) => OpenError::Handler { reason: "it is a program that runs once (`wasi:cli/run`); use `kind: Job`".to_owned() },
+            Ok(_) => OpenError::Handler { reason: "it is a program (`wasi:cli/run`); use `listen` or `kind: Job`".to_owned() },
             Err(_) => OpenError::Handler { reason: format!("{error:#}") },
         })
     }
@@ -96,20 +101,16 @@ impl Handler {
         }
     }
 
-    fn http(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
+    pub(crate) fn http(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
         match ServicePre::new(linked.clone()) {
             Ok(service) => Ok(Self::Wasi03(service)),
             Err(_) => ProxyPre::new(linked).map(Self::Wasi02),
         }
     }
 
-    pub(crate) fn is_command(&self) -> bool {
-        matches!(self, Self::Command02(_) | Self::Command03(_))
-    }
-
     /// Whether the response body of a failed guest ends without an error.
     pub(crate) fn hides_body_errors(&self) -> bool {
-        matches!(self, Self::Wasi03(_))
+        !matches!(self, Self::Wasi02(_))
     }
 
     pub(crate) fn engine(&self) -> &Engine {

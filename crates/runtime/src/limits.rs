@@ -436,6 +436,9 @@ pub(crate) const REUSE_TURNS_MAX: u32 = 16;
 /// the component and the node.
 pub(crate) const SOCKETS_OF_SANDBOX_MAX: usize = model::limits::SANDBOX_SOCKETS_MAX as usize;
 
+/// Concurrent requests on one HTTP/2 connection of a guest to a link, as most servers allow. `egress.maxInFlight` decides how many are sent.
+pub(crate) const LINK_STREAMS_MAX: u32 = 100;
+
 /// Host memory that each open socket is charged with: its pending write.
 pub(crate) const SOCKET_RETAINED_BYTES: usize = 64 << 10;
 

@@ -179,6 +179,11 @@ impl SandboxLog {
         }
     }
 
+    /// A log of the same program for one request.
+    pub(crate) fn of_request(&self, request_id: &Arc<str>, trace: Option<&Trace>) -> Self {
+        Self::for_request(&self.0.source, request_id, trace)
+    }
+
     /// Sets the request of the following lines. Lines without a request have no trace.
     pub(crate) fn set_request(&self, request_id: Option<Arc<str>>, trace: Option<&Trace>) {
         let trace_id = trace.filter(|_| request_id.is_some()).and_then(Trace::id);

@@ -98,6 +98,12 @@ impl CpuMeter {
         self.count_body_frame(piece);
     }
 
+    /// Resets the limit, because the client of a WebSocket has sent `bytes`.
+    pub(crate) fn credit_bytes(&self, bytes: usize) {
+        self.reset_budget();
+        self.moved_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
     /// Counts the bytes of a body frame.
     pub(crate) fn count_body_frame(&self, piece: &Frame<Bytes>) {
         self.moved_bytes.fetch_add(piece.data_ref().map_or(0, Bytes::len) as u64, Relaxed);

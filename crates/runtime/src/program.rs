@@ -18,6 +18,7 @@ use crate::{
     lifecycle::state::Lifecycle,
     limits,
     lingering::{LingeringSandboxes, PlaceWanted},
+    listen::websocket::WebSockets,
     logs::{LogSink, ProgramLog, SandboxLog},
     memory_budget::{MemoryBudget, Shortage},
     memory_limit::{MemoryLimit, Reserved},
@@ -62,6 +63,7 @@ pub struct Program {
     after_response: Arc<Semaphore>,
     pub(crate) lingering: LingeringSandboxes,
     pub(crate) event_streams: Arc<EventStreams>,
+    pub(crate) websockets: WebSockets,
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
     pub(crate) spin: Option<model::spin::Spin>,
@@ -78,7 +80,7 @@ impl Program {
         sink: Arc<dyn LogSink>,
         shared: SharedState,
     ) -> Result<Self, OpenError> {
-        let handler = Handler::from_linked(&linked, config.is_task)?;
+        let handler = Handler::from_linked(&linked, &config)?;
         let policy = ReusePolicy::from_config(&config, &handler);
         config.instances.set_limits(policy.instance);
         let mut grants = Grants::from_config(&config, &shared.host_context)?;
@@ -124,6 +126,7 @@ impl Program {
             after_response,
             lingering: LingeringSandboxes::default(),
             event_streams: Arc::default(),
+            websockets: WebSockets::default(),
             share,
             log,
             spin,
@@ -289,7 +292,8 @@ impl Program {
             return error;
         }
         let setting = deadline.setting.describe();
-        let may_continue = self.reuse.policy.keeps_running && matches!(self.handler, Handler::Wasi03(_));
+        let policy = &self.reuse.policy;
+        let may_continue = policy.listen.is_some() || (policy.keeps_running && matches!(self.handler, Handler::Wasi03(_)));
         let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
         log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
         error

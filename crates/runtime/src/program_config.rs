@@ -50,6 +50,8 @@ pub struct ProgramConfig {
     pub egress: Egress,
     /// Linked components by link name.
     pub links: BTreeMap<Name, ComponentId>,
+    /// The port of a program that is its own server.
+    pub listen: Option<model::listen::Listen>,
     /// What a component of Spin expects.
     pub spin: Option<model::spin::Spin>,
     /// Linked buckets by link name.

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use http::HeaderValue;
+use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wasmtime::component::GuestTaskId;
@@ -144,6 +144,12 @@ pub struct Trace {
 pub type TraceId = [u8; 32];
 
 impl Trace {
+    /// Whether `headers` carry its trace id or its request id.
+    pub(crate) fn is_named_in(&self, headers: &HeaderMap) -> bool {
+        let has_trace = headers.get("traceparent").is_some_and(|parent| parent.as_bytes().get(3..35) == self.parent.as_bytes().get(3..35));
+        has_trace || self.request_id.as_ref().is_some_and(|id| headers.get("x-request-id") == Some(id))
+    }
+
     pub(crate) fn id(&self) -> Option<TraceId> {
         self.parent.as_bytes().get(3..35)?.try_into().ok()
     }
@@ -162,6 +168,9 @@ pub enum Scheme {
 pub(crate) trait TraceLookup: Send + Sync {
     /// The trace of the request that started `task`.
     fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace>;
+
+    /// For a listening program, which has no task per request: the trace that the `headers` of its call belong to.
+    fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace>;
 }
 
 #[cfg(test)]

@@ -259,7 +259,7 @@ impl Runtime {
 
     /// Creates a program and links all its imports, so that linking cannot fail at a request.
     pub fn program(&self, code: &Code, mut config: ProgramConfig) -> Result<Arc<Program>, OpenError> {
-        config.reuse.take_if(|_| code.is_single_use);
+        config.reuse.take_if(|_| code.is_single_use && config.listen.is_none());
         let memory_bytes = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
         let most = self.settings.slot_memory_bytes_max;
         if memory_bytes > most {
@@ -275,7 +275,8 @@ impl Runtime {
         if let Some(mount) = config.volume.as_ref().filter(|_| !has_language_runtime).and_then(|mounts| mounts.paths.values().next()) {
             config.env.entry("SQLITE_TMPDIR".to_owned()).or_insert_with(|| mount.clone());
         }
-        let lifecycle = has_lifecycle.then(|| Lifecycle::new(!config.links.is_empty()));
+        config.env.extend(config.listen.as_ref().map(|listen| (model::listen::PORT_VARIABLE.to_owned(), listen.port.to_string())));
+        let lifecycle = (has_lifecycle || config.listen.is_some()).then(|| Lifecycle::new(!config.links.is_empty()));
         let keeps_running = config.reuse.as_ref().is_some_and(|reuse| reuse.keeps_running());
         if keeps_running {
             config.env.insert(KEEP_RUNNING_VARIABLE.to_owned(), "1".to_owned());
@@ -285,8 +286,8 @@ impl Runtime {
         }
         // With a single sandbox an image saves no start, and making the image would run the program a second time.
         // An image would also keep old contents of a Volume.
-        let preloadable =
-            code.preloadable(&engine.linker, &linked).filter(|_| !config.is_task && !keeps_running && config.volume.is_none());
+        let is_command = config.is_task || config.listen.is_some();
+        let preloadable = code.preloadable(&engine.linker, &linked).filter(|_| !is_command && !keeps_running && config.volume.is_none());
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,

@@ -66,7 +66,7 @@ impl Program {
     }
 
     async fn run_ungated(self: &Arc<Self>, task: Task) -> Result<u8, SandboxError> {
-        if !self.handler.is_command() {
+        if !self.log().is_task {
             return Err(SandboxError::Start { reason: "the program answers requests and runs no tasks".to_owned() });
         }
         // A short task ends in its first turn, so a loop of them would keep the thread from requests and timers.

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     error::OpenError,
+    listen::port::Port,
     logs::{GuestOutput, SandboxLog},
     memory_limit::MemoryLimit,
     program_config::ProgramConfig,
@@ -110,6 +111,11 @@ impl HostState {
         self.volume.as_ref().map(|mounted| mounted.turn.interruption())
     }
 
+    /// Lets the guest listen on `port`.
+    pub(crate) fn set_port(&mut self, port: Arc<Port>) {
+        self.sockets.port = Some(port);
+    }
+
     pub(crate) fn set_clock(&mut self, clock: &clocks::SharedClock) {
         self.clocks = Some(clock.context());
     }
@@ -130,11 +136,15 @@ impl HostState {
 
     /// For calls of the guest. Charges the retained host memory from time to time.
     pub(super) fn http_for_guest(&mut self) -> WasiHttpCtxView<'_> {
+        self.charge_retained_if_due();
+        self.http()
+    }
+
+    pub(super) fn charge_retained_if_due(&mut self) {
         // With a Volume, a single call can pass a large value.
         if self.retained.is_due() || self.volume.is_some() {
             self.charge_retained();
         }
-        self.http()
     }
 
     fn charge_retained(&mut self) {

@@ -79,13 +79,16 @@ fn unreachable(record: &StartRecord) -> Option<&str> {
 }
 
 fn cause(error: &SandboxError, record: &StartRecord, has_links: bool) -> Cause {
-    if error.is_transient() || (has_links && record.has_http_call) {
+    let is_silent = matches!(error, SandboxError::Timeout { .. } | SandboxError::NotServing { is_certain: false, .. });
+    if matches!(error, SandboxError::NotServing { is_certain: true, .. }) {
+        Cause::Program
+    } else if error.is_transient() || (has_links && record.has_http_call) {
         Cause::Rollout
     } else if let Some(destination) = unreachable(record) {
         Cause::Unreachable(destination.to_owned())
-    } else if record.has_used_network() && matches!(error, SandboxError::Timeout { .. }) {
+    } else if record.has_used_network() && is_silent {
         Cause::Unreachable("a server that does not answer".to_owned())
-    } else if record.has_used_network() || matches!(error, SandboxError::Timeout { .. } | SandboxError::Ended { .. }) {
+    } else if record.has_used_network() || is_silent || matches!(error, SandboxError::Ended { .. }) {
         Cause::Uncertain
     } else {
         Cause::Program

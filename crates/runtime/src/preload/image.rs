@@ -45,7 +45,7 @@ impl Preloadable {
             Obstacle::BuildFailed
         })?;
         let linked = (self.relink)(module).map_err(|_| Obstacle::Malformed)?;
-        Handler::from_linked(&linked, false).map_err(|_| Obstacle::Malformed)
+        Handler::http(linked).map_err(|_| Obstacle::Malformed)
     }
 
     /// The compiler may run in this process, because the guest supplies only the content of a data segment.

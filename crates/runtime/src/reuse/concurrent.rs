@@ -10,24 +10,28 @@ use wasmtime_wasi_http::WasiBody;
 
 use super::{
     enqueue,
+    exchange::timeout_cause,
     pool::{Queued, Request, SharedRequest},
-    shared_sandbox::{PendingRequest, ResponseWaiter},
+    shared_sandbox::{PendingRequest, ResponseWaiter, SharedSandbox},
     unattended::Unattended,
 };
 use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
+    listen::websocket::WebSocketHandshake,
+    logs::SandboxLog,
     program::Program,
     request::{Deadline, Purpose, RequestContext},
 };
 
 pub(super) async fn handle(
     program: Arc<Program>,
-    request: http::Request<WasiBody>,
+    mut request: http::Request<WasiBody>,
     mut context: RequestContext,
     mut deadline: Deadline,
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
+    admit_websocket(&program, &mut request, context.ordinal)?;
     let mut response_context = ResponseContext::new(
         request.method(),
         Arc::clone(&program),
@@ -65,12 +69,39 @@ pub(super) async fn handle(
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),
         Ok(Ok(answer)) => Err(response_context.invalid_response_error(Some(answer))),
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
-        Err(_) => {
-            let error = program.timeout_error(deadline, &response_context.log());
-            if let Some(sandbox) = waiter.sandbox() {
-                sandbox.request_timed_out(context.purpose);
-            }
-            Err(error)
+        Err(_) => Err(time_out(&program, waiter.sandbox(), context.purpose, deadline, &response_context.log())),
+    }
+}
+
+fn admit_websocket(program: &Program, request: &mut http::Request<WasiBody>, ordinal: u32) -> Result<(), SandboxError> {
+    let policy = &program.reuse.policy;
+    if policy.listen.is_some() && request.extensions().get::<WebSocketHandshake>().is_some() {
+        let slot = program.websockets.add(ordinal, policy.concurrent_requests_max()).ok_or_else(|| {
+            let text =
+                "a WebSocket was refused, because sockets may take nine tenths of `resources.maxInFlight`; raise it, or add instances";
+            SandboxLog::new(program.log(), None).log_failure(text, "");
+            SandboxError::Busy { sandboxes: policy.sandboxes_max }
+        })?;
+        request.extensions_mut().insert(slot);
+    }
+    Ok(())
+}
+
+fn time_out(
+    program: &Program,
+    sandbox: Option<Arc<SharedSandbox>>,
+    purpose: Purpose,
+    deadline: Deadline,
+    log: &SandboxLog,
+) -> SandboxError {
+    match sandbox.as_ref().map(|sandbox| (sandbox, &sandbox.port)) {
+        // A listening program only sees its connection close, as in a container.
+        Some((_, Some(port))) => timeout_cause(port, purpose, deadline.limit).unwrap_or_else(|| program.timeout_error(deadline, log)),
+        Some((sandbox, None)) => {
+            let error = program.timeout_error(deadline, log);
+            sandbox.request_timed_out(purpose);
+            error
         }
+        None => program.timeout_error(deadline, log),
     }
 }

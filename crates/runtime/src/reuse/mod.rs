@@ -4,10 +4,12 @@ pub(crate) mod abandoned;
 mod concurrent;
 pub(crate) mod event_streams;
 pub(crate) mod eviction;
+mod exchange;
 mod idle_cpu;
 mod machine;
 pub(crate) mod policy;
 pub(crate) mod pool;
+mod process;
 mod serial;
 mod shared_driver;
 pub(crate) mod shared_sandbox;
@@ -25,7 +27,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, future::BoxFuture};
 use http_body::Body;
 use tokio::{runtime::Handle, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +36,7 @@ use self::{
     machine::{Action, Deadlines, Host, Machine, Phase, Refusal, SandboxId, Ticket},
     policy::SandboxMode,
     pool::{Request, Reusable, SandboxPool, Start},
+    shared_sandbox::SharedSandbox,
     start_gate::CpuClaim,
 };
 use crate::{
@@ -89,10 +92,16 @@ pub(crate) fn adopt(program: &Arc<Program>, ordinal: u32, sandbox: Sandbox, inst
     if pool.apply(|machine| machine.adopt(id, shared.clone().map_or(Phase::Spare(None), Phase::Shared))) {
         match shared {
             // Its tasks may be in the middle of a login, for example.
-            Some(shared) => drop(program.shared.tasks.spawn(shared_driver::drive(program, shared, sandbox, false))),
+            Some(shared) => drop(program.shared.tasks.spawn(drive(program, shared, sandbox, false))),
             None => free(program, sandbox),
         }
     }
+}
+
+/// Runs a shared sandbox until it is idle or ends.
+fn drive(program: &Arc<Program>, shared: Arc<SharedSandbox>, sandbox: Box<Reusable>, is_spare: bool) -> BoxFuture<'static, ()> {
+    let drive = if shared.port.is_some() { process::drive } else { shared_driver::drive };
+    drive(program, shared, sandbox, is_spare)
 }
 
 fn enqueue(program: &Arc<Program>, request: Request, context: &RequestContext, deadline: Deadline, now: Instant) -> Ticket {
@@ -152,7 +161,7 @@ fn execute(program: &Arc<Program>, actions: Actions, first_turn: FirstTurn) {
             }
             Action::Grant(Request::Shared(_), _) => unreachable!("a program has one mode"),
             Action::Resume(shared, sandbox) => {
-                let mut driver = shared_driver::drive(program, shared, sandbox, false);
+                let mut driver = drive(program, shared, sandbox, false);
                 // The new task polls first, so no wakeup is lost.
                 if first_turn == FirstTurn::InOwnTask || driver.poll_unpin(&mut Context::from_waker(Waker::noop())).is_pending() {
                     program.shared.tasks.spawn(driver);
@@ -209,7 +218,7 @@ fn create(program: &Arc<Program>, id: SandboxId, memory: Reserved, claim: Option
     let shared = pool.share(&sandbox, Instant::now());
     if pool.apply(|machine| machine.adopt(id, Phase::Spare(shared.clone()))) {
         match shared {
-            Some(shared) => program.shared.tasks.spawn(shared_driver::drive(program, shared, sandbox, true)),
+            Some(shared) => program.shared.tasks.spawn(drive(program, shared, sandbox, true)),
             None => program.shared.tasks.spawn(serial::run_spare(Arc::clone(program), sandbox)),
         };
     }

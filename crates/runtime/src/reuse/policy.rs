@@ -2,11 +2,17 @@
 
 use std::time::Duration;
 
-use model::app::{Reuse, ReuseMode};
+use model::{
+    app::{Reuse, ReuseMode},
+    listen::Listen,
+};
 use tokio::time::Instant;
 
 use super::machine::Limits;
-use crate::{handler::Handler, limits::VOLUME_HANDOVER_MIN, program_config::ProgramConfig, room::InstanceLimits};
+use crate::{
+    handler::Handler, limits::VOLUME_HANDOVER_MIN, listen::limits::REQUESTS_OF_SANDBOX_MAX, program_config::ProgramConfig,
+    room::InstanceLimits,
+};
 
 /// How many requests a sandbox handles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +39,7 @@ pub(crate) struct ReusePolicy {
     age_max: Option<Duration>,
     /// `reuse.keepRunning`.
     pub(crate) keeps_running: bool,
+    pub(crate) listen: Option<Listen>,
     /// Maximum number of queued requests per instance.
     queue_max: usize,
     /// Longest time in the queue.
@@ -45,6 +52,7 @@ impl ReusePolicy {
     pub(crate) fn from_config(config: &ProgramConfig, handler: &Handler) -> Self {
         let Reuse { mode, sandboxes, max_concurrent, max_requests, max_age, keep_running } = config.reuse.clone().unwrap_or_default();
         let mode = match (handler, mode) {
+            _ if config.listen.is_some() => SandboxMode::Concurrent,
             (Handler::Command02(_) | Handler::Command03(_), _) | (_, Some(ReuseMode::Fresh)) | (Handler::Wasi02(_), None) => {
                 SandboxMode::Fresh
             }
@@ -53,11 +61,12 @@ impl ReusePolicy {
         };
         // A Volume allows one sandbox at a time, so fresh sandboxes also take turns in the pool.
         let (mode, sandboxes, max_requests) = match mode {
-            _ if config.volume.is_none() || handler.is_command() => (mode, sandboxes, max_requests),
+            _ if config.volume.is_none() || config.is_task => (mode, sandboxes, max_requests),
             SandboxMode::Fresh => (SandboxMode::Serial, Some(1), 1),
             SandboxMode::Serial | SandboxMode::Concurrent => (mode, Some(1), max_requests),
         };
         let in_flight = config.max_in_flight.max(1);
+        let max_concurrent = if config.listen.is_some() { max_concurrent.min(REQUESTS_OF_SANDBOX_MAX) } else { max_concurrent };
         let (sandboxes_max, concurrent_max) = (sandboxes.unwrap_or(in_flight).clamp(1, in_flight), max_concurrent.max(1));
         let (sandboxes, requests_per_sandbox) = match mode {
             SandboxMode::Fresh => (u32::MAX, 1),
@@ -73,6 +82,7 @@ impl ReusePolicy {
             requests_max: max_requests,
             age_max: max_age.map(|age| age.duration()),
             keeps_running: keep_running == Some(true),
+            listen: config.listen.clone(),
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
             instance: InstanceLimits { memory_bytes, sandboxes, requests_per_sandbox, max_in_flight },
@@ -92,13 +102,19 @@ impl ReusePolicy {
         }
     }
 
+    /// The requests that the shared sandboxes of an instance take at once.
+    pub(crate) fn concurrent_requests_max(&self) -> u32 {
+        self.instance.max_in_flight.min(self.sandboxes_max.saturating_mul(self.concurrent_max))
+    }
+
     /// Whether a request may take an idle sandbox of another instance. A client cannot tell which of several serial
     /// sandboxes it gets, whereas with affinity it can rely on the state of a single or a shared sandbox.
     pub(crate) fn lends_sandboxes(&self) -> bool {
         self.mode == SandboxMode::Serial && self.sandboxes_max > 1
     }
 
-    /// How long a request may keep a Volume from queued requests, if its sandbox is closed or waits for its client.
+    /// How long a request may keep a Volume from queued requests, if its sandbox is closed or waits for its client. A closed sandbox
+    /// with `listen` keeps its place for as long.
     pub(crate) fn volume_grace(&self) -> Duration {
         (self.queue_timeout / 2).max(VOLUME_HANDOVER_MIN)
     }

@@ -272,7 +272,7 @@ impl DriverRun {
         }
         let call = ConcurrentCall::start(service, accessor, request, answer)?;
         let task = call.task();
-        shared_sandbox.begin(task, &pending);
+        shared_sandbox.begin(Some(task), &pending);
         // Until the guest waits, it may be about to compute.
         self.guest_waited.store(false, Relaxed);
         self.received_request.store(true, Relaxed);
@@ -286,7 +286,7 @@ impl DriverRun {
                 claim.record_response(self.shared_sandbox.meter.total_nanos());
             }
             read.await;
-            self.shared_sandbox.end(task);
+            self.shared_sandbox.end(&pending);
             Ok(())
         }))
     }
@@ -413,11 +413,7 @@ impl Drop for GuestDriver {
         let DriverRun { shared_sandbox, is_spare, .. } = &*self.driver_run;
         if !self.finished {
             let failed_request = shared_sandbox.find_failed_request(std::iter::empty());
-            let (error, reason) = if shared_sandbox.meter.is_exhausted() {
-                (SandboxError::CpuTime { limit: shared_sandbox.meter.limit() }, "another request in it used up its CPU time")
-            } else {
-                (SandboxError::Ended { reason: ENDED_BY_NODE }, ENDED_BY_NODE)
-            };
+            let (error, reason) = shared_sandbox.cause_of_drop();
             if is_spare.load(Relaxed) {
                 self.driver_run.report_failed_start(&error);
             }
@@ -426,5 +422,3 @@ impl Drop for GuestDriver {
         shared_sandbox.close();
     }
 }
-
-const ENDED_BY_NODE: &str = "the node stopped it";

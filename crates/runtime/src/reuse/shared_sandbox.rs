@@ -9,6 +9,7 @@ use std::sync::{
 use antidote::{Mutex, MutexGuard};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use http::HeaderMap;
 use http_body::Frame;
 use tokio::{sync::SetOnce, time::Instant};
 use wasmtime::component::GuestTaskId;
@@ -17,15 +18,20 @@ use super::{machine::Room, policy::ReusePolicy};
 use crate::{
     error::SandboxError,
     limits,
+    listen::port::Port,
     meter::CpuMeter,
     request::{Purpose, Trace, TraceLookup},
 };
 
 const NOT_SUMMONED: u64 = u64::MAX;
 
+const ENDED_BY_NODE: &str = "the node stopped it";
+
 /// A running sandbox.
 pub(super) struct SharedSandbox {
     pub(super) meter: Arc<CpuMeter>,
+    /// Set with `listen`.
+    pub(super) port: Option<Arc<Port>>,
     /// Why it failed.
     pub(super) failure: SetOnce<SandboxFailure>,
     pub(super) waker: AtomicWaker,
@@ -54,8 +60,8 @@ pub(super) struct SharedSandbox {
     started: AtomicBool,
     /// It is new, and has not responded to any request yet.
     is_starting: AtomicBool,
-    /// Guest tasks and their requests.
-    tasks: Mutex<Vec<(GuestTaskId, Arc<PendingRequest>)>>,
+    /// The requests, each with its guest task unless the program listens.
+    tasks: Mutex<Vec<(Option<GuestTaskId>, Arc<PendingRequest>)>>,
 }
 
 /// When a sandbox with `reuse.keepRunning` was last seen in each state.
@@ -94,6 +100,7 @@ impl SharedSandbox {
     pub(super) fn new(meter: Arc<CpuMeter>, policy: &ReusePolicy, now: Instant) -> Arc<Self> {
         Arc::new(Self {
             meter,
+            port: policy.listen.as_ref().map(|listen| Port::new(listen.port)),
             failure: SetOnce::new(),
             waker: AtomicWaker::new(),
             in_flight: AtomicU32::new(0),
@@ -170,7 +177,7 @@ impl SharedSandbox {
     }
 
     /// The guest starts a request.
-    pub(super) fn begin(&self, task: GuestTaskId, request: &Arc<PendingRequest>) {
+    pub(super) fn begin(&self, task: Option<GuestTaskId>, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
         self.tasks.lock().push((task, Arc::clone(request)));
         if self.last_use.is_some() && request.purpose != Purpose::Wake {
@@ -181,15 +188,40 @@ impl SharedSandbox {
     }
 
     /// The guest has finished a request, and its response was read or dropped.
-    pub(super) fn end(&self, task: GuestTaskId) {
+    pub(super) fn end(&self, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_sub(1, SeqCst);
-        self.tasks.lock().retain(|(other, _)| *other != task);
+        self.tasks.lock().retain(|(_, other)| !Arc::ptr_eq(other, request));
+    }
+
+    /// [`Self::end`] from outside its driver, which may have left requests in the queue.
+    pub(super) fn end_request(&self, request: &Arc<PendingRequest>) {
+        let was_full = self.free_capacity() == 0;
+        self.end(request);
+        if was_full {
+            self.waker.wake();
+        }
+    }
+
+    /// Gives the next log lines the id of the only request. The lines of a listening program belong to no known task.
+    pub(super) fn name_only_request(&self) {
+        let only = self.find_failed_request(std::iter::empty());
+        let id = only.as_ref().map(|request| Arc::clone(&request.request_id));
+        self.meter.log().set_request(id, only.as_ref().and_then(|request| request.trace.as_ref()));
+    }
+
+    /// The error of a sandbox whose driver is dropped, and the reason that its other requests get.
+    pub(super) fn cause_of_drop(&self) -> (SandboxError, &'static str) {
+        if self.meter.is_exhausted() {
+            (SandboxError::CpuTime { limit: self.meter.limit() }, "another request in it used up its CPU time")
+        } else {
+            (SandboxError::Ended { reason: ENDED_BY_NODE }, ENDED_BY_NODE)
+        }
     }
 
     /// The request that one of `tasks` belongs to; otherwise the only active one.
     pub(super) fn find_failed_request(&self, tasks: impl Iterator<Item = GuestTaskId>) -> Option<Arc<PendingRequest>> {
         let known = self.tasks.lock();
-        let found = tasks.into_iter().find_map(|task| known.iter().find(|(other, _)| *other == task));
+        let found = tasks.into_iter().find_map(|task| known.iter().find(|(other, _)| *other == Some(task)));
         found.or_else(|| if known.len() == 1 { known.first() } else { None }).map(|(_, request)| Arc::clone(request))
     }
 
@@ -260,7 +292,16 @@ impl SharedSandbox {
 
 impl TraceLookup for SharedSandbox {
     fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace> {
-        self.tasks.lock().iter().find(|(other, _)| *other == task).and_then(|(_, request)| request.trace.clone())
+        self.tasks.lock().iter().find(|(other, _)| *other == Some(task)).and_then(|(_, request)| request.trace.clone())
+    }
+
+    fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace> {
+        self.port.as_ref()?;
+        let requests = self.tasks.lock();
+        let mut traces = requests.iter().filter_map(|(_, request)| request.trace.as_ref());
+        // The deepest call of a loop has the same ids as all others.
+        let named = traces.clone().filter(|trace| trace.is_named_in(headers)).max_by_key(|trace| trace.depth);
+        named.or_else(|| traces.next().filter(|_| requests.len() == 1)).cloned()
     }
 }
 
@@ -268,7 +309,7 @@ impl TraceLookup for SharedSandbox {
 pub(super) struct PendingRequest {
     state: Mutex<RequestState>,
     pub(super) request_id: Arc<str>,
-    purpose: Purpose,
+    pub(super) purpose: Purpose,
     /// The trace of the request.
     pub(super) trace: Option<Trace>,
 }
@@ -341,7 +382,7 @@ impl ResponseWaiter {
         let sandbox = match &*self.0.state.lock() {
             RequestState::Assigned(sandbox) => Arc::clone(sandbox),
             RequestState::Failed(error) => return error.clone(),
-            RequestState::Waiting | RequestState::Abandoned => return SandboxError::Ended { reason: "the node stopped it" },
+            RequestState::Waiting | RequestState::Abandoned => return SandboxError::Ended { reason: ENDED_BY_NODE },
         };
         sandbox.failure.wait().await.error_for(&self.0)
     }

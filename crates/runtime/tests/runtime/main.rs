@@ -10,6 +10,7 @@ mod host_access;
 mod instance_memory;
 mod key_value;
 mod lifecycle;
+mod listening;
 mod node_memory;
 mod preloading;
 mod responses;

@@ -121,6 +121,7 @@ pub fn config() -> ProgramConfig {
         revision: RevisionNumber(7),
         is_task: false,
         spin: None,
+        listen: None,
         env: BTreeMap::new(),
         args: Vec::new(),
         config: BTreeMap::new(),

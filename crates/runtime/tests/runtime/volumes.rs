@@ -310,3 +310,23 @@ async fn an_expired_sandbox_gives_the_volume_up_despite_an_endless_response() {
     assert_eq!(answer.unwrap().0, 200);
     assert!(bench.lines.of(LogSource::Host).concat().contains("the next sandbox needs the Volume"));
 }
+
+#[tokio::test]
+async fn a_listening_program_answers_after_its_commit_and_commits_its_shutdown() {
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let start = async |grant| {
+        bench.sample_with("listener", ProgramConfig { volume: bucket.attach(grant).await, ..crate::listening::listening("serial") })
+    };
+    let program = start(1).await;
+    assert_eq!(call(&program, "GET", "/", b"").await.unwrap().0, 200);
+    let (answered, mut outputs) = mpsc::unbounded_channel();
+    let write = async {
+        assert_eq!(call(&program, "PUT", "/write/note", b"text").await.unwrap().0, 200);
+        answered.send(()).unwrap();
+    };
+    bucket.check_gate("the response", &mut outputs, write).await;
+    program.stop_instance(0).await;
+    let successor = start(2).await;
+    assert_eq!(call(&successor, "GET", "/read/note", b"").await.unwrap().1, "text");
+    assert_eq!(call(&successor, "GET", "/read/stopped", b"").await.unwrap().1, "stopped");
+}

@@ -325,6 +325,7 @@ impl Engine for SandboxEngine {
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
             spin: assigned.spin.clone(),
+            listen: assigned.listen.clone(),
             buckets: self.buckets(assigned),
             queues: self.queues(assigned),
             files: self.files.directory(&assigned.files),

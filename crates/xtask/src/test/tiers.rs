@@ -57,6 +57,7 @@ pub const QUICK_GUESTS: &[&str] = &[
     "hostile-p3",
     "keeper",
     "lean",
+    "listener",
     "notes",
     "orders",
     "outputs",

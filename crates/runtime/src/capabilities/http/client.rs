@@ -55,6 +55,8 @@ pub(super) struct EgressClient {
     pub(super) connections_max: usize,
     connector: OnceLock<Connector>,
     pool: OnceLock<Pool>,
+    /// For gRPC without TLS, which has no way to negotiate HTTP/2.
+    h2c_pool: OnceLock<Pool>,
 }
 
 type Pool = legacy::Client<Connector, Upload>;
@@ -120,6 +122,7 @@ impl EgressClient {
             connections_max,
             connector: OnceLock::new(),
             pool: OnceLock::new(),
+            h2c_pool: OnceLock::new(),
         }
     }
 
@@ -201,7 +204,7 @@ impl EgressClient {
             return Ok(response.map(|body| Download::new(body, timeouts.between_bytes, permits).boxed_unsync()));
         }
         let mut connection = capture_connection(&mut request);
-        let mut response = pin!(self.pool().request(request));
+        let mut response = pin!(self.pool(needs_h2c(&request)).request(request));
         tokio::select! {
             biased;
             response = &mut response => return self.map_response(response, &connection, timeouts, permits),
@@ -262,9 +265,11 @@ impl EgressClient {
         })
     }
 
-    fn pool(&self) -> &Pool {
-        self.pool.get_or_init(|| {
+    fn pool(&self, is_h2c: bool) -> &Pool {
+        let pool = if is_h2c { &self.h2c_pool } else { &self.pool };
+        pool.get_or_init(|| {
             legacy::Client::builder(Executor(self.executor()))
+                .http2_only(is_h2c)
                 .pool_timer(TokioTimer::new())
                 .timer(TokioTimer::new())
                 .pool_idle_timeout(limits::EGRESS_IDLE_TIMEOUT)
@@ -283,6 +288,12 @@ impl EgressClient {
     fn executor(&self) -> Handle {
         self.executor.clone().unwrap_or_else(Handle::current)
     }
+}
+
+/// Whether `request` is gRPC without TLS. gRPC-Web is made for HTTP/1.1.
+fn needs_h2c<B>(request: &Request<B>) -> bool {
+    let subtype = request.headers().get(http::header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    subtype.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';'))) && request.uri().scheme_str() == Some("http")
 }
 
 fn check_header_size<B>(response: &Response<B>) -> Result<(), Error> {

@@ -11,6 +11,7 @@ mod data_links;
 pub(super) mod destination;
 mod errors;
 pub(crate) mod http_context;
+mod link_server;
 pub(super) mod linker;
 mod links;
 mod progress_hooks;
@@ -23,6 +24,7 @@ pub(crate) mod target_connector;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use antidote::Mutex;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
 use http_body_util::BodyExt as _;
 use model::{
@@ -97,6 +99,19 @@ impl EgressGrant {
         self.metrics.count(&self.metrics.egress_denials);
     }
 
+    /// How to reach `destination` over a link, if it looks like one.
+    fn suggest_link(&self, caller: &ComponentId, destination: &Destination) -> Option<String> {
+        let of_component = || self.links.suggestion(caller, destination, |component| self.client.has_instances(component));
+        links::data_link_suggestion(self.data_links.keys(), destination).or_else(of_component)
+    }
+
+    /// The same for a name that a socket client looks up.
+    pub(super) fn link_advice(&self, caller: &ComponentId, host: &str) -> Option<String> {
+        let destination = Destination { scheme: model::egress::Scheme::Http, host: host.to_owned(), port: 80 };
+        let advice = self.suggest_link(caller, &destination).filter(|_| host.ends_with(LINK_DOMAIN))?;
+        Some(format!("if it is a server, add a rule \"tcp://{host}:PORT\" to `egress.allow`; {advice}"))
+    }
+
     /// What answers `request` in this process.
     fn data_link(&self, request: &Request<WasiBody>, app: &AppId) -> Option<DataLink> {
         let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
@@ -111,6 +126,8 @@ impl EgressGrant {
 pub(super) struct HttpState {
     context: WasiHttpCtx,
     outbound: OutboundHttp,
+    /// Sends the requests that arrive on sockets to links.
+    of_sockets: Option<Arc<Mutex<OutboundHttp>>>,
 }
 
 /// Sends allowed requests and rejects the others.
@@ -152,7 +169,7 @@ impl Capability for Http {
         let log = log.clone();
         let outbound =
             OutboundHttp { egress, log, trace: None, trace_lookup: None, counts: None, queued_requests: QueuedRequests::default() };
-        HttpState { context, outbound }
+        HttpState { context, outbound, of_sockets: None }
     }
 }
 
@@ -163,13 +180,14 @@ impl HttpState {
 
     /// Sets the trace for outgoing requests without one, and resets the limits.
     pub(super) fn begin_request(&mut self, trace: Option<Trace>) {
+        self.of_sockets.iter().for_each(|outbound| outbound.lock().trace.clone_from(&trace));
         self.outbound.trace = trace;
         self.outbound.counts = None;
     }
 
     /// Bytes of outgoing requests that wait in the queue.
     pub(super) fn queued_bytes(&self) -> usize {
-        self.outbound.queued_requests.bytes()
+        self.outbound.queued_requests.bytes() + self.of_sockets.as_ref().map_or(0, |outbound| outbound.lock().queued_requests.bytes())
     }
 
     /// Takes the trace of each outgoing request from `trace_lookup` from now on.
@@ -224,6 +242,9 @@ impl WasiHttpHooks for OutboundHttp {
     }
 
     fn send_request(&mut self, request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
+        if self.trace.is_none() {
+            self.trace = self.trace_lookup.as_ref().and_then(|lookup| lookup.trace_of_call(request.headers()));
+        }
         if data_links::is_client_watch(&request) {
             let watched = self.trace.as_ref().and_then(|trace| Some((trace.client_left.clone()?, trace.deadline)));
             return Box::new(data_links::watch_client(watched));
@@ -368,9 +389,8 @@ async fn send(
 fn record_denial(egress: &EgressGrant, counts: &SandboxEgress, log: &SandboxLog, destination: &Destination, denied: &EgressDenial) {
     egress.count_denial();
     counts.denials.log(log, || {
-        let of_component = || egress.links.suggestion(log.component(), destination, |component| egress.client.has_instances(component));
-        let advice = || links::data_link_suggestion(egress.data_links.keys(), destination).or_else(of_component);
-        match Some(denied).filter(|denied| **denied == EgressDenial::NoRule).and_then(|_| advice()) {
+        match Some(denied).filter(|denied| **denied == EgressDenial::NoRule).and_then(|_| egress.suggest_link(log.component(), destination))
+        {
             Some(advice) => format!("E0313: outbound HTTP to {destination} denied: no rule of `{}` allows it; {advice}", log.component()),
             None => denial_text(log.component(), egress.client.egress(), destination, denied),
         }

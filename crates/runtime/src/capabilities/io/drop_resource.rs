@@ -8,7 +8,7 @@ use wasmtime::component::{Resource, ResourceTable, ResourceTableError};
 use wasmtime_wasi::async_trait;
 use wasmtime_wasi_io::poll::{DynPollable, Pollable, subscribe};
 
-struct AlwaysReady;
+pub(crate) struct AlwaysReady;
 
 #[async_trait]
 impl Pollable for AlwaysReady {
@@ -20,17 +20,29 @@ impl Pollable for AlwaysReady {
 /// # Errors
 /// The resource has other children, or the table is full.
 pub(crate) fn delete_resource<T: 'static>(table: &mut ResourceTable, dropped: u32) -> wasmtime::Result<T> {
-    let resource = || Resource::<T>::new_own(dropped);
-    for pollable in pollables_of(table, &resource())? {
+    replace_pollables(table, &Resource::<T>::new_borrow(dropped), || AlwaysReady)?;
+    Ok(table.delete(Resource::new_own(dropped))?)
+}
+
+/// Lets each pollable of `resource` wait for a `replacement` instead.
+///
+/// # Errors
+/// The table is full.
+pub(crate) fn replace_pollables<T: 'static, P: Pollable>(
+    table: &mut ResourceTable,
+    resource: &Resource<T>,
+    replacement: impl Fn() -> P,
+) -> wasmtime::Result<()> {
+    for pollable in pollables_of(table, resource)? {
         let pollable = || Resource::<DynPollable>::new_own(pollable);
         // The table deletes it with the pollable.
-        let ready_resource = table.push(AlwaysReady)?;
-        let ready = subscribe(table, ready_resource)?;
-        let ready = table.delete(ready)?;
-        table.remove_child(pollable(), resource())?;
-        *table.get_mut(&pollable())? = ready;
+        let awaited = table.push(replacement())?;
+        let new = subscribe(table, awaited)?;
+        let new = table.delete(new)?;
+        table.remove_child(pollable(), Resource::<T>::new_borrow(resource.rep()))?;
+        *table.get_mut(&pollable())? = new;
     }
-    Ok(table.delete(resource())?)
+    Ok(())
 }
 
 fn pollables_of<T: 'static>(table: &ResourceTable, resource: &Resource<T>) -> Result<Vec<u32>, ResourceTableError> {

@@ -25,12 +25,12 @@ impl Capability for Io {
         if config.reuse.as_ref().is_some_and(model::app::Reuse::keeps_running) {
             return Ok(limits::HANDLES_MAX);
         }
-        // With files, each resource may be an open file.
-        if config.files.is_some() {
-            return Ok(limits::RESOURCES_WITH_FILES_MAX);
-        }
         let at_once = config.reuse.as_ref().map_or(1, |reuse| reuse.max_concurrent as usize);
-        Ok((at_once * limits::RESOURCES_PER_REQUEST).clamp(limits::RESOURCES_MAX, limits::HANDLES_MAX))
+        let needed = (at_once * limits::RESOURCES_PER_REQUEST).clamp(limits::RESOURCES_MAX, limits::HANDLES_MAX);
+        // With files, each resource may be an open file. A listening program shares what `maxInFlight` sandboxes could open among its own.
+        let sandboxes = config.reuse.as_ref().and_then(|reuse| reuse.sandboxes).filter(|_| config.listen.is_some());
+        let shares = sandboxes.map_or(1, |sandboxes| (config.max_in_flight / sandboxes.max(1)).max(1) as usize);
+        Ok(if config.files.is_some() { needed.min(shares * limits::RESOURCES_WITH_FILES_MAX) } else { needed })
     }
 
     fn build(most: &usize, _: &SandboxLog) -> ResourceTable {

@@ -8,7 +8,7 @@ use wasmtime_wasi::{
 };
 
 use super::{
-    wasi02,
+    memory, wasi02,
     wasi03::{self, view},
 };
 use crate::capabilities::host_state::HostState;
@@ -18,6 +18,9 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
     network::add_to_linker::<_, WasiSockets>(linker, &network::LinkOptions::default(), view)?;
     tcp::add_to_linker::<_, WasiSockets>(linker, view)?;
     udp::add_to_linker::<_, WasiSockets>(linker, view)?;
+    linker.allow_shadowing(true);
+    memory::link(linker)?;
+    linker.allow_shadowing(false);
     wasi02::link(linker)
 }
 

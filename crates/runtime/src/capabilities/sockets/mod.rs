@@ -1,8 +1,10 @@
-//! `wasi:sockets`: outgoing TCP connections within the `tcp` egress rules. Listening and UDP are denied. Linked for every
-//! component, because every language runtime imports it.
+//! `wasi:sockets`: outgoing TCP connections within the `tcp` egress rules. Listeners and connections to links exist only
+//! in [`memory`], and UDP is denied. Linked for every component, because every language runtime imports it.
 
 mod gated_send;
 pub(super) mod linker;
+mod memory;
+mod memory_socket;
 mod no_delay;
 mod tcp_egress;
 mod wasi02;
@@ -19,13 +21,20 @@ use wasmtime_wasi::{
     sockets::{SocketAddrUse, WasiSocketsCtx},
 };
 
+use self::memory_socket::MemorySocket;
 pub(super) use self::tcp_egress::TcpEgress;
 use super::denial_log::DenialLog;
-use crate::{limits, logs::SandboxLog};
+use crate::{
+    limits,
+    listen::{limits::CONNECTION_RETAINED_BYTES, port::Port},
+    logs::SandboxLog,
+};
 
 /// The sockets of one sandbox. Allocates at first use.
 pub(super) struct Sockets {
     egress: Arc<TcpEgress>,
+    /// Set with `listen`.
+    pub(super) port: Option<Arc<Port>>,
     active: Option<Box<ActiveSockets>>,
 }
 
@@ -36,6 +45,8 @@ struct ActiveSockets {
     denials: Arc<DenialLog>,
     /// Of the sockets of WASI 0.3 by handle, for their streams.
     permits: HashMap<u32, Weak<SocketPermit>>,
+    /// The sockets of WASI 0.2 that exist only in memory, by handle.
+    memory: HashMap<u32, MemorySocket>,
 }
 
 /// Counts an open socket for its sandbox, its component and the node.
@@ -51,19 +62,21 @@ enum SocketRefusal {
 
 impl Sockets {
     pub(super) fn new(egress: &Arc<TcpEgress>) -> Self {
-        Self { egress: Arc::clone(egress), active: None }
+        Self { egress: Arc::clone(egress), port: None, active: None }
     }
 
     /// Host memory for open sockets.
     pub(super) fn retained_bytes(&self) -> usize {
-        let open = self.active.as_ref().map_or(0, |active| limits::SOCKETS_OF_SANDBOX_MAX - active.slots.available_permits());
-        open * limits::SOCKET_RETAINED_BYTES
+        let Some(active) = &self.active else { return 0 };
+        let open = limits::SOCKETS_OF_SANDBOX_MAX - active.slots.available_permits();
+        open * limits::SOCKET_RETAINED_BYTES + active.memory.len() * CONNECTION_RETAINED_BYTES
     }
 
     fn active(&mut self) -> &mut ActiveSockets {
         self.active.get_or_insert_with(|| {
             let slots = Arc::new(Semaphore::new(limits::SOCKETS_OF_SANDBOX_MAX));
-            Box::new(ActiveSockets { context: WasiSocketsCtx::default(), slots, denials: Arc::default(), permits: HashMap::new() })
+            let (permits, memory) = Default::default();
+            Box::new(ActiveSockets { context: WasiSocketsCtx::default(), slots, denials: Arc::default(), permits, memory })
         })
     }
 
@@ -71,8 +84,9 @@ impl Sockets {
     /// the permit, so the permit ends with the socket.
     fn admit_socket(&mut self, log: &SandboxLog) -> Result<(WasiSocketsCtx, Weak<SocketPermit>), SocketRefusal> {
         let egress = Arc::clone(&self.egress);
+        let has_use = self.port.is_some() || egress.has_destinations();
         let ActiveSockets { slots, denials, .. } = self.active();
-        if !egress.allows_tcp() {
+        if !has_use {
             egress.deny(denials, log, "a TCP socket", "HOST");
             return Err(SocketRefusal::Denied);
         }
@@ -95,7 +109,7 @@ impl Sockets {
                 // Every connection asks for this bind first.
                 SocketAddrUse::TcpBind if address.ip().is_unspecified() && address.port() == 0 => Box::pin(async { true }),
                 _ => {
-                    denials.log(&log, || format!("E0313: binding or listening on {address} denied: requests arrive through `routes`"));
+                    denials.log(&log, || format!("E0313: binding or listening on {address} denied: the component has no `listen`"));
                     Box::pin(async { false })
                 }
             }

@@ -53,8 +53,9 @@ impl TcpEgress {
         Self { egress, resolved: Mutex::default() }
     }
 
-    pub(super) fn allows_tcp(&self) -> bool {
-        self.egress.rules().allows_tcp()
+    /// Whether a rule or a link gives a socket anything to connect to.
+    pub(super) fn has_destinations(&self) -> bool {
+        self.egress.rules().allows_tcp() || self.egress.has_links()
     }
 
     pub(super) fn try_reserve(&self) -> Option<[OwnedSemaphorePermit; 2]> {
@@ -87,7 +88,15 @@ impl TcpEgress {
             return Ok(vec![address]);
         }
         let name = ascii_name(&name).ok_or(LookupError::InvalidName)?;
+        if let Some(address) = self.egress.link_address(&name) {
+            return Ok(vec![address]);
+        }
         if !self.egress.rules().may_resolve(&name) {
+            if let Some(advice) = self.egress.link_advice(log.component(), &name) {
+                self.egress.count_denial();
+                denials.log(&log, || format!("E0313: looking up `{name}` denied: {advice}"));
+                return Err(LookupError::Denied);
+            }
             // A rule with a name never reaches loopback.
             let host = if name == "localhost" || name.ends_with(".localhost") { "127.0.0.1" } else { &name };
             self.deny(&denials, &log, &format!("looking up `{name}`"), host);

@@ -46,9 +46,6 @@ impl Pollable for Lookup {
 pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     linker.instance("wasi:sockets/tcp-create-socket@0.2.12")?.func_wrap("create-tcp-socket", create_tcp_socket)?;
     linker.instance("wasi:sockets/udp-create-socket@0.2.12")?.func_wrap("create-udp-socket", create_udp_socket)?;
-    linker.allow_shadowing(true);
-    linker.instance("wasi:sockets/tcp@0.2.12")?.func_wrap("[method]tcp-socket.finish-connect", finish_connect)?;
-    linker.allow_shadowing(false);
     let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     lookup.resource("resolve-address-stream", ResourceType::host::<Lookup>(), |mut store, dropped| {
         delete_resource::<Lookup>(store.data_mut().table(), dropped).map(drop)
@@ -81,11 +78,10 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> Ans
     }
 }
 
-fn finish_connect(
-    mut store: Store<'_>,
-    (socket,): (Resource<TcpSocket>,),
+pub(super) fn finish_connect(
+    host: &mut HostState,
+    socket: Resource<TcpSocket>,
 ) -> Answer<(Resource<DynInputStream>, Resource<DynOutputStream>)> {
-    let host = store.data_mut();
     let mut sockets = WasiSocketsCtxView { ctx: &mut host.sockets.active().context, table: &mut host.table };
     match sockets.finish_connect(Resource::new_borrow(socket.rep())) {
         Ok(streams) => {

@@ -1,0 +1,87 @@
+//! The state of a socket that exists only in memory.
+
+use std::net::SocketAddr;
+
+use tokio_util::task::AbortOnDropHandle;
+use wasmtime_wasi::p2::bindings::sockets::{network::ErrorCode, tcp::ShutdownType};
+
+use crate::listen::{
+    limits::PIPE_BYTES_MAX,
+    pipe::{GuestEnd, Pipe},
+    port::Listener,
+};
+
+pub(super) enum MemorySocket {
+    Bound(SocketAddr),
+    Listening(SocketAddr, Listener),
+    Connected(Box<Connected>),
+}
+
+pub(super) struct Connected {
+    pub(super) local: SocketAddr,
+    pub(super) remote: SocketAddr,
+    input: Pipe,
+    output: Pipe,
+    /// The server of a connection to a link. `None` for an accepted connection, whose handle is no real socket.
+    pub(super) link: Option<AbortOnDropHandle<()>>,
+    /// The streams until `finish-connect`.
+    pub(super) unfinished: Option<GuestEnd>,
+    pub(super) options: Options,
+}
+
+/// Named like the methods that read them.
+pub(super) struct Options {
+    pub(super) keep_alive_enabled: bool,
+    pub(super) keep_alive_idle_time: u64,
+    pub(super) keep_alive_interval: u64,
+    pub(super) keep_alive_count: u32,
+    pub(super) hop_limit: u8,
+    pub(super) receive_buffer_size: u64,
+    pub(super) send_buffer_size: u64,
+}
+
+/// As on Linux. The times are nanoseconds.
+const DEFAULT_OPTIONS: Options = Options {
+    keep_alive_enabled: false,
+    keep_alive_idle_time: 7_200_000_000_000,
+    keep_alive_interval: 75_000_000_000,
+    keep_alive_count: 9,
+    hop_limit: 64,
+    receive_buffer_size: PIPE_BYTES_MAX as u64,
+    send_buffer_size: PIPE_BYTES_MAX as u64,
+};
+
+impl MemorySocket {
+    pub(super) fn local_address(&self) -> SocketAddr {
+        match self {
+            Self::Bound(address) | Self::Listening(address, _) => *address,
+            Self::Connected(connected) => connected.local,
+        }
+    }
+
+    pub(super) fn connected(&mut self) -> Result<&mut Connected, ErrorCode> {
+        if let Self::Connected(connected) = self { Ok(connected) } else { Err(ErrorCode::InvalidState) }
+    }
+}
+
+impl Connected {
+    pub(super) fn new(local: SocketAddr, remote: SocketAddr, end: &GuestEnd, link: Option<AbortOnDropHandle<()>>) -> Self {
+        Self { local, remote, input: end.input.0.clone(), output: end.output.0.clone(), link, unfinished: None, options: DEFAULT_OPTIONS }
+    }
+
+    pub(super) fn shut_down(&self, how: ShutdownType) {
+        if how != ShutdownType::Send {
+            self.input.close_reader();
+        }
+        if how != ShutdownType::Receive {
+            self.output.close_writer();
+        }
+    }
+}
+
+impl Drop for Connected {
+    /// Only sockets are charged to the sandbox, so streams without their socket must hold no buffers.
+    fn drop(&mut self) {
+        self.shut_down(ShutdownType::Both);
+    }
+}

@@ -1,0 +1,197 @@
+//! The host's connections to the port of one sandbox. They are polled by the task of the sandbox, so its meter pays for them.
+//!
+//! A request goes only where the guest waits: to a connection that it reads, or to its listener. A server that handles one connection
+//! at a time therefore never has a request in its backlog while it waits on an idle connection.
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use antidote::Mutex;
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::{BoxFuture, Either},
+    stream::FuturesUnordered,
+};
+use http::{Request, Response};
+use hyper::{
+    body::Incoming,
+    client::conn::{http1, http2},
+};
+use hyper_util::rt::TokioIo;
+use model::upstream::Protocol;
+use tokio::time::Instant;
+use wasmtime_wasi_http::WasiBody;
+
+use super::{
+    limits::{CONNECTION_IDLE_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
+    pipe::Pipe,
+    port::Port,
+};
+use crate::limits::HEADER_BYTES_MAX;
+
+type Task = BoxFuture<'static, ()>;
+
+pub(crate) struct Connections {
+    port: Arc<Port>,
+    /// The first ones are preferred, so that the others become idle.
+    open: Vec<Connection>,
+    tasks: FuturesUnordered<Task>,
+    spawned: Spawned,
+}
+
+/// Where the next request can go.
+#[derive(Clone, Copy)]
+pub(crate) enum Way {
+    Open(usize),
+    New(Protocol),
+}
+
+/// Counts a request on its connection until it is dropped.
+pub(crate) struct Stream {
+    _count: Arc<()>,
+}
+
+/// Tells whether the guest has begun to read a request.
+pub(crate) struct Receipt {
+    to_guest: Pipe,
+    read_bytes: u64,
+}
+
+struct Connection {
+    sender: Sender,
+    to_guest: Pipe,
+    streams: Arc<()>,
+    last_use: Instant,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<WasiBody>),
+    Http2(http2::SendRequest<WasiBody>),
+}
+
+/// The tasks that hyper starts for HTTP/2.
+#[derive(Clone, Default)]
+struct Spawned(Arc<Mutex<Vec<Task>>>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Spawned {
+    fn execute(&self, task: F) {
+        self.0.lock().push(task.boxed());
+    }
+}
+
+impl Connections {
+    pub(crate) fn new(port: Arc<Port>) -> Self {
+        Self { port, open: Vec::new(), tasks: FuturesUnordered::new(), spawned: Spawned::default() }
+    }
+
+    pub(crate) fn find_way(&self, protocol: Protocol) -> Option<Way> {
+        let has_room = |connection: &Connection| match (&connection.sender, protocol) {
+            (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted(),
+            (Sender::Http2(sender), Protocol::Http2) => !sender.is_closed() && connection.requests() < STREAMS_OF_CONNECTION_MAX,
+            _ => false,
+        };
+        self.open.iter().position(has_room).map(Way::Open).or_else(|| self.port.is_wanted().then_some(Way::New(protocol)))
+    }
+
+    /// The response arrives only while [`Self::poll`] is called.
+    pub(crate) fn send(
+        &mut self,
+        way: Way,
+        request: Request<WasiBody>,
+        now: Instant,
+    ) -> (impl Future<Output = hyper::Result<Response<Incoming>>> + use<>, Stream, Receipt) {
+        let index = match way {
+            Way::Open(index) => index,
+            Way::New(protocol) => self.connect(protocol, now),
+        };
+        let connection = &mut self.open[index];
+        connection.last_use = now;
+        let response = match &mut connection.sender {
+            Sender::Http1(sender) => Either::Left(sender.send_request(request)),
+            Sender::Http2(sender) => Either::Right(sender.send_request(request)),
+        };
+        let receipt = Receipt { to_guest: connection.to_guest.clone(), read_bytes: connection.to_guest.read_bytes() };
+        (response, Stream { _count: Arc::clone(&connection.streams) }, receipt)
+    }
+
+    fn connect(&mut self, protocol: Protocol, now: Instant) -> usize {
+        const HANDSHAKE: &str = "a handshake only writes a few bytes to an empty pipe";
+        self.open.retain(|connection| !connection.is_closed());
+        let end = self.port.connect();
+        let to_guest = end.writer().0.clone();
+        let sender = match protocol {
+            Protocol::Http1 => {
+                let mut builder = http1::Builder::new();
+                // Small servers often compare names as browsers spell them.
+                builder.title_case_headers(true).max_buf_size(HEADER_BYTES_MAX).writev(false);
+                let (sender, connection) = builder.handshake(TokioIo::new(end)).now_or_never().and_then(Result::ok).expect(HANDSHAKE);
+                self.spawn(connection.with_upgrades().map(drop));
+                Sender::Http1(sender)
+            }
+            Protocol::Http2 => {
+                let mut builder = http2::Builder::new(self.spawned.clone());
+                // A client that does not read must not block the other streams.
+                builder.initial_connection_window_size(STREAM_WINDOW_BYTES * (STREAMS_OF_CONNECTION_MAX as u32 + 1));
+                builder.initial_stream_window_size(STREAM_WINDOW_BYTES).max_send_buf_size(STREAM_WINDOW_BYTES as usize);
+                builder.max_header_list_size(HEADER_BYTES_MAX as u32);
+                let (sender, connection) = builder.handshake(TokioIo::new(end)).now_or_never().and_then(Result::ok).expect(HANDSHAKE);
+                self.spawn(connection.map(drop));
+                Sender::Http2(sender)
+            }
+        };
+        self.open.push(Connection { sender, to_guest, streams: Arc::default(), last_use: now });
+        self.open.len() - 1
+    }
+
+    /// Runs `task` with the connections.
+    pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.push(task.boxed());
+    }
+
+    /// Ready when nothing is left to do.
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            let polled = self.tasks.poll_next_unpin(context);
+            let spawned = std::mem::take(&mut *self.spawned.0.lock());
+            if spawned.is_empty() && polled != Poll::Ready(Some(())) {
+                return polled.map(drop);
+            }
+            self.tasks.extend(spawned);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(crate) fn close_idle(&mut self, now: Instant) {
+        let is_used = |connection: &Connection| connection.requests() > 0 || now < connection.last_use + CONNECTION_IDLE_MAX;
+        self.open.retain(|connection| !connection.is_closed() && is_used(connection));
+    }
+
+    /// Closes each connection once its responses are complete.
+    pub(crate) fn close_all(&mut self) {
+        self.open.clear();
+    }
+}
+
+impl Connection {
+    fn requests(&self) -> usize {
+        Arc::strong_count(&self.streams) - 1
+    }
+
+    fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed(),
+        }
+    }
+}
+
+impl Receipt {
+    pub(crate) fn is_read(&self) -> bool {
+        self.to_guest.read_bytes() > self.read_bytes
+    }
+}

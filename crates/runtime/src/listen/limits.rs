@@ -1,0 +1,31 @@
+//! The limits of programs with `listen`, each with its reason.
+
+use std::time::Duration;
+
+/// Unread bytes in one direction of a connection. A round between host and guest takes microseconds, so more would not be faster.
+pub(crate) const PIPE_BYTES_MAX: usize = 16 << 10;
+
+/// Host memory that each accepted connection is charged with: both pipes.
+pub(crate) const CONNECTION_RETAINED_BYTES: usize = 2 * PIPE_BYTES_MAX;
+
+/// Concurrent requests in one sandbox. A connection needs six handles, and a guest has `HANDLES_MAX`.
+pub(crate) const REQUESTS_OF_SANDBOX_MAX: u32 = 1_500;
+
+/// Each idle connection slows every `poll` of the guest. Servers close theirs after two seconds or more, so the host always closes first.
+pub(crate) const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// Requests on one HTTP/2 connection. RFC 9113 recommends that servers accept at least this many.
+pub(crate) const STREAMS_OF_CONNECTION_MAX: usize = 100;
+
+/// Buffered bytes of one HTTP/2 stream: the default window of the protocol.
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 64 << 10;
+
+/// How long `main` may take to return after its listener has closed, as with `docker stop`. A successor that needs the Volume waits
+/// meanwhile, and its requests queue for 20 s.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Without requests, `cpuTime` is refilled after this multiple of itself: every minute at the default.
+pub(crate) const CPU_REFILL_FACTOR: u32 = 12;
+
+/// Other ports that are remembered for a message.
+pub(crate) const OTHER_PORTS_MAX: usize = 4;

@@ -1,0 +1,12 @@
+//! Programs with `listen`: commands that serve HTTP on a port that exists only in memory. See docs/design/listening.md.
+//!
+//! The guest accepts connections from its [`port`], each of which is two [`pipe`]s. The host is the only client: [`connections`] sends the
+//! requests. `reuse/process.rs` drives both sides, and `capabilities/sockets/memory.rs` has the guest's side.
+
+pub(crate) mod connections;
+pub(crate) mod limits;
+pub(crate) mod pipe;
+pub(crate) mod port;
+pub(crate) mod request_head;
+pub(crate) mod wakers;
+pub(crate) mod websocket;

@@ -1,0 +1,103 @@
+//! A WebSocket to a listening program stays a request. What the guest sends is the body of its 101, so it passes the gate of a Volume.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use antidote::Mutex;
+use futures_util::{StreamExt as _, stream};
+use http::Response;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWrite;
+use tokio_util::sync::CancellationToken;
+use wasmtime_wasi_http::WasiBody;
+
+use super::pipe::{HostEnd, Writer};
+use crate::meter::CpuMeter;
+
+/// Marks the handshake of a WebSocket, which has neither `Connection` nor `Upgrade`. An extension of the request.
+#[derive(Debug, Clone, Copy)]
+pub struct WebSocketHandshake;
+
+/// Takes the bytes of the client. An extension of the 101.
+#[derive(Clone)]
+pub struct WebSocketInput {
+    writer: Arc<Mutex<Writer>>,
+    meter: Arc<CpuMeter>,
+    /// Cancelled when the program is about to stop, and the client should connect again.
+    pub stopping: CancellationToken,
+}
+
+/// Counts the WebSockets of each instance of a program.
+#[derive(Default)]
+pub(crate) struct WebSockets(Mutex<BTreeMap<u32, Arc<()>>>);
+
+/// Counts a WebSocket until it is dropped. It takes the place of [`WebSocketHandshake`] in an admitted request.
+#[derive(Clone)]
+pub(crate) struct WebSocketSlot {
+    _count: Arc<()>,
+}
+
+impl WebSockets {
+    /// Sockets may take nine tenths of the `requests_max` of an instance, so that its pages still load.
+    pub(crate) fn add(&self, ordinal: u32, requests_max: u32) -> Option<WebSocketSlot> {
+        let mut instances = self.0.lock();
+        let count = instances.entry(ordinal).or_default();
+        (Arc::strong_count(count) <= (requests_max as usize * 9 / 10).max(1)).then(|| WebSocketSlot { _count: Arc::clone(count) })
+    }
+}
+
+/// Takes over the connection of a 101.
+pub(crate) async fn open(
+    mut response: Response<Incoming>,
+    meter: Arc<CpuMeter>,
+    stopping: CancellationToken,
+) -> hyper::Result<Response<WasiBody>> {
+    let upgraded = hyper::upgrade::on(&mut response).await?;
+    let parts = upgraded.downcast::<TokioIo<HostEnd>>().expect("all connections to a port have this type");
+    let (reader, writer) = parts.io.into_inner().into_inner();
+    response.extensions_mut().insert(WebSocketInput { writer: Arc::new(Mutex::new(writer)), meter, stopping });
+    let early = stream::iter(Some(parts.read_buf).filter(|bytes| !bytes.is_empty()));
+    let output = early.chain(stream::poll_fn(move |context| reader.poll_bytes(context)));
+    Ok(response.map(|_| StreamBody::new(output.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync()))
+}
+
+impl AsyncWrite for WebSocketInput {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut *self.writer.lock()).poll_write(context, bytes))?;
+        self.meter.credit_bytes(written);
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.writer.lock()).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sockets_leave_a_tenth_of_each_instance() {
+        for (requests_max, expected) in [(100, 90), (10, 9), (1, 1)] {
+            let sockets = WebSockets::default();
+            let mut open: Vec<_> = std::iter::from_fn(|| sockets.add(0, requests_max)).collect();
+            assert_eq!(open.len(), expected);
+            assert!(sockets.add(1, requests_max).is_some());
+            open.pop();
+            assert!(sockets.add(0, requests_max).is_some());
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! One request to a listening program, from its head until the end of its response.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::{Either, select};
+use http::{Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use model::{problem::chain, upstream::Protocol};
+use tokio::{sync::oneshot, time::Instant};
+use tokio_util::sync::CancellationToken;
+use wasmtime_wasi_http::{Error as HttpError, WasiBody};
+
+use super::{
+    pool::SharedRequest,
+    shared_sandbox::{PendingRequest, SharedSandbox},
+};
+use crate::{
+    error::SandboxError,
+    handler::GuestResponse,
+    listen::{
+        connections::{Connections, Receipt, Stream, Way},
+        port::Port,
+        request_head,
+        websocket::{self, WebSocketSlot},
+    },
+    logs::SandboxLog,
+    request::{Purpose, Started},
+};
+
+/// A request that a sandbox has taken, and that its guest has not got yet.
+pub(super) struct Exchange {
+    request: http::Request<WasiBody>,
+    answer: oneshot::Sender<GuestResponse>,
+    place: Place,
+    pub(super) protocol: Protocol,
+}
+
+/// Counts a request in its sandbox until it is dropped.
+struct Place {
+    sandbox: Arc<SharedSandbox>,
+    pending: Arc<PendingRequest>,
+    socket: Option<WebSocketSlot>,
+    stream: Option<Stream>,
+}
+
+impl Exchange {
+    pub(super) fn new(job: SharedRequest, sandbox: &Arc<SharedSandbox>, protocol: Protocol) -> Self {
+        let SharedRequest { mut request, answer, pending, .. } = job;
+        let socket = request.extensions_mut().remove::<WebSocketSlot>();
+        let protocol = if socket.is_some() { Protocol::Http1 } else { protocol };
+        sandbox.begin(None, &pending);
+        Self { request, answer, protocol, place: Place { sandbox: Arc::clone(sandbox), pending, socket, stream: None } }
+    }
+
+    pub(super) fn purpose(&self) -> Purpose {
+        self.place.pending.purpose
+    }
+
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.answer.is_closed()
+    }
+
+    /// Answers a wake request, which the program never sees.
+    pub(super) fn answer_wake(self) {
+        let _ = self.answer.send(Ok(Response::new(WasiBody::default())));
+    }
+
+    pub(super) fn fail(self, error: SandboxError) {
+        self.place.pending.fail(error);
+    }
+
+    /// Sends the request. `None` if it is invalid.
+    pub(super) fn send(mut self, connections: &mut Connections, way: Way, stopping: &CancellationToken, now: Instant) -> Option<Receipt> {
+        if self.purpose() == Purpose::Start {
+            request_head::make_probe(&mut self.request, self.protocol);
+        }
+        if let Err(error) = request_head::prepare(&mut self.request, self.protocol, self.place.socket.is_some()) {
+            self.fail(SandboxError::BadRequest { reason: error.to_string() });
+            return None;
+        }
+        let Self { mut request, mut answer, mut place, protocol } = self;
+        Started::report(&request);
+        request.extensions_mut().clear();
+        // A stream that only receives is progress too.
+        let meter = Arc::clone(&place.sandbox.meter);
+        let request = request.map(|body| body.inspect_frame(move |frame| meter.credit_response_frame(frame)).boxed_unsync());
+        let (response, stream, receipt) = connections.send(way, request, now);
+        place.stream = Some(stream);
+        let stopping = place.socket.as_ref().map(|_| stopping.clone());
+        connections.spawn(async move {
+            let response = async { receive(response.await?, &place.sandbox, stopping).await };
+            // Dropping the request closes its connection or stream, so the program sees that its client has left.
+            let received = match select(std::pin::pin!(response), std::pin::pin!(answer.closed())).await {
+                Either::Left((received, _)) => received,
+                Either::Right(_) => return,
+            };
+            match received {
+                Ok(response) => drop(answer.send(Ok(response.map(|body| place.hold_during(body))))),
+                Err(error) => place.fail(&error, protocol),
+            }
+        });
+        Some(receipt)
+    }
+}
+
+async fn receive(
+    response: Response<Incoming>,
+    sandbox: &SharedSandbox,
+    socket: Option<CancellationToken>,
+) -> hyper::Result<Response<WasiBody>> {
+    match socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        Some(stopping) => Box::pin(websocket::open(response, Arc::clone(&sandbox.meter), stopping)).await,
+        None => Ok(response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync())),
+    }
+}
+
+impl Place {
+    fn hold_during(self, body: WasiBody) -> WasiBody {
+        let hold = move |error| {
+            let _ = &self;
+            error
+        };
+        body.map_err(hold).boxed_unsync()
+    }
+
+    fn fail(&self, error: &hyper::Error, protocol: Protocol) {
+        if error.is_user() {
+            return self.pending.fail(SandboxError::BadRequest { reason: chain(error) });
+        }
+        let error = if self.pending.purpose == Purpose::Start {
+            SandboxError::NotServing { reason: wrong_protocol(protocol, &chain(error)), is_certain: true }
+        } else {
+            SandboxError::BadResponse { reason: chain(error) }
+        };
+        self.log().log_failure(&error.to_string(), "");
+        self.pending.fail(error);
+    }
+
+    fn log(&self) -> SandboxLog {
+        self.sandbox.meter.log().of_request(&self.pending.request_id, self.pending.trace.as_ref())
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.sandbox.end_request(&self.pending);
+    }
+}
+
+fn wrong_protocol(protocol: Protocol, cause: &str) -> String {
+    match protocol {
+        Protocol::Http1 => format!("does not speak HTTP/1.1 ({cause}); turn off its TLS, or for gRPC set `listen.protocol` to `http2`"),
+        Protocol::Http2 => format!("does not speak HTTP/2 without TLS ({cause}); turn off its TLS, or set `listen.protocol` to `http1`"),
+    }
+}
+
+/// Why a program has not listened within `limit`. `None` once it listens.
+pub(super) fn not_listening(port: &Port, limit: Duration) -> Option<SandboxError> {
+    let others: Vec<String> = (!port.has_listened()).then(|| port.other_numbers())?.iter().map(u16::to_string).collect();
+    let reason = if others.is_empty() {
+        format!("does not listen on port {} within {} ms", port.number, limit.as_millis())
+    } else {
+        format!("listens on port {}, and `listen.port` is {}", others.join(" and "), port.number)
+    };
+    Some(SandboxError::NotServing { reason, is_certain: !others.is_empty() })
+}
+
+/// Why a request for `purpose` has timed out, if the program does not serve at all.
+pub(super) fn timeout_cause(port: &Port, purpose: Purpose, limit: Duration) -> Option<SandboxError> {
+    let reason = format!("listens on port {}, but does not answer an HTTP request within {} ms", port.number, limit.as_millis());
+    not_listening(port, limit).or_else(|| (purpose == Purpose::Start).then_some(SandboxError::NotServing { reason, is_certain: false }))
+}
