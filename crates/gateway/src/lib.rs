@@ -80,7 +80,7 @@ pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use policy::{Policy, auth::Credentials, header_names::keep_for_target, issuer_keys::IssuerKeys};
-pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelRequest, TunnelTarget};
+pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelInput, TunnelRequest, TunnelTarget};
 pub use route_limits::TIMEOUT_HEADER;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};
 pub use target::{EndpointLocation, Target};

@@ -159,6 +159,9 @@ pub const TUNNEL_STALLED_BYTES: usize = 128 * 1024;
 /// For each open socket, the time over which a drain spreads their ends: other nodes get a thousand handshakes a second.
 pub const SOCKET_DRAIN_SPREAD: Duration = Duration::from_millis(1);
 
+/// The longest such time for the sockets of a program that stops. An instance with a Volume has 2 s for its drain.
+pub const SOCKET_RESTART_SPREAD_MAX: Duration = Duration::from_millis(500);
+
 /// Bytes of one request with broadcasts from another node.
 pub const BROADCASTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 

@@ -340,6 +340,7 @@ async fn handle<S: BackendService>(
         if is_unread { MeshError::Refused(error.code) } else { MeshError::Failed(error) }
     })?;
     if let Some(handshake) = handshake.take_if(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        let response = response.map(|body| GuestBody::new(body, permit, Duration::MAX, exchange));
         return Ok(handshake.open(response, gateway)?.map(|()| ResponseBody::Own { inner: Full::default() }));
     }
     strip_hop_by_hop(response.headers_mut());

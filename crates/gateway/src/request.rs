@@ -202,15 +202,31 @@ pub(crate) enum SocketPhase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SocketDraw(pub(crate) u8);
 
-/// Marks a request as the WebSocket handshake for an upstream. An extension of the request. The backend service adds `Upgrade` and
-/// `Connection`, and returns a 101 with the extensions `hyper::upgrade::OnUpgrade` and [`TunnelTarget`]. All other extensions of
-/// that response are kept until the tunnel ends.
+/// Marks a request as the WebSocket handshake for an upstream or a program with `listen`. An extension of the request. The backend service
+/// adds `Upgrade` and `Connection`. For an upstream, it returns a 101 with the extensions `hyper::upgrade::OnUpgrade` and [`TunnelTarget`],
+/// and all other extensions of that response are kept until the tunnel ends. For a program, it returns a 101 with a [`TunnelInput`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TunnelRequest;
 
 /// The target that has accepted a [`TunnelRequest`], as in [`crate::RouteRule::targets`]. An extension of the response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TunnelTarget(pub String);
+
+/// Takes the bytes of the client of a program with `listen`. An extension of its 101, whose body has the bytes of the program.
+#[derive(Clone)]
+pub struct TunnelInput {
+    pub(crate) writer: Arc<antidote::Mutex<Option<TunnelWriter>>>,
+    pub(crate) stopping: tokio_util::sync::CancellationToken,
+}
+
+pub(crate) type TunnelWriter = Box<dyn tokio::io::AsyncWrite + Send + Unpin>;
+
+impl TunnelInput {
+    /// After `stopping`, the client is told to connect again.
+    pub fn new(writer: impl tokio::io::AsyncWrite + Send + Unpin + 'static, stopping: tokio_util::sync::CancellationToken) -> Self {
+        Self { writer: Arc::new(antidote::Mutex::new(Some(Box::new(writer)))), stopping }
+    }
+}
 
 /// Keeps a request from other nodes. An extension of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -113,6 +113,12 @@ impl<B> GuestBody<B> {
         Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), exchange, failed: None, on_failure: None }
     }
 
+    /// For the body of a WebSocket, which may be silent for days.
+    pub(crate) fn without_idle_timeout(mut self) -> Self {
+        self.idle = IdleTimeout::new(Duration::MAX);
+        self
+    }
+
     /// The instance or node that sends it, until its end.
     pub(crate) fn endpoint(&self) -> Option<&Arc<EndpointState>> {
         self.permit.as_ref().map(Permit::endpoint)

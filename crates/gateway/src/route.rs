@@ -86,7 +86,7 @@ where
         }
         // The redirect comes first: a WebSocket is redirected, and refused over TLS.
         let upgrade = || {
-            if (route.takes_sockets() || route.rule.is_upstream) && normalize::is_websocket(&request) {
+            if (route.takes_sockets() || route.tunnels_sockets()) && normalize::is_websocket(&request) {
                 Ok(())
             } else {
                 normalize::check_upgrade(&request)

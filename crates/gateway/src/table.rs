@@ -78,6 +78,8 @@ pub struct RouteRule {
     pub site: Option<SiteFacts>,
     /// The component is an upstream in this revision.
     pub is_upstream: bool,
+    /// The component has `listen` in this revision.
+    pub listens: bool,
     /// The targets of an upstream. A tunnel ends when its target is no longer listed.
     pub targets: Vec<String>,
 }
@@ -544,6 +546,11 @@ impl Route {
 
     pub(crate) fn allows_origin(&self, request: &HeaderMap) -> bool {
         self.cors().zip(request.get(http::header::ORIGIN)).is_some_and(|(cors, origin)| cors.allows(origin))
+    }
+
+    /// Whether WebSockets pass through to a server: an upstream, or a program with `listen`.
+    pub(crate) fn tunnels_sockets(&self) -> bool {
+        self.rule.is_upstream || (self.rule.listens && !self.takes_sockets())
     }
 
     /// Whether it has `websocket`.

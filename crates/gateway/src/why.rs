@@ -117,7 +117,7 @@ fn walk(live: &LiveTable, tls: TlsInfo<'_>, method: &Method, url: &str, answer: 
         answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
         return Ok(());
     }
-    let is_socket = !route.rule.is_upstream && (url.starts_with("ws://") || url.starts_with("wss://"));
+    let is_socket = !route.tunnels_sockets() && (url.starts_with("ws://") || url.starts_with("wss://"));
     check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket, overrides: &[] }, answer)?;
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if is_socket && !route.takes_sockets() {

@@ -298,6 +298,7 @@ impl<E: Engine> Worker<E> {
         let drained = async {
             let result = gateway.await;
             rest.await;
+            self.programs.stop_all().await;
             result
         };
         let given_up = async {

@@ -72,7 +72,7 @@ pub(crate) struct EndpointState {
     refused_until: AtomicU64,
     /// When it left the table; zero while it is in it.
     withdrawn_at: AtomicU64,
-    /// Notified when [`EndpointState::drained`] may be ready.
+    /// Notified when [`EndpointState::drained`] or [`EndpointState::withdrawn`] may be ready.
     drain_changed: Notify,
     baseline: LoadBaseline,
 }
@@ -183,6 +183,17 @@ impl EndpointState {
         }
     }
 
+    /// Ready when it has left the table.
+    pub(crate) async fn withdrawn(&self) {
+        loop {
+            let changed = self.drain_changed.notified();
+            if self.withdrawn_at() > 0 {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     pub(crate) fn in_flight(&self) -> u32 {
         self.in_flight.count()
     }
@@ -221,7 +232,9 @@ impl EndpointState {
 
     /// Marks it as removed from the table.
     pub(crate) fn withdraw(&self, now: u64) {
-        let _ = self.withdrawn_at.compare_exchange(0, now, Ordering::SeqCst, Ordering::Relaxed);
+        if self.withdrawn_at.compare_exchange(0, now, Ordering::SeqCst, Ordering::Relaxed).is_ok() {
+            self.drain_changed.notify_waiters();
+        }
     }
 
     /// When it left the table; zero while it is in it.

@@ -79,6 +79,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         policy: None,
         site: None,
         is_upstream: false,
+        listens: false,
         targets: Vec::new(),
     };
     builder.route(rule).expect("a valid route");

@@ -2,13 +2,17 @@
 
 use std::{future::pending, sync::Arc};
 
+use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body::Body;
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
 use model::Code;
+use tower::BoxError;
 
 use crate::{
     error::CallError,
     request::{TunnelRequest, TunnelTarget},
+    response_body::GuestBody,
     state::GatewayState,
     websocket::{
         relay::{self, TargetSocket},
@@ -62,7 +66,10 @@ impl ForwardedHandshake {
     }
 
     /// Starts the tunnel after the target's 101.
-    pub(super) fn open<B>(self, switched: Response<B>, gateway: &Arc<GatewayState>) -> Result<Response<()>, CallError> {
+    pub(super) fn open<B>(self, switched: Response<GuestBody<B>>, gateway: &Arc<GatewayState>) -> Result<Response<()>, CallError>
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
         let Self { stream, key, slot } = self;
         let (target, mut headers) = TargetSocket::accept(switched, key.as_ref())?;
         headers.insert(TARGET_HEADER, HeaderValue::from_str(&target.name).expect("a target is a URL"));

@@ -261,7 +261,7 @@ pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Rou
     if routed.address.is_socket && !takes_sockets || privacy::hides(&routed.route, &routed.address, &routed.request, &routed.exchange) {
         return Err(Refusal::NoRoute);
     }
-    if routed.request.extensions().get::<TunnelRequest>().is_some() && !rule.is_upstream {
+    if routed.request.extensions().get::<TunnelRequest>().is_some() && !routed.route.tunnels_sockets() {
         return Err(Refusal::Upgrade);
     }
     if let Some(policy) = &rule.policy {

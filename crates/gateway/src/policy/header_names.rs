@@ -4,6 +4,8 @@
 //! gRPC metadata is only for HTTP/2 targets, and only the proxy knows the protocol. The proxy never relies on the gRPC label of a request,
 //! which a client can have removed on the way.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use http::{HeaderMap, HeaderName, HeaderValue, Request, header::CONTENT_TYPE, request::Parts};
 use model::{
     routing::header_name::{collides, is_ambiguous, is_hidden_from_routes, is_proxy_claim, is_reserved, replaces_path},
@@ -11,6 +13,7 @@ use model::{
 };
 
 use crate::{
+    clock,
     headers::remove_headers,
     request::{Hidden, Link, RoutedRequest},
 };
@@ -35,6 +38,8 @@ enum Sender {
 struct Filter<'a> {
     sender: Sender,
     is_upstream: bool,
+    /// The component has `listen`, so it is no WSGI program.
+    listens: bool,
     /// `allowHeaders` of the route.
     listed: &'a [String],
 }
@@ -70,7 +75,7 @@ pub(crate) fn keep_allowed(routed: &mut RoutedRequest) {
             || policy.is_some_and(|policy| policy.key_headers().any(|key| collides(name, &key)))
     };
     let listed = policy.map(|policy| policy.allow_headers.as_slice()).unwrap_or_default();
-    Filter { sender, is_upstream: route.rule.is_upstream, listed }.apply(request, evades_policy);
+    Filter { sender, is_upstream: route.rule.is_upstream, listens: route.rule.listens, listed }.apply(request, evades_policy);
 }
 
 /// For the proxy of an upstream: leaves gRPC metadata only to a target with HTTP/2. Any client can label a request as gRPC, but an HTTP/1
@@ -98,6 +103,9 @@ impl Filter<'_> {
         let removed: Vec<HeaderName> =
             headers.keys().filter(|name| !self.passes(name.as_str(), headers, &evades_policy)).cloned().collect();
         for name in removed {
+            if is_ambiguous(name.as_str()) && is_grpc_metadata(name.as_str(), headers) {
+                report_removed_metadata(&name);
+            }
             headers.remove(name);
         }
         if self.is_upstream && headers.keys().any(|name| is_ambiguous(name.as_str())) {
@@ -124,7 +132,8 @@ impl Filter<'_> {
         if !is_ambiguous(name) {
             return (sender == Sender::TrustedProxy || !is_proxy_claim(name)) && (sender == Sender::Component || !replaces_path(name));
         }
-        let is_allowed = self.allows(name) || is_upstream && is_grpc_metadata(name, headers);
+        let is_allowed =
+            self.allows(name) || (is_upstream || self.listens || sender == Sender::Component) && is_grpc_metadata(name, headers);
         is_allowed && !is_reserved(name) && !headers.keys().any(|other| collides(name, other.as_str())) && !evades_policy(name)
     }
 
@@ -133,6 +142,15 @@ impl Filter<'_> {
         self.listed.iter().any(|own| own == name)
             || self.is_upstream && is_object_metadata(name)
             || self.sender == Sender::Component && !is_hidden_from_routes(name)
+    }
+}
+
+/// Any client can label a request as gRPC, so the log gets at most one line a minute.
+fn report_removed_metadata(name: &HeaderName) {
+    static NEXT_MICROS: AtomicU64 = AtomicU64::new(0);
+    let now = clock::now();
+    if NEXT_MICROS.fetch_update(Relaxed, Relaxed, |next| (now >= next).then_some(now + 60_000_000)).is_ok() {
+        tracing::warn!(header = %name, "gRPC metadata was removed; list it in `allowHeaders` of the route, or rename it");
     }
 }
 
@@ -171,6 +189,8 @@ mod tests {
             (Sender::Client, text, true, "x-amz-meta-user_id", "x_user app.version x_amz_meta_a client-ip x-original-uri"),
             (Sender::Client, grpc, true, "x_user app.version", "x~other x.shoal.caller script.name"),
             (Sender::Client, grpc, false, "app.version client-ip x-original-url", "x_user x-amz-meta-user_id"),
+            (Sender::Component, grpc, false, "tenant_id", "x_shoal_caller"),
+            (Sender::Component, text, false, "app.version", "tenant_id"),
             (Sender::Component, text, true, "app.version x-original-uri", "x_user x.shoal.caller client-ip"),
             (Sender::TrustedProxy, text, true, "client-ip remote-user", "x_user app.version x-original-url"),
         ] {
@@ -180,7 +200,7 @@ mod tests {
             let (mut parts, ()) = names.fold(request, |request, name| request.header(name, "Content-Type")).body(()).unwrap().into_parts();
             set_aside(&mut parts);
             assert!(parts.headers.keys().all(|name| !name.as_str().contains('_')));
-            let (mut request, filter) = (Request::from_parts(parts, ()), Filter { sender, is_upstream, listed: &listed });
+            let (mut request, filter) = (Request::from_parts(parts, ()), Filter { sender, is_upstream, listens: false, listed: &listed });
             filter.apply(&mut request, |name| collides(name, "x-guarded"));
             if is_upstream {
                 keep_for_target(request.headers_mut(), Protocol::Http2);
@@ -200,7 +220,7 @@ mod tests {
         remove_headers(&mut from_0_4, |name| !name.contains('_'));
         set_aside(&mut parts);
         let mut request = Request::from_parts(parts, ());
-        Filter { sender: Sender::Client, is_upstream: true, listed: &["user_id".to_owned(), "app.version".to_owned()] }
+        Filter { sender: Sender::Client, is_upstream: true, listens: false, listed: &["user_id".to_owned(), "app.version".to_owned()] }
             .apply(&mut request, |_| false);
         let mut from_0_5 = request.headers().clone();
         from_0_5.remove(CONTENT_TYPE);

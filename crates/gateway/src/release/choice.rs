@@ -219,10 +219,10 @@ impl Candidates<'_> {
         self.old.as_ref().zip(self.new.as_ref()).is_none_or(|(old, new)| old.route.takes_sockets() == new.route.takes_sockets())
     }
 
-    /// Whether it is a WebSocket for an upstream that the new revision replaces by a guest without `websocket`.
+    /// Whether it is a WebSocket for a server that the new revision replaces by a handler without `websocket`.
     fn is_unsupported_socket(&self) -> bool {
-        self.old.as_ref().is_some_and(|old| old.route.rule.is_upstream)
-            && self.new.as_ref().is_some_and(|new| !new.route.rule.is_upstream && !new.route.takes_sockets())
+        self.old.as_ref().is_some_and(|old| old.route.tunnels_sockets())
+            && self.new.as_ref().is_some_and(|new| !new.route.tunnels_sockets() && !new.route.takes_sockets())
             && normalize::is_websocket(self.request)
     }
 

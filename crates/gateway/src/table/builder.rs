@@ -115,6 +115,7 @@ impl TableBuilder {
             policy: None,
             site: None,
             is_upstream,
+            listens: false,
             targets: Vec::new(),
         };
         let target = self.target(component, revision);

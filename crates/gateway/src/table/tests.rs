@@ -15,6 +15,7 @@ pub(crate) fn rule(component: &str, route: &str) -> RouteRule {
         policy: None,
         site: None,
         is_upstream: false,
+        listens: false,
         targets: Vec::new(),
         component: component.parse().expect("a valid id"),
         revision: RevisionNumber(1),

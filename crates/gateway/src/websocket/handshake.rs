@@ -138,6 +138,7 @@ impl Pending {
     /// Checks the handshake, and turns `routed` into the event `open`.
     fn new(routed: &mut RoutedRequest) -> Result<Self, SocketRefusal> {
         let accept = check(routed)?;
+        let is_foreign = check_origin(routed)?;
         let upgrader = routed.request.extensions_mut().remove::<Upgrader>().ok_or(SocketRefusal::Handshake)?;
         let start = upgrader.0.lock().take().ok_or(SocketRefusal::Handshake)?;
         // Not the id of the request, which a proxy may choose.
@@ -148,11 +149,6 @@ impl Pending {
         routed.address.is_socket = true;
         if let Some(choice) = &mut routed.choice {
             (choice.other, choice.is_safe) = (None, false);
-        }
-        let is_trusted = |origin| is_same_host(origin, &routed.address.host) || routed.route.cors().is_some_and(|cors| cors.names(origin));
-        let is_foreign = !routed.request.headers().get(header::ORIGIN).is_none_or(is_trusted);
-        if is_foreign {
-            remove_ambient_credentials(routed.request.headers_mut());
         }
         let request = &mut routed.request;
         *request.method_mut() = Method::POST;
@@ -199,18 +195,25 @@ impl Pending {
 
 /// Returns `Sec-WebSocket-Accept` for HTTP/1.1.
 fn check(routed: &RoutedRequest) -> Result<Option<HeaderValue>, SocketRefusal> {
-    let (request, headers) = (&routed.request, routed.request.headers());
-    check_version(headers)?;
-    // Browsers send the cookies of this host with the socket of any page, and apply no CORS to it.
-    let cors = routed.route.cors();
-    let is_allowed = |origin: &HeaderValue| is_same_host(origin, &routed.address.host) || cors.is_some_and(|cors| cors.allows(origin));
-    if !headers.get(header::ORIGIN).is_none_or(is_allowed) {
-        return Err(SocketRefusal::Origin);
-    }
+    let request = &routed.request;
+    check_version(request.headers())?;
     if request.version() == Version::HTTP_2 {
         return Ok(None);
     }
     check_key(request).map(|key| Some(accept_value(key)))
+}
+
+/// Refuses the page of another site unless `cors` admits it. Returns whether it is admitted only by `*`, and so without credentials.
+pub(super) fn check_origin(routed: &mut RoutedRequest) -> Result<bool, SocketRefusal> {
+    // Browsers send the cookies of this host with the socket of any page, and apply no CORS to it.
+    let cors = routed.route.cors();
+    let is_trusted = |origin: &&HeaderValue| is_same_host(origin, &routed.address.host) || cors.is_some_and(|cors| cors.names(origin));
+    let Some(foreign) = routed.request.headers().get(header::ORIGIN).filter(|origin| !is_trusted(origin)) else { return Ok(false) };
+    if !cors.is_some_and(|cors| cors.allows(foreign)) {
+        return Err(SocketRefusal::Origin);
+    }
+    remove_ambient_credentials(routed.request.headers_mut());
+    Ok(true)
 }
 
 pub(super) fn check_version(headers: &HeaderMap) -> Result<(), SocketRefusal> {

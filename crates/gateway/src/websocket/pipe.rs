@@ -131,6 +131,7 @@ impl<T: AsyncRead + AsyncWrite> Pipe<'_, T> {
         let (code, reason): (u16, &str) = match end {
             TunnelEnd::Auth => (1008, "the caller is no longer authorized"),
             TunnelEnd::Drain => (1012, "this node is stopping"),
+            TunnelEnd::Restart => (1012, "the service is restarting"),
             TunnelEnd::Route | TunnelEnd::Closed | TunnelEnd::Failed => (1001, "the route has changed"),
         };
         self.unsent = [&[0x88, 2 + reason.len() as u8][..], &code.to_be_bytes(), reason.as_bytes()].concat().into();

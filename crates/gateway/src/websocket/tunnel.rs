@@ -1,5 +1,6 @@
-//! The layer for WebSockets to an upstream. The handshake is an ordinary request, which ends with the target's 101. The tunnel then
-//! belongs to the gateways and to no instance: it stays open while its route lists its target and admits its caller.
+//! The layer for WebSockets to a server. The handshake is an ordinary request, which ends with the target's 101. A tunnel to an upstream
+//! belongs to no instance: it stays open while its route lists its target and admits its caller. A tunnel to a program with `listen` stays
+//! a request of its instance, and ends when another revision serves.
 
 use std::{
     future::Future,
@@ -9,17 +10,24 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::future::{Either, ready};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http_body::Body;
 use hyper::{ext::Protocol, upgrade::OnUpgrade};
-use model::{Code, gate::FailedRequest, id::ComponentId};
+use model::{
+    Code,
+    gate::FailedRequest,
+    id::{ComponentId, RevisionNumber},
+    rollout::Split,
+};
 use tokio::time::{Instant, sleep};
-use tower::Service;
+use tower::{BoxError, Service};
 
 use super::{
-    handshake::{Upgrader, check_key, check_version, choose_bearer_protocol, copy_head},
-    relay::{self, TargetSocket},
+    handshake::{Upgrader, check_key, check_origin, check_version, choose_bearer_protocol, copy_head},
+    relay::{self, PROGRAM_TARGET, TargetSocket},
     tunnel_counts::{TunnelEnd, TunnelSlot},
 };
 use crate::{
@@ -31,6 +39,7 @@ use crate::{
     refusal::{Refusal, SocketRefusal},
     release::{counts::Counter, stall::PathKeys},
     request::{HostAndPath, RoutedRequest, TunnelRequest},
+    response_body::GuestBody,
     route,
     table::Route,
 };
@@ -40,7 +49,7 @@ pub(crate) struct OpenTunnel<S> {
     pub(crate) inner: S,
 }
 
-type Opening<B> = Pin<Box<dyn Future<Output = Result<Response<B>, Refusal>> + Send>>;
+type Opening<B> = Pin<Box<dyn Future<Output = Result<Response<GuestBody<B>>, Refusal>> + Send>>;
 
 /// A valid handshake whose target has not answered yet.
 struct Pending {
@@ -49,6 +58,8 @@ struct Pending {
     tunnel: Tunnel,
     /// Counts against the new revision of a release if the target accepts the socket.
     regression: Option<(Arc<Counter>, FailedRequest)>,
+    /// Its page may neither use nor replace the cookies of the visitor.
+    is_foreign: bool,
 }
 
 /// What the entry node needs to check a tunnel again.
@@ -57,14 +68,16 @@ struct Tunnel {
     component: ComponentId,
     address: HostAndPath,
     head: Request<()>,
+    /// The revision that has accepted it, if the target is a program.
+    revision: Option<RevisionNumber>,
 }
 
 impl<S, B> Service<RoutedRequest> for OpenTunnel<S>
 where
-    S: Service<RoutedRequest, Response = Response<B>, Error = Refusal, Future: Send + 'static>,
-    B: Send + 'static,
+    S: Service<RoutedRequest, Response = Response<GuestBody<B>>, Error = Refusal, Future: Send + 'static>,
+    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
 {
-    type Response = Response<B>;
+    type Response = S::Response;
     type Error = Refusal;
     type Future = Either<S::Future, Opening<B>>;
 
@@ -73,7 +86,7 @@ where
     }
 
     fn call(&mut self, mut routed: RoutedRequest) -> Self::Future {
-        if !routed.route.rule.is_upstream || !normalize::is_websocket(&routed.request) {
+        if !routed.route.tunnels_sockets() || !normalize::is_websocket(&routed.request) {
             return Either::Left(self.inner.call(routed));
         }
         let opening: Opening<B> = match Pending::new(&mut routed) {
@@ -89,6 +102,7 @@ where
 
 impl Pending {
     fn new(routed: &mut RoutedRequest) -> Result<Self, SocketRefusal> {
+        let is_foreign = routed.route.rule.listens && check_origin(routed)?;
         let (request, connection) = (&mut routed.request, routed.exchange.connection.clone());
         check_version(request.headers())?;
         if request.version() == Version::HTTP_2 {
@@ -105,16 +119,23 @@ impl Pending {
         extensions.remove::<Protocol>();
         extensions.insert(TunnelRequest);
         if let Some(choice) = &mut routed.choice {
-            // A guest would take the handshake for an ordinary GET.
-            choice.other.take_if(|other| !other.route.rule.is_upstream);
+            // A handler would take the handshake for an ordinary GET, and only one kind of server has its origin checked.
+            let rule = &routed.route.rule;
+            choice.other.take_if(|other| !other.route.tunnels_sockets() || other.route.rule.listens != rule.listens);
         }
         let (component, address) = (routed.route.rule.component.clone(), routed.address.clone());
-        let tunnel = Tunnel { connection, component, address, head: copy_head(request, Method::GET) };
-        Ok(Self { client, slot, tunnel, regression: regression(routed) })
+        let tunnel = Tunnel { connection, component, address, head: copy_head(request, Method::GET), revision: None };
+        Ok(Self { client, slot, tunnel, regression: regression(routed), is_foreign })
     }
 
-    fn open<B>(self, response: Response<B>) -> Result<Response<B>, Refusal> {
-        let Self { client, slot, tunnel, regression } = self;
+    fn open<B>(self, mut response: Response<GuestBody<B>>) -> Result<Response<GuestBody<B>>, Refusal>
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let Self { client, slot, mut tunnel, regression, is_foreign } = self;
+        if is_foreign {
+            response.headers_mut().remove(header::SET_COOKIE);
+        }
         let connection = tunnel.connection.clone();
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             // Over HTTP/2, any success would tell the client that the socket is open.
@@ -122,7 +143,9 @@ impl Pending {
             return if is_misleading { Err(Refusal::Upgrade) } else { Ok(response) };
         }
         let key = tunnel.head.headers().get(header::SEC_WEBSOCKET_KEY);
+        let revision = response.body().endpoint().map(|endpoint| endpoint.target.revision);
         let (target, mut headers) = TargetSocket::accept(response, key).map_err(Refusal::Failed)?;
+        tunnel.revision = revision.filter(|_| target.name == PROGRAM_TARGET);
         if let Some((counter, failure)) = regression {
             // Every WebSocket would fail, however small their share of the requests is.
             let fault = format!("would refuse the WebSocket of {}: {}", failure.request, failure.result);
@@ -186,10 +209,16 @@ impl Tunnel {
 
     fn guard(&self, target: &str) -> Result<Option<Arc<Policy>>, TunnelEnd> {
         let live = self.connection.gateway.publisher.live();
-        let has_target = |route: &Route| route.rule.targets.iter().any(|listed| listed == target);
+        // While a release watches its new revision, the old one only stands by.
+        let release = live.table.releases.get(&self.component.app);
+        let standby = release.filter(|release| release.rule.split == Split::Watch).map(|release| release.second_revision());
+        let serves = |route: &Route| match self.revision {
+            Some(revision) => route.rule.revision == revision && standby != Some(revision),
+            None => route.rule.targets.iter().any(|listed| listed == target),
+        };
         let admits = |route: &Route| route.guard().is_none_or(|guard| guard.caller(&self.head).is_ok());
-        let route = route::find_for_socket(&live, &self.component.app, &self.address, &self.head, has_target, admits);
-        let route = route.ok_or(TunnelEnd::Route)?;
+        let route = route::find_for_socket(&live, &self.component.app, &self.address, &self.head, serves, admits);
+        let route = route.ok_or(if self.revision.is_some() { TunnelEnd::Restart } else { TunnelEnd::Route })?;
         let guard = guard::required(&live.table, &route, self.address.access(&self.head)).map_err(|_| TunnelEnd::Auth)?;
         Ok(guard.cloned())
     }

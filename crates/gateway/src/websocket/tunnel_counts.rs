@@ -31,6 +31,8 @@ pub(crate) enum TunnelEnd {
     Route,
     Auth,
     Drain,
+    /// The program with `listen` stops, or another revision serves.
+    Restart,
 }
 
 impl TunnelCounts {
@@ -62,7 +64,7 @@ impl Drop for TunnelSlot {
 }
 
 impl TunnelEnd {
-    pub(crate) const ALL: [Self; 5] = [Self::Closed, Self::Failed, Self::Route, Self::Auth, Self::Drain];
+    pub(crate) const ALL: [Self; 6] = [Self::Closed, Self::Failed, Self::Route, Self::Auth, Self::Drain, Self::Restart];
 
     pub(crate) fn label(self) -> &'static str {
         match self {
@@ -71,6 +73,7 @@ impl TunnelEnd {
             Self::Route => "route",
             Self::Auth => "auth",
             Self::Drain => "drain",
+            Self::Restart => "restart",
         }
     }
 }

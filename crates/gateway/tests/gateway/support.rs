@@ -365,6 +365,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         policy: None,
         site: None,
         is_upstream: false,
+        listens: false,
         targets: Vec::new(),
     }
 }

@@ -63,8 +63,15 @@ impl Drains {
         Self { gateway, busy, drain_max, drains: BTreeMap::new(), running: FuturesUnordered::new() }
     }
 
-    /// Begins the drain of an instance that the next table lacks. It lasts at least `callable_for`.
-    pub fn begin(&mut self, placement: PlacementId, local: &LocalPlacement, state: &AssignmentState, callable_for: Duration) {
+    /// Begins the drain of an instance that the next table lacks. It lasts at least `callable_for`, and ends with `stop`.
+    pub fn begin(
+        &mut self,
+        placement: PlacementId,
+        local: &LocalPlacement,
+        state: &AssignmentState,
+        callable_for: Duration,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) {
         let now = Instant::now();
         let target = local.target();
         let upstream = state.program(&local.key).and_then(|program| program.upstream.clone());
@@ -80,6 +87,7 @@ impl Drains {
             drain(&gateway, &target, terms, drain_max).await;
             // A task has its own timeout.
             busy.until_idle(placement).await;
+            stop.await;
             Event::InstanceEnded(placement)
         }));
     }

@@ -377,7 +377,8 @@ impl<E: Engine> RunningAgent<E> {
             }
             PlacementStep::Drop if self.volumes.is_attached(placement) => self.release_volume(placement, local.target(), Duration::ZERO),
             PlacementStep::Withdraw => {
-                self.drains.begin(placement, local, &self.state, self.callable_for());
+                let (programs, target) = (self.agent.programs.clone(), local.target());
+                self.drains.begin(placement, local, &self.state, self.callable_for(), async move { programs.stop_instance(&target).await });
                 PlacementState::Draining
             }
             PlacementStep::Drop => {

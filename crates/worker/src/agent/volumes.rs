@@ -117,7 +117,7 @@ impl<E: Engine> RunningAgent<E> {
     pub(super) fn release_volume(&mut self, placement: PlacementId, target: gateway::Target, callable_for: Duration) -> PlacementState {
         let stage = self.volumes.holds.get_mut(&placement).map(|hold| std::mem::replace(&mut hold.stage, Stage::Releasing));
         let Some(Stage::Attached(volume)) = stage else { unreachable!("the caller has checked the attachment") };
-        let (gateway, busy) = (self.agent.gateway.clone(), self.agent.busy.clone());
+        let (gateway, busy, programs) = (self.agent.gateway.clone(), self.agent.busy.clone(), self.agent.programs.clone());
         let drain_max = self.agent.drain_max.min(VOLUME_DRAIN_MAX);
         self.volumes.running.push(Box::pin(async move {
             sleep(callable_for).await;
@@ -127,6 +127,7 @@ impl<E: Engine> RunningAgent<E> {
             }
             // A task has its own timeout.
             busy.until_idle(placement).await;
+            programs.stop_instance(&target).await;
             if let Err(loss) = volume.release().await {
                 tracing::info!(component = %target.component, reason = %loss, "an instance had lost its Volume before it stopped");
             }

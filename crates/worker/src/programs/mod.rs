@@ -204,6 +204,21 @@ impl<E: Engine> Programs<E> {
         true
     }
 
+    /// Lets a program with `listen` run its shutdown code in the instance `target`, which has no more requests.
+    pub async fn stop_instance(&self, target: &gateway::Target) {
+        let key = ProgramKey { component: target.component.clone(), revision: target.revision };
+        let guest = self.shard(&key).load().get(&key).and_then(|slot| slot.guest());
+        if let Some((guest, ordinal)) = guest.zip(target.ordinal()) {
+            guest.stop_instance(ordinal).await;
+        }
+    }
+
+    /// The same for all programs, while they still have their links and Volumes.
+    pub async fn stop_all(&self) {
+        let guests: Vec<_> = self.slots().iter().filter_map(|slot| slot.guest()).collect();
+        futures_util::future::join_all(guests.iter().map(|guest| guest.stop())).await;
+    }
+
     /// See [`runtime::Program::recent_crashes`].
     pub fn crashes(&self, key: &ProgramKey) -> u32 {
         self.shard(key).load().get(key).and_then(|slot| slot.guest()).map_or(0, |guest| guest.recent_crashes())

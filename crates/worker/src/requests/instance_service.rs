@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use gateway::{Attendance, CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry};
+use gateway::{Attendance, CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry, TunnelInput, TunnelRequest};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
@@ -19,6 +19,7 @@ use model::Code;
 use pin_project_lite::pin_project;
 use runtime::{
     Deadline, Program, Purpose, RequestContext, RequestUsage, ResponseBody, SandboxError, Scheme, Started, TimeoutSetting, Trace,
+    WebSocketHandshake, WebSocketInput,
 };
 use tokio::time::Instant;
 use tower::Service;
@@ -222,6 +223,9 @@ impl RequestHandler for Program {
             request.extensions_mut().insert(Started(started));
             client_left
         });
+        if request.extensions().get::<TunnelRequest>().is_some() {
+            request.extensions_mut().insert(WebSocketHandshake);
+        }
         let scheme = if scheme == http::uri::Scheme::HTTPS { Scheme::Https } else { Scheme::Http };
         let at = deadline - limits::SANDBOX_TIMEOUT_LEAD.min(timeout / 10);
         // The gateway forwards `tracestate` only with the `traceparent` of the client.
@@ -245,8 +249,14 @@ impl RequestHandler for Program {
             purpose: Purpose::Client,
         };
         let fail: fn(SandboxError) -> CallError = sandbox_error;
-        self.handle(request, call)
-            .map(move |answered| answered.map(|response| response.map(|body| BodyExt::map_err(body, fail))).map_err(sandbox_error))
+        self.handle(request, call).map(move |answered| {
+            let mut response = answered.map_err(sandbox_error)?;
+            if let Some(input) = response.extensions_mut().remove::<WebSocketInput>() {
+                let stopping = input.stopping.clone();
+                response.extensions_mut().insert(TunnelInput::new(input, stopping));
+            }
+            Ok(response.map(|body| BodyExt::map_err(body, fail)))
+        })
     }
 }
 

@@ -169,6 +169,7 @@ fn rule(route: &AssignedRoute, exceptions: PrivacyExceptions, credentials: impl 
         policy: if route.policy.is_empty() { None } else { policy() },
         site: route.site.clone(),
         is_upstream: route.upstream,
+        listens: route.listens,
         targets: route.targets.clone(),
     }
 }

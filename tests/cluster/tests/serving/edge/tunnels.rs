@@ -20,7 +20,7 @@ const HOST: &str = "old.localhost";
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 const FRAME: &[u8] = b"\x81\x02hi";
 
-type Socket = BufReader<TcpStream>;
+pub(crate) type Socket = BufReader<TcpStream>;
 
 /// Starts a target that echoes bytes. The channel has what each client of `/mute` has sent after the target's half close.
 async fn start_target() -> (String, mpsc::Receiver<Vec<u8>>) {
@@ -65,7 +65,7 @@ async fn answer(mut socket: Socket, heard: mpsc::Sender<Vec<u8>>) -> io::Result<
     to.write_all(b"bye").await
 }
 
-async fn read_head(socket: &mut Socket) -> io::Result<String> {
+pub(crate) async fn read_head(socket: &mut Socket) -> io::Result<String> {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && timeout(DEADLINE, socket.read_line(&mut head)).await?? > 0 {}
     Ok(head)
@@ -101,14 +101,14 @@ async fn open(node: &Node, path: &str) -> Socket {
     socket
 }
 
-async fn expect_open(sockets: &mut [Socket]) {
+pub(crate) async fn expect_open(sockets: &mut [Socket]) {
     for socket in sockets {
         socket.write_all(FRAME).await.unwrap();
         expect_bytes(socket, FRAME).await;
     }
 }
 
-async fn expect_closed(sockets: impl IntoIterator<Item = Socket>, code: u16) {
+pub(crate) async fn expect_closed(sockets: impl IntoIterator<Item = Socket>, code: u16) {
     for mut socket in sockets {
         let frame = read_rest(&mut socket).await;
         assert_eq!((frame[0], u16::from_be_bytes([frame[2], frame[3]])), (0x88, code));

@@ -8,6 +8,7 @@ pub(crate) mod javascript;
 pub(crate) mod languages;
 pub(crate) mod lifecycle;
 mod limits;
+mod listening;
 pub(crate) mod native_packages;
 pub(crate) mod parity;
 pub(crate) mod preloading;

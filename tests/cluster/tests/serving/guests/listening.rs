@@ -1,0 +1,172 @@
+//! Programs with `listen` on real nodes: deploys, releases, links, triggers, Volumes and WebSockets.
+
+use bytes::Bytes;
+use cluster_tests::{
+    cluster::Cluster,
+    eventually, guest,
+    load::Load,
+    node::Node,
+    raw::{self, Answer},
+    store, volume,
+};
+use http_body_util::Full;
+use tokio::{
+    io::{AsyncWriteExt as _, BufReader},
+    net::TcpStream,
+};
+
+use crate::edge::tunnels::{Socket, expect_closed, expect_open, read_head};
+
+const HOST: &str = "web.localhost";
+const ONE_PROCESS: &str = "reuse: {keepRunning: true}, scale: {replicas: 1}";
+
+fn component(fields: &str) -> String {
+    format!("{{source: {}, listen: {{port: 8080}}, {fields}}}", guest("listener").display())
+}
+
+fn app(spec: &str) -> String {
+    format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: web}}\nspec: {{{spec}}}\n")
+}
+
+/// An app with one component, whose release needs no watch.
+fn simple(fields: &str) -> String {
+    app(&format!("rollout: {{watch: 0s}}, components: {{web: {}}}", component(&format!("routes: [{{host: {HOST}}}], {fields}"))))
+}
+
+async fn send(node: &Node, method: &str, path: &str, body: &'static str) -> Answer {
+    let request = http::Request::builder().method(method).uri(path).header("host", HOST);
+    raw::send(&node.http, request.body(Full::new(Bytes::from(body))).unwrap()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn releases_fail_no_request_and_a_program_that_does_not_serve_fails_its_deploy() {
+    let node = Node::start().await;
+    let version = |env: &str| simple(&format!("env: {{{env}}}, resources: {{timeout: 5s}}, health: {{http: {{path: /head}}}}"));
+    node.apply_with_permissions(&version("GREETING: one-")).expect(0);
+    let load = Load::start(&node.http, HOST, 4);
+    load.answered(50).await;
+    for (env, cause) in
+        [("OWN_PORT: '3000'", "listens on port 3000, and `listen.port` is 8080"), ("MODE: garbage", "does not speak HTTP/1.1")]
+    {
+        let output = node.apply(&version(env));
+        assert!(output.code != 0 && format!("{}{}", output.out, output.err).contains(cause), "{output:?}");
+    }
+    node.apply(&version("GREETING: two-, MODE: serial")).expect(0);
+    node.until_says("logs web", "stopped after").await;
+    load.answered(50).await;
+    assert_eq!(load.finish().await.failed(), 0);
+    assert!(send(&node, "GET", "/", "").await.body.starts_with("two-"));
+
+    let refused = node.apply(&simple("").replace("listen: {port: 8080},", ""));
+    assert!(refused.err.contains("listen: {port: 8080}"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_process_that_fails_its_requests_is_rolled_back() {
+    let node = Node::start().await;
+    let version = |env: &str| simple(&format!("{ONE_PROCESS}, env: {{{env}}}")).replace("rollout: {watch: 0s}, ", "");
+    node.apply_with_permissions(&version("GREETING: one-")).expect(0);
+    let load = Load::start(&node.http, HOST, 2);
+    load.answered(50).await;
+    node.apply(&version("MODE: broken"));
+    assert_ne!(node.run("wait app/web --for stable").code, 0);
+    eventually("the old revision", || async { send(&node, "GET", "/", "").await.body.starts_with("one-").then_some(()) }).await;
+    load.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sockets_reach_links_and_nothing_else_and_a_trigger_is_a_request() {
+    let node = Node::start().await;
+    let links = "links: {http: {api: {to: api}}, store: {notes: {to: data, bucket: notes, access: write}}}";
+    let (web, api) = (
+        component(&format!("routes: [{{host: {HOST}}}], {links}")),
+        component("triggers: {cron: [{schedule: '0 0 1 1 *', path: /log/ticked}]}"),
+    );
+    node.apply_with_permissions(&format!("{}---\n{}", store::STORE, app(&format!("components: {{web: {web}, api: {api}}}")))).expect(0);
+
+    let called = send(&node, "GET", "/call/api.internal:80/head", "").await;
+    for part in ["HTTP/1.1 200", "Host: api.internal", &format!("X-Request-Id: {}", called.header("x-request-id"))] {
+        assert!(called.body.contains(part), "{part}: {}", called.body);
+    }
+    assert!(send(&node, "PUT", "/call/notes.internal:80/first", "text").await.body.starts_with("HTTP/1.1 20"));
+    assert!(send(&node, "GET", "/call/notes.internal:80/first", "").await.body.contains("text"));
+
+    for (target, advice) in [
+        ("api.internal:81".to_owned(), "the link is reached as http://api.internal/"),
+        ("apo.internal:80".to_owned(), "did you mean http://api.internal/"),
+        (node.http.clone(), "E0313: a connection to"),
+    ] {
+        assert_eq!(send(&node, "GET", &format!("/call/{target}/"), "").await.status, 500);
+        node.until_says("logs web", advice).await;
+    }
+    node.run("trigger web/api").expect(0);
+    node.until_says("logs web", "ticked").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shutdown_code_writes_to_its_volume_in_a_release_and_when_its_node_stops() {
+    let mut node = Node::start().await;
+    let version = |number: u32| {
+        let fields = format!("{ONE_PROCESS}, volume: {{to: files, paths: {{data: /data}}}}, env: {{GREETING: v{number}-}}");
+        format!("{}---\n{}", volume::volume(""), simple(&fields))
+    };
+    node.apply_with_permissions(&version(1)).expect(0);
+    assert_eq!(send(&node, "PUT", "/write/stopped", "running").await.status, 200);
+    node.apply(&version(2)).expect(0);
+    assert_eq!(send(&node, "GET", "/read/stopped", "").await.body, "stopped");
+
+    assert_eq!(send(&node, "PUT", "/write/stopped", "running").await.status, 200);
+    node.terminate();
+    assert_eq!(node.wait_for_exit().await, 0);
+    let node = Node::start_in(node.kill_supervisor(), &[]).await;
+    let read = || async { Some(raw::get(&node.http, HOST, "/read/stopped").await.ok()?).filter(|answer| answer.status == 200) };
+    assert_eq!(eventually("the Volume", read).await.body, "stopped");
+}
+
+async fn handshake(node: &Node, path: &str, header: &str) -> (String, Socket) {
+    let mut socket = BufReader::new(TcpStream::connect(&node.http).await.unwrap());
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nHost: {HOST}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{header}\r\n\r\n"
+    );
+    socket.write_all(request.as_bytes()).await.unwrap();
+    (read_head(&mut socket).await.unwrap(), socket)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn websockets_pass_the_guards_on_every_node_and_a_release_closes_them_with_1012() {
+    const KEY: &str = "0123456789abcdef0123456789abcdef";
+    let cluster = Cluster::start(1, 1).await;
+    let server = &cluster.nodes[0];
+    server.write("key", KEY);
+    server.run("secret set keys --type apiKeys --from-file ada=key").expect(0);
+    let deploy = |number: u32| {
+        let routes =
+            format!("routes: [{{host: {HOST}, maxBody: 1}}, {{host: {HOST}, path: /private, auth: {{apiKeys: {{secret: keys}}}}}}]");
+        let fields = format!("{routes}, {ONE_PROCESS}, placement: {{nodeSelector: {{node: node-b}}}}, env: {{GREETING: v{number}-}}");
+        let manifest = server.write("web.yaml", &app(&format!("rollout: {{watch: 10m}}, components: {{web: {}}}", component(&fields))));
+        server.run(&format!("apply -f {} --yes --accept-permissions --detach", manifest.display())).expect(0);
+    };
+    deploy(1);
+    let mut sockets = Vec::new();
+    for node in &cluster.nodes {
+        eventually("the route", || async { handshake(node, "/", "A: b").await.0.starts_with("HTTP/1.1 101").then_some(()) }).await;
+        for (path, header, status) in [
+            ("/", format!("Origin: http://{HOST}"), 101),
+            ("/", "Origin: https://other.example".to_owned(), 403),
+            ("/private", format!("X-Api-Key: {KEY}"), 101),
+            ("/private", "X-Api-Key: wrong".to_owned(), 401),
+        ] {
+            let (head, socket) = handshake(node, path, &header).await;
+            assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{path} {header}: {head}");
+            sockets.extend((status == 101).then_some(socket));
+        }
+    }
+    expect_open(&mut sockets).await;
+    deploy(2);
+    expect_closed(sockets, 1012).await;
+
+    let sockets = [handshake(server, "/", "A: b").await.1];
+    server.run("delete app/web --yes --detach").expect(0);
+    expect_closed(sockets, 1012).await;
+}
