@@ -69,7 +69,7 @@ pub(super) async fn handle(
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),
         Ok(Ok(answer)) => Err(response_context.invalid_response_error(Some(answer))),
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
-        Err(_) => Err(time_out(&program, waiter.sandbox(), context.purpose, deadline, &response_context.log())),
+        Err(_) => Err(time_out(&program, waiter.sandbox(), context.purpose, deadline, &response_context)),
     }
 }
 
@@ -92,14 +92,15 @@ fn time_out(
     sandbox: Option<Arc<SharedSandbox>>,
     purpose: Purpose,
     deadline: Deadline,
-    log: &SandboxLog,
+    response: &ResponseContext,
 ) -> SandboxError {
+    let log = &response.log();
     match sandbox.as_ref().map(|sandbox| (sandbox, &sandbox.port)) {
         // A listening program only sees its connection close, as in a container.
         Some((_, Some(port))) => timeout_cause(port, purpose, deadline.limit).unwrap_or_else(|| program.timeout_error(deadline, log)),
         Some((sandbox, None)) => {
             let error = program.timeout_error(deadline, log);
-            sandbox.request_timed_out(purpose);
+            sandbox.request_timed_out(purpose, response.unattended.is_none());
             error
         }
         None => program.timeout_error(deadline, log),

@@ -147,16 +147,18 @@ impl SharedSandbox {
         self.capacity.saturating_add(without_client.min(allowance)).saturating_sub(self.in_flight()) as usize
     }
 
-    /// Ends the sandbox once its other clients are served, unless it keeps running and can still take requests.
-    pub(super) fn request_timed_out(&self, purpose: Purpose) {
+    /// Ends the sandbox once its other clients are served, unless it keeps running and can still take requests. The timeout of a request
+    /// without a client has failed nobody, and a program may end many such requests only after their timeout.
+    pub(super) fn request_timed_out(&self, purpose: Purpose, has_client: bool) {
         if self.last_use.is_none() {
             return self.drain();
         }
-        // The client of this request has not left yet.
+        let abandoned_max = if has_client { self.capacity - 1 } else { limits::without_client_max(self.capacity) };
+        // The caller of this request still waits.
         let cause = match self.abandoned() + 1 {
             _ if self.is_draining() => return,
             _ if purpose == Purpose::Wake => "the program does not respond".to_owned(),
-            abandoned if abandoned >= self.capacity => format!("{abandoned} abandoned requests have not finished"),
+            abandoned if abandoned > abandoned_max => format!("{abandoned} abandoned requests have not finished"),
             _ => return,
         };
         self.meter.log().write_host_line(format!("{cause}; the sandbox is restarted, and loses its memory"));

@@ -315,29 +315,41 @@ async fn abandoned_requests_leave_their_places_in_a_sandbox_that_keeps_running()
     assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await, Ok(2));
 }
 
-/// The gateway keeps waiting for a write whose client has left.
-#[tokio::test(start_paused = true)]
-async fn writes_without_a_client_take_no_place_up_to_their_own_bound() {
+/// A sandbox that keeps running with `count` writes whose clients have left. The gateway keeps waiting for such writes.
+async fn with_writes_without_a_client(count: usize) -> (Service, Vec<impl Future + Unpin>) {
     let service = Service::with("keeper", ReuseMode::Concurrent, 1, |config| {
         config.reuse = config.reuse.take().map(|reuse| Reuse { max_concurrent: 4, keep_running: Some(true), ..reuse });
-        config.timeout = Duration::from_secs(600);
+        config.timeout = Duration::from_secs(200);
     });
     assert_eq!(fetch_number(&service.program, "/count").await, 1);
     let mut writes = Vec::new();
-    for (count, has_room) in [(999, true), (1, false)] {
-        for _ in 0..count {
-            let client_left = CancellationToken::new();
-            let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap();
-            let trace = Trace { parent, state: None, request_id: None, depth: 0, client_left: Some(client_left.clone()), deadline: None };
-            let context = RequestContext { trace: Some(trace), ..request_context("request-2") };
-            let mut write = Box::pin(service.program.handle(get("/sleep?ms=500000"), context));
-            assert!(timeout(MOMENT, &mut write).await.is_err());
-            client_left.cancel();
-            assert!(poll!(&mut write).is_pending());
-            writes.push(write);
-        }
-        assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await.ok(), has_room.then_some(2));
+    for _ in 0..count {
+        let client_left = CancellationToken::new();
+        let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap();
+        let trace = Trace { parent, state: None, request_id: None, depth: 0, client_left: Some(client_left.clone()), deadline: None };
+        let context = RequestContext { trace: Some(trace), ..request_context("request-2") };
+        let mut write = Box::pin(service.program.handle(get("/sleep?ms=500000"), context));
+        assert!(timeout(MOMENT, &mut write).await.is_err());
+        client_left.cancel();
+        assert!(poll!(&mut write).is_pending());
+        writes.push(write);
     }
+    (service, writes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_without_a_client_take_no_place_up_to_their_own_bound() {
+    for (count, expected) in [(999, Some(2)), (1_000, None)] {
+        let (service, _writes) = with_writes_without_a_client(count).await;
+        assert_eq!(timeout(MOMENT, fetch_number(&service.program, "/count")).await.ok(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeouts_of_writes_without_a_client_restart_no_sandbox() {
+    let (service, writes) = with_writes_without_a_client(40).await;
+    join_all(writes).await;
+    assert_eq!(fetch_number(&service.program, "/count").await, 2);
 }
 
 /// The guest counts the requests that it has seen. A restart resets that count.
