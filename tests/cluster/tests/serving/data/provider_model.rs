@@ -340,7 +340,9 @@ async fn failed_messages_stay_for_an_hour_after_their_warning_and_for_14_days_be
     ];
     for (sequence, (warns, later_ms, is_due, left)) in (7..).zip(steps) {
         if warns {
-            pair.apply(sequence, vec![(0, Operation::WarnFailed { topic: topic.id })]).await;
+            let (session, parts) = (Session { id: [7; 16], sequence }, [&part]);
+            let batch = Batch { session, operations: vec![(0, Operation::WarnFailed { topic: topic.id })] };
+            answer(|| pair.database.write(&parts, &batch)).await.expect("an answer");
         }
         postgres.sql(&format!(
             "UPDATE shoal.messages SET at = at - {later_ms}; UPDATE shoal.parts SET topic = jsonb_set(topic::jsonb, '{{failed,warned_at}}', \
