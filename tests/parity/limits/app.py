@@ -144,6 +144,25 @@ async def timeouts() -> Any:
         return waits, "TimeoutError"
 
 
+async def pools() -> Any:
+    with multiprocessing.pool.ThreadPool(2) as pool:
+        slow = pool.apply_async(time.sleep, (2,))
+        slow.wait(0.01)
+        readiness = [slow.ready(), result_of(slow.successful), slow.get(), slow.ready()]
+        signal = threading.Event()
+        called = pool.apply_async(time.sleep, (0.3,), callback=lambda _: signal.set())
+        signal.wait()
+        called.get(0.1)
+    # Each item is in time, but not all of them in a row.
+    maps = [result_of(lambda n=n: len(list(ThreadPoolExecutor(n).map(time.sleep, [0.25] * 8, timeout=1.9)))) for n in (1, 8)]
+    ended: list[None] = []
+    flagged = ThreadPoolExecutor().submit(lambda: ended.append(time.sleep(1)))
+    try:
+        return readiness, maps, ended and flagged.result(0.01)
+    except TimeoutError as error:
+        return readiness, maps, str(error).split(":")[0]
+
+
 async def system() -> Any:
     import distutils  # setuptools provides it through a `.pth` file.
 

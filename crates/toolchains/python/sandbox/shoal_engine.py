@@ -15,7 +15,7 @@ snapshot.prepare()
 
 from asyncio import CancelledError  # noqa: E402
 
-from shoal_sandbox import compiler, program  # noqa: E402
+from shoal_sandbox import compiler, futures, program  # noqa: E402
 from shoal_sandbox.files.temporary import warn_of_kept_file  # noqa: E402
 from shoal_sandbox.serve import django_safety  # noqa: E402
 from shoal_sandbox.serve.exchange import Exchange  # noqa: E402
@@ -49,6 +49,7 @@ class IncomingHandler(exports.IncomingHandler):
     def handle(self, request: wasi.IncomingRequest, response_out: wasi.ResponseOutparam) -> None:
         try:
             self.application = self.application or app().serve()
+            futures.catch_up()
             exchange = Exchange(request, response_out)
             try:
                 django_safety.check_request(exchange.authority, exchange.headers)

@@ -1,18 +1,24 @@
 """The timeouts of `concurrent.futures`. Work runs when it is submitted, and a wait then ends as it would have ended with a thread."""
 
 import concurrent.futures
+import contextlib
+import heapq
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ALL_COMPLETED, Future, ThreadPoolExecutor, _base
 from typing import Any
 
 from .patching import replace
+from .refusals import refused
 
 standard_wait, standard_as_completed, standard_map = _base.wait, _base.as_completed, ThreadPoolExecutor.map
 standard_shutdown = ThreadPoolExecutor.shutdown
 
 # The time of submitted work that the program has not waited for yet.
 unawaited_seconds = 0.0
+
+# A program may know through a plain variable that the work is over, so this timeout is explained and logged.
+LATE = "can't interrupt work in a thread pool: a sandbox has run it to its end, and it took longer than the timeout"
 
 
 def now() -> float:
@@ -25,6 +31,12 @@ def pass_until(moment: float) -> None:
     unawaited_seconds -= max(moment - now(), 0)
 
 
+def catch_up() -> None:
+    """All earlier work has really ended before a request begins."""
+    global unawaited_seconds
+    unawaited_seconds = 0.0
+
+
 def deadline_after(timeout: float | None) -> float | None:
     return None if timeout is None else now() + timeout
 
@@ -35,19 +47,31 @@ class FinishedFuture(Future[Any]):
     # When a thread would have finished, by `now`.
     ends_at = 0.0
 
-    def has_run_since(self, begin: float) -> None:
-        """`begin` is a result of `now`."""
+    def has_run_since(self, begin: float, busy_until: list[float], workers: int | None) -> None:
+        """`begin` is a result of `now`. `busy_until` is a heap with the end of the last work of each of the pool's `workers`."""
         global unawaited_seconds
-        self.ends_at = now()
-        unawaited_seconds += self.ends_at - begin
+        seconds = now() - begin
+        unawaited_seconds += seconds
+        if workers and len(busy_until) == workers:
+            begin = max(begin, heapq.heappop(busy_until))
+        self.ends_at = begin + seconds
+        if workers:
+            heapq.heappush(busy_until, self.ends_at)
+
+    @contextlib.contextmanager
+    def in_its_thread(self) -> Iterator[None]:
+        working.append(self)
+        try:
+            yield
+        finally:
+            working.pop()
 
     def done(self) -> bool:
-        # No later wait may contradict this answer.
-        self.ends_at = min(self.ends_at, now())
-        return super().done()
+        return self.ends_at <= now() and super().done()
 
     def add_done_callback(self, fn: Callable[[Any], object]) -> None:
-        self.done()
+        # It is called at once, and no later wait may contradict that.
+        self.ends_at = min(self.ends_at, now())
         super().add_done_callback(fn)
 
     def result(self, timeout: float | None = None) -> Any:
@@ -57,6 +81,10 @@ class FinishedFuture(Future[Any]):
     def exception(self, timeout: float | None = None) -> BaseException | None:
         require_in_time(self, deadline_after(timeout))
         return super().exception()
+
+
+# The futures whose work or callback is running, the innermost last.
+working: list[FinishedFuture] = []
 
 
 def is_in_time(future: Future[Any], deadline: float | None) -> bool:
@@ -69,7 +97,7 @@ def is_in_time(future: Future[Any], deadline: float | None) -> bool:
 
 def require_in_time(future: Future[Any], deadline: float | None) -> None:
     if not is_in_time(future, deadline):
-        raise TimeoutError
+        raise refused(TimeoutError(LATE))
 
 
 def by_end(futures: Iterable[Future[Any]]) -> list[Future[Any]]:

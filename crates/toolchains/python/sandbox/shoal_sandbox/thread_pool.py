@@ -5,25 +5,29 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, Self
 
-from .futures import FinishedFuture, deadline_after, is_in_time
+from .futures import LATE, FinishedFuture, deadline_after, is_in_time
+from .refusals import refused
 
 type Work = Callable[..., Any]
 
 
 class AsyncResult:
-    def __init__(self, future: Future[Any], callback: Work | None, error_callback: Work | None) -> None:
-        self.future = future
+    def __init__(self, future: Any, callback: Work | None, error_callback: Work | None) -> None:
+        self.future: Future[Any] = future
         # The methods of the base class do not count as a wait.
         self.failure = Future.exception(future)
-        if self.failure is None and callback:
-            callback(Future.result(future))
-        elif self.failure is not None and error_callback:
-            error_callback(self.failure)
+        with future.in_its_thread():
+            if self.failure is None and callback:
+                callback(Future.result(future))
+            elif self.failure is not None and error_callback:
+                error_callback(self.failure)
 
     def ready(self) -> bool:
         return self.future.done()
 
     def successful(self) -> bool:
+        if not self.ready():
+            raise ValueError(f"{self!r} not ready")
         return self.failure is None
 
     def wait(self, timeout: float | None = None) -> None:
@@ -31,7 +35,7 @@ class AsyncResult:
 
     def get(self, timeout: float | None = None) -> Any:
         if not is_in_time(self.future, deadline_after(timeout)):
-            raise sys.modules["multiprocessing"].TimeoutError
+            raise refused(sys.modules["multiprocessing"].TimeoutError(LATE))
         return self.future.result()
 
 

@@ -20,16 +20,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
 from . import thread_pool
-from .futures import FinishedFuture, now, pass_until
+from .futures import FinishedFuture, now, pass_until, working
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
 from .refusals import UPSTREAM, refused
 
 # The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
 left_loops: list[Any] = []
-
-# The futures whose work is running, the innermost last.
-working: list[FinishedFuture] = []
 
 
 def refuse_thread(*_: object, **__: object) -> NoReturn:
@@ -84,11 +81,10 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
     with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
-        working.append(future)
-        deliver = perform(future, functools.partial(work, *arguments, **options))
-        working.pop()
+        with future.in_its_thread():
+            deliver = perform(future, functools.partial(work, *arguments, **options))
         deliver()
-    future.has_run_since(begin)
+    future.has_run_since(begin, vars(pool).setdefault("_busy_until", []), getattr(pool, "_workers", None))
     pool._ends_at = max(getattr(pool, "_ends_at", 0.0), future.ends_at)
     return future
 
@@ -258,6 +254,8 @@ def install() -> None:
 
     def create(pool: Any, max_workers: Any = None, thread_name_prefix: str = "", initializer: Any = None, initargs: Any = ()) -> None:
         initialize(pool, max_workers, thread_name_prefix, initializer, initargs)
+        # The default depends on the CPUs of a native machine, so it sets no limit.
+        pool._workers = max_workers
         pool._prepare = initializer and (lambda: initializer(*initargs))
 
     replace(threading.Thread, start=refuse_thread)

@@ -28,6 +28,8 @@ pub async fn check_python(node: &Node) {
     deploy(node, project.path(), &format!("{}, {}", ONE_SANDBOX.replace("concurrent", "serial"), peer.settings()));
     let waits = r#"[1, "TimeoutError", "TimeoutError", 1, null, null, [2], "TimeoutError", null]"#;
     assert_eq!(get(node, "/timeouts").await, format!(r#"[{waits}, "TimeoutError"]"#));
+    let pools = r#"[[false, "ValueError", null, true], ["TimeoutError", 8], "can't interrupt work in a thread pool"]"#;
+    assert_eq!(get(node, "/pools").await, pools);
     assert_eq!(get(node, "/locales").await, r#"[["C", "Error", "C"], "ValueError"]"#);
     peer.check_transfer(node, "limits", "POST").await;
     assert_eq!(get(node, "/system").await, r#"[[[1, 2], 8, 5], "nobody", ["tax"], "distutils"]"#);
