@@ -12,10 +12,7 @@ use std::{
 use model::id::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::watch_list::{WatchList, may_be_source};
-
-/// Files and directories below the watched paths that are compared.
-const ENTRIES_MAX: usize = 200_000;
+use super::watch_list::WatchList;
 
 /// Larger files are data, and are compared by their size.
 const READ_BYTES_MAX: u64 = 256 << 20;
@@ -139,11 +136,11 @@ impl Product {
     }
 
     fn outputs(&self) -> BTreeMap<PathBuf, Metadata> {
-        files(vec![self.output.clone()], &WatchList::default())
+        WatchList::default().walk(vec![self.output.clone()])
     }
 
     fn sources(&self) -> BTreeMap<PathBuf, Metadata> {
-        files(self.watch.expand(), &self.watch)
+        self.watch.files()
     }
 
     fn recorded(&self, records: Option<&Path>) -> Option<Record> {
@@ -153,23 +150,6 @@ impl Product {
     fn record_path(&self, records: &Path) -> io::Result<PathBuf> {
         Ok(records.join(Digest::of(&serde_json::to_vec(self)?).to_string().replace(':', "-")))
     }
-}
-
-/// The files at or below the paths in `open`, without hidden and generated files, and without those that `watch` excludes.
-fn files(mut open: Vec<PathBuf>, watch: &WatchList) -> BTreeMap<PathBuf, Metadata> {
-    let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
-    for _ in 0..ENTRIES_MAX {
-        let Some(path) = open.pop() else { break };
-        let Ok(metadata) = path.metadata() else { continue };
-        if metadata.is_file() {
-            found.insert(path, metadata);
-        } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
-            let entries = fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path());
-            // In order, so that the limit and the links always leave out the same files.
-            open.extend(entries.filter(|path| may_be_source(path) && !watch.excludes(path)).collect::<BTreeSet<_>>());
-        }
-    }
-    found
 }
 
 fn contents(files: &BTreeMap<PathBuf, Metadata>) -> Contents {

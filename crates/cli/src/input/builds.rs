@@ -20,7 +20,7 @@ use tokio::process::Command;
 use super::{
     build_record::{Difference, Product, Runs},
     documents::Documents,
-    watch_list::{WatchList, entry_with_braces},
+    watch_list::{WatchList, mistake},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -170,10 +170,10 @@ async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Re
 pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
     for loaded in &documents.apps {
         for (name, component) in &loaded.app.spec.components {
-            if let Some(entry) = component.build.as_ref().and_then(|build| entry_with_braces(&build.watch)) {
+            let build = component.build.as_ref().filter(|_| matches!(component.source, Source::File(_)));
+            if let Some((what, help)) = build.and_then(|build| mistake(&build.watch, &loaded.directory.join(&build.dir))) {
                 let id = loaded.app.id().component(name.clone());
-                let message = format!("`{}` in `build.watch` of {id} has braces, which are not expanded", entry.escape_debug());
-                return Err(Failure::new(Exit::Error, message, "write one entry for each alternative"));
+                return Err(Failure::new(Exit::Error, format!("in `build.watch` of {id}, {what}"), help));
             }
         }
     }

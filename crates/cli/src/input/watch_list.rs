@@ -1,12 +1,16 @@
 //! `build.watch`: which paths are the sources of a build. Patterns are expanded on every use, so that they find new files.
 
 use std::{
-    fs,
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, Metadata},
     path::{Path, PathBuf},
 };
 
 use glob::{MatchOptions, Pattern};
 use serde::Serialize;
+
+/// Files and directories below the watched paths that are compared.
+const ENTRIES_MAX: usize = 200_000;
 
 /// Written by tools, also by the build itself and by tests.
 const GENERATED: [&str; 2] = ["node_modules", "__pycache__"];
@@ -53,8 +57,39 @@ impl WatchList {
         list
     }
 
-    /// The files and directories that the entries currently match.
+    /// The files and directories that the entries currently match, and those that the Go files among them embed.
     pub fn expand(&self) -> Vec<PathBuf> {
+        let named = self.named();
+        let files = self.walk(named.clone());
+        let embedded: BTreeSet<_> = embedded_by(&files).filter(|path| !files.contains_key(path)).collect();
+        named.into_iter().chain(embedded).collect()
+    }
+
+    /// The files at or below [`Self::expand`]. No exclusion applies to what a program embeds.
+    pub(super) fn files(&self) -> BTreeMap<PathBuf, Metadata> {
+        let mut files = self.walk(self.named());
+        files.extend(Self::default().walk(embedded_by(&files).collect()));
+        files
+    }
+
+    /// The files at or below the paths in `open`, without hidden and generated files, and without the excluded ones.
+    pub(super) fn walk(&self, mut open: Vec<PathBuf>) -> BTreeMap<PathBuf, Metadata> {
+        let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
+        for _ in 0..ENTRIES_MAX {
+            let Some(path) = open.pop() else { break };
+            let Ok(metadata) = path.metadata() else { continue };
+            if metadata.is_file() {
+                found.insert(path, metadata);
+            } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
+                let entries = fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path());
+                // In order, so that the limit and the links always leave out the same files.
+                open.extend(entries.filter(|path| may_be_source(path) && !self.excludes(path)).collect::<BTreeSet<_>>());
+            }
+        }
+        found
+    }
+
+    fn named(&self) -> Vec<PathBuf> {
         let matched = self.patterns.iter().flat_map(|pattern| {
             let entries = fs::read_dir(&pattern.directory).into_iter().flatten().flatten();
             entries.filter(|entry| pattern.matches(&entry.path())).map(|entry| entry.path())
@@ -83,11 +118,35 @@ fn is_at_or_below_match(path: &Path, directory: &Path, pattern: &str) -> bool {
     relative.ancestors().filter(|above| !above.as_os_str().is_empty()).any(is_match)
 }
 
-/// The first entry with alternatives in braces, which would match nothing.
-pub(super) fn entry_with_braces(entries: &[String]) -> Option<&String> {
-    entries
-        .iter()
-        .find(|entry| entry.split_once('{').and_then(|(_, rest)| rest.split_once('}')).is_some_and(|(inner, _)| inner.contains(',')))
+/// The paths that the `//go:embed` directives in `files` match.
+fn embedded_by(files: &BTreeMap<PathBuf, Metadata>) -> impl Iterator<Item = PathBuf> {
+    files.keys().filter(|path| path.extension().is_some_and(|extension| extension == "go")).flat_map(|path| {
+        let package = Pattern::escape(&path.with_file_name("").to_string_lossy());
+        let bytes = fs::read(path).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        let directives = text.lines().filter_map(|line| line.trim().strip_prefix("//go:embed"));
+        let operands = directives.flat_map(|rest| shlex::split(&rest.replace('`', "'")).unwrap_or_default());
+        let matches = operands.filter_map(|operand| glob::glob(&format!("{package}{}", operand.trim_start_matches("all:"))).ok());
+        matches.flatten().flatten().collect::<Vec<_>>()
+    })
+}
+
+/// Why `entries` would miss a source below `directory`, and the remedy. A single pattern may be meant for files that come later.
+pub(super) fn mistake(entries: &[String], directory: &Path) -> Option<(String, &'static str)> {
+    const LIST_SOURCES: &str = "list the sources of the build in `watch`, relative to `build.dir`; its default is [src]. \
+                                If the sources are not on this machine, add --prebuilt";
+    let has_braces =
+        |entry: &&String| entry.split_once('{').and_then(|(_, rest)| rest.split_once('}')).is_some_and(|(inner, _)| inner.contains(','));
+    if let Some(entry) = entries.iter().find(has_braces) {
+        return Some((format!("`{}` has braces, which are not expanded", entry.escape_debug()), "write one entry for each alternative"));
+    }
+    let included = entries.iter().filter(|entry| !entry.starts_with('!'));
+    let mut fixed = included.map(|entry| split_pattern(entry).map_or(entry.as_str(), |(above, _)| above));
+    if let Some(missing) = fixed.find(|path| !directory.join(path).exists()) {
+        return Some((format!("`{}` does not exist", missing.escape_debug()), LIST_SOURCES));
+    }
+    let matches_nothing = !entries.is_empty() && WatchList::new(entries, |entry| directory.join(entry)).named().is_empty();
+    matches_nothing.then(|| ("no entry matches a file".to_owned(), LIST_SOURCES))
 }
 
 impl NamePattern {
@@ -101,7 +160,7 @@ impl NamePattern {
 }
 
 /// False for hidden files, and for what tools write. Cargo marks its output, so a module named `target` is a source.
-pub(super) fn may_be_source(path: &Path) -> bool {
+fn may_be_source(path: &Path) -> bool {
     let is_own = |name: &str| !name.starts_with('.') && !name.ends_with('~') && !GENERATED.contains(&name);
     let is_output = || {
         ["CACHEDIR.TAG", "pyvenv.cfg"].iter().any(|mark| path.join(mark).exists())
@@ -142,10 +201,46 @@ mod tests {
     }
 
     #[test]
-    fn only_alternatives_count_as_braces() {
-        for (entry, has_braces) in [("*.{py,toml}", true), ("!{a,b}", true), ("*.py", false), ("routes/{id}.ts", false)] {
-            assert_eq!(entry_with_braces(&[entry.to_owned()]).is_some(), has_braces, "{entry}");
+    fn an_entry_that_cannot_match_is_a_mistake() {
+        let root = project(&[("a.py", ""), ("routes/{id}.ts", "")]);
+        for (entries, expected) in [
+            ("", None),
+            ("*.py *.lock routes routes/{id}.ts !dist", None),
+            ("*.py *.{lock,toml}", Some("`*.{lock,toml}` has braces, which are not expanded")),
+            ("*.py !{a,b}", Some("`!{a,b}` has braces, which are not expanded")),
+            ("*.py routs", Some("`routs` does not exist")),
+            ("*.py routs/*.ts", Some("`routs/` does not exist")),
+            ("*.pyy", Some("no entry matches a file")),
+        ] {
+            let entries: Vec<_> = entries.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(mistake(&entries, root.path()).map(|(what, _)| what).as_deref(), expected, "{entries:?}");
         }
+    }
+
+    #[test]
+    fn what_a_go_file_embeds_is_a_source() {
+        for (file, text, expected) in [
+            ("main.go", "// go:embed VERSION", "main.go"),
+            ("main.go", "//go:embed VERSION `a b.txt`\n\t//go:embed \"*.[c]ss\"", "VERSION,a b.txt,a.css,main.go"),
+            ("main.go", "//go:embed all:dist", "dist/js/a.js,main.go"),
+            ("dist/embed.go", "//go:embed js/*", ""),
+            ("web/web.go", "//go:embed *.log", "web/a.log,web/web.go"),
+        ] {
+            let root = project(&[(file, text), ("VERSION", ""), ("a b.txt", ""), ("a.css", ""), ("dist/js/a.js", ""), ("web/a.log", "")]);
+            let list = WatchList::new(&["*.go", "*/", "!dist"].map(str::to_owned), |entry| root.path().join(entry));
+            let expected: Vec<_> = expected.split_terminator(',').map(|path| root.path().join(path)).collect();
+            assert_eq!(list.files().into_keys().collect::<Vec<_>>(), expected, "{text}");
+            assert!(expected.iter().all(|file| list.expand().iter().any(|path| file.starts_with(path))), "{text}");
+        }
+    }
+
+    fn project(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in files {
+            fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            fs::write(root.path().join(file), text).unwrap();
+        }
+        root
     }
 
     #[test]

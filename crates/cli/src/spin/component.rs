@@ -171,7 +171,12 @@ impl App<'_> {
             [only] => only.to_owned(),
             _ => commands.iter().map(|command| format!("({command})")).collect::<Vec<_>>().join(" && "),
         };
-        Some(without_empty(json!({"command": literal(&command), "dir": dir, "watch": watch})))
+        let mut build = without_empty(json!({"command": literal(&command), "dir": dir, "watch": watch}));
+        // The default of `watch` would be refused.
+        if watch.is_empty() && !directory.join("src").exists() {
+            build["watch"] = json!([]);
+        }
+        Some(build)
     }
 
     fn files(&mut self, id: &str, given: &Value) -> Value {

@@ -1,13 +1,13 @@
 //! The app.yaml of a project in Go.
 
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use toolchains::Language;
 
 use super::{
     dockerfile,
     manifest::Server,
-    project::{Source, files_with, names_in, read_text, shell_word, watch_list},
+    project::{files_with, names_in, read_text, shell_word, watch_list},
 };
 use crate::failure::Failure;
 
@@ -40,27 +40,10 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
     })
 }
 
-/// `build.watch`. A usual output directory is a source if the program embeds it, or if it has Go files.
+/// `build.watch`. A usual output directory is a source if it has Go files.
 fn watched(directory: &Path) -> serde_json::Value {
-    let embedded: BTreeSet<String> = files_with(directory, &[".go"]).iter().flat_map(embedded_by).collect();
-    let mut tops = Vec::new();
-    for path in &embedded {
-        tops.extend(glob::Pattern::new(path.split('/').next().unwrap_or_default()).ok());
-    }
-    let is_source = |name: &str| tops.iter().any(|top| top.matches(name)) || !files_with(&directory.join(name), &[".go"]).is_empty();
-    let outputs: Vec<_> = OUTPUTS.into_iter().filter(|name| !is_source(name)).map(str::to_owned).collect();
-    let patterns: Vec<_> = ["*.go", "go.*"].into_iter().chain(embedded.iter().map(String::as_str)).collect();
-    watch_list(directory, &patterns, &outputs)
-}
-
-/// The operands of `//go:embed`, relative to the project.
-fn embedded_by(source: &Source) -> Vec<String> {
-    let package = source.path.rfind('/').map_or("", |slash| &source.path[..=slash]);
-    let directives = source.text.lines().filter_map(|line| line.trim().strip_prefix("//go:embed"));
-    let operands = directives.flat_map(|rest| shlex::split(&rest.replace('`', "'")).unwrap_or_default());
-    // `watch` takes an entry for a pattern only if it has `*` or `?`.
-    let widened = |operand: &str| operand.split_once('[').map_or_else(|| operand.to_owned(), |(start, _)| format!("{start}*"));
-    operands.map(|operand| format!("{package}{}", widened(operand.trim_start_matches("all:")))).collect()
+    let outputs = OUTPUTS.into_iter().filter(|name| files_with(&directory.join(name), &[".go"]).is_empty());
+    watch_list(directory, &["*.go", "go.*"], &outputs.map(str::to_owned).collect::<Vec<_>>())
 }
 
 fn find_entry(directory: &Path) -> Result<String, Failure> {
@@ -96,14 +79,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_program_embeds_is_watched() {
-        for (file, text, expected) in [
-            ("main.go", "package main", "*.go go.* */ !bin !dist !tmp"),
-            ("main.go", "//go:embed VERSION `a.txt`\n\t//go:embed \"*.css\"", "*.go go.* *.css VERSION a.txt */ !bin !dist !tmp"),
-            ("main.go", "//go:embed all:dist", "*.go go.* dist */ !bin !tmp"),
-            ("web/web.go", "//go:embed dist/*", "*.go go.* web/dist/* */ !bin !dist !tmp"),
-            ("dist/embed.go", "//go:embed *", "*.go go.* */ !bin !tmp"),
-        ] {
+    fn an_output_directory_with_go_files_is_watched() {
+        for (file, text, expected) in
+            [("main.go", "package main", "*.go go.* */ !bin !dist !tmp"), ("dist/embed.go", "//go:embed *", "*.go go.* */ !bin !tmp")]
+        {
             let project = tempfile::tempdir().unwrap();
             fs::create_dir_all(project.path().join(file).parent().unwrap()).unwrap();
             fs::write(project.path().join(file), text).unwrap();
