@@ -95,7 +95,8 @@ impl Stage {
     /// Puts the sample into `shop/` on the laptop.
     pub fn copy_shop(&self, sample: &Path, component: &Path) -> Result<()> {
         self.laptop.write(COMPONENT, fs::read(component)?)?;
-        process::run(Command::new("cp").arg("--recursive").arg(sample).arg(self.laptop.directory.join("shop")))
+        process::run(Command::new("cp").arg("--recursive").arg(sample).arg(self.laptop.directory.join("shop")))?;
+        self.laptop.write("shop/app.yaml", without_builds(&sample.join("app.yaml"))?)
     }
 
     /// Makes the servers trust a Pebble that a scene starts on the laptop. Call it before they start.
@@ -288,4 +289,9 @@ pub fn ask(machine: &Machine, request: &Request) -> Result<()> {
 pub fn books(shell: &Shell, store: &str) -> Result<Books> {
     let read = |bucket: &str| shell.list(&format!("store ls {store}/{bucket} --values"));
     Books::parse(&read("orders")?, &read("shipped")?)
+}
+
+/// A file of a sample, for a machine that has the components but not their sources.
+pub fn without_builds(file: &Path) -> Result<String> {
+    Ok(fs::read_to_string(file)?.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("build: {")).collect())
 }

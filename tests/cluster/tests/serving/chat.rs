@@ -20,6 +20,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)> & <b>ä</b>";
 fn manifest() -> String {
     let sample = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sample-apps/chat/app.yaml")).unwrap();
     let sample = sample.replace("../target/wasm32-wasip2/release/chat.wasm", guest("chat").to_str().unwrap());
+    let sample = sample.replace("watch: [sample-apps/chat/src]", "watch: []");
     let app = sample.replace("{host: chat.localhost,", "{host: chat.localhost, tls: {secret: web}, https: both,");
     let (chain, key) = Authority::new().issue(&[HOST], 2100);
     let data = json!({"tls.crt": chain, "tls.key": key});

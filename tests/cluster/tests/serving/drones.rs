@@ -204,6 +204,7 @@ fn apply_in(node: &Node, backend: &Backend) {
     let manifest = std::fs::read_to_string(directory().join("app.yaml")).expect("the manifest of the sample");
     let manifest = manifest
         .replace(" ../target/", &format!(" {}/../target/", directory().display()))
+        .replace("dir: ../..", &format!("dir: {}/../..", directory().display()))
         .replace("{fromFile: ./drone-key.txt}", &json!(drone_key()).to_string());
     let line = postgres.provider();
     node.apply(

@@ -13,7 +13,7 @@ use crate::rehearse::{
     machine::Machine,
     regions::{Regions, SHORTEST_ROUND_TRIP},
     request::TIMEOUT,
-    stage::Stage,
+    stage::{Stage, without_builds},
     wait::{self, PATIENCE},
 };
 
@@ -44,7 +44,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub fn copy_drones(stage: &Stage, sample: &Path, components: &[PathBuf]) -> Result<()> {
     let shell = &stage.regions.as_ref().context("there are no regions")?.machines[EU].shell;
     for name in ["app.yaml", "regions.yaml", "drone-key.txt"] {
-        shell.write(&format!("drones/{name}"), fs::read(sample.join(name))?)?;
+        shell.write(&format!("drones/{name}"), without_builds(&sample.join(name))?)?;
     }
     for component in components {
         let name = component.file_name().context("a component is a file")?.to_string_lossy();
