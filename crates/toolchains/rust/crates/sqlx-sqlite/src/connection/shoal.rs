@@ -74,3 +74,10 @@ impl Future for OnOneThread {
         self.0.as_mut().poll(context)
     }
 }
+
+/// SQLite omits this function on WASI, and sqlx refers to it also if no extension is loaded.
+#[cfg(target_os = "wasi")]
+#[no_mangle]
+extern "C" fn sqlite3_load_extension(_database: *mut (), _file: *const (), _entry: *const (), _message: *mut ()) -> i32 {
+    libsqlite3_sys::SQLITE_ERROR
+}
