@@ -2,7 +2,7 @@ apiVersion: shoal.dev/v1
 kind: App
 metadata: {name: service}
 spec:
-  vars: {postgres: {}, redis: {}, tls: {}, password: {}}
+  vars: {postgres: {}, redis: {}, tls: {}, password: {}, release: {}}
   rollout: {autoRollback: false}
   components:
     web:
@@ -15,7 +15,15 @@ spec:
         DATABASE_URL: postgres://postgres:${var.password}@localhost:${var.postgres}/postgres?sslmode=disable
         REDIS_URL: redis://localhost:${var.redis}
         SSL_CERT_FILE: static/authority.pem
-      egress: {allow: ["tcp://localhost:${var.postgres}", "tcp://localhost:${var.redis}", "tcp://localhost:${var.tls}"]}
+        RELEASE: ${var.release}
+      egress:
+        allow:
+          - tcp://localhost:${var.postgres}
+          - tcp://127.0.0.1:${var.postgres}
+          - tcp://localhost:${var.redis}
+          - tcp://127.0.0.1:${var.redis}
+          - tcp://localhost:${var.tls}
+          - tcp://127.0.0.1:${var.tls}
       links: {http: {grpc: {to: peers/grpc}, abrupt: {to: peers/abrupt}}}
       routes: [{host: service.localhost}]
 ---
@@ -23,19 +31,21 @@ apiVersion: shoal.dev/v1
 kind: App
 metadata: {name: peers}
 spec:
-  vars: {tls: {}}
+  vars: {tls: {}, release: {}}
   components:
     grpc:
       source: ./app.wasm
       listen: {port: 50051, protocol: http2}
       scale: {replicas: 1}
       args: [grpc]
+      env: {RELEASE: "${var.release}"}
     abrupt:
       source: ./app.wasm
       listen: {port: 3000}
       scale: {replicas: 1}
       args: [abrupt]
-      egress: {allow: ["tcp://localhost:${var.tls}"]}
+      env: {RELEASE: "${var.release}"}
+      egress: {allow: ["tcp://localhost:${var.tls}", "tcp://127.0.0.1:${var.tls}"]}
       routes: [{host: abrupt.localhost}]
 ---
 apiVersion: shoal.dev/v1

@@ -151,13 +151,13 @@ fn select(apps: &Path, names: &[String]) -> Result<Vec<(String, PathBuf)>> {
     Ok(selected)
 }
 
-/// A directory with a `Cargo.toml` is a guest. An app of several components has them one level down, as packages `APP-COMPONENT`; a library
-/// there that is no `cdylib` is code that they share.
+/// A directory with a `Cargo.toml` is a guest, unless it is a workspace of its own. An app of several components has them one level down,
+/// as packages `APP-COMPONENT`; a library there that is no `cdylib` is code that they share.
 fn discover(apps: &Path) -> Result<BTreeMap<String, PathBuf>> {
     let mut guests = BTreeMap::new();
     for (app, directory) in subdirectories(apps)? {
-        if directory.join("Cargo.toml").is_file() {
-            guests.insert(app, directory);
+        if let Ok(manifest) = fs::read_to_string(directory.join("Cargo.toml")) {
+            guests.extend((!manifest.contains("[workspace]")).then_some((app, directory)));
             continue;
         }
         for (component, directory) in subdirectories(&directory)? {

@@ -1,6 +1,9 @@
 //! Ordinary client libraries reach real database servers through `tcp` rules. A test is skipped aloud where its server is not installed.
 
-use std::process::{Child, Command, Stdio};
+use std::{
+    fs,
+    process::{Child, Command, Stdio},
+};
 
 use cluster_tests::{
     eventually, free_address,
@@ -11,6 +14,8 @@ use cluster_tests::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::guests::{parity, rust};
+
 pub struct Server(pub Child);
 
 impl Drop for Server {
@@ -20,20 +25,13 @@ impl Drop for Server {
     }
 }
 
-/// Without a rule the guest is denied and the log has the line; with it, the database counts two visits.
-async fn check_visits(path: &str, variable: &str, url: &str, address: &str) {
-    let node = Node::start().await;
-    let fields = format!("reuse: {{mode: serial}}, env: {{{variable}: \"{url}\"}}");
-    let get = async || raw::get(&node.http, "databases.localhost", path).await.expect("an answer");
-    node.apply(&app("databases", &fields)).expect(0);
-    assert_eq!(get().await.status, 502);
-    eventually("the line that allows it", || async {
-        node.shoal(&["logs", "databases"]).out.contains("egress: {allow: [\"tcp://").then_some(())
-    })
-    .await;
-    node.apply_with_permissions(&app("databases", &format!("{fields}, egress: {{allow: [\"tcp://{address}\"]}}"))).expect(0);
-    let first = eventually("the database to answer", || async { Some(get().await).filter(|answer| answer.status == 200) }).await;
-    assert_eq!([first.body, get().await.body], ["visit 1\n", "visit 2\n"]);
+/// Also returns its address. None where it is not installed.
+pub async fn start_redis() -> Option<(Server, String)> {
+    let (mut redis, address) = (Command::new(find_program("redis-server", "redis-server")?), free_address());
+    redis.args(["--bind", "127.0.0.1", "--port", port(&address), "--save", ""]).stdout(Stdio::null());
+    let server = Server(redis.spawn().expect("redis runs"));
+    eventually("redis to listen", || async { tokio::net::TcpStream::connect(&address).await.ok() }).await;
+    Some((server, address))
 }
 
 pub fn port(address: &str) -> &str {
@@ -41,21 +39,25 @@ pub fn port(address: &str) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sqlx_reaches_postgresql() {
-    let Some(postgres) = Postgres::start().await else { return };
-    let address = &postgres.address;
-    check_visits("/postgres", "DATABASE_URL", &format!("postgres://postgres:{PASSWORD}@{address}/postgres?sslmode=disable"), address).await;
-}
+async fn the_sample_in_rust_reaches_postgresql_and_redis_only_with_rules() {
+    let (Some(postgres), Some((_redis, redis))) = (Postgres::start().await, start_redis().await) else { return };
+    let ((project, _turn), node) = (parity::copy_of("sample-apps/databases"), parity::node_with_code("rust").await);
+    let manifest = fs::read_to_string(project.join("app.yaml")).unwrap().replace("postgres@", &format!("postgres:{PASSWORD}@"));
+    let manifest = manifest.replace(":6379", &format!(":{}", port(&redis))).replace(":5432", &format!(":{}", port(&postgres.address)));
+    let apply = |manifest: &str| {
+        fs::write(project.join("app.yaml"), manifest).unwrap();
+        rust::build(&mut node.command(&["apply", "--build", "--accept-permissions"]), &project).expect(0);
+    };
+    let get = async |path| raw::get(&node.http, "databases.localhost", path).await.expect("an answer");
 
-#[tokio::test(flavor = "multi_thread")]
-async fn redis_rs_reaches_redis() {
-    let Some(program) = find_program("redis-server", "redis-server") else { return };
-    let address = free_address();
-    let mut redis = Command::new(program);
-    let _server = Server(
-        redis.args(["--bind", "127.0.0.1", "--port", port(&address), "--save", ""]).stdout(Stdio::null()).spawn().expect("redis runs"),
-    );
-    check_visits("/redis", "REDIS_URL", &format!("redis://{address}"), &address).await;
+    apply(manifest.split("      egress:").next().unwrap());
+    parity::keep_code(&node, "rust");
+    assert_eq!([get("/postgres").await.status, get("/redis").await.status], [502, 502]);
+    node.until_says("logs databases", "egress: {allow: [\"tcp://").await;
+    apply(&manifest);
+    for path in ["/postgres", "/redis"] {
+        assert_eq!([get(path).await.body, get(path).await.body], ["visit 1\n", "visit 2\n"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

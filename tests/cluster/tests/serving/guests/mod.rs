@@ -14,6 +14,7 @@ pub(crate) mod parity;
 pub(crate) mod preloading;
 pub(crate) mod python;
 pub(crate) mod request_ids;
+mod rust;
 mod services;
 pub(crate) mod spellings;
 pub(crate) mod templates;
