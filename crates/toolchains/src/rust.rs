@@ -32,7 +32,7 @@ pub fn componentize(entry: &Path, features: &[String], to: &Path, progress: Prog
     let sources = work.join("crates");
     let refusals = crates::provide(&workspace.locked_crates(progress)?, &sources)?;
 
-    let cargo = Cargo { program, features, work: &work, sources: &sources };
+    let cargo = Cargo { program, features, root: &workspace.root, work: &work, sources: &sources };
     let graph = cargo.graph()?;
     graph.check(&refusals, progress)?;
     let c_tools = cargo.needs_c_compiler()?.then(engines::c_compiler).transpose()?;

@@ -3,12 +3,14 @@
 use std::{
     fs,
     io::{self, BufRead as _, BufReader},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     thread,
 };
 
 use anyhow::Context as _;
+use model::id::Digest;
 
 use super::{
     diagnostics::Diagnostics,
@@ -27,10 +29,14 @@ const FLAGS: &str = r#"target.'cfg(target_os = "wasi")'.rustflags=["--cfg", "tok
 
 const START: Carried = ("start.rs", include_bytes!("../../rust/start.rs"));
 
+const WRAPPER: Carried = ("rustc", b"#!/bin/sh\nexec \"$@\"\n");
+
 /// Cargo for one program, with `sources` in place of the registry.
 pub struct Cargo<'a> {
     pub program: &'a Program,
     pub features: &'a [String],
+    /// The root of the workspace.
+    pub root: &'a Path,
     pub work: &'a Path,
     pub sources: &'a Path,
 }
@@ -52,6 +58,7 @@ impl Cargo<'_> {
         cargo.args(["--release", "--config", "profile.release.incremental=true", "--message-format=json", "--target-dir"]).arg(self.work);
         cargo.args([if self.program.is_example { "--example" } else { "--bin" }, &self.program.name]);
         cargo.arg("--").arg(format!("-Clink-arg={}", self.start_object()?.display()));
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", self.wrapper()?);
         if let Some(tools) = c_tools {
             cargo.env("CC_wasm32_wasip2", tools.join("clang")).env("AR_wasm32_wasip2", tools.join("ar"));
         }
@@ -98,6 +105,14 @@ impl Cargo<'_> {
         cargo.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
         cargo.current_dir(&self.program.directory).stdin(Stdio::null());
         cargo
+    }
+
+    /// In a shared target directory, Cargo takes equally named packages of two checkouts for one, and may return the wrong program.
+    /// It keeps them apart if their wrappers have different paths.
+    fn wrapper(&self) -> anyhow::Result<PathBuf> {
+        let parent = self.work.join("wrappers").join(Digest::of(self.root.as_os_str().as_encoded_bytes()).short());
+        let set_up = |directory: &Path| Ok(fs::set_permissions(directory.join(WRAPPER.0), fs::Permissions::from_mode(0o755))?);
+        Ok(prepare(&parent, &[WRAPPER], set_up)?.join(WRAPPER.0))
     }
 
     fn start_object(&self) -> anyhow::Result<PathBuf> {

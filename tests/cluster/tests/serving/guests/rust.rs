@@ -23,7 +23,7 @@ use crate::guests::{
 /// Runs a command that builds. All projects share their compiled crates, which stay for the next run.
 pub fn build(command: &mut Command, project: &Path) -> CommandOutput {
     command.env("CARGO_TARGET_DIR", parity::cache_directory().join("rust-service")).env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
-    run(command.env_remove("RUSTC_WORKSPACE_WRAPPER").current_dir(project))
+    run(command.current_dir(project))
 }
 
 fn shoal(project: &Path, words: &str) -> CommandOutput {
@@ -160,6 +160,17 @@ async fn a_workspace_needs_only_init_and_apply() {
     shoal(project, "init --name shop --stateless").expect(0);
     build(&mut node.command(&["apply", "--build"]), project).expect(0);
     assert!(count("hello again ").await.is_some());
+}
+
+#[test]
+fn two_checkouts_with_one_target_directory_get_their_own_programs() {
+    let manifest = ("Cargo.toml", "package = {name = 'shop', edition = '2024'}");
+    let words = ["first checkout", "second checkout"];
+    let projects = words.map(|word| parity::directory_with(&[manifest, ("src/main.rs", &format!("fn main() {{ print!({word:?}) }}"))]));
+    for (project, word) in projects.iter().zip(words) {
+        shoal(project.path(), "componentize .").expect(0);
+        assert!(String::from_utf8_lossy(&fs::read(project.path().join("app.wasm")).unwrap()).contains(word), "{word}");
+    }
 }
 
 #[test]
