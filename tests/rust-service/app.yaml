@@ -37,6 +37,7 @@ spec:
       source: ./app.wasm
       listen: {port: 50051, protocol: http2}
       scale: {replicas: 1}
+      reuse: {keepRunning: true}
       args: [grpc]
       env: {RELEASE: "${var.release}"}
     abrupt:
