@@ -6,6 +6,7 @@
 
 pub mod code_store;
 pub mod compile;
+pub mod framing;
 
 mod background_pool;
 mod body;

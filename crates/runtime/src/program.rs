@@ -157,7 +157,9 @@ impl Program {
         if let Some(preload) = &self.preload {
             preload.renew();
         }
-        while !self.reuse.policy.keeps_running && self.reuse.evict_oldest() {}
+        if !self.reuse.policy.keeps_running {
+            self.reuse.end_unused_now();
+        }
     }
 
     /// Starts and drops one sandbox, to check that the component starts. Runs its start function, but no export.

@@ -38,11 +38,15 @@ impl wasip3::exports::http::handler::Guest for Sockets {
     }
 }
 
+fn message(action: &str) -> &'static [u8] {
+    if action == "get" { b"GET /path HTTP/1.1\r\nHost: other.example\r\nConnection: close\r\n\r\n" } else { b"ping" }
+}
+
 fn with_std(action: &str, target: &str) -> io::Result<String> {
     match action {
-        "ping" => {
+        "ping" | "get" => {
             let mut stream = TcpStream::connect(target)?;
-            stream.write_all(b"ping")?;
+            stream.write_all(message(action))?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
             Ok(answer)
@@ -57,13 +61,13 @@ fn with_std(action: &str, target: &str) -> io::Result<String> {
 async fn with_wasi_03(action: &str, target: &str) -> Result<String, String> {
     let failed = |error: types::ErrorCode| format!("{error:?}");
     match action {
-        "ping" => {
+        "ping" | "get" => {
             let socket = connect(target).await?;
             let (mut writer, sent) = wit_stream::new();
             let sending = socket.send(sent);
             let (received, receiving) = socket.receive();
             drop(socket);
-            writer.write_all(b"ping".to_vec()).await;
+            writer.write_all(message(action).to_vec()).await;
             drop(writer);
             let answer = received.collect().await;
             sending.await.and(receiving.await).map_err(failed)?;

@@ -4,7 +4,10 @@
 //! at a time therefore never has a request in its backlog while it waits on an idle connection.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll},
 };
 
@@ -50,7 +53,7 @@ pub(crate) enum Way {
 
 /// Counts a request on its connection until it is dropped.
 pub(crate) struct Stream {
-    _count: Arc<()>,
+    is_spoiled: Arc<AtomicBool>,
 }
 
 /// Tells whether the guest has begun to read a request.
@@ -62,7 +65,8 @@ pub(crate) struct Receipt {
 struct Connection {
     sender: Sender,
     to_guest: Pipe,
-    streams: Arc<()>,
+    /// Each [`Stream`] has a reference.
+    is_spoiled: Arc<AtomicBool>,
     last_use: Instant,
 }
 
@@ -88,7 +92,7 @@ impl Connections {
 
     pub(crate) fn find_way(&self, protocol: Protocol) -> Option<Way> {
         let has_room = |connection: &Connection| match (&connection.sender, protocol) {
-            (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted(),
+            (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
             (Sender::Http2(sender), Protocol::Http2) => !sender.is_closed() && connection.requests() < STREAMS_OF_CONNECTION_MAX,
             _ => false,
         };
@@ -113,12 +117,11 @@ impl Connections {
             Sender::Http2(sender) => Either::Right(sender.send_request(request)),
         };
         let receipt = Receipt { to_guest: connection.to_guest.clone(), read_bytes: connection.to_guest.read_bytes() };
-        (response, Stream { _count: Arc::clone(&connection.streams) }, receipt)
+        (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled) }, receipt)
     }
 
     fn connect(&mut self, protocol: Protocol, now: Instant) -> usize {
         const HANDSHAKE: &str = "a handshake only writes a few bytes to an empty pipe";
-        self.open.retain(|connection| !connection.is_closed());
         let end = self.port.connect();
         let to_guest = end.writer().0.clone();
         let sender = match protocol {
@@ -141,7 +144,7 @@ impl Connections {
                 Sender::Http2(sender)
             }
         };
-        self.open.push(Connection { sender, to_guest, streams: Arc::default(), last_use: now });
+        self.open.push(Connection { sender, to_guest, is_spoiled: Arc::default(), last_use: now });
         self.open.len() - 1
     }
 
@@ -150,15 +153,15 @@ impl Connections {
         self.tasks.push(task.boxed());
     }
 
-    /// Ready when nothing is left to do.
-    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) {
         loop {
-            let polled = self.tasks.poll_next_unpin(context);
+            let has_ended = self.tasks.poll_next_unpin(context) == Poll::Ready(Some(()));
             let spawned = std::mem::take(&mut *self.spawned.0.lock());
-            if spawned.is_empty() && polled != Poll::Ready(Some(())) {
-                return polled.map(drop);
+            if spawned.is_empty() && !has_ended {
+                return;
             }
             self.tasks.extend(spawned);
+            self.open.retain(|connection| !connection.is_closed());
         }
     }
 
@@ -179,19 +182,31 @@ impl Connections {
 
 impl Connection {
     fn requests(&self) -> usize {
-        Arc::strong_count(&self.streams) - 1
+        Arc::strong_count(&self.is_spoiled) - 1
     }
 
     fn is_closed(&self) -> bool {
         match &self.sender {
-            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http1(sender) => sender.is_closed() || self.is_spoiled.load(Relaxed),
             Sender::Http2(sender) => sender.is_closed(),
         }
+    }
+}
+
+impl Stream {
+    /// Keeps further requests of HTTP/1.1 off its connection.
+    pub(crate) fn spoil_connection(&self) {
+        self.is_spoiled.store(true, Relaxed);
     }
 }
 
 impl Receipt {
     pub(crate) fn is_read(&self) -> bool {
         self.to_guest.read_bytes() > self.read_bytes
+    }
+
+    /// False also if the request was cancelled before it was written.
+    pub(crate) fn is_unread(&self) -> bool {
+        !self.is_read() && self.to_guest.has_unread_bytes()
     }
 }

@@ -66,6 +66,10 @@ impl Pipe {
         self.0.lock().read_bytes
     }
 
+    pub(crate) fn has_unread_bytes(&self) -> bool {
+        !self.0.lock().unread.is_empty()
+    }
+
     pub(crate) fn close_reader(&self) {
         self.close(|state| (state.is_reader_gone, state.unread) = (true, BytesMut::new()));
     }

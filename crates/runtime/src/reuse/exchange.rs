@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{Either, select};
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use model::{problem::chain, upstream::Protocol};
@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     error::SandboxError,
+    framing,
     handler::GuestResponse,
     listen::{
         connections::{Connections, Receipt, Stream, Way},
@@ -24,7 +25,6 @@ use crate::{
         request_head,
         websocket::{self, WebSocketSlot},
     },
-    logs::SandboxLog,
     request::{Purpose, Started},
 };
 
@@ -80,6 +80,7 @@ impl Exchange {
             return None;
         }
         let Self { mut request, mut answer, mut place, protocol } = self;
+        let is_head = request.method() == Method::HEAD;
         Started::report(&request);
         request.extensions_mut().clear();
         // A stream that only receives is progress too.
@@ -96,7 +97,16 @@ impl Exchange {
                 Either::Right(_) => return,
             };
             match received {
-                Ok(response) => drop(answer.send(Ok(response.map(|body| place.hold_during(body))))),
+                Ok(response) if let Some(fault) = framing::fault(&response, place.socket.is_some()) => {
+                    place.spoil_connection();
+                    place.report(SandboxError::BadResponse { reason: fault.to_owned() });
+                }
+                Ok(response) => {
+                    if is_head || framing::may_precede_stray_body(&response) {
+                        place.spoil_connection();
+                    }
+                    let _ = answer.send(Ok(response.map(|body| place.hold_during(body))));
+                }
                 Err(error) => place.fail(&error, protocol),
             }
         });
@@ -128,17 +138,20 @@ impl Place {
         if error.is_user() {
             return self.pending.fail(SandboxError::BadRequest { reason: chain(error) });
         }
-        let error = if self.pending.purpose == Purpose::Start {
+        self.report(if self.pending.purpose == Purpose::Start {
             SandboxError::NotServing { reason: wrong_protocol(protocol, &chain(error)), is_certain: true }
         } else {
             SandboxError::BadResponse { reason: chain(error) }
-        };
-        self.log().log_failure(&error.to_string(), "");
+        });
+    }
+
+    fn report(&self, error: SandboxError) {
+        self.sandbox.meter.log().of_request(&self.pending.request_id, self.pending.trace.as_ref()).log_failure(&error.to_string(), "");
         self.pending.fail(error);
     }
 
-    fn log(&self) -> SandboxLog {
-        self.sandbox.meter.log().of_request(&self.pending.request_id, self.pending.trace.as_ref())
+    fn spoil_connection(&self) {
+        self.stream.iter().for_each(Stream::spoil_connection);
     }
 }
 

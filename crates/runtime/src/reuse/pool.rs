@@ -164,6 +164,13 @@ impl SandboxPool {
         self.end_idle(Machine::evict_oldest)
     }
 
+    /// Ends the sandboxes without a request. A listening program first runs its shutdown code.
+    pub(crate) fn end_unused_now(&self) {
+        let listening = self.shared_sandboxes().into_iter().filter(|(_, sandbox)| sandbox.port.is_some() && !sandbox.is_starting());
+        listening.filter(|(_, sandbox)| !sandbox.has_waiters()).for_each(|(_, sandbox)| sandbox.drain());
+        while self.evict_oldest() {}
+    }
+
     /// Ends idle sandboxes now, and shared sandboxes as soon as they have no clients.
     pub(crate) fn end_all(&self) {
         self.shared_sandboxes().iter().for_each(|(_, sandbox)| sandbox.drain());

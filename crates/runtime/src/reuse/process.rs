@@ -136,6 +136,8 @@ impl Process {
     /// Returns the exit code.
     async fn run_main(&mut self, warm: &mut Reusable) -> wasmtime::Result<i32> {
         let host = warm.sandbox.store.data_mut();
+        // Its memory grows for as long as it lives, which says nothing about the next start.
+        host.memory.set_starting(false);
         host.set_port(Arc::clone(&self.port));
         host.set_trace_lookup(Arc::clone(&self.shared) as _);
         let (holding, interruption, unused) = (host.memory.holding(), host.interruption(), host.memory.unused_reservation());
@@ -195,7 +197,7 @@ impl Process {
         self.connections.close_all();
         poll_fn(|context| {
             self.shared.waker.register(context.waker());
-            let _ = self.connections.poll(context);
+            self.connections.poll(context);
             if self.shared.has_waiters() { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
@@ -213,10 +215,10 @@ impl Process {
         for round in 1.. {
             self.take_requests(requests, born, now);
             self.wakers.host.take();
-            let _ = self.connections.poll(&mut Context::from_waker(&self.wakers.host.waker));
+            self.connections.poll(&mut Context::from_waker(&self.wakers.host.waker));
             // A connection that has just become free may serve a request that waits.
             if self.send_waiting(now) {
-                let _ = self.connections.poll(&mut Context::from_waker(&self.wakers.host.waker));
+                self.connections.poll(&mut Context::from_waker(&self.wakers.host.waker));
             }
             if computes || round > REUSE_TURNS_MAX || !self.wakers.guest.take() {
                 break;
@@ -228,10 +230,9 @@ impl Process {
             }
             // A guest that is interrupted at the end of its time slice wakes itself.
             computes = self.wakers.guest.is_woken();
-            if self.unread.take_if(|receipt| receipt.is_read()).is_some() || (self.shared.is_starting() && self.port.has_listened()) {
-                self.times.unresponsive = None;
-            }
+            self.note_progress();
         }
+        self.note_progress();
         let is_busy = !self.is_alone() && (computes || !self.is_ready());
         self.shared.set_computing(is_busy);
         self.shared.answer_summons();
@@ -243,6 +244,15 @@ impl Process {
             }
         }
         Poll::Pending
+    }
+
+    /// A guest is responsive when it reads a request, and when it waits for one and has left none unread.
+    fn note_progress(&mut self) {
+        let has_read = self.unread.take_if(|receipt| !receipt.is_unread()).is_some_and(|receipt| receipt.is_read());
+        let waits = || self.unread.is_none() && self.connections.find_way(self.protocol).is_some();
+        if self.times.unresponsive.is_some() && (has_read || waits()) {
+            self.times.unresponsive = None;
+        }
     }
 
     /// No other sandbox could take a request of its instance.
@@ -292,6 +302,7 @@ impl Process {
                     self.times.unrefilled = now;
                     let receipt = exchange.send(&mut self.connections, way, &self.closed, now);
                     self.unread = receipt.or(self.unread.take());
+                    self.times.unresponsive.get_or_insert(now);
                     has_sent = true;
                 }
                 _ => {}

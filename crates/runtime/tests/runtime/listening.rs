@@ -117,6 +117,30 @@ async fn a_program_that_crashes_spins_or_hangs_is_started_again() {
 }
 
 #[tokio::test]
+async fn a_healthy_program_outlasts_requests_that_it_never_got_and_its_stray_bodies_reach_nobody() {
+    for mode in MODES {
+        let timeout = Duration::from_secs(600);
+        let bench = TestRuntime::with_settings(Settings { reuse_idle_timeout: timeout * 10, ..settings() });
+        let program = bench.sample_with("listener", ProgramConfig { timeout, ..listening(mode) });
+        // The program sends a body although the method is HEAD.
+        let head = http::Request::head("/").header("host", "a.test").body(Full::<Bytes>::default()).unwrap();
+        let (first, second) = tokio::join!(program.handle(head, request_context("head")), text(&program, "/"));
+        assert_eq!((first.map(|response| response.status().as_u16()), second.len()), (Ok(200), 1), "{mode}");
+
+        let mut abandoned = Box::pin(join_all(["/sleep/200", "/log/late"].map(|path| text(&program, path))));
+        assert!(abandoned.as_mut().now_or_never().is_none());
+        tokio::task::yield_now().await;
+        drop(abandoned);
+        tokio::time::pause();
+        for _ in 0..40 {
+            tokio::time::advance(timeout / 20).await;
+        }
+        tokio::time::resume();
+        assert_ne!(text(&program, "/").await, "1", "{mode}: {:?}", bench.lines.of(LogSource::Host));
+    }
+}
+
+#[tokio::test]
 async fn the_start_check_names_why_a_program_does_not_serve() {
     let impatient = |mode| ProgramConfig { timeout: Duration::from_secs(1), ..listening(mode) };
     let mut other_port = impatient("serial");
@@ -144,7 +168,7 @@ async fn the_start_check_names_why_a_program_does_not_serve() {
 #[tokio::test]
 async fn every_planned_end_runs_the_shutdown_code() {
     for mode in MODES {
-        for end in ["drain", "retirement", "idle", "maxRequests"] {
+        for end in ["drain", "retirement", "idle", "maxRequests", "health"] {
             let reuse_idle_timeout = Duration::from_millis(if end == "idle" { 20 } else { 600_000 });
             let bench = TestRuntime::with_settings(Settings { reuse_idle_timeout, ..settings() });
             let config = with_reuse(listening(mode), |reuse| reuse.max_requests = u32::from(end == "maxRequests"));
@@ -153,6 +177,7 @@ async fn every_planned_end_runs_the_shutdown_code() {
             match end {
                 "drain" => program.stop_instance(0).await,
                 "retirement" => program.retire(),
+                "health" => program.health_check_failed(),
                 _ => {}
             }
             until(|| bench.live_sandboxes() == 0).await;

@@ -1,9 +1,14 @@
 //! Outgoing TCP in both WASI versions: what rules allow, what stays denied, and how many sockets a guest gets.
 
-use std::{net::SocketAddr, os::fd::BorrowedFd, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, os::fd::BorrowedFd, sync::Arc, time::Duration};
 
-use model::egress::Egress;
-use runtime::{LogSource, Program, ProgramConfig};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, combinators::BoxBody};
+use model::{
+    egress::Egress,
+    id::{AppId, ComponentId, Name},
+};
+use runtime::{BoxError, BroadcastError, LinkCall, LinkClient, LogSource, Program, ProgramConfig, ResponseFuture};
 use rustix::net::{getsockname, sockopt};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -92,6 +97,47 @@ async fn limits_open_sockets_also_when_only_their_streams_are_kept() {
         let program = guest(&bench, &[format!("tcp://127.0.0.1:{port}")]);
         for _ in 0..2 {
             assert_eq!(outcome(&program, format!("{version}flood/127.0.0.1:{port}")).await, "32 open", "{version}");
+        }
+    }
+}
+
+/// Answers each call with its target and its URL, followed by more than a pipe holds.
+struct Links;
+
+impl LinkClient for Links {
+    fn call(&self, call: LinkCall, request: http::Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
+        let body = Full::from(format!("{} {} {}end", call.to, request.uri(), "x".repeat(100_000)));
+        Box::pin(async { http::Response::new(body.map_err(|never| match never {}).boxed_unsync()) })
+    }
+
+    fn has_instances(&self, _: &ComponentId) -> bool {
+        false
+    }
+
+    fn instances_of(&self, _: &AppId) -> BTreeMap<Name, u32> {
+        BTreeMap::new()
+    }
+
+    fn broadcast(&self, _: &AppId, _: &str, _: Option<&http::HeaderValue>, _: Bytes) -> Result<(), BroadcastError> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn reaches_links_by_their_address_within_the_limit_of_sockets() {
+    let bench = TestRuntime::new();
+    bench.runtime.set_links(Arc::new(Links));
+    let links = [("api".parse().unwrap(), "hello/orders".parse().unwrap())].into();
+    let program = bench.sample_with("sockets", ProgramConfig { links, cpu_time: Duration::from_secs(60), ..config() });
+    for version in VERSIONS {
+        // More than a sandbox may have open.
+        for _ in 0..40 {
+            let answer = outcome(&program, format!("{version}get/api.internal:80")).await;
+            assert!(answer.contains("hello/orders http://api.internal/path x") && answer.contains("xend"), "{version} {:.200}", answer);
+        }
+        assert_eq!(outcome(&program, format!("{version}flood/api.internal:80")).await, "32 open", "{version}");
+        for target in ["api.internal:81", "other.internal:80", "240.1.0.2:80"] {
+            assert!(outcome(&program, format!("{version}get/{target}")).await.starts_with("error"), "{version} {target}");
         }
     }
 }

@@ -122,7 +122,7 @@ impl Call {
         let response = connection.send(request, self.spelling.clone()).await?;
         headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Invalid })?;
         connection.reuse = self.reuse.after(&connection.reuse, &response);
-        if self.protocol == Protocol::Http1 && headers::may_precede_stray_body(&response) {
+        if self.protocol == Protocol::Http1 && runtime::framing::may_precede_stray_body(&response) {
             connection.expire();
         }
         Ok((response, connection))

@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 use gateway::DIRECTORY_HEADER;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri,
+    HeaderMap, HeaderName, HeaderValue, Request, Response, Uri,
     header::{ACCEPT, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, USER_AGENT, VIA},
     uri::{Authority, Scheme},
 };
 use http_body::Body as _;
 use model::{Code, upstream::Protocol};
-use runtime::TargetError;
+use runtime::{TargetError, framing};
 
 use super::{
     limits::{CLOSING_BODY_BYTES_MAX, PASSES_MAX},
@@ -107,25 +107,5 @@ pub fn address(request: &mut Request<Upload>, target: &Target, host: Option<&Hea
 
 /// Rejects a response that a client could frame differently than the proxy.
 pub fn check_response<B>(response: &Response<B>, is_tunnel: bool) -> Result<(), TargetError> {
-    let mut lengths = response.headers().get_all(CONTENT_LENGTH).iter();
-    let mut encodings = response.headers().get_all(TRANSFER_ENCODING).iter();
-    let is_number = |value: &HeaderValue| (1..20).contains(&value.len()) && value.as_bytes().iter().all(u8::is_ascii_digit);
-    let problem = match (lengths.next(), encodings.next()) {
-        _ if response.status() == StatusCode::SWITCHING_PROTOCOLS && !is_tunnel => "status 101 without a request to upgrade",
-        (Some(_), Some(_)) => "both Content-Length and Transfer-Encoding",
-        (Some(length), None) if !is_number(length) || lengths.next().is_some() => "Content-Length is not one number",
-        (None, Some(encoding)) if !encoding.as_bytes().eq_ignore_ascii_case(b"chunked") || encodings.next().is_some() => {
-            "Transfer-Encoding is not `chunked`"
-        }
-        _ => return Ok(()),
-    };
-    Err(TargetError::new(Code::E0523, format!("invalid response: {problem}")))
-}
-
-/// Whether `response` must have no body, but suggests that a careless server may send a body anyway. The next client on the
-/// connection would receive that body as its response.
-pub fn may_precede_stray_body<B>(response: &Response<B>) -> bool {
-    let headers = response.headers();
-    let declares_body = || headers.contains_key(TRANSFER_ENCODING) || headers.get(CONTENT_LENGTH).is_some_and(|length| length != "0");
-    matches!(response.status(), StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) && declares_body()
+    framing::fault(response, is_tunnel).map_or(Ok(()), |fault| Err(TargetError::new(Code::E0523, format!("invalid response: {fault}"))))
 }

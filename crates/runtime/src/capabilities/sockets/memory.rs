@@ -1,10 +1,7 @@
 //! The sockets of WASI 0.2 that exist only in memory: the listeners of a program with `listen`, their connections, and connections to
 //! links. wasmtime's socket always holds a descriptor and its state is private, so each method is replaced by one that looks here first.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    task::Poll,
-};
+use std::{net::SocketAddr, task::Poll};
 
 use tokio_util::task::AbortOnDropHandle;
 use wasmtime::{
@@ -24,7 +21,7 @@ use wasmtime_wasi_io::{
 };
 
 use super::{
-    memory_socket::{Connected, MemorySocket},
+    memory_socket::{Connected, MemorySocket, peer_of, with_port},
     wasi03::view,
 };
 use crate::{
@@ -39,13 +36,6 @@ type Store<'a> = StoreContextMut<'a, HostState>;
 type Socket = Resource<TcpSocket>;
 type Streams = (Resource<DynInputStream>, Resource<DynOutputStream>);
 type Answer<T> = wasmtime::Result<(Result<T, ErrorCode>,)>;
-
-/// The peer of every accepted connection. Programs trust loopback, and these ranges reach no host.
-const PEER_V4: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
-const PEER_V6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
-
-/// The first of the ports that stand in for those which an operating system would choose.
-const EPHEMERAL_PORT_MIN: u16 = 49_152;
 
 /// Replaces `method` by `$in_memory` for the sockets in memory.
 macro_rules! replace {
@@ -135,18 +125,6 @@ fn accepted<'a>(host: &'a mut HostState, socket: &Socket) -> Option<&'a mut Conn
     host.sockets.active().memory.get_mut(&socket.rep())?.connected().ok().filter(|connected| connected.link.is_none())
 }
 
-fn with_port(mut address: SocketAddr, socket: &Socket) -> SocketAddr {
-    if address.port() == 0 {
-        address.set_port(EPHEMERAL_PORT_MIN + (socket.rep() % u32::from(u16::MAX - EPHEMERAL_PORT_MIN)) as u16);
-    }
-    address
-}
-
-fn peer_of(local: SocketAddr, socket: &Socket) -> SocketAddr {
-    let address: IpAddr = if local.is_ipv4() { PEER_V4.into() } else { PEER_V6.into() };
-    with_port((address, 0).into(), socket)
-}
-
 /// A program with `listen` may bind any address, because none of them exists outside its sandbox.
 async fn start_bind(mut store: Store<'_>, (this, network, address): (Socket, Resource<Network>, IpSocketAddress)) -> Answer<()> {
     let host = store.data_mut();
@@ -156,7 +134,7 @@ async fn start_bind(mut store: Store<'_>, (this, network, address): (Socket, Res
     if host.sockets.port.is_none() {
         return answer(view(host).start_bind(this, network, address).await);
     }
-    host.sockets.active().memory.insert(this.rep(), MemorySocket::Bound(with_port(address.into(), &this)));
+    host.sockets.active().memory.insert(this.rep(), MemorySocket::Bound(with_port(address.into(), this.rep())));
     Ok((Ok(()),))
 }
 
@@ -200,7 +178,7 @@ fn accept(mut store: Store<'_>, (this,): (Socket,)) -> Answer<(Socket, Resource<
         Poll::Pending => return Ok((Err(ErrorCode::WouldBlock),)),
     };
     let socket = Socket::new_own(host.table.push(AlwaysReady)?.rep());
-    let connected = Connected::new(local, peer_of(local, &socket), &end, None);
+    let connected = Connected::new(local, peer_of(local, socket.rep()), &end, None);
     host.sockets.active().memory.insert(socket.rep(), MemorySocket::Connected(Box::new(connected)));
     let (input, output) = push_streams(host, end)?;
     host.charge_retained_if_due();
@@ -227,7 +205,7 @@ fn start_connect(mut store: Store<'_>, (this, network, address): (Socket, Resour
     };
     let (host_end, end) = pipe::connection();
     let task = AbortOnDropHandle::new(server.serve(host_end));
-    let mut connected = Connected::new(peer_of(remote, &this), remote, &end, Some(task));
+    let mut connected = Connected::new(peer_of(remote, this.rep()), remote, &end, Some(task));
     connected.unfinished = Some(end);
     host.sockets.active().memory.insert(this.rep(), MemorySocket::Connected(Box::new(connected)));
     Ok((Ok(()),))

@@ -1,6 +1,6 @@
 //! The state of a socket that exists only in memory.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use tokio_util::task::AbortOnDropHandle;
 use wasmtime_wasi::p2::bindings::sockets::{network::ErrorCode, tcp::ShutdownType};
@@ -10,6 +10,13 @@ use crate::listen::{
     pipe::{GuestEnd, Pipe},
     port::Listener,
 };
+
+/// The peer of every accepted connection. Programs trust loopback, and these ranges reach no host.
+const PEER_V4: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 1);
+const PEER_V6: Ipv6Addr = Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1);
+
+/// The first of the ports that stand in for those which an operating system would choose.
+const EPHEMERAL_PORT_MIN: u16 = 49_152;
 
 pub(super) enum MemorySocket {
     Bound(SocketAddr),
@@ -50,6 +57,20 @@ const DEFAULT_OPTIONS: Options = Options {
     receive_buffer_size: PIPE_BYTES_MAX as u64,
     send_buffer_size: PIPE_BYTES_MAX as u64,
 };
+
+/// Replaces port 0 by a port that belongs to the socket `handle`.
+pub(super) fn with_port(mut address: SocketAddr, handle: u32) -> SocketAddr {
+    if address.port() == 0 {
+        address.set_port(EPHEMERAL_PORT_MIN + (handle % u32::from(u16::MAX - EPHEMERAL_PORT_MIN)) as u16);
+    }
+    address
+}
+
+/// The address of the client in a connection to `server`.
+pub(super) fn peer_of(server: SocketAddr, handle: u32) -> SocketAddr {
+    let address: IpAddr = if server.is_ipv4() { PEER_V4.into() } else { PEER_V6.into() };
+    with_port((address, 0).into(), handle)
+}
 
 impl MemorySocket {
     pub(super) fn local_address(&self) -> SocketAddr {

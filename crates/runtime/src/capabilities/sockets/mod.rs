@@ -2,6 +2,7 @@
 //! in [`memory`], and UDP is denied. Linked for every component, because every language runtime imports it.
 
 mod gated_send;
+mod link_streams;
 pub(super) mod linker;
 mod memory;
 mod memory_socket;
@@ -21,8 +22,8 @@ use wasmtime_wasi::{
     sockets::{SocketAddrUse, WasiSocketsCtx},
 };
 
-use self::memory_socket::MemorySocket;
 pub(super) use self::tcp_egress::TcpEgress;
+use self::{link_streams::LinkConnection, memory_socket::MemorySocket};
 use super::denial_log::DenialLog;
 use crate::{
     limits,
@@ -47,6 +48,8 @@ struct ActiveSockets {
     permits: HashMap<u32, Weak<SocketPermit>>,
     /// The sockets of WASI 0.2 that exist only in memory, by handle.
     memory: HashMap<u32, MemorySocket>,
+    /// The sockets of WASI 0.3 that are connected to links, by handle.
+    links: HashMap<u32, LinkConnection>,
 }
 
 /// Counts an open socket for its sandbox, its component and the node.
@@ -75,8 +78,8 @@ impl Sockets {
     fn active(&mut self) -> &mut ActiveSockets {
         self.active.get_or_insert_with(|| {
             let slots = Arc::new(Semaphore::new(limits::SOCKETS_OF_SANDBOX_MAX));
-            let (permits, memory) = Default::default();
-            Box::new(ActiveSockets { context: WasiSocketsCtx::default(), slots, denials: Arc::default(), permits, memory })
+            let (permits, memory, links) = Default::default();
+            Box::new(ActiveSockets { context: WasiSocketsCtx::default(), slots, denials: Arc::default(), permits, memory, links })
         })
     }
 

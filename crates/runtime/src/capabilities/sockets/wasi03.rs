@@ -2,12 +2,14 @@
 //! they hold its permit too.
 
 use std::{
+    net::SocketAddr,
     pin::Pin,
     sync::{Arc, Weak},
     task::{Context, Poll},
 };
 
 use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
 use wasmtime::{
     AsContextMut, StoreContextMut,
     component::{Access, Accessor, FutureConsumer, FutureReader, Linker, Resource, Source, StreamReader},
@@ -20,13 +22,16 @@ use wasmtime_wasi::{
     sockets::{TcpSocket, UdpSocket, WasiSockets, WasiSocketsCtxView},
 };
 
-use super::{SocketPermit, SocketRefusal, no_delay::NextSocket, tcp_egress::LookupError};
-use crate::capabilities::host_state::HostState;
+use super::{
+    ActiveSockets, SocketPermit, SocketRefusal,
+    link_streams::{LinkConnection, StreamEnd},
+    memory_socket::peer_of,
+    no_delay::NextSocket,
+    tcp_egress::LookupError,
+};
+use crate::{capabilities::host_state::HostState, listen::pipe};
 
 type Store<'a> = StoreContextMut<'a, HostState>;
-
-/// Resolves when a stream has ended.
-type StreamEnd = FutureReader<Result<(), ErrorCode>>;
 
 /// Replaces functions that wasmtime has linked.
 pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
@@ -42,6 +47,11 @@ pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     })?;
     types.func_wrap("[method]tcp-socket.send", |mut store: Store<'_>, (socket, data): (Resource<TcpSocket>, StreamReader<u8>)| {
         let permit = permit_of(&mut store, &socket);
+        // The server of a link has its own gate.
+        if let Some(output) = link_of(&mut store, &socket).map(LinkConnection::take_output) {
+            let end = output.send(&mut store, data)?;
+            return Ok((hold_until(store, end, permit)?,));
+        }
         let data = match store.data().volume.as_ref().map(|mounted| mounted.volume().clone()) {
             Some(volume) => super::gated_send::gated(&mut store, data, volume)?,
             None => data,
@@ -51,9 +61,14 @@ pub(super) fn link(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     })?;
     types.func_wrap("[method]tcp-socket.receive", |mut store: Store<'_>, (socket,): (Resource<TcpSocket>,)| {
         let permit = permit_of(&mut store, &socket);
-        let (data, end) = WasiSockets::receive(Access::<_, WasiSockets>::new(store.as_context_mut(), view), socket)?;
+        let (data, end) = match link_of(&mut store, &socket).map(LinkConnection::take_input) {
+            Some(input) => input.receive(&mut store)?,
+            None => WasiSockets::receive(Access::<_, WasiSockets>::new(store.as_context_mut(), view), socket)?,
+        };
         Ok(((data, hold_until(store, end, permit)?),))
     })?;
+    types.func_wrap("[method]tcp-socket.get-local-address", |store: Store<'_>, (socket,)| address(store, socket, true))?;
+    types.func_wrap("[method]tcp-socket.get-remote-address", |store: Store<'_>, (socket,)| address(store, socket, false))?;
     linker.instance("wasi:sockets/ip-name-lookup@0.3.0")?.func_wrap_concurrent("resolve-addresses", |store, (name,): (String,)| {
         Box::pin(async move { Ok((resolve_addresses(store, name).await,)) })
     })
@@ -78,8 +93,9 @@ fn create_tcp_socket(mut store: Store<'_>, (family,): (IpAddressFamily,)) -> was
                 let before = sockets.get_keep_alive_idle_time(Resource::new_borrow(socket.rep())).ok()?;
                 sockets.set_keep_alive_idle_time(Resource::new_borrow(socket.rep()), nanos).ok().map(|()| before)
             });
-            let permits = &mut host.sockets.active().permits;
+            let ActiveSockets { permits, links, .. } = host.sockets.active();
             permits.retain(|_, permit| permit.strong_count() > 0);
+            links.retain(|handle, _| *handle != socket.rep() && permits.contains_key(handle));
             permits.insert(socket.rep(), permit);
             Ok((Ok(socket),))
         }
@@ -92,6 +108,9 @@ async fn connect(
     socket: Resource<TcpSocket>,
     address: IpSocketAddress,
 ) -> wasmtime::Result<(Result<(), ErrorCode>,)> {
+    if let Some(connected) = store.with(|mut store| connect_to_link(store.data_mut(), &socket, address.into())) {
+        return Ok((connected,));
+    }
     let sockets = store.with_getter::<WasiSockets>(view);
     if let Err(error) = <WasiSockets as HostTcpSocketWithStore<HostState>>::connect(&sockets, socket, address).await {
         return Ok((Err(error.downcast()?),));
@@ -101,6 +120,33 @@ async fn connect(
         host.sockets.egress.connected(address.into(), &host.log);
     });
     Ok((Ok(()),))
+}
+
+/// `None` unless `remote` belongs to a link.
+fn connect_to_link(host: &mut HostState, socket: &Resource<TcpSocket>, remote: SocketAddr) -> Option<Result<(), ErrorCode>> {
+    if host.sockets.active().links.contains_key(&socket.rep()) {
+        return Some(Err(ErrorCode::InvalidState));
+    }
+    let Some(server) = host.http.link_server(remote)? else { return Some(Err(ErrorCode::ConnectionRefused)) };
+    let (host_end, end) = pipe::connection();
+    host.sockets.active().links.insert(socket.rep(), LinkConnection::new(remote, end, AbortOnDropHandle::new(server.serve(host_end))));
+    Some(Ok(()))
+}
+
+fn link_of<'a>(store: &'a mut Store<'_>, socket: &Resource<TcpSocket>) -> Option<&'a mut LinkConnection> {
+    store.data_mut().sockets.active().links.get_mut(&socket.rep())
+}
+
+fn address(mut store: Store<'_>, socket: Resource<TcpSocket>, is_local: bool) -> wasmtime::Result<(Result<IpSocketAddress, ErrorCode>,)> {
+    let address = match link_of(&mut store, &socket).map(|link| link.remote) {
+        Some(remote) => Ok(if is_local { peer_of(remote, socket.rep()) } else { remote }.into()),
+        None if is_local => view(store.data_mut()).get_local_address(socket),
+        None => view(store.data_mut()).get_remote_address(socket),
+    };
+    Ok((match address {
+        Ok(address) => Ok(address),
+        Err(error) => Err(error.downcast()?),
+    },))
 }
 
 async fn resolve_addresses(store: &Accessor<HostState>, name: String) -> Result<Vec<IpAddress>, ip_name_lookup::ErrorCode> {

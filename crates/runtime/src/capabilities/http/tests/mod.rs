@@ -18,7 +18,10 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, service::service_fn};
-use hyper_util::rt::TokioIo;
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
 use model::egress::Egress;
 use tokio::{net::TcpListener, sync::Semaphore, sync::watch};
 use tokio_util::task::TaskTracker;
@@ -66,7 +69,7 @@ impl Server {
                         let response = answer(request);
                         async move { Ok::<_, Infallible>(response.await) }
                     });
-                    let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+                    let _ = auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
                     opened.send_modify(|open| *open -= 1);
                 });
             }
@@ -175,5 +178,21 @@ fn a_large_node_allows_more_connections_within_the_bound_of_the_plan() {
         let reuse = model::app::Reuse { mode: Some(model::app::ReuseMode::Serial), sandboxes, ..Default::default() };
         let client = EgressClient::new(Arc::new(Egress::allowing(vec![rule.parse().unwrap()])), Some(&reuse), Arc::clone(&context));
         assert_eq!(client.connections_max, expected, "{rule}, {sandboxes:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_grpc_uses_http_2_without_tls() {
+    let server = Server::start(|request| async move { text(&format!("{:?}", request.version())) }).await;
+    let client = client_with_rules(&[server.rule("127.0.0.1")]);
+    for (kind, expected) in [
+        ("application/grpc", "HTTP/2.0"),
+        ("application/grpc+proto", "HTTP/2.0"),
+        ("application/grpc-web", "HTTP/1.1"),
+        ("text/plain", "HTTP/1.1"),
+    ] {
+        let request = Request::post(server.url("127.0.0.1")).header("content-type", kind).body(body("")).unwrap();
+        let response = send(&client, request, None).await.map_err(failure_text).unwrap();
+        assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), expected, "{kind}");
     }
 }
