@@ -109,10 +109,17 @@ fn component(values: &Json) -> Component {
     }
     component.egress.allow = rules(component.egress.allow);
     component.reuse = match component.listen {
-        Some(_) if component.upstream.is_none() => Some(super::listen::reuse(&values["reuse"], component.resources.max_in_flight)),
+        Some(_) if component.upstream.is_none() => Some(listening_reuse(&values["reuse"], component.resources.max_in_flight)),
         _ => component.reuse.filter(|reuse| *reuse != Reuse::default()),
     };
     component
+}
+
+/// `reuse` with the fields that the manifest has `written`, and otherwise as in a container: one process that lasts and takes all requests.
+fn listening_reuse(written: &Json, max_in_flight: u32) -> Reuse {
+    let mut values = json!({"mode": "concurrent", "sandboxes": 1, "maxConcurrent": max_in_flight.max(1), "maxRequests": 0});
+    entries(written).for_each(|(name, value)| values[name] = value.clone());
+    read(&REUSE, &values)
 }
 
 /// Brings a route into the form that gateways compare.

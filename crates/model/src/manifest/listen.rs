@@ -1,22 +1,7 @@
-//! The rules and defaults of a component with `listen`.
+//! The rules of a component with `listen`.
 
-use serde_json::{Value as Json, json};
-
-use super::{build::read, field_path::component_path, finding::Check, walk::entries};
-use crate::{
-    Code,
-    app::Component,
-    listen::PORT_VARIABLE,
-    problem::Problem,
-    reuse::{REUSE, Reuse, ReuseMode},
-};
-
-/// `reuse` with the fields that the manifest has `written`, and otherwise as in a container: one process that lasts and takes all requests.
-pub(super) fn reuse(written: &Json, max_in_flight: u32) -> Reuse {
-    let mut values = json!({"mode": "concurrent", "sandboxes": 1, "maxConcurrent": max_in_flight.max(1), "maxRequests": 0});
-    entries(written).for_each(|(name, value)| values[name] = value.clone());
-    read(&REUSE, &values)
-}
+use super::{field_path::component_path, finding::Check};
+use crate::{Code, app::Component, listen::PORT_VARIABLE, problem::Problem, reuse::ReuseMode};
 
 impl Check {
     pub(super) fn listen(&mut self, name: &str, component: &Component) {
