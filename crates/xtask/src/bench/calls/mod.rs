@@ -3,11 +3,11 @@
 
 mod baselines;
 mod deployment;
-mod load;
-mod proxy;
+pub(super) mod load;
+pub(super) mod proxy;
 mod row;
 mod table;
-mod wasmtime;
+pub(super) mod wasmtime;
 
 use std::{path::Path, time::Duration};
 
