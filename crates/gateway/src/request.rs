@@ -3,8 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, Method, Request, Uri, uri::Scheme};
 use model::id::{AppId, ComponentId, RevisionNumber};
+use tokio::io::AsyncWrite;
 use tokio::time::Instant;
 
 use crate::{
@@ -214,17 +216,16 @@ pub struct TunnelTarget(pub String);
 
 /// Takes the bytes of the client of a program with `listen`. An extension of its 101, whose body has the bytes of the program.
 #[derive(Clone)]
-pub struct TunnelInput {
-    pub(crate) writer: Arc<antidote::Mutex<Option<TunnelWriter>>>,
-    pub(crate) stopping: tokio_util::sync::CancellationToken,
-}
+pub struct TunnelInput(pub(crate) Arc<antidote::Mutex<Option<(TunnelWriter, Stopping)>>>);
 
-pub(crate) type TunnelWriter = Box<dyn tokio::io::AsyncWrite + Send + Unpin>;
+type Stopping = BoxFuture<'static, ()>;
+
+pub(crate) type TunnelWriter = Box<dyn AsyncWrite + Send + Unpin>;
 
 impl TunnelInput {
     /// After `stopping`, the client is told to connect again.
-    pub fn new(writer: impl tokio::io::AsyncWrite + Send + Unpin + 'static, stopping: tokio_util::sync::CancellationToken) -> Self {
-        Self { writer: Arc::new(antidote::Mutex::new(Some(Box::new(writer)))), stopping }
+    pub fn new(writer: impl AsyncWrite + Send + Unpin + 'static, stopping: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self(Arc::new(antidote::Mutex::new(Some((Box::new(writer), Box::pin(stopping))))))
     }
 }
 

@@ -210,6 +210,11 @@ impl SandboxBody {
         Ok(http::Response::from_parts(head, body))
     }
 
+    /// Cancelled when its sandbox takes no more requests. Set only with `listen`.
+    pub(crate) fn sandbox_closed(&self) -> Option<CancellationToken> {
+        self.waiter.as_ref()?.sandbox_closed()
+    }
+
     /// Reads the first frame to find out whether the body is empty, so that the response can end with its head.
     /// wasmtime reports the end only after a poll.
     fn peek_frame(&mut self) {

@@ -81,7 +81,7 @@ impl Handler {
     /// # Errors
     /// It exports none.
     pub(crate) fn from_linked(linked: &InstancePre<HostState>, config: &ProgramConfig) -> Result<Self, OpenError> {
-        if config.listen.is_some() {
+        if config.listen.is_some() && linked.component().get_export_index(None, inspect::listen::STREAMS_MARKER).is_none() {
             let command = cli02::CommandPre::new(linked.clone()).map(Self::Command02);
             return command.map_err(|error| OpenError::NotCommand { reason: format!("{error:#}") });
         }

@@ -295,7 +295,7 @@ impl Program {
         }
         let setting = deadline.setting.describe();
         let policy = &self.reuse.policy;
-        let may_continue = policy.listen.is_some() || (policy.keeps_running && matches!(self.handler, Handler::Wasi03(_)));
+        let may_continue = if matches!(self.handler, Handler::Wasi03(_)) { policy.keeps_running } else { policy.listen.is_some() };
         let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
         log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
         error

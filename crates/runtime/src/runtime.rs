@@ -84,7 +84,11 @@ impl Code {
 
     /// Whether `shoal componentize` has built it.
     pub fn has_language_runtime(&self) -> bool {
-        self.component.get_export_index(None, inspect::lifecycle::MARKER).is_some()
+        self.exports(inspect::lifecycle::MARKER)
+    }
+
+    fn exports(&self, name: &str) -> bool {
+        self.component.get_export_index(None, name).is_some()
     }
 
     fn link(&self, linker: &Linker<HostState>) -> wasmtime::Result<InstancePre<HostState>> {
@@ -286,7 +290,7 @@ impl Runtime {
         }
         // With a single sandbox an image saves no start, and making the image would run the program a second time.
         // An image would also keep old contents of a Volume.
-        let is_command = config.is_task || config.listen.is_some();
+        let is_command = config.is_task || (config.listen.is_some() && !code.exports(inspect::listen::STREAMS_MARKER));
         let preloadable = code.preloadable(&engine.linker, &linked).filter(|_| !is_command && !keeps_running && config.volume.is_none());
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,

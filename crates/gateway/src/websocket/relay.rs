@@ -12,7 +12,7 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::{
     FutureExt as _, TryFutureExt as _,
-    future::{BoxFuture, try_join},
+    future::{BoxFuture, select, try_join},
 };
 use http::{Extensions, HeaderMap, HeaderValue, Response, header};
 use http_body::Body;
@@ -94,9 +94,9 @@ impl TargetSocket {
     where
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        let TunnelInput { writer, stopping } = extensions.remove()?;
-        let (writer, endpoint) = (writer.lock().take()?, body.endpoint()?.clone());
-        let stopping = async move { stopping.run_until_cancelled(endpoint.withdrawn()).await.unwrap_or(()) }.boxed();
+        let (writer, stopping) = extensions.remove::<TunnelInput>()?.0.lock().take()?;
+        let endpoint = body.endpoint()?.clone();
+        let stopping = select(stopping, async move { endpoint.withdrawn().await }.boxed()).map(drop).boxed();
         let reader = StreamReader::new(body.without_idle_timeout().map_err(io::Error::other).into_data_stream());
         let connection = ready(Ok(Either::Right(tokio::io::join(Box::pin(reader) as _, writer)))).boxed();
         Some(Self { name: PROGRAM_TARGET.to_owned(), connection, stopping, reservations: extensions })

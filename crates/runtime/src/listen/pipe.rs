@@ -50,9 +50,13 @@ struct State {
 }
 
 pub(crate) fn connection() -> (HostEnd, GuestEnd) {
-    let (to_guest, to_host) = (Pipe::default(), Pipe::default());
-    let host = tokio::io::join(Reader(to_host.clone()), Writer(to_guest.clone()));
-    (host, GuestEnd { input: Reader(to_guest), output: Writer(to_host) })
+    let ((input, to_guest), (from_guest, output)) = (one_way(), one_way());
+    (tokio::io::join(from_guest, to_guest), GuestEnd { input, output })
+}
+
+pub(crate) fn one_way() -> (Reader, Writer) {
+    let pipe = Pipe::default();
+    (Reader(pipe.clone()), Writer(pipe))
 }
 
 impl Pipe {

@@ -9,17 +9,16 @@ use std::{
 };
 
 use antidote::Mutex;
-use futures_util::{StreamExt as _, stream};
+use futures_util::StreamExt as _;
 use http::Response;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::Incoming;
+use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
-use tokio::io::AsyncWrite;
-use tokio_util::sync::CancellationToken;
-use wasmtime_wasi_http::WasiBody;
+use tokio::io::{AsyncWrite, WriteHalf};
+use tokio_util::{io::ReaderStream, sync::CancellationToken};
+use wasmtime_wasi_http::{Error as HttpError, WasiBody};
 
-use super::pipe::{HostEnd, Writer};
 use crate::meter::CpuMeter;
 
 /// Marks the handshake of a WebSocket, which has neither `Connection` nor `Upgrade`. An extension of the request.
@@ -29,11 +28,15 @@ pub struct WebSocketHandshake;
 /// Takes the bytes of the client. An extension of the 101.
 #[derive(Clone)]
 pub struct WebSocketInput {
-    writer: Arc<Mutex<Writer>>,
-    meter: Arc<CpuMeter>,
-    /// Cancelled when the program is about to stop, and the client should connect again.
-    pub stopping: CancellationToken,
+    writer: Arc<Mutex<WriteHalf<TokioIo<Upgraded>>>>,
+    /// `None` if a call carries the socket, and refills the meter itself.
+    meter: Option<Arc<CpuMeter>>,
+    stopping: Stopping,
 }
+
+/// Either token means that the sandbox of a socket is about to end.
+#[derive(Clone)]
+pub(crate) struct Stopping(pub(crate) [CancellationToken; 2]);
 
 /// Counts the WebSockets of each instance of a program.
 #[derive(Default)]
@@ -57,22 +60,31 @@ impl WebSockets {
 /// Takes over the connection of a 101.
 pub(crate) async fn open(
     mut response: Response<Incoming>,
-    meter: Arc<CpuMeter>,
-    stopping: CancellationToken,
+    slot: WebSocketSlot,
+    meter: Option<Arc<CpuMeter>>,
+    stopping: Stopping,
 ) -> hyper::Result<Response<WasiBody>> {
-    let upgraded = hyper::upgrade::on(&mut response).await?;
-    let parts = upgraded.downcast::<TokioIo<HostEnd>>().expect("all connections to a port have this type");
-    let (reader, writer) = parts.io.into_inner().into_inner();
+    let (reader, writer) = tokio::io::split(TokioIo::new(hyper::upgrade::on(&mut response).await?));
     response.extensions_mut().insert(WebSocketInput { writer: Arc::new(Mutex::new(writer)), meter, stopping });
-    let early = stream::iter(Some(parts.read_buf).filter(|bytes| !bytes.is_empty()));
-    let output = early.chain(stream::poll_fn(move |context| reader.poll_bytes(context)));
-    Ok(response.map(|_| StreamBody::new(output.map(|bytes| Ok(Frame::data(bytes)))).boxed_unsync()))
+    let frames = ReaderStream::new(reader).map(move |read| {
+        let _ = &slot;
+        read.map(Frame::data).map_err(|error| HttpError::InternalError(Some(error.to_string())))
+    });
+    Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
+}
+
+impl WebSocketInput {
+    /// Ready when the program is about to stop, and the client should connect again.
+    pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let Stopping([one, other]) = self.stopping.clone();
+        async move { one.run_until_cancelled(other.cancelled()).await.unwrap_or(()) }
+    }
 }
 
 impl AsyncWrite for WebSocketInput {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut *self.writer.lock()).poll_write(context, bytes))?;
-        self.meter.credit_bytes(written);
+        self.meter.iter().for_each(|meter| meter.credit_bytes(written));
         Poll::Ready(Ok(written))
     }
 

@@ -26,12 +26,11 @@ use crate::{
 
 pub(super) async fn handle(
     program: Arc<Program>,
-    mut request: http::Request<WasiBody>,
+    request: http::Request<WasiBody>,
     mut context: RequestContext,
     mut deadline: Deadline,
 ) -> Result<http::Response<SandboxBody>, SandboxError> {
     let arrived = Instant::now();
-    admit_websocket(&program, &mut request, context.ordinal)?;
     let mut response_context = ResponseContext::new(
         request.method(),
         Arc::clone(&program),
@@ -73,7 +72,8 @@ pub(super) async fn handle(
     }
 }
 
-fn admit_websocket(program: &Program, request: &mut http::Request<WasiBody>, ordinal: u32) -> Result<(), SandboxError> {
+/// Gives the handshake of a WebSocket its slot.
+pub(super) fn admit_websocket(program: &Program, request: &mut http::Request<WasiBody>, ordinal: u32) -> Result<(), SandboxError> {
     let policy = &program.reuse.policy;
     if policy.listen.is_some() && request.extensions().get::<WebSocketHandshake>().is_some() {
         let slot = program.websockets.add(ordinal, policy.concurrent_requests_max()).ok_or_else(|| {

@@ -8,7 +8,6 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use model::{problem::chain, upstream::Protocol};
 use tokio::{sync::oneshot, time::Instant};
-use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::{Error as HttpError, WasiBody};
 
 use super::{
@@ -23,7 +22,7 @@ use crate::{
         connections::{Connections, Receipt, Stream, Way},
         port::Port,
         request_head,
-        websocket::{self, WebSocketSlot},
+        websocket::{self, Stopping, WebSocketSlot},
     },
     request::{Purpose, Started},
 };
@@ -71,7 +70,7 @@ impl Exchange {
     }
 
     /// Sends the request. `None` if it is invalid.
-    pub(super) fn send(mut self, connections: &mut Connections, way: Way, stopping: &CancellationToken, now: Instant) -> Option<Receipt> {
+    pub(super) fn send(mut self, connections: &mut Connections, way: Way, now: Instant) -> Option<Receipt> {
         if self.purpose() == Purpose::Start {
             request_head::make_probe(&mut self.request, self.protocol);
         }
@@ -88,9 +87,8 @@ impl Exchange {
         let request = request.map(|body| body.inspect_frame(move |frame| meter.credit_response_frame(frame)).boxed_unsync());
         let (response, stream, receipt) = connections.send(way, request, now);
         place.stream = Some(stream);
-        let stopping = place.socket.as_ref().map(|_| stopping.clone());
         connections.spawn(async move {
-            let response = async { receive(response.await?, &place.sandbox, stopping).await };
+            let response = async { place.receive(response.await?).await };
             // Dropping the request closes its connection or stream, so the program sees that its client has left.
             let received = match select(std::pin::pin!(response), std::pin::pin!(answer.closed())).await {
                 Either::Left((received, _)) => received,
@@ -107,42 +105,29 @@ impl Exchange {
                     }
                     let _ = answer.send(Ok(response.map(|body| place.hold_during(body))));
                 }
-                Err(error) => place.fail(&error, protocol),
+                Err(error) if place.pending.purpose == Purpose::Start => place.report(wrong_protocol(protocol, &error)),
+                Err(error) => place.report(no_response(&error)),
             }
         });
         Some(receipt)
     }
 }
 
-async fn receive(
-    response: Response<Incoming>,
-    sandbox: &SharedSandbox,
-    socket: Option<CancellationToken>,
-) -> hyper::Result<Response<WasiBody>> {
-    match socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-        Some(stopping) => Box::pin(websocket::open(response, Arc::clone(&sandbox.meter), stopping)).await,
-        None => Ok(response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync())),
-    }
-}
-
 impl Place {
+    async fn receive(&self, response: Response<Incoming>) -> hyper::Result<Response<WasiBody>> {
+        let Some(slot) = self.socket.clone().filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) else {
+            return Ok(response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync()));
+        };
+        let closing = self.sandbox.closing.clone().unwrap_or_default();
+        Box::pin(websocket::open(response, slot, Some(Arc::clone(&self.sandbox.meter)), Stopping([closing.clone(), closing]))).await
+    }
+
     fn hold_during(self, body: WasiBody) -> WasiBody {
         let hold = move |error| {
             let _ = &self;
             error
         };
         body.map_err(hold).boxed_unsync()
-    }
-
-    fn fail(&self, error: &hyper::Error, protocol: Protocol) {
-        if error.is_user() {
-            return self.pending.fail(SandboxError::BadRequest { reason: chain(error) });
-        }
-        self.report(if self.pending.purpose == Purpose::Start {
-            SandboxError::NotServing { reason: wrong_protocol(protocol, &chain(error)), is_certain: true }
-        } else {
-            SandboxError::BadResponse { reason: chain(error) }
-        });
     }
 
     fn report(&self, error: SandboxError) {
@@ -161,11 +146,20 @@ impl Drop for Place {
     }
 }
 
-fn wrong_protocol(protocol: Protocol, cause: &str) -> String {
-    match protocol {
+/// Why a connection has ended with `error` instead of a response.
+pub(super) fn no_response(error: &hyper::Error) -> SandboxError {
+    let reason = chain(error);
+    if error.is_user() { SandboxError::BadRequest { reason } } else { SandboxError::BadResponse { reason } }
+}
+
+/// The same in a start check.
+pub(super) fn wrong_protocol(protocol: Protocol, error: &hyper::Error) -> SandboxError {
+    let cause = chain(error);
+    let reason = match protocol {
         Protocol::Http1 => format!("does not speak HTTP/1.1 ({cause}); turn off its TLS, or for gRPC set `listen.protocol` to `http2`"),
         Protocol::Http2 => format!("does not speak HTTP/2 without TLS ({cause}); turn off its TLS, or set `listen.protocol` to `http1`"),
-    }
+    };
+    SandboxError::NotServing { reason, is_certain: true }
 }
 
 /// Why a program has not listened within `limit`. `None` once it listens.

@@ -15,6 +15,7 @@ mod shared_driver;
 pub(crate) mod shared_sandbox;
 pub(crate) mod standby;
 mod start_gate;
+mod stream_call;
 pub(crate) mod unattended;
 
 use std::{
@@ -73,8 +74,12 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     if program.reuse.policy.mode == SandboxMode::Concurrent {
-        let request = shared_driver::box_body(request);
-        return Ok(StartedRequest::Pending(Box::pin(concurrent::handle(Arc::clone(program), request, context, deadline))));
+        let (mut request, program) = (shared_driver::box_body(request), Arc::clone(program));
+        concurrent::admit_websocket(&program, &mut request, context.ordinal)?;
+        return Ok(StartedRequest::Pending(match stream_call::protocol_of(&program, &request, context.purpose) {
+            Some(protocol) => Box::pin(stream_call::handle(program, request, protocol, context, deadline)),
+            None => Box::pin(concurrent::handle(program, request, context, deadline)),
+        }));
     }
     serial::handle(program, request, context, deadline)
 }

@@ -40,6 +40,8 @@ pub(crate) struct ReusePolicy {
     /// `reuse.keepRunning`.
     pub(crate) keeps_running: bool,
     pub(crate) listen: Option<Listen>,
+    /// With `listen`, the program has no port, and its handler takes connections as calls.
+    pub(crate) takes_streams: bool,
     /// Maximum number of queued requests per instance.
     queue_max: usize,
     /// Longest time in the queue.
@@ -83,6 +85,7 @@ impl ReusePolicy {
             age_max: max_age.map(|age| age.duration()),
             keeps_running: keep_running == Some(true),
             listen: config.listen.clone(),
+            takes_streams: config.listen.is_some() && matches!(handler, Handler::Wasi03(_)),
             queue_max: in_flight as usize,
             queue_timeout: config.queue_wait,
             instance: InstanceLimits { memory_bytes, sandboxes, requests_per_sandbox, max_in_flight },

@@ -78,6 +78,10 @@ pub(super) struct SharedRequest {
     pub(super) pending: Arc<PendingRequest>,
 }
 
+/// Marks a call whose body is a connection. An extension of the request.
+#[derive(Clone, Copy)]
+pub(super) struct StreamCall;
+
 /// Removes a request from the queue if its client leaves before the answer.
 pub(super) struct Queued<'a, Answer> {
     pub(super) pool: &'a SandboxPool,

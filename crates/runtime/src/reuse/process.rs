@@ -12,7 +12,6 @@ use std::{
 use futures_util::FutureExt as _;
 use model::upstream::Protocol;
 use tokio::time::{Instant, Sleep, sleep_until};
-use tokio_util::sync::CancellationToken;
 use wasmtime_wasi::I32Exit;
 
 use super::{
@@ -56,8 +55,6 @@ struct Process {
     unread: Option<Receipt>,
     /// It takes no request before it listens.
     is_spare: bool,
-    /// Tells WebSockets that it is closed.
-    closed: CancellationToken,
     times: Times,
     timer: Pin<Box<Sleep>>,
 }
@@ -95,7 +92,6 @@ pub(super) fn drive(
         waiting: VecDeque::new(),
         unread: None,
         is_spare,
-        closed: CancellationToken::new(),
         times: Times { unresponsive: None, idle: None, blocking: None, stopping: None, unrefilled: now },
         timer: Box::pin(sleep_until(now + CONNECTION_IDLE_MAX)),
     };
@@ -300,7 +296,7 @@ impl Process {
                 Some(way) if !exchange.is_abandoned() => {
                     self.shared.meter.begin_concurrent_request(self.shared.in_flight() - 1);
                     self.times.unrefilled = now;
-                    let receipt = exchange.send(&mut self.connections, way, &self.closed, now);
+                    let receipt = exchange.send(&mut self.connections, way, now);
                     self.unread = receipt.or(self.unread.take());
                     self.times.unresponsive.get_or_insert(now);
                     has_sent = true;
@@ -361,7 +357,6 @@ impl Process {
         if !shared.is_closed() {
             return;
         }
-        self.closed.cancel();
         times.blocking = since(times.blocking, has_queue);
         if times.stopping.is_none() && !shared.has_waiters() {
             times.stopping = Some(now);
@@ -388,7 +383,7 @@ impl Program {
 
     /// The same for all instances. The program then keeps no sandbox running.
     pub async fn stop(&self) {
-        if self.reuse.policy.listen.is_some() {
+        if self.reuse.policy.listen.is_some() && !self.reuse.policy.takes_streams {
             self.retire();
             self.stop_processes(|_| true).await;
         }

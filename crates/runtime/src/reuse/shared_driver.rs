@@ -30,7 +30,7 @@ use super::{
     free,
     idle_cpu::IdleCpuBudget,
     machine::{Phase, Refusal, SandboxId},
-    pool::{Reusable, SharedRequest},
+    pool::{Reusable, SharedRequest, StreamCall},
     report,
     shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
     start_gate::CpuClaim,
@@ -250,7 +250,10 @@ impl DriverRun {
     ) -> wasmtime::Result<Option<impl Future<Output = wasmtime::Result<()>> + use<'a>>> {
         let SharedRequest { request, scheme, answer, pending } = job;
         let shared_sandbox = &self.shared_sandbox;
-        let request = request.map(|body| metered(body, &shared_sandbox.meter));
+        // A connection that only receives is progress too.
+        let credited = request.extensions().get::<StreamCall>().map(|_| Arc::clone(&shared_sandbox.meter));
+        let credit = move |_: &_| credited.iter().for_each(|meter| meter.credit_bytes(0));
+        let request = request.map(|body| metered(body, &shared_sandbox.meter).inspect_frame(credit));
         let (taken, is_nearly_full, is_cleared) = accessor.with(|mut access| {
             let host = access.data_mut();
             (insert_request_03(host, request, scheme), host.is_nearly_full(), host.is_table_cleared())

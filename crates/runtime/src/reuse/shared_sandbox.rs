@@ -12,6 +12,7 @@ use futures_util::task::AtomicWaker;
 use http::HeaderMap;
 use http_body::Frame;
 use tokio::{sync::SetOnce, time::Instant};
+use tokio_util::sync::CancellationToken;
 use wasmtime::component::GuestTaskId;
 
 use super::{machine::Room, policy::ReusePolicy};
@@ -30,8 +31,10 @@ const ENDED_BY_NODE: &str = "the node stopped it";
 /// A running sandbox.
 pub(super) struct SharedSandbox {
     pub(super) meter: Arc<CpuMeter>,
-    /// Set with `listen`.
+    /// Set for a command with `listen`.
     pub(super) port: Option<Arc<Port>>,
+    /// Set with `listen`. Tells WebSockets that it is closed.
+    pub(super) closing: Option<CancellationToken>,
     /// Why it failed.
     pub(super) failure: SetOnce<SandboxFailure>,
     pub(super) waker: AtomicWaker,
@@ -100,7 +103,8 @@ impl SharedSandbox {
     pub(super) fn new(meter: Arc<CpuMeter>, policy: &ReusePolicy, now: Instant) -> Arc<Self> {
         Arc::new(Self {
             meter,
-            port: policy.listen.as_ref().map(|listen| Port::new(listen.port)),
+            port: policy.listen.as_ref().filter(|_| !policy.takes_streams).map(|listen| Port::new(listen.port)),
+            closing: policy.listen.as_ref().map(|_| CancellationToken::new()),
             failure: SetOnce::new(),
             waker: AtomicWaker::new(),
             in_flight: AtomicU32::new(0),
@@ -258,6 +262,7 @@ impl SharedSandbox {
 
     pub(super) fn close(&self) {
         self.closed.store(true, SeqCst);
+        self.closing.iter().for_each(CancellationToken::cancel);
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -361,6 +366,11 @@ impl ResponseWaiter {
     /// The sandbox that has taken the request.
     pub(super) fn sandbox(&self) -> Option<Arc<SharedSandbox>> {
         if let RequestState::Assigned(sandbox) = &*self.0.state.lock() { Some(Arc::clone(sandbox)) } else { None }
+    }
+
+    /// See [`SharedSandbox::closing`].
+    pub(crate) fn sandbox_closed(&self) -> Option<CancellationToken> {
+        self.sandbox()?.closing.clone()
     }
 
     /// Resets the CPU time limit: the guest has sent a part of its response.

@@ -218,5 +218,5 @@ async fn websockets_pass_bytes_and_leave_room_for_pages() {
     sockets.pop();
     let last = open().await.unwrap();
     program.retire();
-    last.extensions().get::<WebSocketInput>().unwrap().stopping.cancelled().await;
+    last.extensions().get::<WebSocketInput>().unwrap().stopping().await;
 }

@@ -252,7 +252,7 @@ impl RequestHandler for Program {
         self.handle(request, call).map(move |answered| {
             let mut response = answered.map_err(sandbox_error)?;
             if let Some(input) = response.extensions_mut().remove::<WebSocketInput>() {
-                let stopping = input.stopping.clone();
+                let stopping = input.stopping();
                 response.extensions_mut().insert(TunnelInput::new(input, stopping));
             }
             Ok(response.map(|body| BodyExt::map_err(body, fail)))
