@@ -1,0 +1,3 @@
+//! `main` is in server.c.
+
+#![no_main]
