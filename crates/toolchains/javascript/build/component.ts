@@ -12,8 +12,8 @@ const MEMORY_KIND = 2;
 const INSTANCE_SORT = 0x12;
 export const PAGE_BYTES = 1 << 16;
 
-/** These exports tell a node that the program answers wake requests, and that it can write to a Volume. */
-const FEATURE_MARKERS = ["shoal-lifecycle", "shoal-volumes"];
+/** These exports tell a node that the program answers wake requests, takes connections as calls, and can write to a Volume. */
+const FEATURE_MARKERS = ["shoal-lifecycle", "shoal-streams", "shoal-volumes"];
 
 const join = (...parts: Part[]): Buffer => Buffer.concat(parts.map((part) => (Array.isArray(part) ? Buffer.from(part) : part)));
 const number = (value: number): number[] => (value < 128 ? [value] : [(value & 127) | 128, ...number(value >>> 7)]);

@@ -13,6 +13,7 @@ import { KeyObject } from "./node/crypto/keys.ts";
 import { CryptoKey } from "./node/crypto/web-keys.ts";
 import { loadEnvFile } from "./node/env-file.ts";
 import { listening, Server, serveNode } from "./node/http/server.ts";
+import { isStream, serveUpgrade } from "./node/http/upgrade.ts";
 import { builtinModule, loader } from "./node/modules.ts";
 import { perfHooks } from "./node/monitoring.ts";
 import { addons } from "./node/passwords/index.ts";
@@ -80,7 +81,11 @@ async function runProgram(): Promise<void> {
 }
 
 function use(found: Handler): void {
-  handler = (exchange) => (exchange.head.method === WAKE_METHOD ? exchange.respond(204, [], "") : found(exchange));
+  handler = (exchange) => {
+    if (exchange.head.method === WAKE_METHOD) exchange.respond(204, [], "");
+    else if (isStream(exchange)) serveUpgrade(listening.server, exchange);
+    else found(exchange);
+  };
   loop.onEmpty = undefined;
   ready.resolve(handler);
 }

@@ -8,14 +8,8 @@ use serde::Deserialize;
 use super::installation::Installation;
 use crate::{error::Error, progress::Progress};
 
-const WEBSOCKETS: &str =
-    "cannot accept WebSockets in a sandbox; set `websocket: true` on the route, or run the program behind an `upstream`";
-
 /// Packages that compile, but fail at their usual purpose.
-const UNSUPPORTED: [(&str, &str); 5] = [
-    ("github.com/gorilla/websocket", WEBSOCKETS),
-    ("github.com/coder/websocket", WEBSOCKETS),
-    ("nhooyr.io/websocket", WEBSOCKETS),
+const UNSUPPORTED: [(&str, &str); 2] = [
     ("github.com/mattn/go-sqlite3", "needs cgo, so opening a database will fail; use modernc.org/sqlite, PostgreSQL or an `upstream`"),
     // The drivers of modernc and glebarez both import it.
     ("modernc.org/sqlite/lib", "keeps its databases only in a Volume; add their directory to the `paths` of a `volume`"),

@@ -123,13 +123,15 @@ mod tests {
 
     #[test]
     fn a_javascript_package_counts_if_the_server_imports_it() {
-        let package =
-            r#"{"dependencies": {"sharp": "1", "ws": "8", "fast": "1", "vite": "7", "bcrypt": "6"}, "devDependencies": {"next": "1"}}"#;
+        let package = r#"{"dependencies": {"sharp": "1", "@fastify/websocket": "8", "fast": "1", "vite": "7", "bcrypt": "6"}, "devDependencies": {"next": "1"}}"#;
         let lock = r#"{"packages": {"node_modules/fast": {"dependencies": {"nan": "2"}}, "node_modules/bcrypt": {"dependencies": {"nan": "2"}},
             "node_modules/vite": {"optionalDependencies": {"vite-linux": "1"}}, "node_modules/vite-linux": {"cpu": ["x64"]}}}"#;
         let with = |source| [("package.json", package), ("package-lock.json", lock), ("vite.config.ts", "import 'vite'"), ("a.ts", source)];
         check(&with("import bcrypt from 'bcrypt';\n// import 'sharp';\nimport type A from 'sharp';\nconst mode = 'fast';"), &[]);
-        check(&with("import ws from \"ws\";\nconst sharp = require('sharp');"), &["a.ts:2: sharp is a native", "?a.ts:1: ws cannot"]);
+        check(
+            &with("import ws from \"@fastify/websocket\";\nconst sharp = require('sharp');"),
+            &["a.ts:2: sharp is a native", "?a.ts:1: @fastify/websocket cannot"],
+        );
         check(&with("import 'fast/a.js';\nimport('vite');"), &["a.ts:1: fast is a native", "a.ts:2: vite is a native"]);
         check(&[("package.json", "\u{feff}{\"dependencies\": {\"next\": \"16\"}}")], &["next has a server"]);
         check(&[("package.json", package), ("page.tsx", "import sharp from 'sharp';")], &["page.tsx:1: sharp is a native"]);

@@ -13,7 +13,7 @@ use crate::{
     guests::{
         databases::port,
         parity::{self, BUILD_SECRET, run, shoal},
-        volumes,
+        realtime, volumes,
     },
     timers::check_overdue_timer,
 };
@@ -97,6 +97,28 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
     // A sandbox stays awake for timers that are due within 25 s.
     check_overdue_timer(&node, "localhost", Duration::from_secs(26), || check_jobs(&node, &closed)).await;
     node.until_says("logs parity --tail 5000", "timers and goroutines are suspended").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn gorilla_and_grpc_work_as_servers_and_as_clients() {
+    let Some(_) = project_with(&[]) else { return };
+    if !["github.com/gorilla/websocket", "google.golang.org/grpc"]
+        .iter()
+        .all(|name| Path::new(DEBIAN_PACKAGES).join("src").join(name).exists())
+    {
+        return test_support::skip("on Debian: apt-get install golang-github-gorilla-websocket-dev golang-google-grpc-dev");
+    }
+    let (project, _turn) = parity::copy_of("tests/parity/go");
+    for name in ["chat", "rpc"] {
+        build(&project, &binary(), &format!("componentize ./cmd/{name} -o {name}.wasm"));
+    }
+    let node = parity::node_with_code("go-listen").await;
+    realtime::release(&node, &project.join("listen.yaml"), "first");
+    parity::keep_code(&node, "go-listen");
+
+    let called = raw::get(&node.http, "client.localhost", "/").await.unwrap();
+    assert_eq!(called.body, "SERVING <nil> [ada] NotFound SERVING", "{}", node.run("logs sockets").out);
+    realtime::check_chat(&node, "sockets", "chat.localhost", &project.join("listen.yaml")).await;
 }
 
 /// The same component ends as a process would, and within its limits.

@@ -144,13 +144,13 @@ fn the_build_warns_of_packages_that_are_known_not_to_work() {
     if !engines::available(&["javascript"]) {
         return;
     }
-    let package = r#"{"dependencies": {"next": "file:local", "@prisma/client": "file:local"}, "devDependencies": {"ws": "file:local"}}"#;
+    let package = r#"{"dependencies": {"next": "file:local", "@prisma/client": "file:local"}, "devDependencies": {"sharp": "file:local"}}"#;
     let project = parity::directory_with(&[("package.json", package), ("local/package.json", "{}"), ("app.js", "")]);
     let said = shoal(project.path(), "componentize app.js").err;
     if said.contains(" is needed: ") || said.contains("`npm ci") {
         return test_support::skip("needs Node.js 20 and the registry of npm");
     }
-    assert_eq!(["next", "@prisma/client", "ws"].map(|name| said.contains(&format!("warning: {name} "))), [true, true, false], "{said}");
+    assert_eq!(["next", "@prisma/client", "sharp"].map(|name| said.contains(&format!("warning: {name} "))), [true, true, false], "{said}");
 }
 
 pub async fn check_javascript(node: &Node) {

@@ -13,6 +13,7 @@ pub(crate) mod native_packages;
 pub(crate) mod parity;
 pub(crate) mod preloading;
 pub(crate) mod python;
+mod realtime;
 pub(crate) mod request_ids;
 mod rust;
 mod services;

@@ -13,7 +13,7 @@ import type { Connection } from "./connection.ts";
 import { headerBytes, IncomingMessage, RECEIVE } from "./incoming.ts";
 import { OutgoingMessage, type Sink, setAll, setUnique, TRANSMIT } from "./outgoing.ts";
 
-interface Options extends ConnectionOptions {
+export interface Options extends ConnectionOptions {
   hostname?: string;
   defaultPort?: number;
   path?: string;
@@ -32,9 +32,13 @@ interface Options extends ConnectionOptions {
 /** `node:http` itself, in which a program can replace `globalAgent`. */
 export const defaults = { globalAgent: new Agent({ keepAlive: true }) };
 
-function optionsOf(value: unknown): Options {
+function optionsOfOne(value: unknown): Options {
   if (typeof value === "string") return url.urlToHttpOptions(new URL(value)) as Options;
   return (value instanceof URL ? url.urlToHttpOptions(value) : value) as Options;
+}
+
+export function optionsOf(values: unknown[]): Options {
+  return Object.assign({}, ...values.map(optionsOfOne));
 }
 
 function agentOf({ agent, _defaultAgent: usual = defaults.globalAgent }: Options): Agent {
@@ -44,7 +48,7 @@ function agentOf({ agent, _defaultAgent: usual = defaults.globalAgent }: Options
   return chosen;
 }
 
-function check(options: Options): void {
+export function check(options: Options): void {
   const { method, path, timeout, maxHeaderSize } = options;
   refuseOptions("an HTTP request", options, ["createConnection"], OF_THE_NODE);
   requireOptionTypes(options, ["insecureHTTPParser", "joinDuplicateHeaders"], "boolean");
@@ -96,7 +100,7 @@ export class ClientRequest extends OutgoingMessage {
   constructor(...values: unknown[]) {
     super();
     const listener = takeCallback(values);
-    const options: Options = Object.assign({}, ...values.map(optionsOf));
+    const options = optionsOf(values);
     const { auth, signal, _defaultAgent: usual = defaults.globalAgent } = options;
     check(options);
     this.#options = options;
@@ -170,7 +174,7 @@ export class ClientRequest extends OutgoingMessage {
   }
 
   override [TRANSMIT](headers: Pairs, whole: Input | undefined): Sink | undefined {
-    if (this.hasHeader("upgrade")) throw unsupported("a WebSocket client");
+    if (this.hasHeader("upgrade")) throw unsupported("setting `Upgrade` on a request that exists", "pass it in the option `headers`");
     // The host would drop it.
     if (whole === undefined && /^(GET|HEAD)$/.test(this.method) && this.hasHeader("transfer-encoding"))
       throw unsupported(`a chunked body of ${this.method}`, "set Content-Length");

@@ -1,10 +1,17 @@
 /** Stands for the socket of one exchange. The real connection is the host's. */
 import { EventEmitter } from "node:events";
+import type { RequestHead } from "../../core/exchange.ts";
 import { host } from "../../core/host.ts";
 import { type Callback, define, takeCallback, unsupported } from "../../core/support.ts";
 import type { ServerResponse } from "./server.ts";
 
 type Abortable = { abort(error?: Error): void };
+
+/** The gateway has appended its peer. Loopback in its place would pass checks for local callers. */
+export function clientAddress(head: RequestHead, headers: Record<string, unknown>): string {
+  const forwarded = head.isLocal ? "127.0.0.1" : `${headers["x-forwarded-for"] ?? "0.0.0.0"}`;
+  return forwarded.slice(forwarded.lastIndexOf(",") + 1).trim();
+}
 
 export class Connection extends EventEmitter {
   destroyed = false;

@@ -1,19 +1,25 @@
 /** `node:http` and `node:https`. */
 import { METHODS, STATUS_CODES } from "unenv/node/internal/http/constants";
-import { refusing } from "../../core/support.ts";
+import { refusing, takeCallback } from "../../core/support.ts";
 import { callable, integer } from "../arguments.ts";
 import { Agent, SecureAgent } from "./agent.ts";
-import { ClientRequest, defaults } from "./client.ts";
+import { ClientRequest, defaults, optionsOf } from "./client.ts";
 import { IncomingMessage } from "./incoming.ts";
 import { OutgoingMessage, validateHeaderName, validateHeaderValue } from "./outgoing.ts";
 import { HEADER_BYTES_MAX, Server, ServerResponse } from "./server.ts";
+import { UpgradeRequest, wantsUpgrade } from "./upgrade.ts";
 
-function withClient<Module extends { globalAgent: Agent }>(module: Module): Module {
-  const request = (...values: unknown[]): ClientRequest => new ClientRequest({ _defaultAgent: module.globalAgent }, ...values);
+function withClient<Module extends { globalAgent: Agent }>(isSecure: boolean, module: Module): Module {
+  const request = (...values: unknown[]): OutgoingMessage => {
+    const listener = takeCallback(values);
+    const options = optionsOf([{ _defaultAgent: module.globalAgent }, ...values]);
+    const created = wantsUpgrade(options) ? new UpgradeRequest(options, isSecure) : new ClientRequest(options);
+    return listener ? created.once("response", listener) : created;
+  };
   return Object.assign(module, { request, get: (...values: unknown[]) => request(...values).end() });
 }
 
-export const http = Object.assign(withClient(defaults), {
+export const http = Object.assign(withClient(false, defaults), {
   METHODS: [...new Set([...METHODS, "QUERY"])].sort(),
   STATUS_CODES,
   Agent: callable(Agent),
@@ -30,7 +36,7 @@ export const http = Object.assign(withClient(defaults), {
   setMaxIdleHTTPParsers: (max: number) => void integer("max", max, 1),
 });
 
-export const https = withClient({
+export const https = withClient(true, {
   ...refusing("https", "createServer Server", "use node:http; the gateway does TLS for a route"),
   Agent: callable(SecureAgent),
   globalAgent: new SecureAgent({ keepAlive: true }),

@@ -9,7 +9,7 @@ import { type Callback, coded, define, takeCallback, unsupported, warnOnce } fro
 import { ignoreOptions, integer, requireOptionTypes, requireType } from "../arguments.ts";
 import { asBuffer } from "../buffer.ts";
 import { type Address, addressOf } from "../net.ts";
-import { Connection } from "./connection.ts";
+import { Connection, clientAddress } from "./connection.ts";
 import { headerBytes, IncomingMessage, RECEIVE } from "./incoming.ts";
 import { OutgoingMessage, requireUnsent, type Sink, setAll, setUnique, TRANSMIT } from "./outgoing.ts";
 
@@ -220,7 +220,7 @@ ownServers.on = (port) => {
 
 function noteListener(this: Server, name: string): void {
   if (name === "connection") this[TRACKS_CONNECTIONS] = true;
-  if (name === "upgrade") warnOnce("the event `upgrade` is not available in Shoal: set `websocket: true` on the route");
+  if (name === "upgrade" && !process.env.PORT) warnOnce("the event `upgrade` needs `listen: {port: PORT}` in the manifest");
   if (name === "connect") warnOnce("the event `connect` is not available in Shoal: the gateway refuses CONNECT requests");
 }
 
@@ -283,9 +283,7 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   response[EXCHANGE] = exchange;
   if (first) request.push(asBuffer(first));
   else if (body instanceof UnannouncedBody) request.complete = true;
-  // The gateway has appended its peer. Loopback in its place would pass checks for local callers.
-  const forwarded = head.isLocal ? "127.0.0.1" : `${request.headers["x-forwarded-for"] ?? "0.0.0.0"}`;
-  socket.remoteAddress = forwarded.slice(forwarded.lastIndexOf(",") + 1).trim();
+  socket.remoteAddress = clientAddress(head, request.headers);
   socket.encrypted = head.isSecure || undefined;
   socket.server = server;
   socket._httpMessage = response;

@@ -230,6 +230,6 @@ func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) 
 		return response
 	}
 	response.Trailer, _ = shoalAnnouncedTrailers(response.Header)
-	response.Body, body.trailer = body, response.Trailer
+	response.Body, body.trailer = body, &response.Trailer
 	return response
 }

@@ -20,6 +20,8 @@ type shoalRequest struct {
 	shoal.Request
 	body      *shoal.Incoming
 	isChunked bool
+	// Its body is a connection.
+	isStream bool
 	// The last chunk, and the part of it that is still to be read.
 	chunk, unread []byte
 	hasEnded      bool
@@ -28,6 +30,9 @@ type shoalRequest struct {
 func shoalReceive(exchange *shoal.Exchange) *shoalRequest {
 	r := new(shoalRequest)
 	r.Request, r.body = exchange.Receive()
+	if r.isStream = shoalIsStream(r.Request); r.isStream {
+		return r
+	}
 	r.Target = cmp.Or(r.Target, "/")
 	// The gateway has answered Expect.
 	r.Headers = slices.DeleteFunc(r.Headers, func(field shoal.Field) bool { return field.Name == "host" || field.Name == "expect" })

@@ -57,7 +57,7 @@ func shoalDeliver(exchange *shoal.Exchange, request *shoalRequest, client *net.T
 	if request.Method == shoalWakeMethod {
 		return shoalAnswerWake(exchange, request)
 	}
-	if acceptor, isDirect := shoalAcceptors[listener.Addr()]; isDirect && request.hasPath() {
+	if acceptor, isDirect := shoalAcceptors[listener.Addr()]; isDirect && request.hasPath() && !request.isStream {
 		direct := &shoalDirect{exchange: exchange, request: request}
 		connection, err := listener.Wrap(direct, client)
 		if err == nil {
@@ -68,6 +68,9 @@ func shoalDeliver(exchange *shoal.Exchange, request *shoalRequest, client *net.T
 	connection, err := listener.Connect(client)
 	if err != nil {
 		return err
+	}
+	if request.isStream {
+		return shoalRelayStream(exchange, request, connection)
 	}
 	go shoalWriteRequest(connection, request)
 	shoalRelay(exchange, connection, request.Method)
@@ -159,7 +162,7 @@ func shoalReadResponse(reader *bufio.Reader, method string) (*Response, error) {
 		case err != nil:
 			return nil, err
 		case response.StatusCode == StatusSwitchingProtocols:
-			return nil, errors.New("a sandbox cannot switch protocols: set `websocket: true` on the route")
+			return nil, errors.New("only a WebSocket to a component with `listen` can switch protocols")
 		case response.StatusCode >= StatusOK:
 			return response, nil
 		}

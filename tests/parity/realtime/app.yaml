@@ -1,0 +1,15 @@
+apiVersion: shoal.dev/v1
+kind: App
+metadata: {name: realtime}
+spec:
+  vars: {gateway: {}, release: {}}
+  components:
+    web:
+      source: ./app.wasm
+      listen: {port: 3000}
+      routes: [{host: realtime.localhost}]
+      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 2, maxRequests: 0, keepRunning: true}
+      scale: {replicas: 1}
+      resources: {memory: 192Mi, cpuTime: 1m, timeout: 2m, queue: {wait: 1m}}
+      env: {PEER: "${var.gateway}", RELEASE: "${var.release}"}
+      egress: {allow: ["tcp://${var.gateway}"]}

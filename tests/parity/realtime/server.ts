@@ -1,0 +1,47 @@
+// `ws` and Socket.IO as servers, which broadcast each message, and as clients of the address in PEER.
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { Server } from "socket.io";
+import { io } from "socket.io-client";
+import { WebSocket, WebSocketServer } from "ws";
+
+const headers = { host: "realtime.localhost" };
+
+async function relay(text) {
+  const socket = new WebSocket(`ws://${process.env.PEER}/chat`, { headers });
+  await once(socket, "open");
+  socket.send(text);
+  const [message] = await once(socket, "message");
+  socket.close(4000);
+  const [code] = await once(socket, "close");
+  return `${message.length > 100 ? message.length : message} ${code}`;
+}
+
+const probes = {
+  "/relay": () => relay("news"),
+  "/large": () => relay("x".repeat(1 << 20)),
+  "/refused": async () => (await once(new WebSocket(`ws://${process.env.PEER}/private`, { headers }), "error"))[0].message,
+  "/socket-io": async () => {
+    const socket = io(`ws://${process.env.PEER}`, { transports: ["websocket"], extraHeaders: headers });
+    const answer = await socket.timeout(60_000).emitWithAck("greet", "ada");
+    socket.close();
+    return answer;
+  },
+};
+
+const server = createServer(async (request, response) => response.end(await probes[request.url]?.().catch(String)));
+const chat = new WebSocketServer({ noServer: true });
+server.on("upgrade", (request, socket, head) => {
+  if (request.url === "/chat") chat.handleUpgrade(request, socket, head, (client) => chat.emit("connection", client));
+  if (request.url === "/private") socket.end("HTTP/1.1 401 Unauthorized\r\n\r\n");
+});
+chat.on("connection", (client) => {
+  client.on("message", (message) => {
+    for (const other of chat.clients) other.send(`${message}`);
+  });
+  client.on("close", (code) => console.log(`a socket has closed with ${code}`));
+});
+new Server(server).on("connection", (socket) =>
+  socket.on("greet", (name, done) => done(`hello ${name} over ${socket.conn.transport.name}`)),
+);
+server.listen(3000);
