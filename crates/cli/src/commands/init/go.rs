@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
+use model::{listen::PORT_VARIABLE, upstream::Protocol};
 use toolchains::Language;
 
 use super::{
     dockerfile,
     manifest::Server,
-    project::{files_with, names_in, read_text, shell_word, watch_list},
+    port::{self, USUAL_PORT},
+    project::{self, Source, files_with, mentions, names_in, read_text, shell_word, watch_list},
 };
 use crate::failure::Failure;
 
@@ -20,24 +22,42 @@ const OUTPUTS: [&str; 3] = ["bin", "dist", "tmp"];
 /// Which of several programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["./cmd/server", "./cmd/api", "./cmd/web", "./cmd/app"];
 
+/// What the server of a WebSocket package is called with: gorilla's, coder's, gobwas's, and the one of `x/net`.
+const WEBSOCKET_SERVERS: [&str; 4] = ["websocket.Upgrader", "websocket.Accept(", "ws.UpgradeHTTP(", "websocket.Handler("];
+
+/// What follows such a text is a port. An address on `localhost` more often belongs to a database, so it is the last resort.
+const BEFORE_PORT: [&[&str]; 2] = [&["\":", "\"0.0.0.0:", "\"port\","], &["\"localhost:", "\"127.0.0.1:"]];
+
 pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
     let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
-    // A program that does not read it would listen on another port than the node expects.
-    let reads_port = super::project::sources(directory, Language::Go)
-        .iter()
-        .any(|source| ["Getenv", "LookupEnv"].iter().any(|call| source.text.contains(&format!("{call}(\"PORT\")"))));
+    let sources = project::sources(directory, Language::Go);
     let mut env = dockerfile::environment(directory).values;
-    if reads_port {
-        env.entry("PORT".to_owned()).or_insert_with(|| "8080".to_owned());
+    // A program that does not read it would listen on another port than the node expects.
+    if ["Getenv", "LookupEnv"].iter().any(|call| mentions(&sources, &format!("{call}(\"PORT\")"))) {
+        env.entry(PORT_VARIABLE.to_owned()).or_insert_with(|| USUAL_PORT.to_string());
     }
+    let in_sources = || BEFORE_PORT.iter().find_map(|starts| port::after(&sources, starts));
+    let (listen, hint) = listen_protocol(&sources).map(|protocol| port::listen(protocol, &mut env, in_sources())).unwrap_or_default();
     Ok(Server {
+        listen,
+        hint,
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(directory),
         directories: Some(files.map(str::to_owned).collect()),
         env,
         ..Server::default()
     })
+}
+
+/// None if the program serves only plain requests, which need no `listen`.
+fn listen_protocol(sources: &[Source]) -> Option<Protocol> {
+    let serves_http = ["ListenAndServe(", "http.Serve("].iter().any(|call| mentions(sources, call));
+    // Of two servers only one gets requests, and that is the one for browsers.
+    if mentions(sources, "grpc.NewServer(") && !serves_http {
+        return Some(Protocol::Http2);
+    }
+    WEBSOCKET_SERVERS.iter().any(|sign| mentions(sources, sign)).then_some(Protocol::Http1)
 }
 
 /// `build.watch`. A usual output directory is a source if it has Go files.
@@ -74,6 +94,7 @@ fn is_main_package(directory: &Path) -> bool {
 mod tests {
     use std::fs;
 
+    use model::listen::Listen;
     use serde_json::json;
 
     use super::*;
@@ -87,6 +108,24 @@ mod tests {
             fs::create_dir_all(project.path().join(file).parent().unwrap()).unwrap();
             fs::write(project.path().join(file), text).unwrap();
             assert_eq!(watched(project.path()), json!(expected.split(' ').collect::<Vec<_>>()), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_server_of_websockets_or_grpc_listens() {
+        for (text, expected) in [
+            ("http.ListenAndServe(\":3000\", nil)", None),
+            ("redis(\"localhost:6379\")\nwebsocket.Upgrader{}\nListenAndServe(\":3000\", nil)", Some((3000, Protocol::Http1))),
+            ("flag.String(\"addr\", \"localhost:81\", \"\")\nwebsocket.Accept(w, r, nil)", Some((81, Protocol::Http1))),
+            ("flag.Int(\"port\", 50051, \"\")\ngrpc.NewServer()", Some((50051, Protocol::Http2))),
+            ("cmp.Or(os.Getenv(\"PORT\"), \":9\")\ngrpc.NewServer()", Some((8080, Protocol::Http2))),
+            ("grpc.NewServer()\nhttp.ListenAndServe(\":3000\", gateway)", None),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("main.go"), format!("package main\n{text}")).unwrap();
+            let server = server(project.path(), None).unwrap();
+            assert_eq!(server.listen, expected.map(|(port, protocol)| Listen { port, protocol }), "{text}");
+            assert!(server.env.is_empty(), "{text}");
         }
     }
 

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use model::upstream::Protocol;
 use serde_json::Value;
 use toolchains::Language;
 
@@ -15,7 +16,8 @@ use super::{
     form::Form,
     frameworks::{self, Framework},
     manifest::{Resources, Server},
-    project::{self, read_text, shell_word},
+    port::{self, USUAL_PORT},
+    project::{self, mentions, read_text, shell_word},
 };
 use crate::failure::Failure;
 
@@ -32,6 +34,12 @@ const OUTPUTS: [&str; 4] = ["build", "dist", "out", "coverage"];
 /// The files at the top of the project whose change calls for a build.
 const SOURCES: [&str; 9] =
     ["*.[jt]s", "*.[cm][jt]s", "*.[jt]sx", "*.html", "*.vue", "package*.json", "tsconfig*.json", "*.lock", "*-lock.yaml"];
+
+/// Packages that accept WebSockets. With `ws` a program may be only a client, which `listen` does not harm.
+const WEBSOCKET_SERVERS: [&str; 5] = ["ws", "socket.io", "express-ws", "@nestjs/platform-socket.io", "@nestjs/platform-ws"];
+
+/// What follows such a text is a port. An option `port` may also belong to a database, so it is the last resort.
+const BEFORE_PORT: [&[&str]; 2] = [&[".listen(", ".listen({port:", "Server({port:", "Server(", "PORT="], &["port=", "port:"]];
 
 pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Server, Failure> {
     let text = fs::read(directory.join("package.json"))
@@ -62,8 +70,13 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     let files: Vec<&str> = framework.filter(|framework| !framework.files.is_empty()).map_or_else(usual_files, with_migrations);
     let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    let env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
+    let mut env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
+    let takes_sockets = WEBSOCKET_SERVERS.iter().any(|name| package["dependencies"].get(name).is_some());
+    let in_sources = || if starter.is_some() { Some(USUAL_PORT) } else { port_in(&project::sources(directory, Language::Javascript)) };
+    let (listen, hint) = if takes_sockets { port::listen(Protocol::Http1, &mut env, in_sources()) } else { (None, None) };
     Ok(Server {
+        listen,
+        hint,
         command,
         watch: project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
         resources: Some(Resources {
@@ -75,6 +88,10 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
         args,
         ..Server::default()
     })
+}
+
+fn port_in(sources: &[project::Source]) -> Option<u16> {
+    mentions(sources, "env.PORT").then_some(USUAL_PORT).or_else(|| BEFORE_PORT.iter().find_map(|starts| port::after(sources, starts)))
 }
 
 /// What cannot reach the component, or is written by its build. The directories in `files` are watched, because code may import from them.
@@ -227,6 +244,23 @@ mod tests {
         let server = server(project.path(), None, &Form::OneProcess).ok()?;
         let build = load(project.path(), Language::Javascript, &server, &Storage::default()).pop()?.build?;
         Some(build.command.strip_prefix("shoal componentize ")?.to_owned())
+    }
+
+    #[test]
+    fn a_server_of_websockets_listens_on_its_port() {
+        for (package, text, expected) in [
+            ("express", "app.listen(3000)", None),
+            ("socket.io", "connect({port: 5432});\nserver.listen(3000)", Some(3000)),
+            ("ws", "new WebSocketServer({ port: 81 })", Some(81)),
+            ("ws", "const port = 4000;\nserver.listen(port)", Some(4000)),
+            ("ws", "server.listen(process.env.PORT ?? 3000)", Some(USUAL_PORT)),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("package.json"), format!(r#"{{"dependencies": {{"{package}": "1"}}}}"#)).unwrap();
+            fs::write(project.path().join("server.js"), text).unwrap();
+            let server = server(project.path(), Some("server.js".to_owned()), &Form::OneProcess).unwrap();
+            assert_eq!((server.listen.map(|listen| listen.port), server.hint), (expected, None), "{text}");
+        }
     }
 
     #[test]

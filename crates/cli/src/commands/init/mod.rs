@@ -8,6 +8,7 @@ mod frameworks;
 mod go;
 mod javascript;
 mod manifest;
+mod port;
 mod project;
 mod python;
 mod rust;

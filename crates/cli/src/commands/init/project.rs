@@ -119,6 +119,11 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
+/// Whether a line of code contains `text`.
+pub fn mentions(sources: &[Source], text: &str) -> bool {
+    sources.iter().flat_map(|source| code_lines(&source.text)).any(|(line, _)| line.contains(text))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use model::{
-    listen::{Listen, PORT_VARIABLE},
-    upstream::Protocol,
-};
+use model::upstream::Protocol;
 use toolchains::{
     Language,
     rust::{Program, Workspace},
@@ -15,7 +12,8 @@ use super::{
     dockerfile,
     form::Form,
     manifest::{Resources, Server},
-    project::{self, Source, code_lines, shell_word},
+    port::{self, USUAL_PORT},
+    project::{self, Source, shell_word},
 };
 use crate::failure::Failure;
 
@@ -31,9 +29,6 @@ const SERVER_CRATES: [&str; 8] = ["axum", "tonic", "hyper", "warp", "poem", "sal
 /// Which of several such programs is the server.
 const USUAL_SERVERS: [&str; 4] = ["server", "api", "web", "app"];
 
-/// The port of a program that reads `PORT`, and names no port itself.
-const USUAL_PORT: u16 = 8080;
-
 const LOCAL_ADDRESSES: [&str; 5] = ["0.0.0.0", "127.0.0.1", "localhost", "[::]", "[::1]"];
 
 /// What follows such a text is a port.
@@ -47,11 +42,9 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     let sources = sources_of(program, &workspace);
 
     let mut env = dockerfile::environment(directory).values;
-    let port = env.remove(PORT_VARIABLE).and_then(|port| port.parse().ok()).or_else(|| port_in(&sources));
-    let mentions = |text: &str| sources.iter().flat_map(|source| code_lines(&source.text)).any(|(line, _)| line.contains(text));
-    let hint = (port.is_none() && !mentions("\"PORT\""))
-        .then(|| format!("the sources name no port; unless the program listens on {USUAL_PORT} or reads PORT, correct `listen.port`"));
+    let mentions = |text: &str| project::mentions(&sources, text);
     let protocol = if mentions(".add_service(") { Protocol::Http2 } else { Protocol::Http1 };
+    let (listen, hint) = port::listen(protocol, &mut env, port_in(&sources).or_else(|| mentions("\"PORT\"").then_some(USUAL_PORT)));
     let is_embedded = |name: &str| EMBEDDED.iter().any(|(embedded, sign)| name == *embedded && mentions(sign));
     let directories = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir() && !is_embedded(name));
     // The autoscaler aims at a share of `maxInFlight`, so a high limit would keep it from scaling.
@@ -59,7 +52,7 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     Ok(Server {
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(&root, &workspace, program),
-        listen: Some(Listen { port: port.unwrap_or(USUAL_PORT), protocol }),
+        listen,
         resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: format!("memory: 128Mi{requests}") }),
         directories: Some(directories.map(str::to_owned).collect()),
         env,
@@ -107,12 +100,7 @@ fn sources_of(program: &Program, workspace: &Workspace) -> Vec<Source> {
 /// The first port after a local address. An address in a URL belongs to another server.
 fn port_in(sources: &[Source]) -> Option<u16> {
     let starts: Vec<_> = LOCAL_ADDRESSES.iter().map(|address| format!("\"{address}:")).chain(BEFORE_PORT.map(str::to_owned)).collect();
-    let before_tests = |source| code_lines(source).map(|(line, _)| line).take_while(|line| line.trim() != "mod tests {");
-    sources.iter().flat_map(|source| before_tests(&source.text)).find_map(|line| {
-        let line = line.replace(' ', "");
-        let rests = starts.iter().filter_map(|start| Some(line.split_once(start.as_str())?.1));
-        rests.filter_map(|rest| rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()).find(|port| *port != 0)
-    })
+    port::after(sources, &starts)
 }
 
 /// `build.watch`: the project, and the packages and the workspace outside it. Cargo marks its output, which is never watched.
@@ -131,6 +119,8 @@ fn watched(root: &Path, workspace: &Workspace, program: &Program) -> serde_json:
 #[cfg(test)]
 mod tests {
     use std::fs;
+
+    use model::listen::Listen;
 
     use super::{
         super::manifest::{Storage, load},
