@@ -3,11 +3,15 @@
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    pin::pin,
     sync::Arc,
+    task::Poll,
 };
 
 use antidote::Mutex;
+use futures_util::FutureExt as _;
 use http::{Request, Response, StatusCode, Uri, Version, header, uri::PathAndQuery};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{body::Incoming, service::service_fn};
@@ -16,7 +20,10 @@ use hyper_util::{
     server::conn::auto,
 };
 use model::{id::Name, links::LINK_DOMAIN};
-use tokio::task::JoinHandle;
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpHooks as _};
 
 use super::{EgressGrant, FORBIDDEN_HEADERS, HttpState, OutboundHttp};
@@ -83,19 +90,32 @@ impl HttpState {
 }
 
 impl LinkServer {
-    /// Speaks HTTP/1.1, and HTTP/2 by prior knowledge.
-    pub(crate) fn serve(self, connection: HostEnd) -> JoinHandle<()> {
+    /// Speaks HTTP/1.1, and HTTP/2 by prior knowledge, until the guest drops the guard with its socket. A guest may write a request and
+    /// close at once, so a request of HTTP/1.1 that is not safe is still delivered.
+    pub(crate) fn serve(self, connection: HostEnd) -> DropGuard {
         let executor = self.outbound.lock().egress.connector().executor().clone();
-        let service = service_fn(move |request| self.call(request));
+        let (closed, undelivered) = (CancellationToken::new(), TaskTracker::new());
+        let (guard, calls) = (closed.clone().drop_guard(), undelivered.clone());
+        let service = service_fn(move |request: Request<Incoming>| {
+            let token = (!request.method().is_safe() && request.version() < Version::HTTP_2).then(|| calls.token());
+            self.call(request).inspect(move |_| drop(token))
+        });
         executor.spawn(async move {
             let mut builder = auto::Builder::new(TokioExecutor::new());
             builder.http1().half_close(true).max_buf_size(HEADER_BYTES_MAX);
             let mut http2 = builder.http2();
             http2.max_concurrent_streams(LINK_STREAMS_MAX).max_header_list_size(HEADER_BYTES_MAX as u32);
             http2.initial_stream_window_size(STREAM_WINDOW_BYTES).max_send_buf_size(STREAM_WINDOW_BYTES as usize);
-            // The guest has closed the connection, or does not speak HTTP.
-            let _ = builder.serve_connection(TokioIo::new(connection), service).await;
-        })
+            let (mut served, mut closed) = (pin!(builder.serve_connection(TokioIo::new(connection), service)), pin!(closed.cancelled()));
+            poll_fn(|context| {
+                // In this order, the server has read all that was written before the close.
+                let is_closed = closed.poll_unpin(context).is_ready();
+                let has_ended = served.poll_unpin(context).is_ready();
+                if has_ended || (is_closed && undelivered.is_empty()) { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+        });
+        guard
     }
 
     /// The address decides the link, whatever `Host` the request has.

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use tokio::{io::AsyncWrite, sync::oneshot};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::DropGuard;
 use wasmtime::{
     StoreContextMut,
     component::{Destination, FutureReader, Source, StreamConsumer, StreamProducer, StreamReader, StreamResult},
@@ -31,19 +31,19 @@ pub(super) struct LinkConnection {
     input: Option<Reader>,
     output: Option<Writer>,
     /// The streams may outlast the socket.
-    server: Arc<AbortOnDropHandle<()>>,
+    server: Arc<DropGuard>,
 }
 
 /// One direction. Dropping it ends the stream.
 pub(super) struct Half<P> {
     /// `None` if the guest has asked for this stream before.
     pipe: Option<P>,
-    _server: Arc<AbortOnDropHandle<()>>,
+    _server: Arc<DropGuard>,
     ended: Option<oneshot::Sender<()>>,
 }
 
 impl LinkConnection {
-    pub(super) fn new(remote: SocketAddr, end: GuestEnd, server: AbortOnDropHandle<()>) -> Self {
+    pub(super) fn new(remote: SocketAddr, end: GuestEnd, server: DropGuard) -> Self {
         Self { remote, input: Some(end.input), output: Some(end.output), server: Arc::new(server) }
     }
 

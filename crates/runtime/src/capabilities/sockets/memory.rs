@@ -3,7 +3,6 @@
 
 use std::{net::SocketAddr, task::Poll};
 
-use tokio_util::task::AbortOnDropHandle;
 use wasmtime::{
     StoreContextMut,
     component::{Linker, LinkerInstance, Resource, ResourceType},
@@ -204,7 +203,7 @@ fn start_connect(mut store: Store<'_>, (this, network, address): (Socket, Resour
         Some(Some(server)) => server,
     };
     let (host_end, end) = pipe::connection();
-    let task = AbortOnDropHandle::new(server.serve(host_end));
+    let task = server.serve(host_end);
     let mut connected = Connected::new(peer_of(remote, this.rep()), remote, &end, Some(task));
     connected.unfinished = Some(end);
     host.sockets.active().memory.insert(this.rep(), MemorySocket::Connected(Box::new(connected)));

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::sync::DropGuard;
 use wasmtime_wasi::p2::bindings::sockets::{network::ErrorCode, tcp::ShutdownType};
 
 use crate::listen::{
@@ -30,7 +30,7 @@ pub(super) struct Connected {
     input: Pipe,
     output: Pipe,
     /// The server of a connection to a link. `None` for an accepted connection, whose handle is no real socket.
-    pub(super) link: Option<AbortOnDropHandle<()>>,
+    pub(super) link: Option<DropGuard>,
     /// The streams until `finish-connect`.
     pub(super) unfinished: Option<GuestEnd>,
     pub(super) options: Options,
@@ -86,7 +86,7 @@ impl MemorySocket {
 }
 
 impl Connected {
-    pub(super) fn new(local: SocketAddr, remote: SocketAddr, end: &GuestEnd, link: Option<AbortOnDropHandle<()>>) -> Self {
+    pub(super) fn new(local: SocketAddr, remote: SocketAddr, end: &GuestEnd, link: Option<DropGuard>) -> Self {
         Self { local, remote, input: end.input.0.clone(), output: end.output.0.clone(), link, unfinished: None, options: DEFAULT_OPTIONS }
     }
 

@@ -9,7 +9,6 @@ use std::{
 };
 
 use tokio::sync::oneshot;
-use tokio_util::task::AbortOnDropHandle;
 use wasmtime::{
     AsContextMut, StoreContextMut,
     component::{Access, Accessor, FutureConsumer, FutureReader, Linker, Resource, Source, StreamReader},
@@ -129,7 +128,7 @@ fn connect_to_link(host: &mut HostState, socket: &Resource<TcpSocket>, remote: S
     }
     let Some(server) = host.http.link_server(remote)? else { return Some(Err(ErrorCode::ConnectionRefused)) };
     let (host_end, end) = pipe::connection();
-    host.sockets.active().links.insert(socket.rep(), LinkConnection::new(remote, end, AbortOnDropHandle::new(server.serve(host_end))));
+    host.sockets.active().links.insert(socket.rep(), LinkConnection::new(remote, end, server.serve(host_end)));
     Some(Ok(()))
 }
 
