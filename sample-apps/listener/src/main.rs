@@ -53,9 +53,22 @@ fn serve_serially(listener: &TcpListener) -> io::Result<()> {
             received.extend(&buffer[..length]);
             let Some(request) = Request::take(&mut received) else { continue };
             thread::sleep(request.delay());
+            if let ("drip", parts) = request.action() {
+                let _ = drip(&mut stream, parts.parse().unwrap_or(0));
+                break;
+            }
             let _ = stream.write_all(&respond(&request, &stream.peer_addr()?.ip().to_string()));
         }
     }
+}
+
+/// A response of HTTP/1.0 that gets one byte in each tenth of a second.
+fn drip(stream: &mut TcpStream, parts: u32) -> io::Result<()> {
+    stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n")?;
+    (0..parts).try_for_each(|_| {
+        thread::sleep(Duration::from_millis(100));
+        stream.write_all(b".")
+    })
 }
 
 async fn serve(address: &str) -> io::Result<()> {
@@ -99,7 +112,8 @@ fn respond(request: &Request, peer: &str) -> Vec<u8> {
         "log" => writeln!(io::stdout(), "{argument}").map(|()| Vec::new()),
         "write" => fs::write(format!("/data/{argument}"), &request.body).map(|()| Vec::new()),
         "read" => fs::read(format!("/data/{argument}")),
-        "call" => call(argument, request),
+        "call" => send(argument, request).and_then(read_response),
+        "send" => send(argument, request).map(|_| Vec::new()),
         "crash" => process::abort(),
         "spin" => loop {
             std::hint::spin_loop();
@@ -112,8 +126,8 @@ fn respond(request: &Request, peer: &str) -> Vec<u8> {
     [format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n", body.len()).into(), body].concat()
 }
 
-/// Passes the method and the body of `request` to `HOST:PORT/PATH` over a socket, and returns the whole response.
-fn call(target: &str, request: &Request) -> io::Result<Vec<u8>> {
+/// Passes the method and the body of `request` to `HOST:PORT/PATH` over a socket.
+fn send(target: &str, request: &Request) -> io::Result<TcpStream> {
     let (address, path) = target.split_once('/').unwrap_or((target, ""));
     let method = request.head.split(' ').next().unwrap_or_default();
     let mut stream = TcpStream::connect(address)?;
@@ -122,7 +136,10 @@ fn call(target: &str, request: &Request) -> io::Result<Vec<u8>> {
         "{method} /{path} HTTP/1.1\r\nHost: other.example\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         request.body.len()
     )?;
-    stream.write_all(&request.body)?;
+    stream.write_all(&request.body).map(|()| stream)
+}
+
+fn read_response(mut stream: TcpStream) -> io::Result<Vec<u8>> {
     let mut response = Vec::new();
     stream.read_to_end(&mut response).map(|_| response)
 }

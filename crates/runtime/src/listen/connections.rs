@@ -28,9 +28,10 @@ use tokio::time::Instant;
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
-    limits::{CONNECTION_IDLE_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
+    limits::{CONNECTION_REUSE_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
     pipe::Pipe,
     port::Port,
+    uploads::Uploads,
 };
 use crate::limits::HEADER_BYTES_MAX;
 
@@ -42,6 +43,7 @@ pub(crate) struct Connections {
     open: Vec<Connection>,
     tasks: FuturesUnordered<Task>,
     spawned: Spawned,
+    uploads: Uploads,
 }
 
 /// Where the next request can go.
@@ -87,7 +89,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Spawned
 
 impl Connections {
     pub(crate) fn new(port: Arc<Port>) -> Self {
-        Self { port, open: Vec::new(), tasks: FuturesUnordered::new(), spawned: Spawned::default() }
+        Self { port, open: Vec::new(), tasks: FuturesUnordered::new(), spawned: Spawned::default(), uploads: Uploads::default() }
     }
 
     pub(crate) fn find_way(&self, protocol: Protocol) -> Option<Way> {
@@ -97,6 +99,17 @@ impl Connections {
             _ => false,
         };
         self.open.iter().position(has_room).map(Way::Open).or_else(|| self.port.is_wanted().then_some(Way::New(protocol)))
+    }
+
+    /// The same for a request that is sent now. Connections that are too old for it are closed.
+    pub(crate) fn choose_way(&mut self, protocol: Protocol, now: Instant) -> Option<Way> {
+        match self.find_way(protocol)? {
+            Way::Open(index) if self.open[index].is_idle(now) => {
+                self.close_idle(now);
+                self.find_way(protocol)
+            }
+            way => Some(way),
+        }
     }
 
     /// The response arrives only while [`Self::poll`] is called.
@@ -123,7 +136,7 @@ impl Connections {
     fn connect(&mut self, protocol: Protocol, now: Instant) -> usize {
         const HANDSHAKE: &str = "a handshake only writes a few bytes to an empty pipe";
         let end = self.port.connect();
-        let to_guest = end.writer().0.clone();
+        let (to_guest, is_spoiled) = (end.writer().0.clone(), Arc::default());
         let sender = match protocol {
             Protocol::Http1 => {
                 let mut builder = http1::Builder::new();
@@ -131,6 +144,7 @@ impl Connections {
                 builder.title_case_headers(true).max_buf_size(HEADER_BYTES_MAX).writev(false);
                 let (sender, connection) = builder.handshake(TokioIo::new(end)).now_or_never().and_then(Result::ok).expect(HANDSHAKE);
                 self.spawn(connection.with_upgrades().map(drop));
+                self.uploads.watch(to_guest.clone(), Arc::downgrade(&is_spoiled), now);
                 Sender::Http1(sender)
             }
             Protocol::Http2 => {
@@ -144,7 +158,7 @@ impl Connections {
                 Sender::Http2(sender)
             }
         };
-        self.open.push(Connection { sender, to_guest, is_spoiled: Arc::default(), last_use: now });
+        self.open.push(Connection { sender, to_guest, is_spoiled, last_use: now });
         self.open.len() - 1
     }
 
@@ -166,12 +180,16 @@ impl Connections {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.open.is_empty() && self.uploads.is_empty()
     }
 
-    pub(crate) fn close_idle(&mut self, now: Instant) {
-        let is_used = |connection: &Connection| connection.requests() > 0 || now < connection.last_use + CONNECTION_IDLE_MAX;
-        self.open.retain(|connection| !connection.is_closed() && is_used(connection));
+    pub(crate) fn sweep(&mut self, now: Instant) {
+        self.close_idle(now);
+        self.uploads.end_stalled(now);
+    }
+
+    fn close_idle(&mut self, now: Instant) {
+        self.open.retain(|connection| !connection.is_closed() && !connection.is_idle(now));
     }
 
     /// Closes each connection once its responses are complete.
@@ -183,6 +201,10 @@ impl Connections {
 impl Connection {
     fn requests(&self) -> usize {
         Arc::strong_count(&self.is_spoiled) - 1
+    }
+
+    fn is_idle(&self, now: Instant) -> bool {
+        self.requests() == 0 && now >= self.last_use + CONNECTION_REUSE_MAX
     }
 
     fn is_closed(&self) -> bool {

@@ -11,8 +11,14 @@ pub(crate) const CONNECTION_RETAINED_BYTES: usize = 2 * PIPE_BYTES_MAX;
 /// Concurrent requests in one sandbox. A connection needs six handles, and a guest has `HANDLES_MAX`.
 pub(crate) const REQUESTS_OF_SANDBOX_MAX: u32 = 1_500;
 
-/// Each idle connection slows every `poll` of the guest. Servers close theirs after two seconds or more, so the host always closes first.
-pub(crate) const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(1);
+/// A connection gets no request this long after its last one began. The program may be about to close it, and the request would be lost.
+pub(crate) const CONNECTION_REUSE_MAX: Duration = Duration::from_millis(100);
+
+/// How often idle connections are closed. Each of them slows every `poll` of the guest.
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long an upload waits for a guest that has completed its response. Some servers answer first and read afterwards.
+pub(crate) const ANSWERED_UPLOAD_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Requests on one HTTP/2 connection. RFC 9113 recommends that servers accept at least this many.
 pub(crate) const STREAMS_OF_CONNECTION_MAX: usize = 100;

@@ -8,5 +8,6 @@ pub(crate) mod limits;
 pub(crate) mod pipe;
 pub(crate) mod port;
 pub(crate) mod request_head;
+mod uploads;
 pub(crate) mod wakers;
 pub(crate) mod websocket;

@@ -74,6 +74,15 @@ impl Pipe {
         !self.0.lock().unread.is_empty()
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.lock().unread.len() == PIPE_BYTES_MAX
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        let state = self.0.lock();
+        !state.is_reader_gone && !state.is_writer_gone
+    }
+
     pub(crate) fn close_reader(&self) {
         self.close(|state| (state.is_reader_gone, state.unread) = (true, BytesMut::new()));
     }

@@ -42,7 +42,8 @@ pub(crate) struct Stopping(pub(crate) [CancellationToken; 2]);
 #[derive(Default)]
 pub(crate) struct WebSockets(Mutex<BTreeMap<u32, Arc<()>>>);
 
-/// Counts a WebSocket until it is dropped. It takes the place of [`WebSocketHandshake`] in an admitted request.
+/// Counts a WebSocket until it is dropped. It takes the place of [`WebSocketHandshake`] in an admitted request. Only
+/// `http::Extensions` needs `Clone`: a copy would count as another socket.
 #[derive(Clone)]
 pub(crate) struct WebSocketSlot {
     _count: Arc<()>,

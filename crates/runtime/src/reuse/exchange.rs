@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{Either, select};
-use http::{Method, Response, StatusCode};
+use http::{Method, Response, StatusCode, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use model::{problem::chain, upstream::Protocol};
@@ -88,14 +88,16 @@ impl Exchange {
         let (response, stream, receipt) = connections.send(way, request, now);
         place.stream = Some(stream);
         connections.spawn(async move {
-            let response = async { place.receive(response.await?).await };
+            let socket = place.socket.take();
+            let is_socket = socket.is_some();
+            let response = async { place.receive(response.await?, socket).await };
             // Dropping the request closes its connection or stream, so the program sees that its client has left.
             let received = match select(std::pin::pin!(response), std::pin::pin!(answer.closed())).await {
                 Either::Left((received, _)) => received,
                 Either::Right(_) => return,
             };
             match received {
-                Ok(response) if let Some(fault) = framing::fault(&response, place.socket.is_some()) => {
+                Ok(response) if let Some(fault) = framing::fault(&response, is_socket) => {
                     place.spoil_connection();
                     place.report(SandboxError::BadResponse { reason: fault.to_owned() });
                 }
@@ -114,20 +116,20 @@ impl Exchange {
 }
 
 impl Place {
-    async fn receive(&self, response: Response<Incoming>) -> hyper::Result<Response<WasiBody>> {
-        let Some(slot) = self.socket.clone().filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) else {
-            return Ok(response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync()));
+    async fn receive(&self, response: Response<Incoming>, socket: Option<WebSocketSlot>) -> hyper::Result<Response<WasiBody>> {
+        let Some(slot) = socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) else {
+            return Ok(from_guest(response));
         };
         let closing = self.sandbox.closing.clone().unwrap_or_default();
         Box::pin(websocket::open(response, slot, Some(Arc::clone(&self.sandbox.meter)), Stopping([closing.clone(), closing]))).await
     }
 
     fn hold_during(self, body: WasiBody) -> WasiBody {
-        let hold = move |error| {
-            let _ = &self;
-            error
-        };
-        body.map_err(hold).boxed_unsync()
+        body.inspect_frame(move |_| self.mark_output()).boxed_unsync()
+    }
+
+    fn mark_output(&self) {
+        self.sandbox.mark_output();
     }
 
     fn report(&self, error: SandboxError) {
@@ -144,6 +146,12 @@ impl Drop for Place {
     fn drop(&mut self) {
         self.sandbox.end_request(&self.pending);
     }
+}
+
+/// The version belongs to one hop. A client that got HTTP/1.0 could not tell a broken body from a complete one.
+pub(super) fn from_guest(mut response: Response<Incoming>) -> Response<WasiBody> {
+    *response.version_mut() = Version::HTTP_11;
+    response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync())
 }
 
 /// Why a connection has ended with `error` instead of a response.

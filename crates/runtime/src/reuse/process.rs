@@ -27,7 +27,7 @@ use crate::{
     limits::REUSE_TURNS_MAX,
     listen::{
         connections::{Connections, Receipt},
-        limits::{CONNECTION_IDLE_MAX, CPU_REFILL_FACTOR, STOP_TIMEOUT},
+        limits::{CPU_REFILL_FACTOR, STOP_TIMEOUT, SWEEP_INTERVAL},
         port::Port,
         wakers::Wakers,
     },
@@ -39,7 +39,7 @@ use crate::{
 
 const NO_REQUESTS_READ: &str = "the program has read no request within `resources.timeout`";
 const SUCCESSOR_WAITS: &str = "the program takes no more requests, and requests wait for its successor";
-const STOP_IGNORED: &str = "the program has not exited within 10 s after its listener was closed";
+const STOP_IGNORED: &str = "the program has not exited in time after its listener was closed";
 
 struct Process {
     program: Arc<Program>,
@@ -93,7 +93,7 @@ pub(super) fn drive(
         unread: None,
         is_spare,
         times: Times { unresponsive: None, idle: None, blocking: None, stopping: None, unrefilled: now },
-        timer: Box::pin(sleep_until(now + CONNECTION_IDLE_MAX)),
+        timer: Box::pin(sleep_until(now + SWEEP_INTERVAL)),
     };
     // A failure was logged and reported to all requests.
     Box::pin(GuestTask::new(process.execute(sandbox), meter, program.share(), id.home).map(drop))
@@ -249,6 +249,10 @@ impl Process {
         if self.times.unresponsive.is_some() && (has_read || waits()) {
             self.times.unresponsive = None;
         }
+        // A server that handles one connection at a time reads nothing during a long response.
+        if self.shared.take_output_mark() && self.times.unresponsive.is_some() {
+            self.times.unresponsive = Some(Instant::now());
+        }
     }
 
     /// No other sandbox could take a request of its instance.
@@ -264,6 +268,10 @@ impl Process {
 
     /// Returns whether it has taken any.
     fn take_requests(&mut self, requests: &mut u32, born: Instant, now: Instant) -> bool {
+        // Its successor could not start before its last request ends, and that may be a long stream.
+        if *requests > 0 && !self.shared.has_waiters() && self.program.reuse.policy.is_expired(*requests, born) {
+            self.shared.close();
+        }
         let before = self.waiting.len();
         while !self.shared.is_closed()
             && self.shared.free_capacity() > 0
@@ -272,9 +280,6 @@ impl Process {
         {
             let exchange = Exchange::new(job, &self.shared, self.protocol);
             *requests += u32::from(exchange.purpose() == Purpose::Client);
-            if self.program.reuse.policy.is_expired(*requests, born) {
-                self.shared.close();
-            }
             if exchange.purpose() != Purpose::Wake {
                 self.times.unresponsive.get_or_insert(now);
             }
@@ -288,7 +293,7 @@ impl Process {
     fn send_waiting(&mut self, now: Instant) -> bool {
         let mut has_sent = false;
         while let Some(next) = self.waiting.front() {
-            let way = self.connections.find_way(next.protocol);
+            let way = self.connections.choose_way(next.protocol, now);
             let is_wake = next.purpose() == Purpose::Wake && self.port.has_listened();
             let Some(exchange) = self.waiting.pop_front_if(|next| is_wake || way.is_some() || next.is_abandoned()) else { break };
             match way {
@@ -311,7 +316,7 @@ impl Process {
     fn poll_limits(&mut self, context: &mut Context<'_>) -> Poll<SandboxError> {
         let (now, is_due) = (Instant::now(), self.timer.is_elapsed());
         if is_due {
-            self.connections.close_idle(now);
+            self.connections.sweep(now);
             self.wakers.host.waker.wake_by_ref();
         }
         self.update_times(now);
@@ -322,10 +327,12 @@ impl Process {
             shared.meter.begin_request();
             times.unrefilled = now;
         }
+        // The requests for a successor that needs the Volume may wait on another node.
+        let stop_timeout = if program.volume.is_some() { STOP_TIMEOUT.min(policy.volume_grace()) } else { STOP_TIMEOUT };
         let ends = [
             (times.unresponsive.filter(|_| times.stopping.is_none()).map(|since| since + program.timeout), NO_REQUESTS_READ),
             (times.blocking.map(|since| since + policy.volume_grace()), SUCCESSOR_WAITS),
-            (times.stopping.map(|since| since + STOP_TIMEOUT), STOP_IGNORED),
+            (times.stopping.map(|since| since + stop_timeout), STOP_IGNORED),
             // It could not learn that its listener is closed.
             (times.stopping.filter(|_| !self.port.has_listened()), "the program was stopped before it listened"),
         ];
@@ -334,7 +341,7 @@ impl Process {
             return Poll::Ready(cause.unwrap_or(SandboxError::Ended { reason }));
         }
         let idle_end = times.idle.filter(|_| !shared.is_closed()).map(|since| since + program.shared.reuse_idle_timeout);
-        let sweep = (!self.connections.is_empty()).then(|| now + CONNECTION_IDLE_MAX);
+        let sweep = (!self.connections.is_empty()).then(|| now + SWEEP_INTERVAL);
         let next = ends.iter().filter_map(|(at, _)| *at).chain(idle_end).chain(sweep).min().unwrap_or(now + refill_interval);
         if is_due || next < self.timer.deadline() {
             self.timer.as_mut().reset(next);
@@ -357,7 +364,7 @@ impl Process {
         if !shared.is_closed() {
             return;
         }
-        times.blocking = since(times.blocking, has_queue);
+        times.blocking = since(times.blocking, has_queue && !shared.is_aborted());
         if times.stopping.is_none() && !shared.has_waiters() {
             times.stopping = Some(now);
             shared.meter.begin_request();
@@ -395,6 +402,6 @@ impl Program {
         sandboxes.iter().for_each(|(_, sandbox)| sandbox.abort());
         let ended = futures_util::future::join_all(sandboxes.iter().map(|(_, sandbox)| sandbox.failure.wait()));
         // A sandbox that still waits for its Volume has no timer of its own.
-        let _ = tokio::time::timeout(STOP_TIMEOUT + CONNECTION_IDLE_MAX, ended).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT + SWEEP_INTERVAL, ended).await;
     }
 }

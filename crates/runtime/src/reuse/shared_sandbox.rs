@@ -54,6 +54,7 @@ pub(super) struct SharedSandbox {
     draining: AtomicBool,
     /// It drains without waiting for its clients.
     aborted: AtomicBool,
+    has_output: AtomicBool,
     /// The guest did not let the driver poll the queue for a whole turn.
     computing: AtomicBool,
     created: Instant,
@@ -115,6 +116,7 @@ impl SharedSandbox {
             closed: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             aborted: AtomicBool::new(false),
+            has_output: AtomicBool::new(false),
             computing: AtomicBool::new(false),
             created: now,
             summoned_micros: AtomicU64::new(NOT_SUMMONED),
@@ -242,7 +244,7 @@ impl SharedSandbox {
     }
 
     pub(super) fn has_waiters(&self) -> bool {
-        self.waiters.load(SeqCst) > 0 && !self.aborted.load(SeqCst)
+        self.waiters.load(SeqCst) > 0 && !self.is_aborted()
     }
 
     pub(super) fn drain(&self) {
@@ -254,6 +256,19 @@ impl SharedSandbox {
     pub(super) fn abort(&self) {
         self.aborted.store(true, SeqCst);
         self.drain();
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.aborted.load(SeqCst)
+    }
+
+    /// A client has got a part of a response from a listening program.
+    pub(super) fn mark_output(&self) {
+        self.has_output.store(true, SeqCst);
+    }
+
+    pub(super) fn take_output_mark(&self) -> bool {
+        self.has_output.swap(false, SeqCst)
     }
 
     pub(super) fn is_draining(&self) -> bool {

@@ -15,17 +15,17 @@ use hyper::{
     client::conn::{http1, http2},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use model::{problem::chain, upstream::Protocol};
+use model::upstream::Protocol;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     time::timeout_at,
 };
 use tokio_util::io::StreamReader;
-use wasmtime_wasi_http::{Error as HttpError, WasiBody};
+use wasmtime_wasi_http::WasiBody;
 
 use super::{
     concurrent,
-    exchange::{no_response, wrong_protocol},
+    exchange::{from_guest, no_response, wrong_protocol},
     pool::StreamCall,
 };
 use crate::{
@@ -84,7 +84,7 @@ pub(super) async fn handle(
         let response = send(tokio::io::join(reader, writer), request, protocol).await?;
         Ok(match slot.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
             Some(slot) => websocket::open(response, slot, None, stopping).await?,
-            None => response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync()),
+            None => from_guest(response),
         })
     };
     let error = match timeout_at(deadline.at, answered).await {

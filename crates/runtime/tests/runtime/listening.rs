@@ -141,6 +141,18 @@ async fn a_healthy_program_outlasts_requests_that_it_never_got_and_its_stray_bod
 }
 
 #[tokio::test]
+async fn a_long_response_outlasts_requests_that_wait_for_it_and_the_limit_of_requests() {
+    let bench = TestRuntime::new();
+    let config = ProgramConfig { timeout: Duration::from_secs(3), queue_wait: Duration::from_secs(2), ..listening("serial") };
+    let program = bench.sample_with("listener", with_reuse(config, |reuse| reuse.max_requests = 1));
+    let context = RequestContext { deadline: within(Duration::from_secs(60)), ..request_context("long") };
+    let response = program.handle(get("/drip/45"), context).await.unwrap();
+    assert_eq!(response.version(), http::Version::HTTP_11);
+    let (body, _) = tokio::join!(response.into_body().collect(), fetch(&program, "/"));
+    assert_eq!(body.unwrap().to_bytes().len(), 45);
+}
+
+#[tokio::test]
 async fn the_start_check_names_why_a_program_does_not_serve() {
     let impatient = |mode| ProgramConfig { timeout: Duration::from_secs(1), ..listening(mode) };
     let mut other_port = impatient("serial");
