@@ -9,7 +9,7 @@ spec:
       source: ./app.wasm
       listen: {port: 3000}
       scale: {replicas: 1}
-      files: [{from: ./authority.pem, to: /app/static/authority.pem}]
+      files: [{from: ./authority.pem, to: /app/static/authority.pem}, {from: ./authority.pem, to: /app/oldest/static/authority.pem}]
       volume: {to: service, paths: {data: /app/data}}
       env:
         DATABASE_URL: postgres://postgres:${var.password}@localhost:${var.postgres}/postgres?sslmode=disable

@@ -28,13 +28,13 @@ pub fn user_cache() -> Result<PathBuf, Error> {
     registry::cache_directory().ok_or_else(|| Error::new("there is no cache directory", "set HOME or XDG_CACHE_HOME"))
 }
 
-pub fn digest_of(files: &[Carried]) -> Digest {
+pub fn digest_of(files: &[(&str, &[u8])]) -> Digest {
     let parts: Vec<&[u8]> = files.iter().flat_map(|(name, content)| [name.as_bytes(), content]).collect();
     Digest::of(&parts.concat())
 }
 
 /// A directory below `parent` with `files`, in which `set_up` has succeeded. It is named by their content.
-pub fn prepare(parent: &Path, files: &[Carried], set_up: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
+pub fn prepare(parent: &Path, files: &[(&str, &[u8])], set_up: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
     let directory = parent.join(digest_of(files).short());
     let done = directory.join("ready");
     let fill = || {

@@ -40,6 +40,8 @@ fn router() -> Result<Router> {
         .route("/blocking", get(blocking))
         .route("/echo", get(|upgrade: WebSocketUpgrade| async { upgrade.on_upgrade(echo) }))
         .nest_service("/static", ServeDir::new("static"))
+        .nest_service("/project", ServeDir::new(concat!(env!("CARGO_MANIFEST_DIR"), "/static")))
+        .route("/inherited", get(|| async { listenfd::ListenFd::from_env().len().to_string() }))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_secs(20)))
         .layer(TraceLayer::new_for_http()))
 }

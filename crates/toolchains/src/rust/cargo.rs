@@ -31,6 +31,9 @@ const START: Carried = ("start.rs", include_bytes!("../../rust/start.rs"));
 
 const WRAPPER: Carried = ("rustc", b"#!/bin/sh\nexec \"$@\"\n");
 
+/// The functions of the C library that `START` wraps.
+const WRAPPED: [&str; 5] = ["open", "stat", "lstat", "opendir", "realpath"];
+
 /// Cargo for one program, with `sources` in place of the registry.
 pub struct Cargo<'a> {
     pub program: &'a Program,
@@ -59,6 +62,7 @@ impl Cargo<'_> {
         cargo.args([if self.program.is_example { "--example" } else { "--bin" }, &self.program.name]);
         cargo.arg("--").arg(format!("-Clink-arg={}", self.start_object()?.display()));
         cargo.env("RUSTC_WORKSPACE_WRAPPER", self.wrapper()?);
+        cargo.args(WRAPPED.map(|function| format!("-Clink-arg=--wrap={function}")));
         if let Some(tools) = c_tools {
             cargo.env("CC_wasm32_wasip2", tools.join("clang")).env("AR_wasm32_wasip2", tools.join("ar"));
         }
@@ -116,7 +120,10 @@ impl Cargo<'_> {
     }
 
     fn start_object(&self) -> anyhow::Result<PathBuf> {
-        let directory = prepare(&self.work.join("start"), &[START], |directory| {
+        // A build runs in the directory of the manifest, to which `files` are relative.
+        let current = std::env::current_dir()?;
+        let project = if self.program.directory.starts_with(&current) { &current } else { &self.program.directory };
+        let directory = prepare(&self.work.join("start"), &[START, ("project", project.as_os_str().as_encoded_bytes())], |directory| {
             let mut rustc = Command::new("rustc");
             rustc.args(["--edition=2024", "--crate-type=lib", "--emit=obj", "-O", "--target", TARGET, "--out-dir"]).arg(directory);
             run(rustc.arg(directory.join(START.0)).current_dir(&self.program.directory))

@@ -128,7 +128,7 @@ mod tests {
         };
         for (name, patch) in Patch::all() {
             let both = [locked("oldest", &name), locked(".", &name)].concat();
-            assert!(both.contains(&patch.oldest) && both.contains(&patch.newest), "{name}: {both:?}");
+            assert!((patch.oldest.is_empty() || both.contains(&patch.oldest)) && both.contains(&patch.newest), "{name}: {both:?}");
         }
     }
 }

@@ -114,7 +114,8 @@ impl Workspace {
             ref several => {
                 let shown = |program: &&Program| entry_of(program, entry, &path);
                 let names: Vec<_> = several.iter().map(shown).collect();
-                let help = format!("name the source file of the server, such as {}", names[0]);
+                let example = names.iter().find(|name| name.contains("server")).unwrap_or(&names[0]);
+                let help = format!("name the source file of the server, such as {example}");
                 Err(Error::usage(format!("the project has several programs: {}", names.join(", ")), help))
             }
         }

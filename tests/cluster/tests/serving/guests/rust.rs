@@ -65,6 +65,8 @@ async fn check_service(package: &str) {
         ("/", "hello"),
         ("/blocking", "Ok(Ok(42))"),
         ("/static/authority.pem", &certificate),
+        ("/project/authority.pem", &certificate),
+        ("/inherited", "0"),
         ("/sqlx/abandon", "abandoned"),
         ("/postgres", "locked"),
         ("/sqlx/meet", "met"),
@@ -77,6 +79,7 @@ async fn check_service(package: &str) {
     ] {
         assert_eq!(get(&node, "service", path).await, expected, "{path}: {}", node.run("logs service").out);
     }
+    assert_eq!(raw::get(&node.http, "service.localhost", "/static/authority.pem/below").await.unwrap().status, 404);
     // Without `SSL_CERT_FILE` it trusts only the public CAs.
     let refused = get(&node, "abrupt", &secure).await;
     assert!(refused.contains("UnknownIssuer"), "{refused}");
