@@ -52,10 +52,13 @@ impl Form {
     }
 
     /// The `reuse` and `scale` lines of the component, with their comments.
-    pub fn settings(&self, language: Language) -> Vec<String> {
+    pub fn settings(&self, language: Language, listens: bool) -> Vec<String> {
         let (several, single) = match language {
             Language::Python => ("mode: serial, sandboxes: 4", "mode: serial, sandboxes: 1"),
             Language::Rust => ("sandboxes: 2, maxConcurrent: 50", "sandboxes: 1, maxConcurrent: 1000"),
+            Language::Go | Language::Javascript if listens => {
+                ("mode: concurrent, sandboxes: 2, maxConcurrent: 50", "mode: concurrent, sandboxes: 1, maxConcurrent: 1000")
+            }
             Language::Go | Language::Javascript => {
                 ("mode: concurrent, sandboxes: 2, maxConcurrent: 50", "mode: concurrent, sandboxes: 1, maxConcurrent: 100")
             }

@@ -86,7 +86,6 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
         directories: Some(files.into_iter().map(str::to_owned).collect()),
         env,
         args,
-        ..Server::default()
     })
 }
 

@@ -84,10 +84,12 @@ impl Manifest<'_> {
             lines.push("# The port of the program, which it also gets as PORT. gRPC needs `http2`.".to_owned());
             lines.push(format!("listen: {{port: {port}, protocol: {}}}", json!(protocol).as_str().expect("it is a word")));
         }
-        lines.extend(self.form.settings(self.language));
-        if let Some(Resources { comment, limits }) = &server.resources {
-            lines.extend([format!("# {comment}"), format!("resources: {{{limits}}}")]);
-        }
+        lines.extend(self.form.settings(self.language, server.listen.is_some()));
+        // Each open socket is in flight. The autoscaler aims at a share of the limit, so a high one would keep it from scaling.
+        let in_flight = (server.listen.is_some() && !matches!(self.form, Form::Stateless(_))).then_some("maxInFlight: 1000");
+        let limits: Vec<_> = server.resources.iter().map(|resources| resources.limits.as_str()).chain(in_flight).collect();
+        lines.extend(server.resources.iter().map(|resources| format!("# {}", resources.comment)));
+        lines.extend((!limits.is_empty()).then(|| format!("resources: {{{}}}", limits.join(", "))));
         if server.directories.is_some() || !self.storage.databases.is_empty() {
             let database = |file: &String| format!("{{from: {}, to: {}}}", json!(format!("./{file}")), json!(format!("/app/{file}")));
             let directories = server.directories.iter().flatten().map(|name| format!("{{from: ./{name}, to: /app/{name}}}"));

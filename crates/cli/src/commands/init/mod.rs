@@ -156,7 +156,7 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
         Language::Go => go::server(directory, args.entry.clone()),
         Language::Javascript => javascript::server(directory, args.entry.clone(), &form),
         Language::Python => python::server(directory, args.entry.clone(), &form),
-        Language::Rust => rust::server(directory, args.entry.clone(), &form),
+        Language::Rust => rust::server(directory, args.entry.clone()),
     }?;
     server.hint.iter().for_each(|hint| session.terminal.hint(hint));
     session.terminal.hint(form.summary(language));

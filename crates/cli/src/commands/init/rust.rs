@@ -10,7 +10,6 @@ use toolchains::{
 
 use super::{
     dockerfile,
-    form::Form,
     manifest::{Resources, Server},
     port::{self, USUAL_PORT},
     project::{self, Source, shell_word},
@@ -34,7 +33,7 @@ const LOCAL_ADDRESSES: [&str; 5] = ["0.0.0.0", "127.0.0.1", "localhost", "[::]",
 /// What follows such a text is a port.
 const BEFORE_PORT: [&str; 6] = ["[0,0,0,0],", "[127,0,0,1],", "\"0.0.0.0\",", "\"127.0.0.1\",", "UNSPECIFIED,", "LOCALHOST,"];
 
-pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Server, Failure> {
+pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure> {
     let root = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
     let workspace = Workspace::around(&root.join(entry.as_deref().unwrap_or(".")))?;
     let entry = entry.or_else(|| find_entry(&workspace, &root)).unwrap_or_else(|| ".".to_owned());
@@ -47,13 +46,11 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     let (listen, hint) = port::listen(protocol, &mut env, port_in(&sources).or_else(|| mentions("\"PORT\"").then_some(USUAL_PORT)));
     let is_embedded = |name: &str| EMBEDDED.iter().any(|(embedded, sign)| name == *embedded && mentions(sign));
     let directories = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir() && !is_embedded(name));
-    // The autoscaler aims at a share of `maxInFlight`, so a high limit would keep it from scaling.
-    let requests = if matches!(form, Form::Stateless(_)) { "" } else { ", maxInFlight: 1000" };
     Ok(Server {
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(&root, &workspace, program),
         listen,
-        resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: format!("memory: 128Mi{requests}") }),
+        resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: "memory: 128Mi".to_owned() }),
         directories: Some(directories.map(str::to_owned).collect()),
         env,
         hint,
@@ -161,7 +158,7 @@ mod tests {
         }
         for (directory, entry, watched) in [("", "shop/src/bin/shop-server.rs", "*/"), ("shop", "src/bin/shop-server.rs", "../shared")] {
             let directory = project.path().join(directory);
-            let server = server(&directory, None, &Form::OneProcess).ok().unwrap();
+            let server = server(&directory, None).ok().unwrap();
             let component = load(&directory, Language::Rust, &server, &Storage::default()).remove(0);
             let build = component.build.unwrap();
             assert_eq!((build.command, server.hint), (format!("shoal componentize {entry}"), None));
