@@ -8,7 +8,7 @@ spec:
       source: ./chat.wasm
       listen: {port: 3000}
       routes: [{host: chat.localhost}]
-      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 2, maxRequests: 0, keepRunning: true}
+      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 10, maxRequests: 0, keepRunning: true}
       scale: {replicas: 1}
       env: {PEER: "${var.gateway}", RELEASE: "${var.release}"}
       egress: {allow: ["tcp://${var.gateway}"]}

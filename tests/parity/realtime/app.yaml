@@ -8,7 +8,7 @@ spec:
       source: ./app.wasm
       listen: {port: 3000}
       routes: [{host: realtime.localhost}]
-      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 2, maxRequests: 0, keepRunning: true}
+      reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 10, maxRequests: 0, keepRunning: true}
       scale: {replicas: 1}
       resources: {memory: 192Mi, cpuTime: 1m, timeout: 2m, queue: {wait: 1m}}
       env: {PEER: "${var.gateway}", RELEASE: "${var.release}"}

@@ -110,7 +110,8 @@ async fn gorilla_and_grpc_work_as_servers_and_as_clients() {
     }
     let (project, _turn) = parity::copy_of("tests/parity/go");
     for name in ["chat", "rpc"] {
-        build(&project, &binary(), &format!("componentize ./cmd/{name} -o {name}.wasm"));
+        build(&project, &binary(), &format!("componentize ./cmd/{name}"));
+        fs::rename(project.join("app.wasm"), project.join(format!("{name}.wasm"))).unwrap();
     }
     let node = parity::node_with_code("go-listen").await;
     realtime::release(&node, &project.join("listen.yaml"), "first");

@@ -1,7 +1,10 @@
 //! Programs with `listen` on real nodes: deploys, releases, links, triggers, Volumes and WebSockets.
 
+use std::{collections::BTreeSet, process::Command};
+
 use bytes::Bytes;
 use cluster_tests::{
+    binary,
     cluster::Cluster,
     eventually, guest,
     load::Load,
@@ -15,7 +18,10 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::edge::tunnels::{Socket, expect_closed, expect_open, read_head};
+use crate::{
+    edge::tunnels::{Socket, expect_closed, expect_open, read_head},
+    guests::{parity, rust},
+};
 
 const HOST: &str = "web.localhost";
 const ONE_PROCESS: &str = "reuse: {keepRunning: true}, scale: {replicas: 1}";
@@ -90,6 +96,9 @@ async fn sockets_reach_links_and_nothing_else_and_a_trigger_is_a_request() {
     }
     assert!(send(&node, "PUT", "/call/notes.internal:80/first", "text").await.body.starts_with("HTTP/1.1 20"));
     assert!(send(&node, "GET", "/call/notes.internal:80/first", "").await.body.contains("text"));
+    // The program closes the socket without waiting for the response.
+    send(&node, "POST", "/send/api.internal:80/log/delivered", "").await;
+    node.until_says("logs web", "delivered").await;
 
     for (target, advice) in [
         ("api.internal:81".to_owned(), "the link is reached as http://api.internal/"),
@@ -121,6 +130,22 @@ async fn shutdown_code_writes_to_its_volume_in_a_release_and_when_its_node_stops
     let node = Node::start_in(node.kill_supervisor(), &[]).await;
     let read = || async { Some(raw::get(&node.http, HOST, "/read/stopped").await.ok()?).filter(|answer| answer.status == 200) };
     assert_eq!(eventually("the Volume", read).await.body, "stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocking_server_in_c_serves_and_learns_of_its_end() {
+    let (project, _turn) = parity::copy_of("tests/c-server");
+    rust::build(Command::new(binary()).args(["componentize", "."]), &project).expect(0);
+    let node = Node::start().await;
+    let source = project.join("app.wasm").display().to_string();
+    let version =
+        |number: u32| simple(&format!("env: {{V: v{number}}}, {ONE_PROCESS}")).replace(&guest("listener").display().to_string(), &source);
+    node.apply_with_permissions(&version(1)).expect(0);
+    let answers = futures_util::future::join_all([(); 20].map(|()| send(&node, "GET", "/path", ""))).await;
+    let bodies: BTreeSet<_> = answers.iter().map(|answer| answer.body.as_str()).filter(|body| body.starts_with("GET /path ")).collect();
+    assert_eq!(bodies.len(), 20, "{bodies:?}");
+    node.apply(&version(2)).expect(0);
+    node.until_says("logs web", "accept failed with EINVAL").await;
 }
 
 async fn handshake(node: &Node, path: &str, header: &str) -> (String, Socket) {

@@ -15,7 +15,6 @@ pub fn release(node: &Node, manifest: &Path, name: &str) {
 
 /// The program sends each message on /chat to all sockets. At /relay it sends `news` there as a client, and answers with what came back.
 pub async fn check_chat(node: &Node, app: &str, host: &str, manifest: &Path) {
-    // There are more sockets than `maxConcurrent`, and a request is still served.
     let mut sockets = [(); 3].map(|()| Socket::open(&node.http, host, "/chat").unwrap());
     for (number, socket) in sockets.iter_mut().enumerate() {
         socket.send(&format!("joined {number}")).and_then(|()| socket.wait_for(&format!("joined {number}"))).unwrap();
