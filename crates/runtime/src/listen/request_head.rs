@@ -2,7 +2,7 @@
 
 use http::{
     HeaderValue, Method, Request, Uri, Version,
-    header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, USER_AGENT},
+    header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, USER_AGENT},
     uri::{Authority, PathAndQuery, Scheme},
 };
 use http_body::Body;
@@ -13,6 +13,10 @@ pub(crate) fn make_probe<B>(request: &mut Request<B>, protocol: Protocol) {
     *request.method_mut() = Method::OPTIONS;
     *request.uri_mut() = Uri::from_static(if protocol == Protocol::Http1 { "*" } else { "/" });
     request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("shoal-start-check"));
+    if protocol == Protocol::Http2 {
+        // grpc-go resets any other request instead of answering it.
+        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    }
 }
 
 /// # Errors
