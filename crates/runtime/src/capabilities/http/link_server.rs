@@ -132,7 +132,14 @@ impl LinkServer {
             outbound.trace = None;
         }
         let response = outbound.send_request(Request::from_parts(head, body), None, Box::new(async { Ok(()) }));
-        async move { Ok(Box::into_pin(response).await.map_or_else(|error| failure(&error), |(response, _)| response)) }
+        async move {
+            let mut response = Box::into_pin(response).await.map_or_else(|error| failure(&error), |(response, _)| response);
+            // Such a head is the whole response. grpc-go reads its status only if the same frame ends the stream.
+            if response.headers().contains_key("grpc-status") {
+                let _ = std::mem::take(response.body_mut()).frame().await;
+            }
+            Ok(response)
+        }
     }
 }
 
