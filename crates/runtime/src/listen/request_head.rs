@@ -42,7 +42,9 @@ pub(crate) fn prepare<B: Body>(request: &mut Request<B>, protocol: Protocol, is_
     }
     (*request.uri_mut(), *request.version_mut()) = match protocol {
         Protocol::Http1 => {
-            headers.extend(uri.authority.map(|authority| HeaderValue::from_str(authority.as_str())).transpose()?.map(|host| (HOST, host)));
+            if let Some(authority) = uri.authority {
+                headers.insert(HOST, HeaderValue::from_str(authority.as_str())?);
+            }
             (path.into(), Version::HTTP_11)
         }
         Protocol::Http2 => {
