@@ -204,7 +204,7 @@ async fn programs_run_tasks_or_answer_requests() {
     let error = program("lean", task_config()).err().unwrap();
     assert!(error.code() == "E0205" && error.to_string().contains("`wasi:cli/run`"), "{error}");
     let error = program("task", config()).err().unwrap();
-    assert!(error.code() == "E0205" && error.to_string().contains("use `kind: Job`"), "{error}");
+    assert!(error.code() == "E0205" && error.to_string().contains("use `listen` or `kind: Job`"), "{error}");
     assert!(matches!(bench.sample("lean").run_task(task("")).await, Err(SandboxError::Start { .. })));
     for guest in GUESTS {
         assert!(matches!(fetch(&bench.sample_with(guest, task_config()), "/").await, Err(SandboxError::BadRequest { .. })));
