@@ -21,7 +21,7 @@ var shoalBodiesOpen, shoalBodiesKept int
 type shoalBody struct {
 	ctx      context.Context
 	incoming *shoal.Incoming
-	trailer  *Header
+	trailer  Header
 	release  func()
 	reading  sync.Mutex
 	isClosed bool
@@ -67,10 +67,6 @@ func (b *shoalBody) Read(buffer []byte) (int, error) {
 		err = context.Cause(b.ctx)
 	case err == io.EOF && b.trailer != nil:
 		for _, field := range b.incoming.Trailers {
-			// A server of HTTP/2 need not announce its trailers.
-			if *b.trailer == nil {
-				*b.trailer = Header{}
-			}
 			b.trailer.Add(field.Name, field.Value)
 		}
 		b.trailer = nil

@@ -230,6 +230,10 @@ func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) 
 		return response
 	}
 	response.Trailer, _ = shoalAnnouncedTrailers(response.Header)
-	response.Body, body.trailer = body, &response.Trailer
+	// gRPC does not announce its trailers. The body cannot create the map later: with a pointer to the response it would never be finalized.
+	if response.Trailer == nil && strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc") {
+		response.Trailer = Header{}
+	}
+	response.Body, body.trailer = body, response.Trailer
 	return response
 }
