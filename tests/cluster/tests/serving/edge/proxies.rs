@@ -8,10 +8,12 @@ use http::{HeaderValue, Request, Response, Version};
 use http_body_util::{Full, channel::Channel};
 use hyper::{
     body::{Body, Incoming},
-    server::conn::http1,
     service::service_fn,
 };
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Notify,
@@ -79,7 +81,7 @@ impl Unimplemented {
                         Ok::<_, Infallible>(response)
                     }
                 });
-                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+                tokio::spawn(auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer).into_owned());
             }
         });
         this

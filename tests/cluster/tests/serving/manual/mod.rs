@@ -49,13 +49,14 @@ const ONE_NODE: [&str; 23] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 20] = [
+const OTHER_PAGES: [(&str, &str); 21] = [
     ("docs/benchmarks.md", "a quiet machine"),
     ("docs/languages/engines.md", "the archive of a release"),
     ("docs/languages/go.md", "a project of the reader"),
     ("docs/languages/javascript.md", "a project of the reader"),
     ("docs/languages/python-packages.md", "a project of the reader"),
     ("docs/languages/python.md", "a project of the reader"),
+    ("docs/languages/rust.md", "a project of the reader"),
     ("docs/operate/backup-s3.md", "a bucket"),
     ("docs/operate/egress.md", "an authority of the reader"),
     ("docs/operate/install.md", "three machines"),
