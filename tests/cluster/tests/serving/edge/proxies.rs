@@ -8,12 +8,10 @@ use http::{HeaderValue, Request, Response, Version};
 use http_body_util::{Full, channel::Channel};
 use hyper::{
     body::{Body, Incoming},
+    server::conn::http1,
     service::service_fn,
 };
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo},
-    server::conn::auto,
-};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Notify,
@@ -70,7 +68,7 @@ impl Unimplemented {
                     async move {
                         let (sender, body) = Channel::<Bytes, Infallible>::new(1);
                         let mut response = Response::new(body);
-                        if request.headers().get("content-type").is_some_and(|kind| kind == "application/grpc") {
+                        if request.headers().get("content-type").is_some_and(|kind| kind == "application/grpc-web") {
                             response.headers_mut().insert("grpc-status", HeaderValue::from_static("12"));
                             started.notify_one();
                             tokio::spawn(async move {
@@ -81,7 +79,7 @@ impl Unimplemented {
                         Ok::<_, Infallible>(response)
                     }
                 });
-                tokio::spawn(auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer).into_owned());
+                tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
             }
         });
         this
@@ -108,7 +106,7 @@ async fn forwards_a_grpc_error_as_a_trailers_only_response() {
             let request = Request::get(format!("http://keeper.localhost/forward?to={}", server.address)).version(Version::HTTP_2);
             tokio::spawn(sender.send_request(request.header("content-type", kind).body(Full::<Bytes>::default()).unwrap()))
         };
-        let call = ask("application/grpc");
+        let call = ask("application/grpc-web");
         timeout(DEADLINE, server.started.notified()).await.expect("the call arrives");
         assert_eq!(ask("text/plain").await.unwrap().unwrap().status(), 200);
         assert!(!call.is_finished(), "the gateway sent the head before the end of the stream");
