@@ -423,6 +423,9 @@ pub const FAILED_MESSAGES_EVENT_EVERY: Duration = Duration::from_secs(86_400);
 /// An older event is written again before it counts as the warning about a deletion. Bounds the events while a storage takes no writes.
 pub const FAILED_WARNING_EVENT_AGE_MAX: Duration = Duration::from_secs(600);
 
+/// How long a write waits for the warning about the failed messages of its topic: three rounds of [`DATABASE_SURVEY_EVERY`].
+pub const FAILED_WARNING_WAIT_MAX: Duration = Duration::from_millis(1_500);
+
 /// How often each server reads the sums of the buckets and topics in a database, and the leader looks there for expired data.
 pub const DATABASE_SURVEY_EVERY: Duration = Duration::from_millis(500);
 

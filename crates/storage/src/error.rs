@@ -93,7 +93,7 @@ impl StoreError {
         let help = match self {
             Self::NotFound(_) | Self::Refused(Refusal::Deleted) => "`shoal store ls` lists the buckets, `shoal queue ls` the topics",
             Self::Refused(Refusal::TopicFull { .. }) => {
-                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag, including consumers that are no longer declared, and the failed messages, which take room above their own limit"
+                "wait for its consumers, or raise `maxBytes` of the topic; `shoal queue ls` shows their lag, including consumers that are no longer declared"
             }
             Self::Denied(_) | Self::Invalid(_) => "",
             Self::TooLarge(_) => "split the data into several parts",

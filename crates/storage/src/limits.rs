@@ -80,10 +80,6 @@ pub const FAILED_RETENTION_MS: u64 = 14 * 86_400_000;
 /// Milliseconds from the warning to the deletion of a failed message: time for an operator to react. Part of the format.
 pub const FAILED_NOTICE_MS: u64 = 3_600_000;
 
-/// The same while a topic has used up its memory, and refuses publishers: Prometheus needs a minute each to scrape, to evaluate
-/// and to notify. Part of the format.
-pub const FAILED_ALERT_MS: u64 = 180_000;
-
 /// Milliseconds before the end of its retention from which a failed message is warned about: a weekend. Part of the format.
 pub const FAILED_EXPIRY_WARNING_MS: u64 = 3 * 86_400_000;
 

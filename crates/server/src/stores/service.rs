@@ -22,7 +22,7 @@ use storage::{
     queue::Settlement,
     wire::{self, Change, Read, ReadAnswer, ReadBatch, ReadResult, Target, WriteAnswer, WriteBatch},
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use transport::Delivery;
 
 use super::{
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     clock,
-    limits::{HANDLER_MAX, STORAGE_BARRIER_MAX},
+    limits::{FAILED_WARNING_WAIT_MAX, HANDLER_MAX, STORAGE_BARRIER_MAX},
     metrics::Metrics,
     peers::Lane,
 };
@@ -72,6 +72,7 @@ impl StoreService {
         if operations.is_empty() {
             return Ok(results);
         }
+        self.wait_for_warnings(&operations).await;
         for (position, answer) in self.apply(batch.session, operations).await? {
             if let Some(result) = results.get_mut(position as usize) {
                 *result = answer;
@@ -81,6 +82,18 @@ impl StoreService {
         self.metrics.store_writes.inc_by(results.iter().flatten().flatten().filter(of_key).count() as u64);
         self.metrics.store_writes_refused.inc_by(results.iter().filter(|result| result.is_err()).count() as u64);
         Ok(results)
+    }
+
+    /// Failed messages make room only after the leader has warned of it. A publisher waits for that moment instead of being refused.
+    async fn wait_for_warnings(&self, operations: &[(u32, Operation)]) {
+        let Some(log) = self.member.open_log() else { return };
+        let are_warned = || {
+            let stored = log.state();
+            operations.iter().all(|(_, operation)| !stored.0.failed_stats(operation.part()).awaits_size_warning())
+        };
+        if !are_warned() {
+            let _ = timeout(FAILED_WARNING_WAIT_MAX, log.applied_index().wait_for(|_| are_warned())).await;
+        }
     }
 
     /// Refuses to count an attempt while a database that the consumer links to is away, and so the message comes again. Its worker may not know:

@@ -1,5 +1,5 @@
 //! The failed messages that a topic keeps, apart from its other messages. [`FailedStats`] decides for all storages when one is deleted:
-//! never before a warning has been recorded, and has had time to reach an operator.
+//! never before a warning has been recorded.
 
 use model::id::Timestamp;
 use rpds::RedBlackTreeMapSync;
@@ -7,7 +7,7 @@ use rpds::RedBlackTreeMapSync;
 use super::message::Message;
 use crate::{
     command::TopicSettings,
-    limits::{FAILED_ALERT_MS, FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS, FAILED_WARNING_PERCENT},
+    limits::{FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS, FAILED_WARNING_PERCENT},
 };
 
 /// What a consumer wants done with a message that has failed for good.
@@ -79,13 +79,18 @@ impl FailedStats {
     }
 
     /// Whether the oldest one may be deleted before [`Self::deleted_at`], for a topic that has used up its memory.
-    pub(crate) fn gives_way(&self, now: Timestamp) -> bool {
-        self.exceeds_limit() && self.after_warning(FAILED_ALERT_MS).is_some_and(|at| at <= now)
+    pub(crate) fn gives_way(&self) -> bool {
+        self.exceeds_limit() && self.warned_at.is_some()
+    }
+
+    /// Whether they are near their limit, and no warning says so yet.
+    pub fn awaits_size_warning(&self) -> bool {
+        self.is_nearly_full() && self.warned_at.is_none()
     }
 
     /// Whether a deletion is near that no warning has covered.
     pub fn needs_warning(&self, now: Timestamp) -> bool {
-        self.is_nearly_full() && self.warned_at.is_none() || self.is_expiring(now) && !self.is_age_covered()
+        self.awaits_size_warning() || self.is_expiring(now) && !self.is_age_covered()
     }
 
     /// The warning that is left after a change from `before`. An earlier warning has not announced that they came near their limit.

@@ -58,11 +58,11 @@ impl Storage {
             _ => policy.destination(topic, message),
         };
         match destination {
-            Destination::DeadLetter(target) => match self.add_dead_letter(now, target, letter) {
+            Destination::DeadLetter(target) => match self.add_dead_letter(target, letter) {
                 Ok(_) => self.finish((topic, consumer, id), |counters| counters.dead_lettered += 1),
                 Err(_) => self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS),
             },
-            Destination::Kept if !self.topics.get_mut(&topic).expect("it was just read").admits_failure(now) => {
+            Destination::Kept if !self.topics.get_mut(&topic).expect("it was just read").admits_failure() => {
                 [self.retry(now, (topic, consumer, id), attempt, DEAD_LETTER_FULL_DELAY_MS), vec![Written::Messages { count: 0 }]].concat()
             }
             Destination::Kept => {
@@ -75,9 +75,9 @@ impl Storage {
         }
     }
 
-    fn add_dead_letter(&mut self, now: Timestamp, target: TopicSettings, letter: Message) -> Result<u64, Refusal> {
+    fn add_dead_letter(&mut self, target: TopicSettings, letter: Message) -> Result<u64, Refusal> {
         let dead = self.topic_mut(target)?;
-        dead.admit(now, &letter, target.max_bytes)?;
+        dead.admit(&letter, target.max_bytes)?;
         dead.append(letter, target.max_bytes, None)
     }
 
@@ -112,7 +112,7 @@ impl Storage {
             }
             // A failed message only moves within the memory of its topic.
             if origin.topic != topic {
-                source.admit(now, &message, source.head.max_bytes).ok()?;
+                source.admit(&message, source.head.max_bytes).ok()?;
             }
             source.append(Message { at: now, ..message }, source.head.max_bytes, Some(consumer)).ok()?;
             source.bulk_counters.redriven += u64::from(version == CommandVersion::V2);

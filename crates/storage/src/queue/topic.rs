@@ -179,7 +179,7 @@ impl Topic {
         }
         let due = (new.delay_ms > 0).then(|| Timestamp(now.0.saturating_add(new.delay_ms)));
         let message = Message { at: now, due, headers: new.headers.clone(), body: new.body.clone(), dead_letter: None };
-        self.admit(now, &message, max_bytes)?;
+        self.admit(&message, max_bytes)?;
         let id = self.append(message, max_bytes, None)?;
         if let Some(key) = new.key {
             self.keys.insert(id, key, Timestamp(now.0.saturating_add(DEDUPLICATION_MS)));
@@ -206,25 +206,25 @@ impl Topic {
         Ok(id)
     }
 
-    /// Refuses a `message` that is new to this topic while failed messages hold its room.
-    pub(crate) fn admit(&mut self, now: Timestamp, message: &Message, max_bytes: u64) -> Result<(), Refusal> {
+    /// Refuses a `message` that is new to this topic while failed messages without a warning hold its room.
+    pub(crate) fn admit(&mut self, message: &Message, max_bytes: u64) -> Result<(), Refusal> {
         let own_bytes = self.bytes + message.bytes();
-        if own_bytes <= max_bytes && self.reclaim(now, max_bytes - own_bytes) {
+        if own_bytes <= max_bytes && self.reclaim(max_bytes - own_bytes) {
             return Ok(());
         }
         Err(Refusal::TopicFull { needed_bytes: own_bytes + self.failed_stats().borrowed_bytes(), max_bytes })
     }
 
     /// Whether a further failed message can be kept. That message may exceed the reserved memory.
-    pub(crate) fn admits_failure(&mut self, now: Timestamp) -> bool {
-        self.reclaim(now, self.head.max_bytes.saturating_sub(self.bytes))
+    pub(crate) fn admits_failure(&mut self) -> bool {
+        self.reclaim(self.head.max_bytes.saturating_sub(self.bytes))
     }
 
     /// Above their own limit, failed messages borrow the `spare_bytes` that the other messages leave, so a topic needs twice its
-    /// `maxBytes` at most. Deletes those that do not fit, if their warning allows it. Returns whether the rest fit.
-    fn reclaim(&mut self, now: Timestamp, spare_bytes: u64) -> bool {
+    /// `maxBytes` at most. Deletes those that do not fit, if they have their warning. Returns whether the rest fit.
+    fn reclaim(&mut self, spare_bytes: u64) -> bool {
         while self.failed_stats().borrowed_bytes() > spare_bytes {
-            if !self.failed_stats().gives_way(now) {
+            if !self.failed_stats().gives_way() {
                 return false;
             }
             self.failed.remove_oldest();

@@ -3,7 +3,7 @@
 use model::id::Timestamp;
 use storage::{
     command::{Command, Operation, Outcome, Refusal, TopicSettings, Written},
-    limits::{FAILED_ALERT_MS, FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS},
+    limits::{FAILED_EXPIRY_WARNING_MS, FAILED_NOTICE_MS, FAILED_RETENTION_MS},
     queue::{NewMessage, Settlement},
     wire,
 };
@@ -112,15 +112,12 @@ fn a_warning_does_not_cover_the_next_burst_or_a_lower_limit() {
 }
 
 #[test]
-fn a_topic_without_memory_refuses_publishers_only_until_the_alert_has_had_its_time() {
+fn a_topic_without_memory_deletes_nothing_before_its_warning_and_refuses_nothing_after_it() {
     let mut fixture = with_burst(8);
-    let is_refused = |fixture: &mut Fixture| matches!(try_publish_large(fixture), Outcome::Refused(Refusal::TopicFull { .. }));
     fixture.now += FAILED_NOTICE_MS;
-    assert!(is_refused(&mut fixture));
+    assert!(matches!(try_publish_large(&mut fixture), Outcome::Refused(Refusal::TopicFull { .. })));
+    assert_eq!(dropped(&fixture), 0);
     warn(&mut fixture);
-    fixture.now += FAILED_ALERT_MS - 1;
-    assert_eq!((is_refused(&mut fixture), dropped(&fixture)), (true, 0));
-    fixture.now += 1;
     for _ in 0..20 {
         publish_large(&mut fixture);
         fail_in(&mut fixture, ORDERS, "a", None);
@@ -139,7 +136,6 @@ fn a_failure_without_room_stays_in_its_topic() {
     assert_eq!(last, Outcome::Written(vec![Written::Messages { count: 1 }, Written::Messages { count: 0 }]));
     assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (8, 1, 0));
     warn(&mut fixture);
-    fixture.now += FAILED_ALERT_MS;
     fail_in(&mut fixture, ORDERS, "i", None);
     assert_eq!((failed_ids(&fixture).len(), fixture.ids(ORDERS).len(), dropped(&fixture)), (8, 0, 1));
 }

@@ -274,6 +274,20 @@ async fn an_event_starts_the_notice_period_of_failed_messages(backend: &mut Back
     assert_eq!(queue::topic(&node, "orders").expect("the topic")["totals"]["dropped"], 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_failures_refuses_no_publisher() {
+    let node = Node::start().await;
+    node.apply(&orders("{replicas: 1}", "").replace("deadLetter: dead,", "").replace("orders: {}", "orders: {maxBytes: 4Ki}")).expect(0);
+    let body = format!("bad 0 400{}", " ".repeat(2_500));
+    for _ in 0..8 {
+        let answer = queue::request(&node.http, "POST", "/orders", &[], &body).await.expect("an answer");
+        assert_eq!(answer.status, 202, "{}", answer.body);
+        until_messages(&node, "orders", 0).await;
+    }
+    assert!(queue::topic(&node, "orders").expect("the topic")["totals"]["dropped"].as_u64() > Some(0));
+    assert!(node.run("get events").out.contains("will soon delete the oldest"));
+}
+
 async fn failed_messages_are_kept_unless_the_consumer_drops_them(backend: &mut Backend) {
     let node = backend.node().await;
     let manifest = |dead_letter: &str| orders("{replicas: 1}", "").replace("deadLetter: dead,", dead_letter);
