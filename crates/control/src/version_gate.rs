@@ -2,7 +2,7 @@
 
 use model::{Code, frozen::Frozen, problem::Problem};
 use state::{
-    Revision, State,
+    NodeRecord, Revision, State,
     command::{Change, LISTEN_SCHEMA, LONE_ROLLBACK_SCHEMA, OLDEST_PEER_SCHEMA, SCHEMA},
 };
 
@@ -39,7 +39,7 @@ pub fn unsupported_app(state: &State, freeze: impl FnOnce() -> Frozen) -> Option
 }
 
 /// E0414 for a node that is older than the previous release, or cannot run a stored revision. It would ignore `auth`, a Volume or `listen`,
-/// so it may not join, and gets no assignment.
+/// so it may not join, and gets no instances.
 pub fn unsupported_node(state: &State, name: &str, release: &str, schema: u32) -> Option<Problem> {
     let need = match schema {
         LISTEN_SCHEMA.. => return None,
@@ -47,6 +47,11 @@ pub fn unsupported_node(state: &State, name: &str, release: &str, schema: u32) -
         _ => "this cluster needs 0.5".to_owned(),
     };
     Some(Problem::new(Code::E0414, format!("{name} runs shoal {release}, and {need} or later on every node")).help(UPGRADE_HELP))
+}
+
+/// The same if the node may not follow the cluster at all. A node that only lacks `listen` keeps its routes up to date.
+pub fn unsupported_gateway(state: &State, node: &NodeRecord) -> Option<Problem> {
+    unsupported_node(state, &node.name, &node.release, node.schema).filter(|_| node.schema < OLDEST_PEER_SCHEMA)
 }
 
 /// The lowest schema that [`unsupported_node`] accepts for the nodes of `state`.
@@ -137,6 +142,9 @@ mod tests {
 
         fixture::join(&mut state, fixture::worker("two", 3, OLDEST_PEER_SCHEMA));
         assert_eq!(oldest_node_schema(&state), LISTEN_SCHEMA);
+        let two = state.node_named("two").expect("it has joined");
+        assert_eq!(unsupported_gateway(&state, two), None);
+        assert!(unsupported_gateway(&state, &NodeRecord { schema: OLDEST_PEER_SCHEMA - 1, ..two.clone() }).is_some());
         assert!(unsupported_app(&state, || deploy("listen: {port: 81}").frozen).is_some());
     }
 

@@ -43,6 +43,7 @@ pub fn node_state(view: &StateView, node: &NodeRecord) -> Option<&'static str> {
     Some(match view.reports.worker_state(node, view.now) {
         NodeState::Absent => return None,
         _ if node.availability == Availability::Drained => "drained",
+        _ if crate::version_gate::unsupported_node(&view.state, &node.name, &node.release, node.schema).is_some() => "silent",
         NodeState::Ready => view.observed.faults.get(&node.id).map_or("ready", |fault| fault.kind.word()),
         NodeState::Silent => "silent",
         NodeState::Unknown => "unknown",

@@ -212,7 +212,7 @@ impl Liveness {
         let (mut lost_lately, mut lost_long_ago, mut steady) = (0, 0, Vec::new());
         let oldest_schema = crate::version_gate::oldest_node_schema(state);
         for node in state.nodes().filter(|node| node.is_worker()) {
-            // An unsupported worker gets no assignment, so its instances must move as if it were silent.
+            // An unsupported worker cannot run every revision, so its instances must move as if it were silent.
             let heard = self.nodes.get(&node.id).filter(|_| node.schema >= oldest_schema);
             let since = |at: fn(&LastHeard) -> Duration| self.own.listened - heard.map_or(Duration::ZERO, at);
             let is_quiet = heard.is_some_and(|heard| self.is_quiet(node, heard));

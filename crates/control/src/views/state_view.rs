@@ -256,6 +256,13 @@ impl StateView {
         move |node| self.node_with(node, standbys.get(&node.id).copied().unwrap_or_default())
     }
 
+    fn node_fault(&self, node: &NodeRecord) -> Option<api::v1::NodeFaultView> {
+        match crate::version_gate::unsupported_node(&self.state, &node.name, &node.release, node.schema) {
+            Some(problem) => Some(api::v1::NodeFaultView { kind: "outdated".to_owned(), message: problem.message, help: problem.help }),
+            None => self.observed.faults.get(&node.id).map(|fault| api::v1::NodeFaultView::new(fault.kind, fault.message.clone())),
+        }
+    }
+
     fn node_with(&self, node: &NodeRecord, standbys: usize) -> NodeView {
         let seen = self.reports.last.get(&node.id);
         NodeView {
@@ -279,7 +286,7 @@ impl StateView {
             leaving: seen.is_some_and(|seen| seen.leaving),
             version: node.release.clone(),
             labels: labels(node),
-            fault: self.observed.faults.get(&node.id).map(|fault| api::v1::NodeFaultView::new(fault.kind, fault.message.clone())),
+            fault: self.node_fault(node),
             quiet: self.is_quiet(node.id),
             silent_together: self.observed.mass_silence && self.observed.silent.contains(&node.id),
         }

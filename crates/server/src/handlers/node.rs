@@ -124,8 +124,7 @@ fn check_stream(context: &ServerContext, node: NodeId) -> Result<(), ApiError> {
 /// A worker reports its release only once it has an assignment, so the record of its node decides. Reports are always accepted, and
 /// they record an upgrade or a downgrade.
 fn unsupported_worker(state: &state::State, node: NodeId) -> Option<Problem> {
-    let record = state.node(node)?;
-    control::version_gate::unsupported_node(state, &record.name, &record.release, record.schema)
+    control::version_gate::unsupported_gateway(state, state.node(node)?)
 }
 
 /// Ends the stream for a remote worker once this server loses contact with the cluster, or the worker turns out to be too old.
