@@ -192,6 +192,9 @@ pub enum SandboxError {
         /// What is wrong.
         reason: String,
     },
+    /// A program with `listen` has not processed an HTTP/2 request, and has said so.
+    #[error("the program refused to process the request")]
+    Unprocessed,
     /// A program with `listen` does not serve HTTP on its port.
     #[error("the program {reason}")]
     NotServing {
@@ -259,7 +262,7 @@ impl SandboxError {
             Self::Trap { .. } | Self::Exit { .. } => Code::E0304,
             Self::Memory { .. } => Code::E0305,
             Self::Timeout { .. } => Code::E0306,
-            Self::NoResponse | Self::GuestError { .. } | Self::BadResponse { .. } => Code::E0307,
+            Self::NoResponse | Self::GuestError { .. } | Self::BadResponse { .. } | Self::Unprocessed => Code::E0307,
             Self::SlotsExhausted { .. } | Self::Busy { .. } => Code::E0308,
             Self::CpuTime { .. } => Code::E0310,
             Self::InstanceMemory { .. } => Code::E0311,

@@ -1,4 +1,6 @@
-//! Checks the framing of a response that a server has written: an upstream, or a program with `listen`.
+//! Checks the frames that a server has written: an upstream, or a program with `listen`.
+
+use std::error::Error as _;
 
 use http::{
     HeaderValue, Response, StatusCode,
@@ -19,6 +21,13 @@ pub fn fault<B>(response: &Response<B>, is_tunnel: bool) -> Option<&'static str>
         }
         _ => return None,
     })
+}
+
+/// Whether an HTTP/2 request has failed before its server could process it, so that it may be sent again (RFC 9113, section 8.7).
+/// h2 reports a server's GOAWAY only to the streams that the server has excluded.
+pub fn is_unprocessed(error: &hyper::Error) -> bool {
+    let is_refusal = |cause: &h2::Error| cause.is_remote() && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM));
+    error.is_canceled() || error.source().and_then(|cause| cause.downcast_ref()).is_some_and(is_refusal)
 }
 
 /// Whether `response` must have no body, but suggests that a careless server may send a body anyway. The next client on the

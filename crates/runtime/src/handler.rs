@@ -94,7 +94,7 @@ impl Handler {
         })
     }
 
-    fn command(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
+    pub(crate) fn command(linked: InstancePre<HostState>) -> wasmtime::Result<Self> {
         match cli03::CommandPre::new(linked.clone()) {
             Ok(command) => Ok(Self::Command03(command)),
             Err(_) => cli02::CommandPre::new(linked).map(Self::Command02),
@@ -110,7 +110,7 @@ impl Handler {
 
     /// Whether the response body of a failed guest ends without an error.
     pub(crate) fn hides_body_errors(&self) -> bool {
-        !matches!(self, Self::Wasi02(_))
+        !matches!(self, Self::Wasi02(_) | Self::Command02(_))
     }
 
     pub(crate) fn engine(&self) -> &Engine {
@@ -184,6 +184,11 @@ impl HandlerInstance {
     /// The HTTP handler of `instance`.
     pub(crate) fn http(store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<Self> {
         Service::new(&mut *store, instance).map(Self::Wasi03).or_else(|_| Proxy::new(store, instance).map(Self::Wasi02))
+    }
+
+    /// The command of `instance`, for `listen`.
+    pub(crate) fn command(store: &mut Store<HostState>, instance: &Instance) -> wasmtime::Result<Self> {
+        cli02::Command::new(store, instance).map(Self::Command02)
     }
 
     /// Handles one request, alone in the sandbox. Returns when the guest has finished.

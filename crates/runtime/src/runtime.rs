@@ -27,7 +27,7 @@ use crate::{
     epoch_ticker::EpochTicker,
     error::{OpenError, StartError},
     guest_task::GuestExecutors,
-    lifecycle::state::{KEEP_RUNNING_VARIABLE, Lifecycle},
+    lifecycle::state::{KEEP_RUNNING_VARIABLE, LISTEN_VARIABLE, Lifecycle},
     limits,
     links::LinkClient,
     logs::LogSink,
@@ -100,7 +100,7 @@ impl Code {
     }
 
     /// None unless it has an image module.
-    fn preloadable(&self, linker: &Arc<Linker<HostState>>, plain: &InstancePre<HostState>) -> Option<Preloadable> {
+    fn preloadable(&self, linker: &Arc<Linker<HostState>>, plain: &InstancePre<HostState>, has_port: bool) -> Option<Preloadable> {
         let index = self.shared.iter().position(|module| module.get_export_index(inspect::image::MARKER).is_some())?;
         let (code, linker) = (self.clone(), Arc::clone(linker));
         let relink = move |image: Module| {
@@ -108,7 +108,7 @@ impl Code {
             code.shared[index] = Arc::new(image);
             code.link(&linker)
         };
-        Some(Preloadable { plain: plain.clone(), kind: self.kind, relink: Box::new(relink) })
+        Some(Preloadable { plain: plain.clone(), kind: self.kind, has_port, relink: Box::new(relink) })
     }
 }
 
@@ -288,10 +288,14 @@ impl Runtime {
         if has_lifecycle {
             config.env.insert(REQUEST_MARKS_VARIABLE.to_owned(), "1".to_owned());
         }
+        let has_port = config.listen.is_some() && !code.exports(inspect::listen::STREAMS_MARKER);
+        if has_lifecycle && has_port {
+            config.env.insert(LISTEN_VARIABLE.to_owned(), "1".to_owned());
+        }
         // With a single sandbox an image saves no start, and making the image would run the program a second time.
         // An image would also keep old contents of a Volume.
-        let is_command = config.is_task || (config.listen.is_some() && !code.exports(inspect::listen::STREAMS_MARKER));
-        let preloadable = code.preloadable(&engine.linker, &linked).filter(|_| !is_command && !keeps_running && config.volume.is_none());
+        let gains_from_image = !config.is_task && !keeps_running && config.volume.is_none();
+        let preloadable = code.preloadable(&engine.linker, &linked, has_port).filter(|_| gains_from_image);
         let memory = SandboxMemory {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,

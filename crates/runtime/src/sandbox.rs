@@ -61,14 +61,16 @@ impl Sandbox {
         self.count_start(begin, started)
     }
 
-    /// Instantiates a component with an HTTP handler, and also returns its other exports.
+    /// Instantiates a component with an HTTP handler or a port, and also returns its other exports.
     pub(crate) async fn instantiate_with_exports(
         &mut self,
         linked: &InstancePre<HostState>,
+        has_port: bool,
     ) -> Result<(Instance, HandlerInstance), SandboxError> {
         let begin = Instant::now();
         let started = linked.instantiate_async(&mut self.store).await;
-        let started = started.and_then(|exports| Ok((exports, HandlerInstance::http(&mut self.store, &exports)?)));
+        let handler_of = if has_port { HandlerInstance::command } else { HandlerInstance::http };
+        let started = started.and_then(|exports| Ok((exports, handler_of(&mut self.store, &exports)?)));
         self.count_start(begin, started)
     }
 

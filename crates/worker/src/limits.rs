@@ -56,6 +56,9 @@ pub const PRESSURE_SHARE_MIN: f64 = 0.1;
 /// drops the request. Timers have a resolution of 1 ms.
 pub const SANDBOX_TIMEOUT_LEAD: Duration = Duration::from_millis(5);
 
+/// How often a request is sent again that its program has refused. Each time it gets a new stream, usually on a new connection.
+pub const RESENDS_MAX: u32 = 3;
+
 /// Interval between two writes of the endpoint table: with 5,000 nodes it has 3 MB and changes 50 times a second.
 pub const ENDPOINTS_SAVE_EVERY: Duration = Duration::from_secs(5);
 

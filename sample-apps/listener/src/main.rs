@@ -1,5 +1,7 @@
 //! A small HTTP/1.1 server with `listen`, for tests. The variable `MODE` selects how it serves, or how it fails to.
 
+mod http2;
+
 use std::{
     env, fs,
     io::{self, Read as _, Write as _},
@@ -7,7 +9,7 @@ use std::{
     process,
     sync::atomic::{AtomicU32, Ordering::Relaxed},
     thread,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -30,6 +32,7 @@ fn main() -> io::Result<()> {
         "idle" => {}
         "garbage" => TcpListener::bind(address)?.accept()?.0.write_all(b"SSH-2.0-listener\r\n")?,
         "serial" => return serve_serially(&TcpListener::bind(address)?).or_else(|_| shut_down()),
+        "http2" => return wstd::runtime::block_on(http2::serve(&address)).or_else(|_| shut_down()),
         "stubborn" => drop(serve_serially(&TcpListener::bind(address)?)),
         _ => return wstd::runtime::block_on(serve(&address)).or_else(|_| shut_down()),
     }
@@ -56,6 +59,10 @@ fn serve_serially(listener: &TcpListener) -> io::Result<()> {
             if let ("drip", parts) = request.action() {
                 let _ = drip(&mut stream, parts.parse().unwrap_or(0));
                 break;
+            }
+            if let ("last", end) = request.action() {
+                stream.write_all(&request.body)?;
+                end.parse().map_or_else(|_| process::abort(), process::exit)
             }
             let _ = stream.write_all(&respond(&request, &stream.peer_addr()?.ip().to_string()));
         }
@@ -112,6 +119,7 @@ fn respond(request: &Request, peer: &str) -> Vec<u8> {
         "log" => writeln!(io::stdout(), "{argument}").map(|()| Vec::new()),
         "write" => fs::write(format!("/data/{argument}"), &request.body).map(|()| Vec::new()),
         "read" => fs::read(format!("/data/{argument}")),
+        "time" => fs::metadata(format!("/{argument}")).and_then(|file| file.modified()).map(|time| millis(time).into()),
         "call" => send(argument, request).and_then(read_response),
         "send" => send(argument, request).map(|_| Vec::new()),
         "crash" => process::abort(),
@@ -124,6 +132,10 @@ fn respond(request: &Request, peer: &str) -> Vec<u8> {
     };
     let (status, body) = body.map_or_else(|error| (500, error.to_string().into()), |body| (200, body));
     [format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n", body.len()).into(), body].concat()
+}
+
+fn millis(time: SystemTime) -> String {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string()
 }
 
 /// Passes the method and the body of `request` to `HOST:PORT/PATH` over a socket.

@@ -17,6 +17,9 @@ use crate::logs::SandboxLog;
 /// Tells the language runtime that the host keeps waking it.
 pub(crate) const KEEP_RUNNING_VARIABLE: &str = "SHOAL_KEEP_RUNNING";
 
+/// Tells the language runtime that `wasi:cli/run` must serve on `PORT`. Otherwise that export runs a Job.
+pub(crate) const LISTEN_VARIABLE: &str = "SHOAL_LISTEN";
+
 /// Exists only for a component that answers wake requests.
 #[derive(Default)]
 pub(crate) struct Lifecycle {

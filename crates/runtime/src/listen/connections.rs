@@ -4,8 +4,9 @@
 //! at a time therefore never has a request in its backlog while it waits on an idle connection.
 
 use std::{
+    future::poll_fn,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -29,7 +30,7 @@ use wasmtime_wasi_http::WasiBody;
 
 use super::{
     limits::{CONNECTION_REUSE_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
-    pipe::Pipe,
+    pipe::{HostEnd, Pipe},
     port::Port,
     uploads::Uploads,
 };
@@ -74,8 +75,11 @@ struct Connection {
 
 enum Sender {
     Http1(http1::SendRequest<WasiBody>),
-    Http2(http2::SendRequest<WasiBody>),
+    Http2(http2::SendRequest<WasiBody>, Weak<Http2Task>),
 }
+
+/// Shared with the task that polls it, because only it knows the guest's limit of streams.
+type Http2Task = Mutex<http2::Connection<TokioIo<HostEnd>, WasiBody, Spawned>>;
 
 /// The tasks that hyper starts for HTTP/2.
 #[derive(Clone, Default)]
@@ -95,7 +99,10 @@ impl Connections {
     pub(crate) fn find_way(&self, protocol: Protocol) -> Option<Way> {
         let has_room = |connection: &Connection| match (&connection.sender, protocol) {
             (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
-            (Sender::Http2(sender), Protocol::Http2) => !sender.is_closed() && connection.requests() < STREAMS_OF_CONNECTION_MAX,
+            (Sender::Http2(sender, task), Protocol::Http2) => {
+                let streams_max = task.upgrade().map_or(0, |task| task.lock().current_max_send_streams());
+                !sender.is_closed() && connection.requests() < streams_max.min(STREAMS_OF_CONNECTION_MAX)
+            }
             _ => false,
         };
         self.open.iter().position(has_room).map(Way::Open).or_else(|| self.port.is_wanted().then_some(Way::New(protocol)))
@@ -127,7 +134,7 @@ impl Connections {
         connection.last_use = now;
         let response = match &mut connection.sender {
             Sender::Http1(sender) => Either::Left(sender.send_request(request)),
-            Sender::Http2(sender) => Either::Right(sender.send_request(request)),
+            Sender::Http2(sender, _) => Either::Right(sender.send_request(request)),
         };
         let receipt = Receipt { to_guest: connection.to_guest.clone(), read_bytes: connection.to_guest.read_bytes() };
         (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled) }, receipt)
@@ -152,10 +159,13 @@ impl Connections {
                 // A client that does not read must not block the other streams.
                 builder.initial_connection_window_size(STREAM_WINDOW_BYTES * (STREAMS_OF_CONNECTION_MAX as u32 + 1));
                 builder.initial_stream_window_size(STREAM_WINDOW_BYTES).max_send_buf_size(STREAM_WINDOW_BYTES as usize);
-                builder.max_header_list_size(HEADER_BYTES_MAX as u32);
+                // Until the guest has named its limit.
+                builder.initial_max_send_streams(1).max_header_list_size(HEADER_BYTES_MAX as u32);
                 let (sender, connection) = builder.handshake(TokioIo::new(end)).now_or_never().and_then(Result::ok).expect(HANDSHAKE);
-                self.spawn(connection.map(drop));
-                Sender::Http2(sender)
+                let task = Arc::new(Mutex::new(connection));
+                let sender = Sender::Http2(sender, Arc::downgrade(&task));
+                self.spawn(poll_fn(move |context| task.lock().poll_unpin(context).map(drop)));
+                sender
             }
         };
         self.open.push(Connection { sender, to_guest, is_spoiled, last_use: now });
@@ -196,6 +206,16 @@ impl Connections {
     pub(crate) fn close_all(&mut self) {
         self.open.clear();
     }
+
+    /// Passes on what a guest that has ended has written.
+    pub(crate) async fn finish(mut self) {
+        self.close_all();
+        poll_fn(|context| {
+            self.poll(context);
+            if self.tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
 }
 
 impl Connection {
@@ -210,7 +230,7 @@ impl Connection {
     fn is_closed(&self) -> bool {
         match &self.sender {
             Sender::Http1(sender) => sender.is_closed() || self.is_spoiled.load(Relaxed),
-            Sender::Http2(sender) => sender.is_closed(),
+            Sender::Http2(sender, _) => sender.is_closed(),
         }
     }
 }

@@ -4,7 +4,10 @@ use std::{
     future::poll_fn,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Context, Poll, Waker, ready},
 };
 
@@ -41,6 +44,10 @@ struct State {
     unread: BytesMut,
     is_reader_gone: bool,
     is_writer_gone: bool,
+    /// Set when the program of the writer fails.
+    crash: Option<Arc<AtomicBool>>,
+    /// The writer has gone through a crash, so the host reads an error instead of the end.
+    is_reset: bool,
     /// The reader has found nothing since the last write.
     is_wanted: bool,
     /// Bytes that have been read.
@@ -88,7 +95,15 @@ impl Pipe {
     }
 
     pub(crate) fn close_writer(&self) {
-        self.close(|state| state.is_writer_gone = true);
+        self.close(|state| {
+            state.is_reset |= state.crash.take().is_some_and(|crash| crash.load(Relaxed));
+            state.is_writer_gone = true;
+        });
+    }
+
+    /// The pipe is reset if `crash` is set before its writer closes it.
+    pub(super) fn reset_after(&self, crash: Arc<AtomicBool>) {
+        self.0.lock().crash = Some(crash);
     }
 
     fn close(&self, change: impl FnOnce(&mut State)) {
@@ -167,7 +182,11 @@ impl Drop for Writer {
 
 impl AsyncRead for Reader {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        buffer.put_slice(&ready!(self.0.poll_take(buffer.remaining(), Some(context.waker()))).unwrap_or_default());
+        let bytes = ready!(self.0.poll_take(buffer.remaining(), Some(context.waker())));
+        if bytes.is_none() && self.0.0.lock().is_reset {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        buffer.put_slice(&bytes.unwrap_or_default());
         Poll::Ready(Ok(()))
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{
     future::poll_fn,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Poll, Waker},
 };
 
@@ -19,6 +22,7 @@ pub(crate) struct Port {
     /// `listen.port`.
     pub(crate) number: u16,
     state: Mutex<State>,
+    crash: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -42,7 +46,7 @@ pub(crate) struct Listener {
 
 impl Port {
     pub(crate) fn new(number: u16) -> Arc<Self> {
-        Arc::new(Self { number, state: Mutex::default() })
+        Arc::new(Self { number, state: Mutex::default(), crash: Arc::default() })
     }
 
     pub(crate) fn listen(self: &Arc<Self>, number: u16) -> Listener {
@@ -71,6 +75,7 @@ impl Port {
     /// Call it only while [`Self::is_wanted`].
     pub(crate) fn connect(&self) -> HostEnd {
         let (host, guest) = pipe::connection();
+        guest.output.0.reset_after(Arc::clone(&self.crash));
         self.change(|state| (state.unaccepted, state.is_wanted) = (Some(guest), false));
         host
     }
@@ -78,6 +83,11 @@ impl Port {
     /// Tells the guest to stop. WASI has no signals.
     pub(crate) fn close(&self) {
         self.change(|state| (state.is_closed, state.unaccepted, state.is_wanted) = (true, None, false));
+    }
+
+    /// Resets the connections that the guest has not closed, so that no body looks complete because its connection has ended.
+    pub(crate) fn note_crash(&self) {
+        self.crash.store(true, Relaxed);
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {

@@ -102,10 +102,10 @@ async fn run_top_level(program: &Arc<Program>, preload: &Preload, ordinal: u32, 
     sandbox.store.data_mut().memory.set_starting(true);
     let (linked, (sender, prepared)) = (preload.component.plain.clone(), oneshot::channel());
     let limit_bytes = program.memory_budget.tenant.limit_bytes;
-    let mode = program.reuse.policy.mode;
+    let (mode, has_port) = (program.reuse.policy.mode, preload.component.has_port);
     let work = async move {
         let ran = async {
-            let (exports, instance) = sandbox.instantiate_with_exports(&linked).await?;
+            let (exports, instance) = sandbox.instantiate_with_exports(&linked, has_port).await?;
             let holding = sandbox.store.data().memory.holding();
             let captured = holding.unless_revoked(pin!(capture(&mut sandbox, exports, limit_bytes, mode))).await;
             captured.map_err(wasmtime::Error::from).flatten().map(|captured| (instance, captured)).map_err(|error| sandbox.failure(&error))

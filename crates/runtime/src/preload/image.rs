@@ -26,6 +26,8 @@ pub(crate) struct Preloadable {
     /// Linked with the image module of the artifact.
     pub(crate) plain: InstancePre<HostState>,
     pub(crate) kind: EngineKind,
+    /// Its sandboxes run `wasi:cli/run` under `listen`, instead of the HTTP handler.
+    pub(crate) has_port: bool,
     pub(crate) relink: Relink,
 }
 
@@ -45,7 +47,8 @@ impl Preloadable {
             Obstacle::BuildFailed
         })?;
         let linked = (self.relink)(module).map_err(|_| Obstacle::Malformed)?;
-        Handler::http(linked).map_err(|_| Obstacle::Malformed)
+        let handler = if self.has_port { Handler::command(linked) } else { Handler::http(linked) };
+        handler.map_err(|_| Obstacle::Malformed)
     }
 
     /// The compiler may run in this process, because the guest supplies only the content of a data segment.

@@ -107,7 +107,12 @@ impl Exchange {
                     }
                     let _ = answer.send(Ok(response.map(|body| place.hold_during(body))));
                 }
+                // The request learns why its program has ended.
+                Err(_) if place.sandbox.failure.initialized() => {}
                 Err(error) if place.pending.purpose == Purpose::Start => place.report(wrong_protocol(protocol, &error)),
+                Err(error) if protocol == Protocol::Http2 && framing::is_unprocessed(&error) => {
+                    place.pending.fail(SandboxError::Unprocessed)
+                }
                 Err(error) => place.report(no_response(&error)),
             }
         });

@@ -119,14 +119,14 @@ impl Process {
             return GuestExit { result: Ok(()), sandbox: Some(warm.sandbox), on_exit: None };
         }
         let error = warm.sandbox.failure(&ended.map_or_else(|error| error, |code| I32Exit(code).into()));
-        match code {
-            Some(0) if self.port.has_listened() => self.deliver_last_responses(error, warm).await,
-            Some(0) => {
-                let reason = format!("has exited without listening on port {}", self.port.number);
-                self.fail(SandboxError::NotServing { reason, is_certain: true }, warm.sandbox)
-            }
-            _ => self.fail(error, warm.sandbox),
+        if code == Some(0) && !self.port.has_listened() {
+            let reason = format!("has exited without listening on port {}", self.port.number);
+            return self.fail(SandboxError::NotServing { reason, is_certain: true }, warm.sandbox);
         }
+        if code == Some(0) {
+            self.report_failure(error.clone(), "the program has exited");
+        }
+        self.fail(error, warm.sandbox)
     }
 
     /// Returns the exit code.
@@ -169,11 +169,19 @@ impl Process {
     /// Reports `error` before the sandbox closes its connections.
     fn fail(mut self, error: SandboxError, sandbox: Sandbox) -> GuestExit {
         self.report_failure(error.clone(), "another request in it failed");
+        // As after the end of a process, clients can still read what it has written, unless its changes are lost.
+        if !matches!(error, SandboxError::VolumeLost { .. }) {
+            let connections = std::mem::replace(&mut self.connections, Connections::new(Arc::clone(&self.port)));
+            self.program.shared.tasks.spawn(connections.finish());
+        }
         GuestExit { result: Err(error), sandbox: Some(sandbox), on_exit: None }
     }
 
     fn report_failure(&mut self, error: SandboxError, reason: &'static str) {
         self.shared.close();
+        if error != (SandboxError::Exit { code: 0 }) && !self.shared.failure.initialized() {
+            self.port.note_crash();
+        }
         let has_listened = self.port.has_listened();
         for exchange in std::mem::take(&mut self.waiting) {
             exchange.fail(if has_listened { SandboxError::Ended { reason } } else { error.clone() });
@@ -183,21 +191,6 @@ impl Process {
         }
         let failed_request = self.shared.find_failed_request(std::iter::empty());
         let _ = self.shared.failure.set(SandboxFailure { failed_request, error, reason });
-    }
-
-    /// As after the exit of a process, clients can still read what it has written.
-    async fn deliver_last_responses(mut self, error: SandboxError, warm: Box<Reusable>) -> GuestExit {
-        self.shared.close();
-        self.waiting.drain(..).for_each(|exchange| exchange.fail(SandboxError::Ended { reason: "the program has exited" }));
-        drop(warm);
-        self.connections.close_all();
-        poll_fn(|context| {
-            self.shared.waker.register(context.waker());
-            self.connections.poll(context);
-            if self.shared.has_waiters() { Poll::Pending } else { Poll::Ready(()) }
-        })
-        .await;
-        Err(error).into()
     }
 }
 
@@ -383,6 +376,12 @@ impl Drop for Process {
 }
 
 impl Program {
+    /// Whether a request can fail with [`SandboxError::Unprocessed`].
+    pub fn may_refuse_requests(&self) -> bool {
+        let policy = &self.reuse.policy;
+        !policy.takes_streams && policy.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2)
+    }
+
     /// Lets the sandboxes of an instance with `listen` run their shutdown code, and waits until they have ended.
     pub async fn stop_instance(&self, ordinal: u32) {
         self.stop_processes(|home| home == ordinal).await;

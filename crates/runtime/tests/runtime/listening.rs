@@ -117,6 +117,40 @@ async fn a_program_that_crashes_spins_or_hangs_is_started_again() {
 }
 
 #[tokio::test]
+async fn only_a_complete_response_outlasts_a_crash() {
+    let bench = TestRuntime::new();
+    for (rest_of_head, body, is_complete) in [
+        ("Content-Length: 2", "ok", [true; 3]),
+        ("Content-Length: 3", "ok", [false; 3]),
+        ("Transfer-Encoding: chunked", "2\r\nok\r\n0\r\n\r\n", [true; 3]),
+        ("Transfer-Encoding: chunked", "2\r\nok\r\n", [false; 3]),
+        ("Connection: close", "ok", [true, false, false]),
+    ] {
+        for (end, is_complete) in ["0", "1", "trap"].into_iter().zip(is_complete) {
+            let program = bench.sample_with("listener", listening("serial"));
+            let written = Full::new(Bytes::from(format!("HTTP/1.1 200 OK\r\n{rest_of_head}\r\n\r\n{body}")));
+            let request = http::Request::post(format!("/last/{end}")).header("host", "a.test").body(written).unwrap();
+            let read = program.handle(request, request_context("last")).await.unwrap().into_body().collect().await;
+            assert_eq!(read.ok().map(|read| read.to_bytes()), is_complete.then(|| "ok".into()), "{rest_of_head} {body:?} {end}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stream_at_the_limit_of_its_connection_blocks_no_other() {
+    let bench = TestRuntime::new();
+    let config = ProgramConfig { listen: Some(Listen { port: 8080, protocol: Protocol::Http2 }), ..listening("http2") };
+    let program = bench.sample_with("listener", config);
+    let post = |body: &'static str| {
+        let request = http::Request::post("/").header("host", "a.test").body(Full::new(Bytes::from(body))).unwrap();
+        program.handle(request, request_context(body))
+    };
+    let held = join_all((0..5).map(|_| post("hold"))).await;
+    assert!(held.iter().all(Result::is_ok));
+    assert_eq!(post("never").await.err(), Some(SandboxError::Unprocessed));
+}
+
+#[tokio::test]
 async fn a_healthy_program_outlasts_requests_that_it_never_got_and_its_stray_bodies_reach_nobody() {
     for mode in MODES {
         let timeout = Duration::from_secs(600);

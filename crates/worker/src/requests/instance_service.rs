@@ -249,7 +249,12 @@ impl RequestHandler for Program {
             purpose: Purpose::Client,
         };
         let fail: fn(SandboxError) -> CallError = sandbox_error;
-        self.handle(request, call).map(move |answered| {
+        let answered = if self.may_refuse_requests() {
+            Box::pin(super::resend::until_processed(self, request, call)).left_future()
+        } else {
+            self.handle(request, call).right_future()
+        };
+        answered.map(move |answered| {
             let mut response = answered.map_err(sandbox_error)?;
             if let Some(input) = response.extensions_mut().remove::<WebSocketInput>() {
                 let stopping = input.stopping();

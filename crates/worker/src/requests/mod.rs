@@ -6,6 +6,7 @@ pub(crate) mod issuers;
 pub(crate) mod links;
 pub(crate) mod program_kind;
 pub(crate) mod rate_sharing;
+mod resend;
 pub(crate) mod routing_table;
 pub(crate) mod sandbox_engine;
 pub(crate) mod tls;

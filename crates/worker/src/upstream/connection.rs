@@ -191,10 +191,9 @@ impl SendError {
         Self { error: TargetError::new(Code::E0523, format!("invalid response: {}", chain(error))), delivery }
     }
 
-    /// h2 reports a server's GOAWAY only to the streams that the server has excluded.
     fn of_http2(error: &hyper::Error) -> Self {
         match error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()) {
-            Some(cause) if cause.is_remote() && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM)) => {
+            Some(_) if runtime::framing::is_unprocessed(error) => {
                 Self { error: TargetError::new(Code::E0523, "the target refused to process the request"), delivery: Delivery::Unprocessed }
             }
             Some(cause) if !cause.is_io() => Self::invalid(error, Delivery::Received),
