@@ -2,6 +2,7 @@
 //! table and reports. Jobs run as tasks beside it and come back as a [`Wake`]; it never answers a request itself.
 
 pub(crate) mod drains;
+mod file_times;
 mod jobs;
 pub mod listener_gate;
 pub(crate) mod readiness;
@@ -207,6 +208,8 @@ impl<E: Engine> RunningAgent<E> {
         let more = offered.more;
         let with_files = offered.apps.iter().flat_map(|app| &app.programs).filter(|program| !program.files.is_empty());
         let files: Vec<_> = with_files.map(|program| (ProgramKey::of(program), program.files.clone())).collect();
+        let known = offered.apps.iter().filter_map(|app| Some((self.state.apps().get(&app.app)?, app)));
+        let renewed: Vec<_> = known.flat_map(|(before, app)| file_times::taking_over(before, app)).collect();
         let checked = offered.apps.iter().flat_map(|app| &app.programs).filter(|program| self.checks.applies_to(program));
         let checked: Vec<_> = checked.map(ProgramKey::of).collect();
         let prepare: Vec<Digest> = offered.apps.iter().flat_map(|app| &app.prepare).copied().collect();
@@ -223,6 +226,10 @@ impl<E: Engine> RunningAgent<E> {
                 tracing::debug!(generation = %generation, whole, apps = apps.len(), "applied an assignment");
                 self.agent.jobs.engine.set_bookings(&self.state, &apps);
                 self.track_files(files, more);
+                for list in renewed {
+                    let files = self.agent.jobs.files.clone();
+                    tokio::task::spawn_blocking(move || files.renew_times(&list));
+                }
                 self.drains.update(&self.state);
                 self.apply_secrets(new_secrets, &apps);
                 checked.iter().for_each(|key| self.update_health_check(key));

@@ -10,6 +10,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
+    time::SystemTime,
 };
 
 use antidote::Mutex;
@@ -76,6 +77,15 @@ impl GuestFiles {
             tracing::warn!(path = %aside.display(), error = %error, "cannot remove a temporary directory");
         }
         laid_out
+    }
+
+    /// Gives the files of `list` the current time, if they are installed. Blocks.
+    pub fn renew_times(&self, list: &[AssignedFile]) {
+        let Some(directory) = self.directory(list).filter(|directory| directory.is_dir()) else { return };
+        let mut paths = list.iter().filter_map(|file| relative_path(&file.to));
+        if let Err(error) = paths.try_for_each(|path| fs::File::open(directory.join(path))?.set_modified(SystemTime::now())) {
+            tracing::warn!(path = %directory.display(), %error, "cannot renew the times of guest files");
+        }
     }
 
     /// Sets the lists that stay.

@@ -68,6 +68,31 @@ async fn releases_fail_no_request_and_a_program_that_does_not_serve_fails_its_de
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_the_program_has_refused_is_sent_again() {
+    let node = Node::start().await;
+    node.apply_with_permissions(&simple(&format!("{ONE_PROCESS}, env: {{MODE: http2}}")).replace("8080", "8080, protocol: http2"))
+        .expect(0);
+    for body in ["goaway", "refuse", "goaway", "plain"] {
+        let answer = send(&node, "POST", "/", body).await;
+        assert_eq!((answer.status, answer.body.as_str()), (200, body));
+    }
+    assert_eq!(send(&node, "POST", "/", "never").await.status, 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_are_newer_after_a_rollback_than_those_that_it_withdraws() {
+    let node = Node::start().await;
+    let time = || async { send(&node, "GET", "/time/page", "").await.body.parse::<u64>().unwrap() };
+    for text in ["first", "second"] {
+        node.write("page", text);
+        node.apply_with_permissions(&simple("files: [{from: ./page, to: /page}]").replace("rollout: {watch: 0s}, ", "")).expect(0);
+    }
+    let withdrawn = time().await;
+    node.run("rollout undo web").expect(0);
+    eventually("a later time", || async { (time().await > withdrawn).then_some(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_single_process_that_fails_its_requests_is_rolled_back() {
     let node = Node::start().await;
     let version = |env: &str| simple(&format!("{ONE_PROCESS}, env: {{{env}}}")).replace("rollout: {watch: 0s}, ", "");
