@@ -26,8 +26,8 @@ const SUGGESTIONS: [(&[&str], &str, &str); 12] = [
     ),
     (
         &["restart", "reload"],
-        "there is nothing to restart: a request gets a new sandbox",
-        "reused sandboxes (`reuse`) are replaced by a new revision: change `env` of the component and `shoal apply`",
+        "there is no restart command",
+        "a new revision replaces all sandboxes: change `env` of the component and `shoal apply`",
     ),
     (
         &["exec", "ssh", "shell", "attach"],
@@ -118,8 +118,8 @@ mod tests {
             ("shoal swarm init", "`shoal server`"),
             ("shoal apply -f app.yaml --dry-run", "shoal plan -f FILE"),
             ("shoal apply app.yaml --dry-run=client", "shoal plan -f FILE"),
-            ("shoal restart hello", "a request gets a new sandbox"),
-            ("shoal rollout restart hello", "a request gets a new sandbox"),
+            ("shoal restart hello", "a new revision replaces"),
+            ("shoal rollout restart hello", "a new revision replaces"),
             ("shoal secret restart", "unknown"),
             ("shoal frobnicate", "unknown"),
         ] {

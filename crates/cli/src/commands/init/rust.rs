@@ -144,19 +144,19 @@ mod tests {
         let package =
             |name: &str, dependencies: &str| format!("package = {{name = '{name}', edition = '2024'}}\ndependencies = {{{dependencies}}}");
         for (file, text) in [
-            ("Cargo.toml", "workspace = {resolver = '3', members = ['shop', 'shared', 'xtask']}".to_owned()),
-            ("shop/Cargo.toml", package("shop", "tonic = '0.14', shared.path = '../shared'")),
+            ("Cargo.toml", "workspace = {resolver = '3', members = ['shop', 'common', 'xtask']}".to_owned()),
+            ("shop/Cargo.toml", package("shop", "tonic = '0.14', common.path = '../common'")),
             ("shop/src/bin/client.rs", "connect(\"127.0.0.1:1\")".to_owned()),
             ("shop/src/bin/shop-server.rs", "Server::builder().add_service(shop)".to_owned()),
-            ("shared/Cargo.toml", package("shared", "")),
-            ("shared/src/lib.rs", "const ADDRESS: &str = \"[::1]:50051\";".to_owned()),
+            ("common/Cargo.toml", package("common", "")),
+            ("common/src/lib.rs", "const ADDRESS: &str = \"[::1]:50051\";".to_owned()),
             ("xtask/Cargo.toml", package("xtask", "")),
             ("xtask/src/main.rs", String::new()),
         ] {
             fs::create_dir_all(project.path().join(file).parent().unwrap()).unwrap();
             fs::write(project.path().join(file), text).unwrap();
         }
-        for (directory, entry, watched) in [("", "shop/src/bin/shop-server.rs", "*/"), ("shop", "src/bin/shop-server.rs", "../shared")] {
+        for (directory, entry, watched) in [("", "shop/src/bin/shop-server.rs", "*/"), ("shop", "src/bin/shop-server.rs", "../common")] {
             let directory = project.path().join(directory);
             let server = server(&directory, None).ok().unwrap();
             let component = load(&directory, Language::Rust, &server, &Storage::default()).remove(0);
