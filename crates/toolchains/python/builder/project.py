@@ -1,5 +1,6 @@
 """Reads the project: where its program starts, and which of its files belong into the component."""
 
+import ast
 import os
 import re
 import subprocess
@@ -10,7 +11,7 @@ import pathspec
 from encoding import decode, text_of
 from errors import BuildError
 
-NAMED = re.compile(r"(?P<module>[\w.-]+):(?P<name>[\w.]+(\(\))?)")
+NAMED = re.compile(r"(?P<module>[\w.-]+):(?P<name>[\w.]+(\(.*\))?)")
 
 patterns = pathspec.GitIgnoreSpec.from_lines
 
@@ -59,8 +60,22 @@ def entry_of(text: str) -> dict[str, Any]:
             raise BuildError(f"{path} cannot be imported; give it a name whose only dot is that of `.py`")
         root = next((parent for parent in file.parents if not (parent / "__init__.py").exists()), Path())
         module = ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
+    if "(" in name and not has_literal_arguments(name):
+        raise BuildError(f"the arguments in `{name}` must be literals, as in `make(debug=False)`; or assign the result to `app` in {file}")
     path_in_sandbox = [str(Path("/app", directory)) for directory in dict.fromkeys([root, *roots])]
     return {"module": module, "name": name or None, "file": f"/app/{file}", "path": path_in_sandbox}
+
+
+def has_literal_arguments(call: str) -> bool:
+    try:
+        parsed = ast.parse(call, mode="eval").body
+        if not isinstance(parsed, ast.Call) or "(" in ast.unparse(parsed.func):
+            return False
+        for value in [*parsed.args, *(option.value for option in parsed.keywords)]:
+            ast.literal_eval(value)
+    except (SyntaxError, TypeError, ValueError):
+        return False
+    return all(option.arg for option in parsed.keywords)
 
 
 def files_of(top: Path, target: Path) -> tuple[dict[str, bytes], dict[str, str]]:

@@ -17,8 +17,11 @@ from asyncio import CancelledError  # noqa: E402
 
 from shoal_sandbox import compiler, futures, program  # noqa: E402
 from shoal_sandbox.files.temporary import warn_of_kept_file  # noqa: E402
+from shoal_sandbox.net.listener import may_listen  # noqa: E402
 from shoal_sandbox.serve import django_safety  # noqa: E402
 from shoal_sandbox.serve.exchange import Exchange  # noqa: E402
+
+SCRIPT_IS_NOT_PRELOADED = "with `listen`, a file runs as a script; name its ASGI application, as in `main:app`, or remove `--preload`"
 
 
 def archive() -> memoryview:
@@ -26,14 +29,19 @@ def archive() -> memoryview:
 
 
 @functools.cache
+def entry() -> program.Entry:
+    return program.start(archive())
+
+
+@functools.cache
 def app() -> program.App:
-    return program.App(program.start(archive()))
+    return program.App(entry())
 
 
 class WitWorld(wit_world.WitWorld):
     def shoal_prepare(self) -> None:
         try:
-            reason = app().prepare()
+            reason = SCRIPT_IS_NOT_PRELOADED if may_listen() and not entry()["name"] else app().prepare()
         except BaseException as cause:
             program.end(cause)
         if reason:
@@ -67,6 +75,8 @@ class Run(exports.Run):
         if not archive():
             return compiler.compile_all()
         try:
-            program.run(program.start(archive()))
+            if may_listen() and entry()["name"]:
+                app().listen()
+            program.run(entry())
         except BaseException as cause:
             program.end(cause)

@@ -1,5 +1,6 @@
-"""Starts the program of the component: as the application of an App, or as the script of a Job."""
+"""Starts the program of the component: as the application of an App, or as the script of a Job or of an App with `listen`."""
 
+import ast
 import asyncio
 import atexit
 import functools
@@ -20,8 +21,9 @@ from wit_world.imports import exit as host
 from . import fork, preload, time_zone
 from .files import modules, volume
 from .files.tree import PROJECT, disk
+from .net.listener import Listener, may_listen
 from .patching import after_import, replace
-from .serve import asgi, django_safety, django_static, wsgi
+from .serve import asgi, django_safety, django_static, listening, wsgi
 from .serve.exchange import WAKE_METHOD, Exchange
 from .warmup import warm_up
 
@@ -35,7 +37,7 @@ LOADED_FIRST = frozenset([*sys.builtin_module_names, "__main__", "abc", "codecs"
 class Entry(TypedDict):
     module: str
     file: str
-    # An attribute of the module, with `()` if it makes the application.
+    # An attribute of the module, with literal arguments in parentheses if it makes the application.
     name: str | None
     # The directories of the project that are searched for modules.
     path: list[str]
@@ -61,6 +63,8 @@ def start(archive: memoryview) -> Entry:
     time_zone.tzset()
     # Packages extend the path, or install hooks, through `.pth` files. `site` would read them with the unchanged `_io`.
     replace(site, io=io)
+    if may_listen():
+        listening.install()
     site.addsitedir("/packages")
     return entry
 
@@ -82,13 +86,19 @@ def find(entry: Entry) -> Any:
     names = [entry["name"]] if entry["name"] else USUAL_NAMES
     for name in names:
         try:
-            found = functools.reduce(getattr, name.removesuffix("()").split("."), module)
+            found = functools.reduce(getattr, name.partition("(")[0].split("."), module)
         except AttributeError:
             continue
         if callable(found):
-            return found() if name.endswith("()") else found
+            return call(found, name) if "(" in name else found
     wanted = " or ".join(f"`{name}`" for name in names)
     raise LookupError(f"{entry['file']} has no {wanted} that can be called; name it, as in `shoal componentize {entry['module']}:api`")
+
+
+def call(function: Callable[..., Any], text: str) -> Any:
+    """The builder has checked that `text` is a call with literal arguments."""
+    parsed: Any = ast.parse(text, mode="eval").body
+    return function(*map(ast.literal_eval, parsed.args), **{option.arg: ast.literal_eval(option.value) for option in parsed.keywords})
 
 
 class App:
@@ -97,11 +107,16 @@ class App:
     def __init__(self, entry: Entry) -> None:
         self.loop = asyncio.new_event_loop()
         asyncio.set_event_loop(self.loop)
+        self.uvicorn = listening.Uvicorn() if may_listen() else None
         self.application = find(entry)
         django_safety.check_start()
         self.is_asgi = asgi.is_asgi(self.application)
         if os.environ.get("DJANGO_SERVE_STATIC", "").lower() in ("1", "true"):
             self.application = django_static.wrap(self.application, self.is_asgi)
+        if self.uvicorn:
+            if not self.is_asgi:
+                sys.exit(f"the application in {entry['file']} is not ASGI and starts no server; remove `listen` from the component")
+            self.uvicorn.load(self.application)
         self.is_suspended = False
 
     def prepare(self) -> str | None:
@@ -117,6 +132,13 @@ class App:
             fork.after_in_child()
         return asgi.Server(self.application, self.loop).call if self.is_asgi else self.call_wsgi
 
+    def listen(self) -> NoReturn:
+        assert self.uvicorn, "the component has `listen`"
+        if self.is_suspended:
+            fork.after_in_child()
+        self.uvicorn.serve(self.loop)
+        sys.exit()
+
     def call_wsgi(self, exchange: Exchange) -> None:
         if exchange.method == WAKE_METHOD:
             exchange.answer_wake()
@@ -125,11 +147,16 @@ class App:
 
 
 def run(entry: Entry) -> NoReturn:
-    if entry["name"]:
-        sys.exit(find({**entry, "name": entry["name"].removesuffix("()")})())
+    if name := entry["name"]:
+        sys.exit(find({**entry, "name": name if "(" in name else f"{name}()"}))
     if "." not in entry["module"] or os.path.isfile(f"{os.path.dirname(entry['file'])}/__init__.py"):
         sys.path.insert(1, os.path.dirname(entry["file"]))
     runpy._run_module_as_main(entry["module"])  # type: ignore[attr-defined]
+    # A file that only defines an application is served as without `listen`.
+    script = sys.modules["__main__"]
+    if may_listen() and not Listener.has_listened and any(hasattr(script, name.removesuffix("()")) for name in USUAL_NAMES):
+        sys.modules.setdefault(entry["module"], script)
+        App(entry).listen()
     sys.exit()
 
 

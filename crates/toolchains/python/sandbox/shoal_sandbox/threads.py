@@ -14,6 +14,7 @@ import sys
 import threading
 import time
 import types
+import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -27,6 +28,12 @@ from .refusals import UPSTREAM, refused
 
 # The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
 left_loops: list[Any] = []
+
+# With `listen`, a task may run this many pieces of work in a row. A request of FastAPI needs two for each dependency, and two more.
+WORK_IN_A_ROW_MAX = 16
+
+# The pieces of work that each task has handed over.
+work_counts = weakref.WeakKeyDictionary[asyncio.Task[Any], int]()
 
 
 def refuse_thread(*_: object, **__: object) -> NoReturn:
@@ -93,6 +100,29 @@ def run_in_executor(loop: Any, _: object, work: Callable[..., Any], *arguments: 
     future: asyncio.Future[Any] = loop.create_future()
     vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments), loop.time()))
     return future
+
+
+def run_in_executor_depth_first(loop: Any, executor: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
+    """A request finishes before the next begins. Otherwise all waiting requests would hold a connection or a transaction at once."""
+    future = run_in_executor(loop, executor, work, *arguments)
+    if task := asyncio.current_task(loop):
+        count = work_counts.get(task, 0)
+        work_counts[task] = count + 1
+        if count % WORK_IN_A_ROW_MAX:
+            loop._work.rotate()
+    return future
+
+
+class Waiters(deque[Any]):
+    """Of a `Condition`. They all wait on one stack, so only the last can go on, and it must be notified first."""
+
+    def append(self, waiter: Any) -> None:
+        self.appendleft(waiter)
+
+
+def adapt_to_concurrent_requests() -> None:
+    replace(asyncio.SelectorEventLoop, run_in_executor=run_in_executor_depth_first)
+    replace(threading, _deque=Waiters)
 
 
 def run_once(loop: Any) -> None:
@@ -269,6 +299,6 @@ def install() -> None:
     # Servers such as uvicorn import it, also where they do not run.
     processes = sys.modules["_multiprocessing"] = types.ModuleType("_multiprocessing")
     replace(processes, SemLock=ProcessLock, sem_unlink=refuse_process, flags={})
-    # Nothing wakes a loop from outside: there is neither another thread nor a signal.
+    # Nothing wakes a loop from outside: there is no other thread, and SIGTERM arrives through a listener.
     replace(asyncio.SelectorEventLoop, _make_self_pipe=lambda _: None, _close_self_pipe=lambda _: None, _write_to_self=lambda _: None)
     replace(asyncio.SelectorEventLoop, add_signal_handler=lambda *_: None, run_in_executor=run_in_executor, _run_once=run_once)

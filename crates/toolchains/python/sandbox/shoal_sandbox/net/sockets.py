@@ -9,11 +9,13 @@ from typing import Any, NoReturn
 from ..patching import replace
 from ..refusals import UPSTREAM, refused
 from .channels import Connection, channels, deadline_after, error, register, release
+from .listener import Listener, may_listen
 from .tcp import Tcp, resolve
 
 HOST_NAME = "localhost"
 SERVICES = {"http": 80, "https": 443, "smtp": 25, "submission": 587, "imaps": 993, "postgresql": 5432}
-CANNOT_LISTEN = f"Permission denied: a sandbox cannot bind or listen; serve from the WSGI or ASGI application, or {UPSTREAM}"
+CANNOT_LISTEN = "Permission denied: a sandbox cannot bind or listen; in an App, add `listen: {port: PORT}` to the component"
+NO_FREE_PORT = "Permission denied: a sandbox cannot bind port 0; bind the port in the variable PORT"
 
 # The C library lacks these names, and programs use them. `AF_UNIX` has the value of WASI, and the options have the values of Linux.
 CONSTANTS = {"AF_UNIX": 3, "SO_LINGER": 13, "SO_REUSEPORT": 15, "SO_BROADCAST": 0x106}
@@ -118,15 +120,35 @@ class Socket:
             sent = self._wait(True, deadline, flags).send(data)
         return sent
 
-    def bind(self, address: tuple[Any, ...]) -> NoReturn:
-        failure = error(errno.EACCES, CANNOT_LISTEN)
-        # Libraries such as urllib3 bind port 0 to detect IPv6.
-        raise refused(failure) if address[1] else failure
+    def bind(self, address: tuple[Any, ...]) -> None:
+        host, port = address[:2]
+        # Libraries such as urllib3 bind port 0 to detect IPv6, so this refusal is not logged.
+        if not port:
+            raise error(errno.EACCES, NO_FREE_PORT if may_listen() else CANNOT_LISTEN)
+        if not may_listen():
+            raise refused(error(errno.EACCES, CANNOT_LISTEN))
+        if not isinstance(connection := self._connection, Tcp) or connection.socket:
+            raise error(errno.EINVAL)
+        channels[self._descriptor] = Listener(getaddrinfo(host or None, port, self._family, flags=_socket.AI_PASSIVE)[0][4])
 
-    def listen(self, *_: object) -> NoReturn:
-        raise refused(error(errno.EACCES, CANNOT_LISTEN))
+    @property
+    def _listener(self) -> Listener:
+        if isinstance(listener := self._connection, Listener):
+            return listener
+        raise error(errno.EINVAL) if may_listen() else refused(error(errno.EACCES, CANNOT_LISTEN))
 
-    _accept = listen
+    def listen(self, *_: object) -> None:
+        self._listener.listen()
+
+    def _accept(self) -> tuple[int, tuple[Any, ...]]:
+        listener, deadline = self._listener, deadline_after(self._timeout)
+        while not (accepted := listener.accept()):
+            if self._timeout == 0:
+                raise error(errno.EAGAIN)
+            if listener.has_ended:
+                raise error(errno.EINVAL, "Invalid argument: the node has closed the port, to stop the program")
+            listener.wait(for_writing=False, deadline=deadline)
+        return register(accepted), accepted.remote
 
     def setsockopt(self, level: int, option: int, value: Any, length: int = 0) -> None:
         """The node sets TCP_NODELAY itself, and chooses the sizes of buffers and the times of probes."""
@@ -184,7 +206,12 @@ def getaddrinfo(
         raise _socket.gaierror(_socket.EAI_SERVICE, "Servname not supported for ai_socktype")
     number = SERVICES.get(service) or int(service)
     found: list[Any] = []
-    for address in resolve("127.0.0.1" if host is None else os.fsdecode(host), looks_up=not flags & _socket.AI_NUMERICHOST):
+    name = "127.0.0.1" if host is None else os.fsdecode(host)
+    # The address of a listener exists only in the sandbox, so it needs neither a lookup nor an `egress` rule.
+    if flags & _socket.AI_PASSIVE and (host is None or name == HOST_NAME):
+        any_address, loopback = ("::", "::1") if family == _socket.AF_INET6 else ("0.0.0.0", "127.0.0.1")
+        name = loopback if host else any_address
+    for address in resolve(name, looks_up=not flags & _socket.AI_NUMERICHOST):
         kind, place = (_socket.AF_INET6, (address, number, 0, 0)) if ":" in address else (_socket.AF_INET, (address, number))
         if family in (_socket.AF_UNSPEC, kind):
             found.append((kind, type or _socket.SOCK_STREAM, _socket.IPPROTO_TCP, "", place))

@@ -80,6 +80,10 @@ def socket_address(host: str, port: int) -> network.IpSocketAddress:
     return network.IpSocketAddress_Ipv6(network.Ipv6SocketAddress(port, 0, struct.unpack("!8H", packed), 0))
 
 
+def create_socket(host: str) -> tcp.TcpSocket:
+    return tcp_create_socket.create_tcp_socket(network.IpAddressFamily.IPV6 if ":" in host else network.IpAddressFamily.IPV4)
+
+
 def broken(cause: object) -> OSError:
     return error(errno.ECONNRESET if cause else errno.EPIPE)
 
@@ -99,7 +103,7 @@ class Tcp(Connection):
             raise error(errno.EISCONN if self.input else errno.EALREADY)
         self.peer = f"{host}:{port}"
         try:
-            self.socket = tcp_create_socket.create_tcp_socket(network.IpAddressFamily.IPV6 if ":" in host else network.IpAddressFamily.IPV4)
+            self.socket = create_socket(host)
             self.keep_alive(self.keeps_alive)
             self.socket.start_connect(the_network(), socket_address(host, port))
         except Err as failed:
@@ -183,3 +187,5 @@ class Tcp(Connection):
         self.linger()
         close_all(self.input, self.output)
         drop(self.connecting, self.socket)
+        # A selector that still has this connection must not poll its dropped stream.
+        self.has_ended = True

@@ -75,3 +75,31 @@ def check_each_handler(base: Any) -> None:
         standard(*arguments, **options)
 
     replace(base.BaseHandler, load_middleware=load_middleware)
+
+
+def check_in_handlers() -> None:
+    """With `listen`, a request goes from the program's own server to Django."""
+    after_import("django.core.handlers.asgi")(check_asgi_requests)
+    after_import("django.core.handlers.wsgi")(check_wsgi_requests)
+
+
+def check_asgi_requests(module: Any) -> None:
+    standard = module.ASGIHandler.handle
+
+    async def handle(handler: Any, scope: dict[str, Any], *arguments: Any) -> None:
+        headers = {name.decode("latin-1"): value for name, value in scope["headers"]}
+        check_request(headers.get("host", b"localhost").decode("latin-1"), headers.items())
+        await standard(handler, scope, *arguments)
+
+    replace(module.ASGIHandler, handle=handle)
+
+
+def check_wsgi_requests(module: Any) -> None:
+    standard = module.WSGIHandler.__call__
+
+    def call(handler: Any, environ: dict[str, Any], start_response: Any) -> Any:
+        names = (key.removeprefix("HTTP_").replace("_", "-").lower() for key in environ if key.startswith("HTTP_"))
+        check_request(environ.get("HTTP_HOST", "localhost"), ((name, b"") for name in names))
+        return standard(handler, environ, start_response)
+
+    replace(module.WSGIHandler, __call__=call)
