@@ -21,6 +21,7 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ONE_STREAM: [u8; 6] = [0, 3, 0, 0, 0, 1];
 const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
+const CANCEL: [u8; 4] = [0, 0, 0, 8];
 const STATUS_200: [u8; 1] = [0x88];
 
 pub async fn serve(address: &str) -> io::Result<()> {
@@ -54,6 +55,8 @@ fn respond(stream: u32, body: &[u8]) -> Vec<u8> {
     let head = frame(HEADERS, END_HEADERS, stream, &STATUS_200);
     match body {
         b"goaway" if is_refused() => frame(GOAWAY, 0, 0, &[stream.saturating_sub(2).to_be_bytes(), [0; 4]].concat()),
+        b"cancel" => frame(RST_STREAM, 0, stream, &CANCEL),
+        b"cancel late" => [head, frame(RST_STREAM, 0, stream, &CANCEL)].concat(),
         _ if body == b"never" || body == b"refuse" && is_refused() => frame(RST_STREAM, 0, stream, &REFUSED_STREAM),
         _ => [head, frame(DATA, if body == b"hold" { 0 } else { END_STREAM }, stream, body)].concat(),
     }

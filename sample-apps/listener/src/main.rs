@@ -9,7 +9,7 @@ use std::{
     process,
     sync::atomic::{AtomicU32, Ordering::Relaxed},
     thread,
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -96,7 +96,10 @@ async fn serve_connection(mut stream: wstd::net::TcpStream) -> io::Result<()> {
             let head = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept";
             stream.write_all(format!("{head}: {}\r\n\r\n", BASE64_STANDARD.encode(hash)).as_bytes()).await?;
             while let length @ 1.. = stream.read(&mut buffer).await? {
-                stream.write_all(&buffer[..length]).await?;
+                match request.action() {
+                    ("sink", _) if buffer[length - 1] != b'!' => compute(Duration::from_millis(5)),
+                    _ => stream.write_all(&buffer[..length]).await?,
+                }
             }
             break;
         }
@@ -132,6 +135,11 @@ fn respond(request: &Request, peer: &str) -> Vec<u8> {
     };
     let (status, body) = body.map_or_else(|error| (500, error.to_string().into()), |body| (200, body));
     [format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n", body.len()).into(), body].concat()
+}
+
+fn compute(duration: Duration) {
+    let begin = Instant::now();
+    while begin.elapsed() < duration {}
 }
 
 fn millis(time: SystemTime) -> String {

@@ -4,6 +4,7 @@
 //! requests. `reuse/process.rs` drives both sides, and `capabilities/sockets/memory.rs` has the guest's side.
 
 pub(crate) mod connections;
+pub(crate) mod grpc;
 pub(crate) mod limits;
 pub(crate) mod pipe;
 pub(crate) mod port;
@@ -11,3 +12,8 @@ pub(crate) mod request_head;
 mod uploads;
 pub(crate) mod wakers;
 pub(crate) mod websocket;
+
+/// Why the body of a guest's response has broken off.
+pub(crate) fn body_error(error: hyper::Error) -> wasmtime_wasi_http::Error {
+    wasmtime_wasi_http::Error::InternalError(Some(model::problem::chain(&error)))
+}

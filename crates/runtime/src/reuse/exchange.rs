@@ -8,7 +8,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use model::{problem::chain, upstream::Protocol};
 use tokio::{sync::oneshot, time::Instant};
-use wasmtime_wasi_http::{Error as HttpError, WasiBody};
+use wasmtime_wasi_http::WasiBody;
 
 use super::{
     pool::SharedRequest,
@@ -19,7 +19,9 @@ use crate::{
     framing,
     handler::GuestResponse,
     listen::{
+        body_error,
         connections::{Connections, Receipt, Stream, Way},
+        grpc::GrpcCall,
         port::Port,
         request_head,
         websocket::{self, Stopping, WebSocketSlot},
@@ -80,6 +82,7 @@ impl Exchange {
         }
         let Self { mut request, mut answer, mut place, protocol } = self;
         let is_head = request.method() == Method::HEAD;
+        let grpc = GrpcCall::of(&request).filter(|_| protocol == Protocol::Http2);
         Started::report(&request);
         request.extensions_mut().clear();
         // A stream that only receives is progress too.
@@ -90,7 +93,7 @@ impl Exchange {
         connections.spawn(async move {
             let socket = place.socket.take();
             let is_socket = socket.is_some();
-            let response = async { place.receive(response.await?, socket).await };
+            let response = async { place.receive(response.await, socket, grpc).await };
             // Dropping the request closes its connection or stream, so the program sees that its client has left.
             let received = match select(std::pin::pin!(response), std::pin::pin!(answer.closed())).await {
                 Either::Left((received, _)) => received,
@@ -121,9 +124,15 @@ impl Exchange {
 }
 
 impl Place {
-    async fn receive(&self, response: Response<Incoming>, socket: Option<WebSocketSlot>) -> hyper::Result<Response<WasiBody>> {
-        let Some(slot) = socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) else {
-            return Ok(from_guest(response));
+    async fn receive(
+        &self,
+        received: hyper::Result<Response<Incoming>>,
+        socket: Option<WebSocketSlot>,
+        grpc: Option<GrpcCall>,
+    ) -> hyper::Result<Response<WasiBody>> {
+        let (response, slot) = match (received, socket) {
+            (Ok(response), Some(slot)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => (response, slot),
+            (received, _) => return from_guest(received, grpc),
         };
         let closing = self.sandbox.closing.clone().unwrap_or_default();
         Box::pin(websocket::open(response, slot, Some(Arc::clone(&self.sandbox.meter)), Stopping([closing.clone(), closing]))).await
@@ -154,9 +163,15 @@ impl Drop for Place {
 }
 
 /// The version belongs to one hop. A client that got HTTP/1.0 could not tell a broken body from a complete one.
-pub(super) fn from_guest(mut response: Response<Incoming>) -> Response<WasiBody> {
+pub(super) fn from_guest(received: hyper::Result<Response<Incoming>>, grpc: Option<GrpcCall>) -> hyper::Result<Response<WasiBody>> {
+    let mut response = match (received, grpc) {
+        (Ok(response), Some(grpc)) => response.map(|body| grpc.body(body)),
+        (Ok(response), None) => response.map(|body| body.map_err(body_error).boxed_unsync()),
+        (Err(error), Some(grpc)) => grpc.response(error)?,
+        (Err(error), None) => return Err(error),
+    };
     *response.version_mut() = Version::HTTP_11;
-    response.map(|body| body.map_err(|error| HttpError::InternalError(Some(chain(&error)))).boxed_unsync())
+    Ok(response)
 }
 
 /// Why a connection has ended with `error` instead of a response.

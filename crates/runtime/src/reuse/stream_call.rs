@@ -34,6 +34,7 @@ use crate::{
     framing,
     limits::HEADER_BYTES_MAX,
     listen::{
+        grpc::GrpcCall,
         limits::STREAM_WINDOW_BYTES,
         pipe::{self, Writer},
         request_head,
@@ -81,11 +82,13 @@ pub(super) async fn handle(
     let failed = Arc::clone(&failure);
     let reader = StreamReader::new(call.map_err(move |error| io::Error::other(failed.get_or_init(|| error).clone())).into_data_stream());
     let answered = async {
-        let response = send(tokio::io::join(reader, writer), request, protocol).await?;
-        Ok(match slot.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-            Some(slot) => websocket::open(response, slot, None, stopping).await?,
-            None => from_guest(response),
-        })
+        let grpc = GrpcCall::of(&request);
+        match (send(tokio::io::join(reader, writer), request, protocol).await, slot) {
+            (Ok(response), Some(slot)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                websocket::open(response, slot, None, stopping).await
+            }
+            (received, _) => from_guest(received, grpc),
+        }
     };
     let error = match timeout_at(deadline.at, answered).await {
         Err(_) => return Err(program.timeout_error(deadline, &response_context.log())),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::join_all};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::{BodyExt as _, Empty, Full};
 use model::{
     Code,
     app::{Reuse, ReuseMode},
@@ -35,6 +35,13 @@ fn with_reuse(mut config: ProgramConfig, change: impl FnOnce(&mut Reuse)) -> Pro
 
 async fn text(program: &Arc<Program>, path: &str) -> String {
     fetch(program, path).await.unwrap().1
+}
+
+fn handshake(path: &str) -> http::Request<Empty<Bytes>> {
+    let mut request = get(path);
+    request.headers_mut().insert("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==".parse().unwrap());
+    request.extensions_mut().insert(WebSocketHandshake);
+    request
 }
 
 async fn until(condition: impl Fn() -> bool) {
@@ -151,6 +158,27 @@ async fn a_stream_at_the_limit_of_its_connection_blocks_no_other() {
 }
 
 #[tokio::test]
+async fn a_grpc_call_that_its_server_cancels_gets_a_status() {
+    let bench = TestRuntime::new();
+    let config = ProgramConfig { listen: Some(Listen { port: 8080, protocol: Protocol::Http2 }), ..listening("http2") };
+    let program = bench.sample_with("listener", config);
+    for (kind, header, expected) in
+        [("application/grpc", "grpc-timeout", Some("4")), ("application/grpc", "other", Some("1")), ("text/plain", "other", None)]
+    {
+        for body in ["cancel", "cancel late"] {
+            let request = http::Request::post("/").header("host", "a.test").header("content-type", kind).header(header, "1S");
+            let status = async {
+                let response = program.handle(request.body(Full::new(Bytes::from(body))).unwrap(), request_context("call")).await.ok()?;
+                let (head, body) = response.into_parts();
+                Some(body.collect().await.ok()?.trailers().unwrap_or(&head.headers)["grpc-status"].to_str().unwrap().to_owned())
+            };
+            assert_eq!(status.await.as_deref(), expected, "{kind} {header} {body}");
+            assert_eq!(bench.lines.of(LogSource::Host).is_empty(), expected.is_some());
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_healthy_program_outlasts_requests_that_it_never_got_and_its_stray_bodies_reach_nobody() {
     for mode in MODES {
         let timeout = Duration::from_secs(600);
@@ -247,12 +275,7 @@ async fn a_program_that_ignores_its_end_does_not_block_its_successor() {
 async fn websockets_pass_bytes_and_leave_room_for_pages() {
     let bench = TestRuntime::new();
     let program = bench.sample_with("listener", ProgramConfig { max_in_flight: 10, ..listening("concurrent") });
-    let open = || {
-        let mut request = get("/");
-        request.headers_mut().insert("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==".parse().unwrap());
-        request.extensions_mut().insert(WebSocketHandshake);
-        program.handle(request, request_context("socket"))
-    };
+    let open = || program.handle(handshake("/"), request_context("socket"));
     let mut sockets: Vec<_> = join_all((0..9).map(|_| open())).await.into_iter().map(Result::unwrap).collect();
     assert!(matches!(open().await, Err(SandboxError::Busy { .. })));
     assert_eq!(text(&program, "/").await, "1");
@@ -265,4 +288,29 @@ async fn websockets_pass_bytes_and_leave_room_for_pages() {
     let last = open().await.unwrap();
     program.retire();
     last.extensions().get::<WebSocketInput>().unwrap().stopping().await;
+}
+
+#[tokio::test]
+async fn a_socket_that_only_receives_keeps_its_cpu_time() {
+    let bench = TestRuntime::new();
+    let program = bench.sample_with("listener", ProgramConfig { cpu_time: Duration::from_millis(400), ..listening("concurrent") });
+    let mut socket = program.handle(handshake("/sink"), request_context("sink")).await.unwrap();
+    let mut input = socket.extensions().get::<WebSocketInput>().unwrap().clone();
+    // The program computes for 5 ms after each 4 KiB.
+    input.write_all(&[vec![0; 1 << 20], vec![b'!']].concat()).await.unwrap();
+    next(socket.body_mut()).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_does_not_read_its_socket_blocks_only_itself() {
+    let bench = TestRuntime::new();
+    let program = bench.sample_with("listener", listening("concurrent"));
+    let socket = program.handle(handshake("/"), request_context("deaf")).await.unwrap();
+    let mut input = socket.extensions().get::<WebSocketInput>().unwrap().clone();
+    let mut taken = 0;
+    for page in 1..=100 {
+        taken += input.write(&[0; 1 << 16]).now_or_never().map_or(0, Result::unwrap);
+        assert_eq!(text(&program, "/").await, page.to_string());
+    }
+    assert!((1..128 << 10).contains(&taken), "{taken}");
 }

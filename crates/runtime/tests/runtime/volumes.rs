@@ -330,3 +330,13 @@ async fn a_listening_program_answers_after_its_commit_and_commits_its_shutdown()
     assert_eq!(call(&successor, "GET", "/read/note", b"").await.unwrap().1, "text");
     assert_eq!(call(&successor, "GET", "/read/stopped", b"").await.unwrap().1, "stopped");
 }
+
+#[tokio::test]
+async fn a_listening_program_that_ignores_its_end_leaves_its_volume_before_requests_give_up() {
+    let (bench, bucket, queue_wait) = (TestRuntime::new(), Arc::<Bucket>::default(), std::time::Duration::from_secs(6));
+    let config = ProgramConfig { volume: bucket.attach(1).await, queue_wait, ..crate::listening::listening("stubborn") };
+    let program = bench.sample_with("listener", config);
+    assert_eq!(call(&program, "GET", "/", b"").await.unwrap().0, 200);
+    tokio::time::pause();
+    tokio::time::timeout(queue_wait, program.stop_instance(0)).await.expect("it is stopped in time");
+}

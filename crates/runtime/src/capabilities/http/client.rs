@@ -290,10 +290,9 @@ impl EgressClient {
     }
 }
 
-/// Whether `request` is gRPC without TLS. gRPC-Web is made for HTTP/1.1.
+/// Whether `request` is gRPC without TLS.
 fn needs_h2c<B>(request: &Request<B>) -> bool {
-    let subtype = request.headers().get(http::header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
-    subtype.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';'))) && request.uri().scheme_str() == Some("http")
+    crate::listen::grpc::GrpcCall::of(request).is_some() && request.uri().scheme_str() == Some("http")
 }
 
 fn check_header_size<B>(response: &Response<B>) -> Result<(), Error> {

@@ -220,3 +220,12 @@ async fn websockets_pass_the_guards_on_every_node_and_a_release_closes_them_with
     server.run("delete app/web --yes --detach").expect(0);
     expect_closed(sockets, 1012).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_websockets_are_load_for_the_autoscaler() {
+    let node = Node::start().await;
+    node.apply_with_permissions(&simple("scale: {min: 1, max: 2, target: {concurrency: 2}}")).expect(0);
+    let opened = futures_util::future::join_all([(); 6].map(|()| handshake(&node, "/", "A: b"))).await;
+    assert!(opened.iter().all(|(head, _)| head.starts_with("HTTP/1.1 101")));
+    node.until_says("get instances", "web/web.2").await;
+}
