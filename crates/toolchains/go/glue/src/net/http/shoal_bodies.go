@@ -6,6 +6,7 @@ import (
 	"io"
 	"runtime"
 	"sync"
+	"weak"
 )
 
 // A sandbox has few connections, so the collector looks for forgotten bodies after this many more are open.
@@ -22,6 +23,8 @@ type shoalBody struct {
 	ctx      context.Context
 	incoming *shoal.Incoming
 	trailer  Header
+	// With a strong pointer, the cycle would keep the finalizer from running.
+	response weak.Pointer[Response]
 	release  func()
 	reading  sync.Mutex
 	isClosed bool
@@ -65,14 +68,25 @@ func (b *shoalBody) Read(buffer []byte) (int, error) {
 		err = errReadOnClosedResBody
 	case err == shoal.ErrStopped:
 		err = context.Cause(b.ctx)
-	case err == io.EOF && b.trailer != nil:
-		for _, field := range b.incoming.Trailers {
-			b.trailer.Add(field.Name, field.Value)
-		}
-		b.trailer = nil
+	case err == io.EOF:
+		b.addTrailers()
 	}
 	b.release()
 	return count, err
+}
+
+// addTrailers also keeps those that the response has not announced, as gRPC sends them.
+func (b *shoalBody) addTrailers() {
+	if response := b.response.Value(); response != nil && b.trailer == nil && len(b.incoming.Trailers) > 0 {
+		b.trailer = Header{}
+		response.Trailer = b.trailer
+	}
+	if b.trailer != nil {
+		for _, field := range b.incoming.Trailers {
+			b.trailer.Add(field.Name, field.Value)
+		}
+	}
+	b.trailer, b.response = nil, weak.Pointer[Response]{}
 }
 
 func (b *shoalBody) Close() error {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"weak"
 )
 
 // shoalRoundTrip sends a request through the host. It returns ErrSkipAltProtocol for one that needs a connection of its own.
@@ -72,6 +73,9 @@ func (t *Transport) shoalChoose(request *Request) error {
 		return ErrSkipAltProtocol
 	}
 	if request.URL.Scheme == "https" && t.shoalHasOwnTLS() {
+		return ErrSkipAltProtocol
+	}
+	if request.URL.Scheme == "http" && t.Protocols != nil && t.Protocols.UnencryptedHTTP2() && !t.Protocols.HTTP1() {
 		return ErrSkipAltProtocol
 	}
 	if t.Proxy != nil {
@@ -215,6 +219,10 @@ func shoalDialError(err error, request *Request) error {
 func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) *Response {
 	response := &Response{Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: Header{}, ContentLength: -1, Request: request}
 	response.StatusCode, response.Status = received.Status, strconv.Itoa(received.Status)+" "+StatusText(received.Status)
+	// The host does not tell the version. It sends gRPC over HTTP/2, which clients check before they stream in both directions.
+	if kind, _, _ := strings.Cut(request.Header.Get("Content-Type"), "+"); kind == "application/grpc" {
+		response.Proto, response.ProtoMajor, response.ProtoMinor = "HTTP/2.0", 2, 0
+	}
 	for _, field := range received.Headers {
 		response.Header.Add(field.Name, field.Value)
 	}
@@ -230,10 +238,6 @@ func shoalResponse(request *Request, received *shoal.Response, body *shoalBody) 
 		return response
 	}
 	response.Trailer, _ = shoalAnnouncedTrailers(response.Header)
-	// gRPC does not announce its trailers. The body cannot create the map later: with a pointer to the response it would never be finalized.
-	if response.Trailer == nil && strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc") {
-		response.Trailer = Header{}
-	}
-	response.Body, body.trailer = body, response.Trailer
+	response.Body, body.trailer, body.response = body, response.Trailer, weak.Make(response)
 	return response
 }
