@@ -53,7 +53,8 @@ export class Headers extends Iterated<string> {
     const fields = new Map<string, string>();
     this[FIELDS] = fields;
     if (source === undefined) return;
-    if (source instanceof Headers) source[FIELDS].forEach(copyField, fields);
+    // Hono's adapter for Node.js has headers that only share the prototype.
+    if (source instanceof Headers && source[FIELDS]) source[FIELDS].forEach(copyField, fields);
     else if (Symbol.iterator in source) for (const pair of toPairs(source)) this.append(pair[0], pair[1]);
     else for (const name of Object.keys(source)) this.append(name, Reflect.get(source, name));
   }
