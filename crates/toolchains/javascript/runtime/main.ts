@@ -22,6 +22,7 @@ import { betterSqlite3 } from "./node/sqlite/better.ts";
 import { standardStreams, util } from "./node/util.ts";
 import { serveFetch } from "./web/serve.ts";
 import { webAssembly } from "./web/webassembly.ts";
+import { WebSocket } from "./web/websocket.ts";
 import "./intl/index.ts";
 
 type Handler = (exchange: Exchange) => void;
@@ -45,8 +46,8 @@ let hasStarted = false;
 /** The exports of the first file, once it has run. */
 let entry: Record<string, unknown> | undefined;
 
-tag({ CryptoKey, KeyObject });
-define(globalThis, { crypto: webcrypto, CryptoKey, PerformanceObserver: perfHooks.PerformanceObserver });
+tag({ CryptoKey, KeyObject, WebSocket });
+define(globalThis, { crypto: webcrypto, CryptoKey, PerformanceObserver: perfHooks.PerformanceObserver, WebSocket });
 // A program may replace `process.stdout.write`, to capture or to redact its output.
 const [toStdout, toStderr] = [standardStreams.stdout, standardStreams.stderr].map((stream, index) => ({
   write: (text: string) => (Object.hasOwn(stream, "write") ? stream.write(text) : printForRequest(index + 1, text)),

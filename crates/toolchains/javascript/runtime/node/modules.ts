@@ -34,6 +34,8 @@ import { zlib } from "./zlib.ts";
 
 const ALONE = `a sandbox has one thread and no processes; use a Job or a Queue, or ${UPSTREAM}`;
 
+const WITHOUT_HTTP2 = "use fetch or node:http; for gRPC, use Connect over fetch, or a component in Go or Rust";
+
 /** `module.constants.compileCacheStatus.DISABLED` */
 const COMPILE_CACHE_DISABLED = 3;
 
@@ -55,7 +57,7 @@ const ABSENT: Record<string, object> = {
   dgram: refusing("dgram", "createSocket"),
   domain: refusing("domain", "create"),
   http2: {
-    ...refusing("http2", "connect createServer createSecureServer Http2ServerRequest Http2ServerResponse", "use fetch or node:http"),
+    ...refusing("http2", "connect createServer createSecureServer Http2ServerRequest Http2ServerResponse", WITHOUT_HTTP2),
     constants: http2Constants,
   },
   inspector: refusing("inspector", "Session open"),

@@ -26,6 +26,17 @@ export class MessageEvent extends Event {
   }
 }
 
+export class CloseEvent extends Event {
+  readonly code: number;
+  readonly reason: string;
+  readonly wasClean: boolean;
+
+  constructor(type: string, options?: CloseEventInit) {
+    super(type, options);
+    [this.code, this.reason, this.wasClean] = [options?.code ?? 0, options?.reason ?? "", !!options?.wasClean];
+  }
+}
+
 export class AbortSignal extends EventTarget {
   aborted = false;
   reason: unknown;

@@ -8,7 +8,7 @@ import type { Source } from "../../core/pipes.ts";
 import { type Callback, coded, define, takeCallback, unsupported, warnOnce } from "../../core/support.ts";
 import { ignoreOptions, integer, requireOptionTypes, requireType } from "../arguments.ts";
 import { asBuffer } from "../buffer.ts";
-import { type Address, addressOf } from "../net.ts";
+import { type Address, addressOf, Socket } from "../net.ts";
 import { Connection, clientAddress } from "./connection.ts";
 import { headerBytes, IncomingMessage, RECEIVE } from "./incoming.ts";
 import { OutgoingMessage, requireUnsent, type Sink, setAll, setUnique, TRANSMIT } from "./outgoing.ts";
@@ -51,6 +51,7 @@ export class ServerResponse extends OutgoingMessage {
   req: IncomingMessage;
   [EXCHANGE]: Exchange | undefined;
   #sentStatus = 200;
+  #ownSocket: Socket | undefined;
 
   constructor(request: IncomingMessage) {
     super();
@@ -84,8 +85,16 @@ export class ServerResponse extends OutgoingMessage {
     if (done) process.nextTick(done);
   }
 
-  assignSocket(): never {
-    throw unsupported("`assignSocket` of a response", "use the response that the server passes");
+  /** Frameworks route the request of `upgrade` with a response of their own, which may refuse the handshake. */
+  assignSocket(socket: Socket): void {
+    if (!(socket instanceof Socket)) throw unsupported("`assignSocket` without a socket", "use the response that the server passes");
+    this.socket = Object(socket);
+    this.#ownSocket = socket.once("close", () => this.emit("close"));
+    this.emit("socket", socket);
+  }
+
+  detachSocket(): void {
+    this.#ownSocket = undefined;
   }
 
   /** A request that has outlived its client ends here. */
@@ -102,11 +111,20 @@ export class ServerResponse extends OutgoingMessage {
   override [TRANSMIT](headers: Pairs, whole: Input | undefined): Sink | undefined {
     const status = this.#sentStatus;
     const exchange = this[EXCHANGE];
+    if (this.#ownSocket) return respondOn(this.#ownSocket, `${this._header} ${this.statusMessage}`, headers, whole);
     if (!exchange) return super[TRANSMIT](headers, whole);
     if (!hasNoBody(status)) return exchange.respond(status, headers, exchange.head.method === "HEAD" ? "" : whole);
     const withoutLength = headers.filter(([name]) => name !== "content-length");
     return exchange.respond(status, withoutLength, "");
   }
+}
+
+/** The end of the connection is the end of the body. */
+function respondOn(socket: Socket, statusLine: string, headers: Pairs, whole: Input | undefined): Sink {
+  const fields = headers.filter(([name]) => name !== "connection" && name !== "transfer-encoding").map((pair) => pair.join(": "));
+  socket.write([statusLine, ...fields, "connection: close", "\r\n"].join("\r\n"), "latin1");
+  if (whole?.length) socket.write(whole);
+  return { write: (bytes, done) => void (bytes === undefined ? socket.end(done) : socket.write(bytes, done)) };
 }
 
 // By this, streams recognize a response.
