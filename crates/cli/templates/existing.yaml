@@ -9,4 +9,4 @@ spec:{rollout}
         command: {command}
         watch: {watch}
       {settings}
-      routes: [{{host: {name}.localhost}}]
+      routes: [{{host: {host}}}]

@@ -54,10 +54,23 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
 fn listen_protocol(sources: &[Source]) -> Option<Protocol> {
     let serves_http = ["ListenAndServe(", "http.Serve("].iter().any(|call| mentions(sources, call));
     // Of two servers only one gets requests, and that is the one for browsers.
-    if mentions(sources, "grpc.NewServer(") && !serves_http {
+    let serves_grpc = mentions(sources, "grpc.NewServer(");
+    if (serves_grpc && !serves_http) || ((serves_grpc || mounts_connect(sources)) && accepts_h2c(sources)) {
         return Some(Protocol::Http2);
     }
     WEBSOCKET_SERVERS.iter().any(|sign| mentions(sources, sign)).then_some(Protocol::Http1)
+}
+
+/// Finds a call such as `greetv1connect.NewGreetServiceHandler(`. The generated code of a mere client has such calls too.
+fn mounts_connect(sources: &[Source]) -> bool {
+    let written = sources.iter().filter(|source| !source.path.ends_with(".connect.go"));
+    written.flat_map(|source| project::code_lines(&source.text)).any(|(line, _)| line.contains("connect.New") && line.contains("Handler("))
+}
+
+/// A client sets its protocols with the same method as a server.
+fn accepts_h2c(sources: &[Source]) -> bool {
+    let sets_protocols = |file: &[Source]| mentions(file, "SetUnencryptedHTTP2(true)") && mentions(file, "http.Server{");
+    mentions(sources, "h2c.NewHandler(") || sources.chunks(1).any(sets_protocols)
 }
 
 /// `build.watch`. A usual output directory is a source if it has Go files.
@@ -120,6 +133,10 @@ mod tests {
             ("flag.Int(\"port\", 50051, \"\")\ngrpc.NewServer()", Some((50051, Protocol::Http2))),
             ("cmp.Or(os.Getenv(\"PORT\"), \":9\")\ngrpc.NewServer()", Some((8080, Protocol::Http2))),
             ("grpc.NewServer()\nhttp.ListenAndServe(\":3000\", gateway)", None),
+            ("grpc.NewServer()\nhttp.ListenAndServe(\":81\", h2c.NewHandler(both, nil))", Some((81, Protocol::Http2))),
+            ("aconnect.NewAHandler(a)\np.SetUnencryptedHTTP2(true)\nhttp.Server{Addr: \":81\"}", Some((81, Protocol::Http2))),
+            ("aconnect.NewAHandler(a)\nhttp.Server{Addr: \":81\"}", None),
+            ("aconnect.NewAClient(a)\np.SetUnencryptedHTTP2(true)\nhttp.Server{Addr: \":81\"}", None),
         ] {
             let project = tempfile::tempdir().unwrap();
             fs::write(project.path().join("main.go"), format!("package main\n{text}")).unwrap();

@@ -36,7 +36,14 @@ const SOURCES: [&str; 9] =
     ["*.[jt]s", "*.[cm][jt]s", "*.[jt]sx", "*.html", "*.vue", "package*.json", "tsconfig*.json", "*.lock", "*-lock.yaml"];
 
 /// Packages that accept WebSockets. With `ws` a program may be only a client, which `listen` does not harm.
-const WEBSOCKET_SERVERS: [&str; 5] = ["ws", "socket.io", "express-ws", "@nestjs/platform-socket.io", "@nestjs/platform-ws"];
+const WEBSOCKET_SERVERS: [&str; 7] =
+    ["ws", "socket.io", "express-ws", "@fastify/websocket", "@hono/node-ws", "@nestjs/platform-socket.io", "@nestjs/platform-ws"];
+
+/// The transports of the MCP SDK that keep an event stream for each session.
+const MCP_TRANSPORTS: [&str; 2] = ["StreamableHTTPServerTransport", "SSEServerTransport"];
+
+const MCP_HOST_HINT: &str =
+    "the MCP SDK accepts only the host `localhost`, so that is the route; list any other host in its `allowedHosts`";
 
 /// What follows such a text is a port. An option `port` may also belong to a database, so it is the last resort.
 const BEFORE_PORT: [&[&str]; 2] = [&[".listen(", ".listen({port:", "Server({port:", "Server(", "PORT="], &["port=", "port:"]];
@@ -72,11 +79,15 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let mut env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
     let takes_sockets = WEBSOCKET_SERVERS.iter().any(|name| package["dependencies"].get(name).is_some());
-    let in_sources = || if starter.is_some() { Some(USUAL_PORT) } else { port_in(&project::sources(directory, Language::Javascript)) };
+    let sources = project::sources(directory, Language::Javascript);
+    let in_sources = || if starter.is_some() { Some(USUAL_PORT) } else { port_in(&sources) };
+    let host = accepts_only_localhost(&sources).then_some("localhost");
     let (listen, hint) = if takes_sockets { port::listen(Protocol::Http1, &mut env, in_sources()) } else { (None, None) };
     Ok(Server {
         listen,
-        hint,
+        has_event_streams: MCP_TRANSPORTS.iter().any(|name| mentions(&sources, name)),
+        host,
+        hint: hint.or_else(|| host.map(|_| MCP_HOST_HINT.to_owned())),
         command,
         watch: project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
         resources: Some(Resources {
@@ -87,6 +98,12 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
         env,
         args,
     })
+}
+
+/// The MCP SDK has this default against DNS rebinding.
+fn accepts_only_localhost(sources: &[project::Source]) -> bool {
+    let mentions_any = |texts: [&str; 2]| texts.iter().any(|text| mentions(sources, text));
+    mentions_any(["createMcpExpressApp(", "localhostHostValidation("]) && !mentions_any(["allowedHosts", "0.0.0.0"])
 }
 
 fn port_in(sources: &[project::Source]) -> Option<u16> {
@@ -259,6 +276,19 @@ mod tests {
             fs::write(project.path().join("server.js"), text).unwrap();
             let server = server(project.path(), Some("server.js".to_owned()), &Form::OneProcess).unwrap();
             assert_eq!((server.listen.map(|listen| listen.port), server.hint), (expected, None), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_mcp_server_gets_a_host_that_it_accepts() {
+        for (app, host) in
+            [("createMcpExpressApp()", Some("localhost")), ("createMcpExpressApp({allowedHosts})", None), ("express()", None)]
+        {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("package.json"), "{}").unwrap();
+            fs::write(project.path().join("server.js"), format!("{app}.listen(3000);\nnew StreamableHTTPServerTransport()")).unwrap();
+            let server = server(project.path(), None, &Form::OneProcess).unwrap();
+            assert_eq!((server.host, server.has_event_streams), (host, true), "{app}");
         }
     }
 

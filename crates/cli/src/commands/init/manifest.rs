@@ -16,6 +16,10 @@ pub struct Server {
     /// `build.watch`.
     pub watch: Value,
     pub listen: Option<Listen>,
+    /// Each client keeps an event stream open.
+    pub has_event_streams: bool,
+    /// The only host that the program accepts.
+    pub host: Option<&'static str>,
     pub resources: Option<Resources>,
     /// The directories of the project that the program reads at run time. None if the build packs them.
     pub directories: Option<Vec<String>>,
@@ -60,6 +64,7 @@ impl Manifest<'_> {
             rollout = self.form.rollout(),
             command = json!(server.command),
             watch = server.watch,
+            host = server.host.map_or_else(|| format!("{name}.localhost"), str::to_owned),
             settings = self.settings().join("\n      "),
         );
         let Some(volume) = self.volume() else { return text };
@@ -84,9 +89,10 @@ impl Manifest<'_> {
             lines.push("# The port of the program, which it also gets as PORT. gRPC needs `http2`.".to_owned());
             lines.push(format!("listen: {{port: {port}, protocol: {}}}", json!(protocol).as_str().expect("it is a word")));
         }
-        lines.extend(self.form.settings(self.language, server.listen.is_some()));
+        let has_long_requests = server.listen.is_some() || server.has_event_streams;
+        lines.extend(self.form.settings(self.language, has_long_requests));
         // Each open socket is in flight. The autoscaler aims at a share of the limit, so a high one would keep it from scaling.
-        let in_flight = (server.listen.is_some() && !matches!(self.form, Form::Stateless(_))).then_some("maxInFlight: 1000");
+        let in_flight = (has_long_requests && !matches!(self.form, Form::Stateless(_))).then_some("maxInFlight: 1000");
         let limits: Vec<_> = server.resources.iter().map(|resources| resources.limits.as_str()).chain(in_flight).collect();
         lines.extend(server.resources.iter().map(|resources| format!("# {}", resources.comment)));
         lines.extend((!limits.is_empty()).then(|| format!("resources: {{{}}}", limits.join(", "))));
