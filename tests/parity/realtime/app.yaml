@@ -2,7 +2,7 @@ apiVersion: shoal.dev/v1
 kind: App
 metadata: {name: realtime}
 spec:
-  vars: {gateway: {}, release: {}}
+  vars: {port: {}, release: {}}
   components:
     web:
       source: ./app.wasm
@@ -11,5 +11,6 @@ spec:
       reuse: {mode: concurrent, sandboxes: 1, maxConcurrent: 10, maxRequests: 0, keepRunning: true}
       scale: {replicas: 1}
       resources: {memory: 192Mi, cpuTime: 1m, timeout: 2m, queue: {wait: 1m}}
-      env: {PEER: "${var.gateway}", RELEASE: "${var.release}"}
-      egress: {allow: ["tcp://${var.gateway}"]}
+      files: [{from: ./node_modules/socket.io/client-dist, to: /app/node_modules/socket.io/client-dist}]
+      env: {PEER: "127.0.0.1:${var.port}", RELEASE: "${var.release}"}
+      egress: {allow: ["tcp://127.0.0.1:${var.port}"]}

@@ -1,9 +1,10 @@
 // `ws` and Socket.IO as servers, which broadcast each message, and as clients of the address in PEER.
 import { once } from "node:events";
-import { createServer } from "node:http";
+import { createServer, ServerResponse } from "node:http";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
 import { WebSocket, WebSocketServer } from "ws";
+import { globalProbes, serveFrames } from "./global.ts";
 
 const headers = { host: "realtime.localhost" };
 
@@ -17,10 +18,21 @@ async function relay(text) {
   return `${message.length > 100 ? message.length : message} ${code}`;
 }
 
+const PAGE = `<!doctype html><link rel="icon" href="data:,"><body><script src="/socket.io/socket.io.js"></script><script>
+  const sockets = [io({ transports: ["websocket"], forceNew: true }), io({ forceNew: true })];
+  for (const socket of sockets) socket.on("announcement", (text) => document.body.append(text + ";"));
+</script>`;
+
+const refusal = async (path) => (await once(new WebSocket(`ws://${process.env.PEER}${path}`, { headers }), "error"))[0].message;
+
 const probes = {
+  ...globalProbes,
+  "/page": async () => PAGE,
+  "/announce": async () => `${rooms.emit("announcement", "news")}`,
+  "/assigned": () => refusal("/routed"),
   "/relay": () => relay("news"),
   "/large": () => relay("x".repeat(1 << 20)),
-  "/refused": async () => (await once(new WebSocket(`ws://${process.env.PEER}/private`, { headers }), "error"))[0].message,
+  "/refused": () => refusal("/private"),
   "/socket-io": async () => {
     const socket = io(`ws://${process.env.PEER}`, { transports: ["websocket"], extraHeaders: headers });
     const answer = await socket.timeout(60_000).emitWithAck("greet", "ada");
@@ -29,11 +41,20 @@ const probes = {
   },
 };
 
-const server = createServer(async (request, response) => response.end(await probes[request.url]?.().catch(String)));
+const server = createServer(async (request, response) =>
+  response.setHeader("content-type", "text/html").end(await probes[request.url]?.().catch(String)),
+);
 const chat = new WebSocketServer({ noServer: true });
 server.on("upgrade", (request, socket, head) => {
   if (request.url === "/chat") chat.handleUpgrade(request, socket, head, (client) => chat.emit("connection", client));
   if (request.url === "/private") socket.end("HTTP/1.1 401 Unauthorized\r\n\r\n");
+  if (request.url === "/frames") serveFrames(request, socket, head);
+  if (request.url === "/routed") {
+    // As @fastify/websocket refuses a handshake.
+    const response = new ServerResponse(request);
+    response.assignSocket(socket);
+    response.writeHead(403).end("forbidden");
+  }
 });
 chat.on("connection", (client) => {
   client.on("message", (message) => {
@@ -41,7 +62,7 @@ chat.on("connection", (client) => {
   });
   client.on("close", (code) => console.log(`a socket has closed with ${code}`));
 });
-new Server(server).on("connection", (socket) =>
+const rooms = new Server(server).on("connection", (socket) =>
   socket.on("greet", (name, done) => done(`hello ${name} over ${socket.conn.transport.name}`)),
 );
 server.listen(3000);

@@ -40,6 +40,7 @@ pub fn router() -> anyhow::Result<Router> {
         .route("/sqlite", get(count_in_sqlite))
         .route("/fetch", get(fetch))
         .route("/grpc", get(grpc))
+        .route("/grpc/report", get(grpc_report))
         .with_state(pools))
 }
 
@@ -106,6 +107,10 @@ async fn grpc(RawQuery(url): RawQuery) -> Answer {
     let checked = client.check(HealthCheckRequest::default()).await?.into_inner();
     let watched = client.watch(HealthCheckRequest::default()).await?.into_inner().message().await?;
     Ok(format!("{:?} {:?}", checked.status(), watched.map(|message| message.status())))
+}
+
+async fn grpc_report(RawQuery(url): RawQuery) -> Answer {
+    Ok(crate::grpc::report(url.unwrap_or_default()).await?)
 }
 
 impl<E: Into<anyhow::Error>> From<E> for Failure {

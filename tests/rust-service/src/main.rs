@@ -1,6 +1,7 @@
 //! A service that uses the usual crates as their manuals do. Each route exercises one of them.
 
 mod clients;
+mod grpc;
 
 use std::{env, net::SocketAddr, time::Duration};
 
@@ -64,5 +65,6 @@ async fn serve_grpc(address: SocketAddr) -> Result<()> {
     let (_reporter, health) = tonic_health::server::health_reporter();
     let mut terminate = signal(SignalKind::terminate())?;
     let terminated = async { terminate.recv().await.unwrap_or_default() };
-    Ok(tonic::transport::Server::builder().add_service(health).serve_with_shutdown(address, terminated).await?)
+    let routes = tonic::service::Routes::from(grpc::service()).add_service(health);
+    Ok(tonic::transport::Server::builder().add_routes(routes).serve_with_shutdown(address, terminated).await?)
 }

@@ -46,7 +46,7 @@ fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
     Some(project)
 }
 
-fn build(project: &Path, program: &Path, words: &str) {
+pub fn build(project: &Path, program: &Path, words: &str) {
     let mut command = Command::new(program);
     command.envs([("GO111MODULE", "off"), ("GOPATH", DEBIAN_PACKAGES), ("CGO_ENABLED", "0"), ("SECRET", BUILD_SECRET)]);
     run(command.args(words.split(' ')).current_dir(project)).expect(0);
@@ -100,26 +100,27 @@ async fn the_same_sources_answer_alike_natively_and_on_shoal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn gorilla_and_grpc_work_as_servers_and_as_clients() {
-    let Some(_) = project_with(&[]) else { return };
-    if !["github.com/gorilla/websocket", "google.golang.org/grpc"]
-        .iter()
-        .all(|name| Path::new(DEBIAN_PACKAGES).join("src").join(name).exists())
-    {
-        return test_support::skip("on Debian: apt-get install golang-github-gorilla-websocket-dev golang-google-grpc-dev");
+async fn gorilla_and_coders_websocket_work_as_servers_and_as_clients() {
+    if !has_packages(&["github.com/gorilla/websocket", "nhooyr.io/websocket"]) {
+        return;
     }
     let (project, _turn) = parity::copy_of("tests/parity/go");
-    for name in ["chat", "rpc"] {
-        build(&project, &binary(), &format!("componentize ./cmd/{name}"));
-        fs::rename(project.join("app.wasm"), project.join(format!("{name}.wasm"))).unwrap();
-    }
+    build(&project, &binary(), "componentize ./cmd/chat --to chat.wasm");
     let node = parity::node_with_code("go-listen").await;
     realtime::release(&node, &project.join("listen.yaml"), "first");
     parity::keep_code(&node, "go-listen");
 
-    let called = raw::get(&node.http, "client.localhost", "/").await.unwrap();
-    assert_eq!(called.body, "SERVING <nil> [ada] NotFound SERVING", "{}", node.run("logs sockets").out);
+    realtime::check_broadcast(&node, "sockets", "localhost", "/coder").await;
     realtime::check_chat(&node, "sockets", "chat.localhost", &project.join("listen.yaml")).await;
+}
+
+/// Skips the test without Go, or without these packages from Debian.
+pub fn has_packages(names: &[&str]) -> bool {
+    let missing = names.iter().find(|name| !Path::new(DEBIAN_PACKAGES).join("src").join(name).exists());
+    if let Some(name) = missing {
+        test_support::skip(format!("there is no {name}; CONTRIBUTING.md lists the packages of Debian"));
+    }
+    missing.is_none() && project_with(&[]).is_some()
 }
 
 /// The same component ends as a process would, and within its limits.

@@ -27,8 +27,13 @@ pub fn cache_directory() -> PathBuf {
 /// A node with the code of earlier runs: a debug build compiles an engine, or a program in Go, for minutes.
 pub async fn node_with_code(language: &str) -> Node {
     let node = Node::start().await;
-    add_code(&cache_directory().join("code").join(language), &node.data().join("code"));
+    supply_code(&node, language);
     node
+}
+
+/// Gives a running node the code of earlier runs.
+pub fn supply_code(node: &Node, language: &str) {
+    add_code(&cache_directory().join("code").join(language), &node.data().join("code"));
 }
 
 /// For the next [`node_with_code`].

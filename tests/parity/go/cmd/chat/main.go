@@ -1,4 +1,5 @@
 // Sends each message to all sockets. /relay sends `news` through a socket to the address in PEER.
+// It uses gorilla's package, and coder.go adds the same routes with coder's.
 package main
 
 import (
@@ -61,5 +62,7 @@ func relay(w http.ResponseWriter, r *http.Request) {
 func main() {
 	http.HandleFunc("/chat", chat)
 	http.HandleFunc("/relay", relay)
+	http.HandleFunc("/coder/chat", coderChat)
+	http.HandleFunc("/coder/relay", coderRelay)
 	log.Fatal(http.ListenAndServe(":3000", nil))
 }
