@@ -34,8 +34,8 @@ impl Form {
     }
 
     /// One line that says what the form gives up.
-    pub fn summary(&self, language: Language) -> String {
-        let serial = if language == Language::Python { ", handles one request at a time," } else { "" };
+    pub fn summary(&self, language: Language, listens: bool) -> String {
+        let serial = if language == Language::Python && !listens { ", handles one request at a time," } else { "" };
         match self {
             Self::OneProcess => format!(
                 "the program runs as one long-lived process: it keeps its memory and timers{serial} and gives up scaling and preloading; \
@@ -54,8 +54,8 @@ impl Form {
     /// The `reuse` and `scale` lines of the component, with their comments.
     pub fn settings(&self, language: Language, listens: bool) -> Vec<String> {
         let (several, single) = match language {
-            Language::Python => ("mode: serial, sandboxes: 4", "mode: serial, sandboxes: 1"),
-            Language::Rust => ("sandboxes: 2, maxConcurrent: 50", "sandboxes: 1, maxConcurrent: 1000"),
+            Language::Python if !listens => ("mode: serial, sandboxes: 4", "mode: serial, sandboxes: 1"),
+            Language::Python | Language::Rust => ("sandboxes: 2, maxConcurrent: 50", "sandboxes: 1, maxConcurrent: 1000"),
             Language::Go | Language::Javascript if listens => {
                 ("mode: concurrent, sandboxes: 2, maxConcurrent: 50", "mode: concurrent, sandboxes: 1, maxConcurrent: 1000")
             }

@@ -11,6 +11,7 @@ mod manifest;
 mod port;
 mod project;
 mod python;
+mod python_server;
 mod rust;
 mod stored_files;
 mod verdict;
@@ -159,7 +160,7 @@ fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Ses
         Language::Rust => rust::server(directory, args.entry.clone()),
     }?;
     server.hint.iter().for_each(|hint| session.terminal.hint(hint));
-    session.terminal.hint(form.summary(language));
+    session.terminal.hint(form.summary(language, server.listen.is_some()));
     let omitted = dockerfile::environment(directory).omitted.join(", ");
     if !omitted.is_empty() {
         session.terminal.hint(format!(

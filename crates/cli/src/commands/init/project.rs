@@ -124,6 +124,24 @@ pub fn mentions(sources: &[Source], text: &str) -> bool {
     sources.iter().flat_map(|source| code_lines(&source.text)).any(|(line, _)| line.contains(text))
 }
 
+/// Whether `line` imports the package `name`, or a part of it.
+pub fn imports(line: &str, name: &str, language: Language) -> bool {
+    let quotes_name = || line.split(['"', '\'']).skip(1).step_by(2).any(|path| path == name || path.starts_with(&format!("{name}/")));
+    match language {
+        Language::Go => quotes_name(),
+        Language::Rust => line
+            .split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter))
+            .any(|path| path.split_once("::").is_some_and(|(first, _)| first == name.replace('-', "_"))),
+        Language::Javascript => {
+            ["from ", "import", "require("].iter().any(|word| line.contains(word)) && !line.starts_with("import type ") && quotes_name()
+        }
+        Language::Python => {
+            let modules = line.trim_start().strip_prefix("import ").or_else(|| line.trim_start().strip_prefix("from ")?.split(' ').next());
+            modules.is_some_and(|modules| modules.split(',').any(|module| module.trim().split(['.', ' ']).next() == Some(name)))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

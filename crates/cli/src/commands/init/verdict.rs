@@ -6,7 +6,8 @@ use toolchains::{Language, Unsupported};
 
 use super::{
     dependencies::{self, Dependency},
-    project::{self, Source},
+    project::{self, Source, imports},
+    python_server,
 };
 
 const NATIVE_ADDON: &str = "is a native addon, which no sandbox can load; use a package of pure JavaScript";
@@ -64,7 +65,8 @@ impl Verdict {
                 verdict.limits.push(format!("{place}{subject} {}", row.problem));
             }
         }
-        if language == Language::Python {
+        // An ASGI application gets `listen`, and then serves other requests during a stream.
+        if language == Language::Python && !python_server::has_asgi("", sources) {
             let place = first_place(sources, |line| EVENT_STREAM_SIGNS.iter().any(|sign| line.contains(sign)));
             let problem = "an event stream occupies a Python sandbox until it ends, so other requests can wait; see `shoal explain E0317`";
             verdict.limits.extend(place.map(|place| format!("{place}{problem}")));
@@ -88,24 +90,6 @@ fn first_place(sources: &[Source], matches: impl Fn(&str) -> bool) -> Option<Str
     })
 }
 
-/// Whether `line` imports the package `name`, or a part of it.
-pub fn imports(line: &str, name: &str, language: Language) -> bool {
-    let quotes_name = || line.split(['"', '\'']).skip(1).step_by(2).any(|path| path == name || path.starts_with(&format!("{name}/")));
-    match language {
-        Language::Go => quotes_name(),
-        Language::Rust => line
-            .split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter))
-            .any(|path| path.split_once("::").is_some_and(|(first, _)| first == name.replace('-', "_"))),
-        Language::Javascript => {
-            ["from ", "import", "require("].iter().any(|word| line.contains(word)) && !line.starts_with("import type ") && quotes_name()
-        }
-        Language::Python => {
-            let modules = line.trim_start().strip_prefix("import ").or_else(|| line.trim_start().strip_prefix("from ")?.split(' ').next());
-            modules.is_some_and(|modules| modules.split(',').any(|module| module.trim().split(['.', ' ']).next() == Some(name)))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -123,14 +107,14 @@ mod tests {
 
     #[test]
     fn a_javascript_package_counts_if_the_server_imports_it() {
-        let package = r#"{"dependencies": {"sharp": "1", "@fastify/websocket": "8", "fast": "1", "vite": "7", "bcrypt": "6"}, "devDependencies": {"next": "1"}}"#;
+        let package = r#"{"dependencies": {"sharp": "1", "@nestjs/observe": "8", "fast": "1", "vite": "7", "bcrypt": "6"}, "devDependencies": {"next": "1"}}"#;
         let lock = r#"{"packages": {"node_modules/fast": {"dependencies": {"nan": "2"}}, "node_modules/bcrypt": {"dependencies": {"nan": "2"}},
             "node_modules/vite": {"optionalDependencies": {"vite-linux": "1"}}, "node_modules/vite-linux": {"cpu": ["x64"]}}}"#;
         let with = |source| [("package.json", package), ("package-lock.json", lock), ("vite.config.ts", "import 'vite'"), ("a.ts", source)];
         check(&with("import bcrypt from 'bcrypt';\n// import 'sharp';\nimport type A from 'sharp';\nconst mode = 'fast';"), &[]);
         check(
-            &with("import ws from \"@fastify/websocket\";\nconst sharp = require('sharp');"),
-            &["a.ts:2: sharp is a native", "?a.ts:1: @fastify/websocket cannot"],
+            &with("import ob from \"@nestjs/observe\";\nconst sharp = require('sharp');"),
+            &["a.ts:2: sharp is a native", "?a.ts:1: @nestjs/observe sends"],
         );
         check(&with("import 'fast/a.js';\nimport('vite');"), &["a.ts:1: fast is a native", "a.ts:2: vite is a native"]);
         check(&[("package.json", "\u{feff}{\"dependencies\": {\"next\": \"16\"}}")], &["next has a server"]);
