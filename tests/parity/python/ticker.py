@@ -16,7 +16,7 @@ async def tick(database: asyncio.StreamWriter) -> None:
         database.write(KEY.encode())
 
 
-async def app(scope: Any, _: Any, send: Any) -> None:
+async def serve(scope: Any, _: Any, send: Any) -> None:
     global visits
     if scope["type"] == "http":
         visits += 1
@@ -30,3 +30,7 @@ async def app(scope: Any, _: Any, send: Any) -> None:
         return
     await send({"type": "lifespan.startup.complete"})
     await tick(database)
+
+
+# `shoal init` does not recognize this as ASGI, so the sandbox has no `listen`, and the node must wake it for its timers.
+app = serve

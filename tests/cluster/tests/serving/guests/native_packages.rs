@@ -8,12 +8,17 @@ use cluster_tests::{
     postgres::{PASSWORD, Postgres},
     raw,
 };
+use harness::websocket::Socket;
 use serde_json::{Value, json};
 
 use crate::guests::{
     databases::port,
     parity::{self, run, shoal},
-    python::{PARITY, has_tools, preloading, the_same_sources_answer_alike},
+    python::{
+        PARITY, has_tools,
+        listening::{Initialized, check_crowd},
+        preloading, the_same_sources_answer_alike,
+    },
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,6 +77,39 @@ async fn packages_compiled_from_source_answer_as_on_cpython() {
     program.a_query_ends_with_its_sandbox().await;
     program.deploy("keeps", "yes");
     node.until_says("logs keeps", "the top level keeps a connection to 127.0.0.1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds native packages"]
+async fn fastapi_and_mcp_servers_listen_with_the_manifest_of_init() {
+    if !has_tools() {
+        return;
+    }
+    let (clients, _turn) = parity::copy_of("tests/parity/mcp");
+    let install = "npm ci --silent && (test -x .venv/bin/pip || python3 -m venv .venv) && .venv/bin/pip install -qr tests/requirements.txt";
+    run(Command::new("sh").args(["-c", install]).current_dir(&clients)).expect(0);
+    let project = parity::directory_with(&[
+        ("requirements.txt", "mcp==2.4.1\nfastapi\nsqlalchemy\nuvicorn[standard]\n"),
+        ("mcp_server.py", include_str!("../../../../parity/python/native/mcp_server.py")),
+        ("main.py", include_str!("../../../../parity/python/native/concurrent_api.py")),
+    ]);
+    let node = parity::node_with_code("python").await;
+    let server = Initialized::new(&node, project.path(), "mcp_server.py --name counter");
+    server.apply(&[("routes: [", "routes: [{host: localhost}, ")]).expect(0);
+    parity::keep_code(&node, "python");
+    let url = format!("http://localhost:{}/mcp", port(&node.http));
+    let report =
+        |program: &Path, arguments: &[&str]| run(Command::new(program).args(arguments).arg(&url).current_dir(&clients)).expect(0).out;
+    let sessions = "add announce 1 2\nadd announce 10 20\n";
+    assert_eq!(report(Path::new("node"), &["tests/client.js"]), sessions);
+    let script = include_str!("../../../../parity/python/native/mcp_client.py");
+    assert_eq!(report(&clients.join(".venv/bin/python"), &["-c", script]), format!("{sessions}add announce 100 200\n"));
+    let below_localhost = raw::get(&node.http, "counter.localhost", "/mcp").await.unwrap();
+    assert!(below_localhost.body.contains("Missing session ID"), "{}", below_localhost.body);
+
+    Initialized::new(&node, project.path(), "--name api --stateless").apply(&[("sandboxes: 2", "sandboxes: 1")]).expect(0);
+    check_crowd(&node, "api").await;
+    Socket::open(&node.http, "api.localhost", "/process").unwrap().wait_for("preloaded: True").unwrap();
 }
 
 /// tests/parity/python/native/compiled.py.

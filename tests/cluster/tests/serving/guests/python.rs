@@ -1,6 +1,7 @@
 //! A program gives the answers that CPython gives, or an error that names the cause. The programs are in tests/parity/python.
 
 mod django;
+pub mod listening;
 pub mod preloading;
 
 use std::{
@@ -167,13 +168,14 @@ done, GREETING = [], os.environ['GREETING']
 async def note():
     await asyncio.sleep(0.01)
     done.append(1)
-async def api(scope, receive, send):
+async def api(scope, _, send):
     asyncio.create_task(note()) if scope['type'] == 'http' else None
     await send({'type': 'http.response.start', 'status': 200})
     await send({'type': 'http.response.body', 'body': f'{GREETING} {len(done)}'.encode()})
 ";
+    // Nothing tells `init` that this is ASGI, so the manifest has no `listen`.
     let project =
-        parity::directory_with(&[("Procfile", "web: GREETING=Moin uvicorn shop.api:api"), ("shop/api.py", server), ("main.py", "")]);
+        parity::directory_with(&[("Procfile", "web: GREETING=Moin gunicorn shop.api:api"), ("shop/api.py", server), ("main.py", "")]);
     shoal(project.path(), "init --name old").expect(0);
     run(node.command(&["apply", "--build", "--accept-permissions", "-f"]).arg(project.path().join("app.yaml"))).expect(0);
     // Several tasks can finish between two requests, so the count can skip a value.
