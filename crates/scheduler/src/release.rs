@@ -185,8 +185,12 @@ impl<'a> ReleasePlanner<'a> {
     }
 
     fn needs_standby(&self) -> bool {
-        let is_in_doubt = |(name, one): (&Name, &Evidence)| one.is_untested || is_starved(self.state, self.app, name, one);
-        self.app.standby().is_some() && self.can_wait() && self.evidence.iter().any(is_in_doubt)
+        let is_in_doubt = |(name, one): (&Name, &Evidence)| match self.falls_back {
+            true => self.can_wait() && (one.is_untested || is_starved(self.state, self.app, name, one)),
+            // Rare requests take long to fail three times.
+            false => one.is_stalled && one.new_total.failed > 0 && one.new_total.has_no_success(),
+        };
+        self.app.standby().is_some() && self.evidence.iter().any(is_in_doubt)
     }
 
     /// Then no request can decide a suspicion of `component`.

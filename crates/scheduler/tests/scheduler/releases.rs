@@ -60,8 +60,8 @@ pub fn steer(verb: &str, app: &str, flags: &[&str]) -> Change {
 }
 
 /// Deploys the app `web`, and plans until nothing is left to do.
-fn deploy_with_resources(cluster: &mut TestCluster, version: u8, resources: &str) {
-    let component = format!("{{source: '{}', resources: {{{resources}}}}}", Digest([version; 32]));
+fn deploy_with(cluster: &mut TestCluster, version: u8, fields: &str) {
+    let component = format!("{{source: '{}', {fields}}}", Digest([version; 32]));
     let text = format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: web}}\nspec: {{components: {{web: {component}}}}}\n");
     let documents = manifest::parse(&text, "app.yaml", &Default::default()).expect("a manifest");
     let [Document::App(app)] = documents.as_slice() else { panic!("one app") };
@@ -76,8 +76,8 @@ fn a_lasting_overload_rolls_back_only_a_revision_with_less_room() {
     {
         let (mut cluster, web) = (TestCluster::new(), "default/web/web".parse::<ComponentId>().expect("a component"));
         cluster.join("one", 1 << 30);
-        deploy_with_resources(&mut cluster, 1, "");
-        deploy_with_resources(&mut cluster, 2, resources);
+        deploy_with(&mut cluster, 1, "");
+        deploy_with(&mut cluster, 2, &format!("resources: {{{resources}}}"));
         let mut evidence = Evidence::default();
         (evidence.is_overloaded, evidence.stays_overloaded) = (true, stays_overloaded);
         cluster.observed.releases.evidence.insert(web.app.clone(), [(web.component, evidence)].into());
@@ -85,5 +85,26 @@ fn a_lasting_overload_rolls_back_only_a_revision_with_less_room() {
         cluster.settle();
         let app = cluster.state.app(&web.app).expect("the app exists");
         assert_eq!((app.serving, app.standby().is_some()), (Some(RevisionNumber(serving)), is_watched), "{resources} {stays_overloaded}");
+    }
+}
+
+#[test]
+fn a_lone_revision_that_has_only_hung_stays_watched() {
+    for (answered, failed, is_watched) in [(2, 2, true), (2, 1, false), (0, 0, false)] {
+        let (mut cluster, web) = (TestCluster::new(), "default/web/web".parse::<ComponentId>().expect("a component"));
+        cluster.join("one", 1 << 30);
+        for version in [1, 2] {
+            deploy_with(
+                &mut cluster,
+                version,
+                "scale: {replicas: 1}, reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}",
+            );
+        }
+        let mut evidence = Evidence::default();
+        (evidence.is_stalled, evidence.new_total) = (true, model::gate::Tally { answered, failed });
+        cluster.observed.releases.evidence.insert(web.app.clone(), [(web.component, evidence)].into());
+        cluster.now.0 += 600_000;
+        cluster.settle();
+        assert_eq!(cluster.state.app(&web.app).expect("the app exists").standby().is_some(), is_watched, "{answered} {failed}");
     }
 }
