@@ -31,6 +31,7 @@ use crate::{
         port::Port,
         wakers::Wakers,
     },
+    logs::SandboxLog,
     program::Program,
     request::Purpose,
     sandbox::Sandbox,
@@ -380,6 +381,11 @@ impl Program {
     pub fn may_refuse_requests(&self) -> bool {
         let policy = &self.reuse.policy;
         !policy.takes_streams && policy.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2)
+    }
+
+    /// Logs that a request fails with [`SandboxError::Unprocessed`] for good.
+    pub fn log_refusal(&self, request_id: Arc<str>) {
+        SandboxLog::new(self.log(), Some(request_id)).log_failure(&SandboxError::Unprocessed.to_string(), "");
     }
 
     /// Lets the sandboxes of an instance with `listen` run their shutdown code, and waits until they have ended.

@@ -18,8 +18,11 @@ pub(super) async fn until_processed(
     let mut resends = 0;
     loop {
         let answered = program.handle(Request::from_parts(head.clone(), body), of_attempt(&context)).await;
-        let is_repeated = matches!(answered, Err(SandboxError::Unprocessed)) && resends < RESENDS_MAX;
-        let Some(rewound) = is_repeated.then(|| replay.rewind()).flatten() else {
+        let is_refused = matches!(answered, Err(SandboxError::Unprocessed));
+        let Some(rewound) = (is_refused && resends < RESENDS_MAX).then(|| replay.rewind()).flatten() else {
+            if is_refused {
+                program.log_refusal(context.request_id);
+            }
             replay.discard_buffer();
             return answered;
         };

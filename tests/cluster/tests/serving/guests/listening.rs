@@ -77,6 +77,7 @@ async fn a_request_that_the_program_has_refused_is_sent_again() {
         assert_eq!((answer.status, answer.body.as_str()), (200, body));
     }
     assert_eq!(send(&node, "POST", "/", "never").await.status, 500);
+    node.until_says("logs web", "refused to process").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
