@@ -30,7 +30,9 @@ const UPGRADE_HELP: &str = concat!("install shoal ", env!("CARGO_PKG_VERSION"), 
 pub fn unsupported_app(state: &State, freeze: impl FnOnce() -> Frozen) -> Option<Problem> {
     state.node_below(SCHEMA)?;
     let frozen = freeze();
-    FEATURES.iter().filter(|feature| (feature.is_used)(&frozen)).find_map(|feature| {
+    // A node that gets no instances holds nothing up.
+    let oldest = oldest_node_schema(state);
+    FEATURES.iter().filter(|feature| feature.schema > oldest && (feature.is_used)(&frozen)).find_map(|feature| {
         let node = state.node_below(feature.schema)?;
         let message = format!("{} needs every node to be new enough, and {} runs shoal {}", feature.name, node.name, node.release);
         let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
@@ -122,8 +124,11 @@ mod tests {
 
     #[test]
     fn a_feature_waits_for_the_last_node() {
+        let listen = "listen: {port: 80}";
         let lone = "scale: {replicas: 1}, reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}";
-        for (fields, schema, is_refused) in [(lone, OLDEST_PEER_SCHEMA, true), (lone, SCHEMA, false), ("", OLDEST_PEER_SCHEMA, false)] {
+        for (fields, schema, is_refused) in
+            [(listen, OLDEST_PEER_SCHEMA, true), (lone, OLDEST_PEER_SCHEMA, true), (lone, SCHEMA, false), ("", OLDEST_PEER_SCHEMA, false)]
+        {
             let mut state = fixture::founded_with(SCHEMA);
             fixture::join(&mut state, fixture::worker("two", 3, schema));
             let problem = unsupported_app(&state, || deploy(fields).frozen);
@@ -145,7 +150,7 @@ mod tests {
         let two = state.node_named("two").expect("it has joined");
         assert_eq!(unsupported_gateway(&state, two), None);
         assert!(unsupported_gateway(&state, &NodeRecord { schema: OLDEST_PEER_SCHEMA - 1, ..two.clone() }).is_some());
-        assert!(unsupported_app(&state, || deploy("listen: {port: 81}").frozen).is_some());
+        assert_eq!(unsupported_app(&state, || deploy("listen: {port: 81}").frozen), None);
     }
 
     #[test]
