@@ -68,25 +68,13 @@ impl WatchList {
     /// The files at or below [`Self::expand`]. No exclusion applies to what a program embeds.
     pub(super) fn files(&self) -> BTreeMap<PathBuf, Metadata> {
         let mut files = self.walk(self.named());
-        files.extend(Self::default().walk(embedded_by(&files).collect()));
+        files.extend(walk(embedded_by(&files).collect(), |_| true));
         files
     }
 
     /// The files at or below the paths in `open`, without hidden and generated files, and without the excluded ones.
-    pub(super) fn walk(&self, mut open: Vec<PathBuf>) -> BTreeMap<PathBuf, Metadata> {
-        let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
-        for _ in 0..ENTRIES_MAX {
-            let Some(path) = open.pop() else { break };
-            let Ok(metadata) = path.metadata() else { continue };
-            if metadata.is_file() {
-                found.insert(path, metadata);
-            } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
-                let entries = fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path());
-                // In order, so that the limit and the links always leave out the same files.
-                open.extend(entries.filter(|path| may_be_source(path) && !self.excludes(path)).collect::<BTreeSet<_>>());
-            }
-        }
-        found
+    pub(super) fn walk(&self, open: Vec<PathBuf>) -> BTreeMap<PathBuf, Metadata> {
+        walk(open, |path| may_be_source(path) && !self.excludes(path))
     }
 
     fn named(&self) -> Vec<PathBuf> {
@@ -103,6 +91,23 @@ impl WatchList {
         self.excluded.iter().any(|excluded| path.starts_with(excluded))
             || self.excluded_patterns.iter().any(|(directory, pattern)| is_at_or_below_match(path, directory, pattern))
     }
+}
+
+/// The files at or below the paths in `open`, through the entries for which `is_followed` holds.
+fn walk(mut open: Vec<PathBuf>, is_followed: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Metadata> {
+    let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
+    for _ in 0..ENTRIES_MAX {
+        let Some(path) = open.pop() else { break };
+        let Ok(metadata) = path.metadata() else { continue };
+        if metadata.is_file() {
+            found.insert(path, metadata);
+        } else if metadata.is_dir() && path.canonicalize().is_ok_and(|real| visited.insert(real)) {
+            let entries = fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path());
+            // In order, so that the limit and the links always leave out the same files.
+            open.extend(entries.filter(|path| is_followed(path)).collect::<BTreeSet<_>>());
+        }
+    }
+    found
 }
 
 /// The directory before the first wildcard, and the rest. None without a wildcard.
@@ -222,11 +227,12 @@ mod tests {
         for (file, text, expected) in [
             ("main.go", "// go:embed VERSION", "main.go"),
             ("main.go", "//go:embed VERSION `a b.txt`\n\t//go:embed \"*.[c]ss\"", "VERSION,a b.txt,a.css,main.go"),
-            ("main.go", "//go:embed all:dist", "dist/js/a.js,main.go"),
+            ("main.go", "//go:embed all:dist", "dist/.a.log,dist/js/a.js,main.go"),
             ("dist/embed.go", "//go:embed js/*", ""),
             ("web/web.go", "//go:embed *.log", "web/a.log,web/web.go"),
         ] {
-            let root = project(&[(file, text), ("VERSION", ""), ("a b.txt", ""), ("a.css", ""), ("dist/js/a.js", ""), ("web/a.log", "")]);
+            let others = ["VERSION", "a b.txt", "a.css", "dist/js/a.js", "dist/.a.log", "web/a.log"].map(|name| (name, ""));
+            let root = project(&[&[(file, text)], &others[..]].concat());
             let list = WatchList::new(&["*.go", "*/", "!dist"].map(str::to_owned), |entry| root.path().join(entry));
             let expected: Vec<_> = expected.split_terminator(',').map(|path| root.path().join(path)).collect();
             assert_eq!(list.files().into_keys().collect::<Vec<_>>(), expected, "{text}");

@@ -232,7 +232,7 @@ async fn retry(topic: &TopicId, mut ids: Vec<u64>, to: Option<String>, session: 
     match (ids.len() as u64).saturating_sub(moved) {
         0 => Ok(Exit::Done),
         left => {
-            let help = "only dead letters and failed messages can be requeued, and only if the original topic is not full and has the consumer; `shoal queue ls` lists the consumers, and --to APP/COMPONENT names another one";
+            let help = "if the original topic is full, repeat the command when its consumers have caught up; if it no longer has the consumer, name another one with --to APP/COMPONENT; only dead letters and failed messages can be requeued";
             Err(Failure::new(Exit::Error, format!("{} of {topic} could not be requeued", messages(left)), help))
         }
     }
