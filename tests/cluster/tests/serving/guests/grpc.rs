@@ -48,6 +48,7 @@ async fn every_kind_of_call_works_between_go_tonic_and_grpcurl() {
         let answer = raw::get(&node.http, &format!("{client}.localhost"), path).await.unwrap();
         assert_eq!(answer.body, REPORT, "{client} {path}: {}", node.run("logs rpc").out);
     }
+    assert_eq!(raw::get(&node.http, "go-client.localhost", "/plain").await.unwrap().body, "HTTP/2.0 0 1\n".repeat(2));
     node.until_says("logs rpc/go", "a call was abandoned").await;
     check_grpcurl(&cluster.nodes[1]);
 }

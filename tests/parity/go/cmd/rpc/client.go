@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -28,6 +29,22 @@ func report(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	for _, call := range []func(context.Context, pb.TestServiceClient) string{unary, refused, download, upload, converse, expire} {
 		fmt.Fprintln(w, call(ctx, pb.NewTestServiceClient(connection)))
+	}
+}
+
+// callPlainly uses net/http, as connect-go does: through the node, and with a connection of its own. The trailers are not announced.
+func callPlainly(w http.ResponseWriter, r *http.Request) {
+	const emptyPayload = "\x00\x00\x00\x00\x02\x1a\x00"
+	h2c := &http.Transport{Protocols: new(http.Protocols)}
+	h2c.Protocols.SetUnencryptedHTTP2(true)
+	for _, client := range []*http.Client{http.DefaultClient, {Transport: h2c}} {
+		response, err := client.Post("http://go.internal/grpc.testing.TestService/UnaryCall", "application/grpc", strings.NewReader(emptyPayload))
+		if err != nil {
+			panic(err)
+		}
+		io.Copy(io.Discard, response.Body)
+		response.Body.Close()
+		fmt.Fprintln(w, response.Proto, response.Trailer.Get("grpc-status"), response.Trailer.Get("cost"))
 	}
 }
 

@@ -80,7 +80,9 @@ func fail(ctx context.Context, code codes.Code) error {
 
 func main() {
 	if len(os.Args) > 1 {
-		log.Fatal(http.ListenAndServe(":8080", http.HandlerFunc(report)))
+		http.HandleFunc("/", report)
+		http.HandleFunc("/plain", callPlainly)
+		log.Fatal(http.ListenAndServe(":8080", nil))
 	}
 	listener, err := net.Listen("tcp", ":50051")
 	if err != nil {
