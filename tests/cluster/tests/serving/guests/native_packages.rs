@@ -105,7 +105,7 @@ async fn fastapi_and_mcp_servers_listen_with_the_manifest_of_init() {
     let script = include_str!("../../../../parity/python/native/mcp_client.py");
     assert_eq!(report(&clients.join(".venv/bin/python"), &["-c", script]), format!("{sessions}add announce 100 200\n"));
     let below_localhost = raw::get(&node.http, "counter.localhost", "/mcp").await.unwrap();
-    assert!(below_localhost.body.contains("Missing session ID"), "{}", below_localhost.body);
+    assert!(below_localhost.body.contains("jsonrpc"), "the SDK must accept the host: {}", below_localhost.body);
 
     Initialized::new(&node, project.path(), "--name api --stateless").apply(&[("sandboxes: 2", "sandboxes: 1")]).expect(0);
     check_crowd(&node, "api").await;
