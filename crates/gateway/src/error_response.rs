@@ -5,7 +5,6 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use http_body_util::Full;
 use model::Code;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::{
     exchange::Exchange,
@@ -13,8 +12,6 @@ use crate::{
     protocol::grpc,
     refusal::{Refusal, SocketRefusal, Unauthorized},
 };
-
-const GRPC_ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 /// Marks a response as the gateway's own, with the code that the access log has. An extension of the response, which no guest can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +50,7 @@ pub(crate) fn build(refusal: &Refusal, exchange: &Exchange) -> Response<Full<Byt
     }
     if exchange.is_grpc {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-        headers.insert(grpc::STATUS, grpc::status_for(refusal.status()).into());
-        let message = utf8_percent_encode(text(refusal, exchange).trim_end(), GRPC_ESCAPED).to_string();
-        headers.insert(grpc::MESSAGE, HeaderValue::try_from(message).expect("it is escaped"));
+        headers.extend(grpc::fields(refusal.status(), text(refusal, exchange).trim_end()));
         // Clients read the status from the head only if that ends the stream.
         *response.body_mut() = Full::default();
     }

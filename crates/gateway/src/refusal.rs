@@ -31,7 +31,7 @@ pub(crate) enum Refusal {
     NoLocalRoute(Vec<String>),
     #[error("the method is not allowed here")]
     MethodNotAllowed(Vec<Method>),
-    #[error("this route does not accept protocol upgrades; for WebSockets it needs `websocket: true`")]
+    #[error("this route does not accept protocol upgrades; for WebSockets it needs `websocket: true`, or `listen` in its component")]
     Upgrade,
     #[error("this address is served over HTTPS only")]
     HttpsOnly { location: HeaderValue },

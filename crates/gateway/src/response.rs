@@ -171,7 +171,9 @@ where
         let mut recorder = this.recorder.take().expect(ONCE);
         recorder.status = response.status();
         recorder.read_grpc_status(response.headers());
-        Poll::Ready(Ok(response.map(|body| RecordedBody { body, recorder })))
+        let is_call = recorder.exchange.is_grpc && recorder.exchange.version == Version::HTTP_2 && grpc::has_type(response.headers());
+        let on_break = if is_call { Break::Status } else { Break::Reset };
+        Poll::Ready(Ok(response.map(|body| RecordedBody { body, recorder, on_break })))
     }
 }
 
@@ -303,7 +305,17 @@ pin_project! {
         #[pin]
         body: ResponseBody<B>,
         recorder: Recorder,
+        on_break: Break,
     }
+}
+
+/// How the client learns that a body has broken off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Break {
+    Reset,
+    /// A gRPC client takes a reset for `INTERNAL`, and would not call again.
+    Status,
+    StatusSent,
 }
 
 impl<B> Body for RecordedBody<B>
@@ -316,6 +328,9 @@ where
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, GuestBodyError>>> {
         let this = self.project();
+        if *this.on_break == Break::StatusSent {
+            return Poll::Ready(None);
+        }
         let is_own = matches!(*this.body, ResponseBody::Own { .. });
         let polled = match this.body.poll_frame(cx) {
             Poll::Ready(Some(Ok(_))) if !is_own && this.recorder.exchange.has_lost_access() => {
@@ -333,7 +348,13 @@ where
             Some(Err(error)) => this.recorder.error = Some(error.code()),
             None => {}
         }
-        Poll::Ready(frame)
+        Poll::Ready(match frame {
+            Some(Err(error)) if *this.on_break == Break::Status => {
+                *this.on_break = Break::StatusSent;
+                Some(Ok(Frame::trailers(broken_call(&error, &this.recorder.exchange))))
+            }
+            frame => frame,
+        })
     }
 
     fn is_end_stream(&self) -> bool {
@@ -342,6 +363,17 @@ where
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+/// The trailers of a gRPC call whose response has ended with `error`.
+fn broken_call(error: &GuestBodyError, exchange: &Exchange) -> HeaderMap {
+    match (error, exchange.body_refusal(0, Duration::ZERO)) {
+        (GuestBodyError::KeyWithdrawn, _) => grpc::fields(StatusCode::UNAUTHORIZED, &error.to_string()),
+        (_, Some(Refusal::BodyTooLarge { .. })) => {
+            grpc::fields(StatusCode::PAYLOAD_TOO_LARGE, "the call has exceeded `maxBody` of its route")
+        }
+        _ => grpc::fields(StatusCode::SERVICE_UNAVAILABLE, &format!("{}: {error}", error.code())),
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::future::{Either, Ready, ready};
-use http::{HeaderName, Response};
+use http::{HeaderMap, HeaderName, Response};
 use http_body::Body as _;
 use pin_project_lite::pin_project;
 use tokio::time::{Instant, Sleep};
@@ -18,12 +18,21 @@ use tower::Service;
 
 use crate::{exchange::Exchange, refusal::Refusal, request::RoutedRequest};
 
-/// The timeout of the route in milliseconds, on a request with a body to an upstream. The proxy counts it from the last
-/// progress of the upload, which only the proxy sees.
-pub const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-shoal-timeout");
+/// The timeout of the route in milliseconds, on a request with a body to an upstream, and on a gRPC call to a program with `listen`.
+/// The backend decides when it starts: the proxy counts it from the last progress of the upload.
+const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-shoal-timeout");
 
 /// How much longer than its timeout such a request may take in all.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// Removes the timeout that a backend must count itself. The deadline of such a request is much later.
+pub fn take_timeout(headers: &mut HeaderMap) -> Option<Duration> {
+    backend_timeout(headers).inspect(|_| drop(headers.remove(TIMEOUT_HEADER)))
+}
+
+pub(crate) fn backend_timeout(headers: &HeaderMap) -> Option<Duration> {
+    headers.get(TIMEOUT_HEADER)?.to_str().ok()?.parse().ok().map(Duration::from_millis)
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct LimitBody<S> {
@@ -89,7 +98,7 @@ where
         let idle = rule.idle_timeout;
         let has_body = !routed.request.body().is_end_stream();
         let exchange = has_body.then(|| routed.exchange.clone());
-        if has_body && rule.is_upstream {
+        if has_body && (rule.is_upstream || rule.listens && routed.exchange.is_grpc) {
             routed.request.headers_mut().insert(TIMEOUT_HEADER, (after.as_millis() as u64).into());
             routed.deadline += UPLOAD_TIME_MAX;
         }

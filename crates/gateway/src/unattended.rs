@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use tokio::{runtime::Handle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{balance::endpoint::EndpointState, exchange::Exchange};
+use crate::{balance::endpoint::EndpointState, exchange::Exchange, route_limits::backend_timeout};
 
 /// An extension of each request that is not GET, HEAD or OPTIONS.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +34,8 @@ pub(crate) struct Continuation {
     /// None for a call that has yet to choose it.
     endpoint: Option<Arc<EndpointState>>,
     deadline: Instant,
+    /// Set if the deadline is far away, because the backend counts the timeout. It then starts again when the client leaves.
+    timeout: Option<Duration>,
     declared_bytes: Option<u64>,
 }
 
@@ -71,6 +73,7 @@ impl Continuation {
             exchange: exchange.clone(),
             endpoint: Some(endpoint.clone()),
             deadline,
+            timeout: backend_timeout(request.headers()),
             declared_bytes: declared_bytes(request),
         })
     }
@@ -78,7 +81,14 @@ impl Continuation {
     /// For a request of any method that continues from now on, and whose instance does not learn that the client has left.
     pub(crate) fn unnoticed<B>(request: &Request<B>, exchange: &Arc<Exchange>, deadline: Instant) -> Self {
         let attendance = Attendance { started: Arc::new(OnceLock::from(())), ..Attendance::default() };
-        Self { attendance, exchange: exchange.clone(), endpoint: None, deadline, declared_bytes: declared_bytes(request) }
+        Self {
+            attendance,
+            exchange: exchange.clone(),
+            endpoint: None,
+            deadline,
+            timeout: backend_timeout(request.headers()),
+            declared_bytes: declared_bytes(request),
+        }
     }
 
     pub(crate) fn protect<F: Future<Output: Reply> + Send + 'static>(self, call: F) -> Finishing<F> {
@@ -86,7 +96,8 @@ impl Continuation {
     }
 
     fn spawn(self, call: impl Future<Output: Reply> + Send + 'static) {
-        let Self { attendance, exchange, endpoint, deadline, declared_bytes } = self;
+        let Self { attendance, exchange, endpoint, deadline, timeout, declared_bytes } = self;
+        let deadline = timeout.map_or(deadline, |timeout| deadline.min(Instant::now() + timeout));
         // The gateway itself drops a call at its deadline, and when it refuses its body.
         let is_refused = Instant::now() >= deadline || exchange.body_refusal(0, Duration::ZERO).is_some();
         // Without a tokio runtime the process is shutting down.

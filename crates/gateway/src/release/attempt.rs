@@ -59,6 +59,8 @@ pub(super) struct Attempt {
     path: PathKeys,
     exchange: Arc<Exchange>,
     deadline: Instant,
+    /// Earlier than the deadline if the backend counts the timeout.
+    deadline_without_client: Instant,
     is_new: bool,
     is_safe: bool,
     is_detour: bool,
@@ -78,6 +80,7 @@ impl Attempt {
             exchange: routed.exchange.clone(),
             path: PathKeys::of(&routed.exchange.method, routed.exchange.uri.path()),
             deadline: routed.deadline,
+            deadline_without_client: routed.deadline.min(routed.waiting_since + routed.route.rule.timeout),
             is_new: choice.is_new,
             is_safe: choice.is_safe,
             is_message: routed.request.extensions().get::<MessageBody>().is_some(),
@@ -187,7 +190,9 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if self.outcome.is_none() {
-            self.conclude(self.if_awaited(if Instant::now() >= self.deadline { Outcome::TimedOut } else { Outcome::Abandoned }));
+            let is_unattended = self.exchange.unattended.get().is_some();
+            let deadline = if is_unattended { self.deadline_without_client } else { self.deadline };
+            self.conclude(self.if_awaited(if Instant::now() >= deadline { Outcome::TimedOut } else { Outcome::Abandoned }));
         }
         let (Some(counter), Some(outcome)) = (self.counter.take(), self.outcome.take()) else { return };
         let (is_safe, has_hung) = (self.is_safe, outcome == Outcome::TimedOut);

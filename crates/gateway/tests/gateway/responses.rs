@@ -51,7 +51,8 @@ async fn each_refusal_has_its_own_status_and_code() {
     let reply = check(delete, "405 E0502", "http_request_error", "E0502: the method is not allowed here").await;
     assert_eq!(reply.header("allow"), Some("GET, HEAD, POST"));
     let websocket = "GET / HTTP/1.1\r\nHost: hello.localhost\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n".to_owned();
-    let refusal = "E0508: this route does not accept protocol upgrades; for WebSockets it needs `websocket: true`";
+    let refusal =
+        "E0508: this route does not accept protocol upgrades; for WebSockets it needs `websocket: true`, or `listen` in its component";
     check(websocket, "501 E0508", "http_request_error", refusal).await;
     let reply = check(get("/trap"), "500 E0510", "http_response_incomplete", "E0510: the component failed").await;
     assert!(!format!("{reply:?}").contains("secret"));

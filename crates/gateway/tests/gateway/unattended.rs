@@ -87,6 +87,17 @@ async fn it_ends_at_its_timeout_and_with_its_instance() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_timeout_of_a_grpc_call_to_a_listening_program_starts_when_its_client_leaves() {
+    let timeout = Duration::from_secs(10);
+    let bench = MemoryBench::with(patient(|rule| (rule.timeout, rule.listens) = (timeout, true)));
+    let mut client = bench.connect();
+    client.send(request("POST", "/commit", 4).replace("Host:", "Content-Type: application/grpc\r\nHost:")).await;
+    assert!(tokio::time::timeout(timeout * 2, client.reply()).await.is_err());
+    drop(client);
+    after(timeout, wait_until("a free slot", || bench.handle.in_flight(&bench_target()) == 0)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn it_ends_at_the_head_of_an_event_stream() {
     let bench = MemoryBench::with(patient(|_| {}));
     leave(&bench, &request("POST", "/commit?events", 4)).await;

@@ -5,6 +5,7 @@
 
 pub(crate) mod connections;
 pub(crate) mod grpc;
+pub(crate) mod head_timer;
 pub(crate) mod limits;
 pub(crate) mod pipe;
 pub(crate) mod port;

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
-    listen::websocket::WebSocketHandshake,
+    listen::{head_timer::HeadTimer, websocket::WebSocketHandshake},
     logs::SandboxLog,
     program::Program,
     request::{Deadline, Purpose, RequestContext},
@@ -39,6 +39,7 @@ pub(super) async fn handle(
         context.trace.as_ref(),
     );
     let client_left = context.trace.as_ref().filter(|_| program.reuse.policy.keeps_running).and_then(|trace| trace.client_left.clone());
+    let timer = HeadTimer::new(&request, program.reuse.policy.listen.as_ref(), &context, deadline);
     let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.purpose, context.trace.take());
     let waiter = ResponseWaiter::new(&pending);
@@ -48,13 +49,13 @@ pub(super) async fn handle(
     // Most requests are answered in the first turn of their sandbox, and need no timer.
     let mut waited = match client_left {
         _ if !queued.answer.is_empty() => Ok((&mut queued.answer).await),
-        None => timeout_at(deadline.at, &mut queued.answer).await,
+        None => timer.wait(&mut queued.answer).await,
         Some(client_left) => tokio::select! {
             biased;
-            waited = timeout_at(deadline.at, &mut queued.answer) => waited,
+            waited = timer.wait(&mut queued.answer) => waited,
             () = Box::pin(client_left.cancelled()) => {
                 response_context.unattended = waiter.sandbox().map(|sandbox| Box::new(Unattended::new(&program, context.ordinal, sandbox)));
-                timeout_at(deadline.at, &mut queued.answer).await
+                timer.wait(&mut queued.answer).await
             }
         },
     };

@@ -16,10 +16,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use model::upstream::Protocol;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    time::timeout_at,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::StreamReader;
 use wasmtime_wasi_http::WasiBody;
 
@@ -35,6 +32,7 @@ use crate::{
     limits::HEADER_BYTES_MAX,
     listen::{
         grpc::GrpcCall,
+        head_timer::HeadTimer,
         limits::STREAM_WINDOW_BYTES,
         pipe::{self, Writer},
         request_head,
@@ -72,6 +70,7 @@ pub(super) async fn handle(
     let response_context =
         ResponseContext::new(request.method(), Arc::clone(&program), Arc::clone(&context.request_id), context.ordinal, None);
     let slot = request.extensions_mut().remove::<WebSocketSlot>();
+    let timer = HeadTimer::new(&request, program.reuse.policy.listen.as_ref(), &context, deadline);
     let (call, writer) = call_for(&request);
     request_head::prepare(&mut request, protocol, slot.is_some())
         .map_err(|error| SandboxError::BadRequest { reason: error.to_string() })?;
@@ -90,7 +89,7 @@ pub(super) async fn handle(
             (received, _) => from_guest(received, grpc),
         }
     };
-    let error = match timeout_at(deadline.at, answered).await {
+    let error = match timer.wait(std::pin::pin!(answered)).await {
         Err(_) => return Err(program.timeout_error(deadline, &response_context.log())),
         Ok(Ok(response)) => match framing::fault(&response, true) {
             None => return SandboxBody::from_response(response, None, response_context),

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryFutureExt as _};
-use gateway::{Attendance, CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry, TunnelInput, TunnelRequest};
+use gateway::{Attendance, CallError, CallErrorKind, EndpointLocation, LocalRequest, Retry, TunnelInput, TunnelRequest, take_timeout};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, combinators::MapErr};
@@ -227,6 +227,8 @@ impl RequestHandler for Program {
             request.extensions_mut().insert(WebSocketHandshake);
         }
         let scheme = if scheme == http::uri::Scheme::HTTPS { Scheme::Https } else { Scheme::Http };
+        let of_route = (request.method() == http::Method::POST).then(|| take_timeout(request.headers_mut())).flatten();
+        let (deadline, timeout) = of_route.map_or((deadline, timeout), |limit| (Instant::now() + limit.saturating_sub(waited), limit));
         let at = deadline - limits::SANDBOX_TIMEOUT_LEAD.min(timeout / 10);
         // The gateway forwards `tracestate` only with the `traceparent` of the client.
         let state = trace.client_span.and_then(|_| tracestate(request.headers()));

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::select_all;
-use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, LocalRequest, ReplayBody, Retry, TIMEOUT_HEADER, TunnelRequest};
+use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, LocalRequest, ReplayBody, Retry, TunnelRequest, take_timeout};
 use http::{
     Method, Request, Response,
     header::{CONTENT_LENGTH, EXPECT, HOST, TRAILER},
@@ -71,7 +71,7 @@ impl Proxy {
         let LocalRequest { mut request, request_id, deadline, .. } = request;
         let started_at = Instant::now();
         let left = deadline.saturating_duration_since(started_at);
-        let of_route = request.headers_mut().remove(TIMEOUT_HEADER).and_then(|millis| millis.to_str().ok()?.parse().ok());
+        let of_route = take_timeout(request.headers_mut());
         let is_tunnel = request.extensions().get::<TunnelRequest>().is_some();
         let mut reuse = ReusePolicy::take_from(request.headers_mut());
         // The HTTP/1.1 connection of a WebSocket handshake does not fit into a pool of HTTP/2 connections.
@@ -95,7 +95,7 @@ impl Proxy {
             reuse,
             spelling: Spelling::take_from(request.headers_mut()),
             started_at,
-            timeout: of_route.map_or(left - TIMEOUT_LEAD.min(left / 10), Duration::from_millis).min(self.timeout),
+            timeout: of_route.unwrap_or(left - TIMEOUT_LEAD.min(left / 10)).min(self.timeout),
             replay,
         };
         async move {
