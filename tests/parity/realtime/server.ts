@@ -1,6 +1,6 @@
 // `ws` and Socket.IO as servers, which broadcast each message, and as clients of the address in PEER.
 import { once } from "node:events";
-import { createServer, ServerResponse } from "node:http";
+import { Agent, createServer, ServerResponse } from "node:http";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
 import { WebSocket, WebSocketServer } from "ws";
@@ -25,7 +25,31 @@ const PAGE = `<!doctype html><link rel="icon" href="data:,"><body><script src="/
 
 const refusal = async (path) => (await once(new WebSocket(`ws://${process.env.PEER}${path}`, { headers }), "error"))[0].message;
 
+class Filtering extends Agent {
+  createConnection() {
+    throw new Error("filtered");
+  }
+}
+
+/** What happens to a socket whose options must keep it from connecting. */
+async function guarded(options) {
+  await once(new WebSocket(`ws://${process.env.PEER}/chat`, { headers, ...options }), "open");
+  return "open";
+}
+
+/** Sends until the only client, which does not read, is closed. */
+async function flood() {
+  while (chat.clients.size > 0) {
+    for (const client of chat.clients) client.send("x".repeat(1 << 18));
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
+  return "closed";
+}
+
 const probes = {
+  "/flood": flood,
+  "/agent": () => guarded({ agent: new Filtering() }).catch((error) => error.message.includes("an agent that opens") && "refused"),
+  "/connection": () => guarded({ createConnection: Filtering.prototype.createConnection }),
   ...globalProbes,
   "/page": async () => PAGE,
   "/announce": async () => `${rooms.emit("announcement", "news")}`,
@@ -47,7 +71,15 @@ const server = createServer(async (request, response) =>
 const chat = new WebSocketServer({ noServer: true });
 server.on("upgrade", (request, socket, head) => {
   if (request.url === "/chat") chat.handleUpgrade(request, socket, head, (client) => chat.emit("connection", client));
-  if (request.url === "/private") socket.end("HTTP/1.1 401 Unauthorized\r\n\r\n");
+  if (request.url === "/private") {
+    socket.write("HTTP/1.1 401 Unauthorized\r\n\r\n");
+    socket.destroy();
+  }
+  if (request.url === "/terminated")
+    chat.handleUpgrade(request, socket, head, (client) => {
+      client.send(`bye ${typeof socket.address()}`);
+      client.terminate();
+    });
   if (request.url === "/frames") serveFrames(request, socket, head);
   if (request.url === "/routed") {
     // As @fastify/websocket refuses a handshake.

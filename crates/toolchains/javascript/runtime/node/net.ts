@@ -206,7 +206,7 @@ export class Socket extends Duplex {
     this.#hasRef = false;
     return this;
   }
-  address(): never {
+  address(): object {
     throw unsupported("the local address of a socket");
   }
   resetAndDestroy(): never {

@@ -81,7 +81,8 @@ export class WebSocket extends EventTarget {
       const isAccepted = response.headers["sec-websocket-accept"] === Buffer.from(digest("sha1", key + ACCEPT_SUFFIX)).toString("base64");
       const isAsOffered = (protocol ? names.includes(protocol) : names.length === 0) && !response.headers["sec-websocket-extensions"];
       socket.on("error", (error) => this.#fail(error));
-      if (isAccepted && isAsOffered) this.#open(socket, protocol, rest);
+      const isUpgrade = `${response.headers.upgrade}`.toLowerCase() === "websocket";
+      if (isUpgrade && isAccepted && isAsOffered) this.#open(socket, protocol, rest);
       else this.#fail(new Error("Received a handshake with a wrong key, protocol or extension."));
     });
     this.#request.end();
@@ -127,8 +128,9 @@ export class WebSocket extends EventTarget {
     // A program that awaits `open` adds its listener for messages afterwards.
     setImmediate(() => {
       onData(rest);
-      socket.on("data", onData).on("close", () => this.#finish(ABNORMAL));
-      if (socket.destroyed) this.#finish(ABNORMAL);
+      const onClose = (): void => this.#fail(new Error("The connection has ended without a close frame."));
+      socket.on("data", onData).on("close", onClose);
+      if (socket.destroyed) onClose();
     });
   }
 

@@ -59,11 +59,18 @@ async fn ws_and_socket_io_work_as_servers_and_as_clients() {
         ("/global", "second, welcome, grüß, 200, 70000, in parts, pong, 4001 done true"),
         ("/global/refused", "Received the status 401 instead of 101. 1006"),
         ("/global/abandoned", "Connection was closed before it was established. 1006"),
+        ("/agent", "refused"),
+        ("/connection", "Error: filtered"),
         ("/assigned", "Unexpected server response: 403"),
     ] {
         let answer = raw::get(&node.http, "realtime.localhost", path).await.unwrap();
         assert_eq!(answer.body, expected, "{}", node.run("logs realtime").out);
     }
+    Socket::open(&node.http, "realtime.localhost", "/terminated").unwrap().wait_for("bye object").unwrap();
+    let _never_read = Socket::open(&node.http, "realtime.localhost", "/chat").unwrap();
+    assert_eq!(raw::get(&node.http, "realtime.localhost", "/flood").await.unwrap().body, "closed");
+    let log = node.run("logs realtime").out;
+    assert!(!log.contains("not valid"), "{log}");
     check_browser(&node).await;
     check_chat(&node, "realtime", "realtime.localhost", &project.join("app.yaml")).await;
 }

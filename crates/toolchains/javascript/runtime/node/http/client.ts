@@ -41,7 +41,7 @@ export function optionsOf(values: unknown[]): Options {
   return Object.assign({}, ...values.map(optionsOfOne));
 }
 
-function agentOf({ agent, _defaultAgent: usual = defaults.globalAgent }: Options): Agent {
+export function agentOf({ agent, _defaultAgent: usual = defaults.globalAgent }: Options): Agent {
   const chosen = agent === false ? new (usual.constructor as typeof Agent)() : (agent ?? usual);
   if ("connect" in Object(chosen) || "proxy" in Object(chosen)) throw unsupported("an agent for a proxy", OF_THE_NODE);
   if (typeof chosen.addRequest !== "function") throw invalidType("options.agent", "one of Agent-like Object, undefined, or false", agent);

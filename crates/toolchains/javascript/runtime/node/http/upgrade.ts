@@ -1,13 +1,14 @@
 /** The event `upgrade` of a server and of a client. Both exchange one head of HTTP/1.1 on a socket, and then hand the socket over. */
 import type { EventEmitter } from "node:events";
 import type { Exchange } from "../../core/exchange.ts";
-import type { Pairs } from "../../core/host.ts";
+import { host as node, type Pairs } from "../../core/host.ts";
 import type { Destination, Source } from "../../core/pipes.ts";
-import { type Callback, coded } from "../../core/support.ts";
+import { type Callback, coded, unsupported, warnOnce } from "../../core/support.ts";
 import { asBuffer } from "../buffer.ts";
 import { net, Socket } from "../net.ts";
 import { tls } from "../tls/index.ts";
-import { check, type Options } from "./client.ts";
+import { Agent } from "./agent.ts";
+import { agentOf, check, type Options } from "./client.ts";
 import { clientAddress } from "./connection.ts";
 import { IncomingMessage, RECEIVE } from "./incoming.ts";
 import { OutgoingMessage, setAll, TRANSMIT } from "./outgoing.ts";
@@ -20,7 +21,14 @@ const HEAD_END = "\r\n\r\n";
 
 const NO_LISTENER = `HTTP/1.1 400 Bad Request\r\nConnection: close${HEAD_END}The program has no listener for the event \`upgrade\`.\n`;
 
+/** A socket lags if it has this many unsent bytes, and its last write has taken this long. */
+const [LAG_BYTES, LAG_MS] = [64 << 10, 1000];
+
+/** With less free memory, a socket that lags is closed. Otherwise its client would end the sandbox, and with it all other sockets. */
+const SPARE_BYTES = 16 << 20;
+
 class CallSocket extends Socket {
+  #sentAt = 0;
   #source: Source;
   #writer: Destination | undefined;
 
@@ -43,13 +51,31 @@ class CallSocket extends Socket {
   override _send(bytes: Uint8Array | undefined, done: Callback): void {
     this.bytesWritten += bytes?.length ?? 0;
     this._unrefTimer();
+    this.#sentAt = performance.now();
     this.#writer?.write(bytes, done);
+    if (!bytes) this.#writer = undefined;
+  }
+
+  override address(): object {
+    return {};
+  }
+
+  override write(...values: unknown[]): boolean {
+    const lags = this.writableLength > LAG_BYTES && performance.now() - this.#sentAt > LAG_MS;
+    // Unsent chunks are joined before they are sent.
+    if (lags && !this.destroyed && !node.hasRoom(SPARE_BYTES + this.writableLength)) {
+      warnOnce("a WebSocket was closed, because its client reads too slowly and the sandbox is short of memory");
+      this.destroy();
+    }
+    return Reflect.apply(super.write, this, values);
   }
 
   override _destroy(error: Error | null, done: Callback): void {
     this.#source.close();
-    // What was just written still goes out, as from the buffer of a kernel.
-    setImmediate(() => this.#writer?.abort());
+    // What was just written still goes out, as from the buffer of a kernel. An abort would count as a failure of the program.
+    const unsent: { chunk: Buffer }[] = this.writableLength > LAG_BYTES ? [] : Object(this).writableBuffer;
+    for (const { chunk } of unsent) this.#writer?.write(chunk);
+    this._send(undefined, () => {});
     super._destroy(error, done);
   }
 }
@@ -82,13 +108,23 @@ export function serveUpgrade(server: EventEmitter | undefined, exchange: Exchang
   const socket = new CallSocket(exchange);
   readHead(socket, ([method, url], request, rest) => {
     const remoteAddress = clientAddress(exchange.head, request.headers);
-    Object.assign(socket, { server, remoteAddress, encrypted: exchange.head.isSecure || undefined });
+    Object.assign(socket, { server, remoteAddress, remotePort: 0, encrypted: exchange.head.isSecure || undefined });
     if (!server?.emit("upgrade", Object.assign(request, { method, url }), socket, rest)) socket.end(NO_LISTENER);
   });
 }
 
 export function wantsUpgrade({ headers }: Options): boolean {
   return Object.keys(headers ?? {}).some((name) => name.toLowerCase() === "upgrade");
+}
+
+/** As in Node.js, the options of an agent take precedence, and `createConnection` applies only without an agent. */
+function connect(options: Options & { host: string; port: number }, isSecure: boolean): Socket {
+  const agent = options.agent ? agentOf(options) : undefined;
+  if (agent && (["addRequest", "createSocket", "createConnection"] as const).some((name) => agent[name] !== Agent.prototype[name]))
+    throw unsupported("an agent that opens or filters the connection of a WebSocket", "pass `createConnection` instead");
+  const own: unknown = agent ? undefined : Reflect.get(options, "createConnection");
+  const settings = { ...options, ...agent?.options, host: options.host, port: options.port, path: undefined };
+  return typeof own === "function" ? own(settings) : (isSecure ? tls : net).connect(settings);
 }
 
 /** A request with the header `Upgrade`. It needs a socket of its own, and so a `tcp://` rule. */
@@ -100,7 +136,6 @@ export class UpgradeRequest extends OutgoingMessage {
 
   constructor(options: Options, isSecure: boolean) {
     super();
-    // `ws` passes a function that does the same as this class.
     check(Object.assign({}, options, { createConnection: undefined }));
     const [host, usualPort] = [options.hostname || options.host || "localhost", isSecure ? 443 : 80];
     const port = Number(options.port || usualPort);
@@ -110,7 +145,7 @@ export class UpgradeRequest extends OutgoingMessage {
     if (!this.hasHeader("host")) this.setHeader("Host", port === usualPort ? name : `${name}:${port}`);
     if (options.auth && !this.hasHeader("authorization"))
       this.setHeader("Authorization", `Basic ${Buffer.from(options.auth).toString("base64")}`);
-    this.#socket = (isSecure ? tls : net).connect({ ...options, host, port, path: undefined });
+    this.#socket = connect({ ...options, host, port }, isSecure);
     this.socket = Object(this.#socket);
     this.#awaitResponse(this.#socket);
   }
