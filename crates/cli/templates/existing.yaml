@@ -9,4 +9,4 @@ spec:{rollout}
         command: {command}
         watch: {watch}
       {settings}
-      routes: [{{host: {host}}}]
+      routes: [{{host: {host}{route_limits}}}]

@@ -7,7 +7,7 @@ use toolchains::Language;
 
 use super::{
     dockerfile,
-    manifest::Server,
+    manifest::{Resources, Server},
     port::{self, USUAL_PORT},
     project::{self, Source, files_with, mentions, names_in, read_text, shell_word, watch_list},
 };
@@ -39,7 +39,9 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
     }
     let in_sources = || BEFORE_PORT.iter().find_map(|starts| port::after(&sources, starts));
     let (listen, hint) = listen_protocol(&sources).map(|protocol| port::listen(protocol, &mut env, in_sources())).unwrap_or_default();
+    let memory = || Resources { comment: "Each open socket or stream takes up to 200Ki.", limits: "memory: 256Mi".to_owned() };
     Ok(Server {
+        resources: listen.is_some().then(memory),
         listen,
         hint,
         command: format!("shoal componentize {}", shell_word(&entry)),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{id::Name, listen::Listen};
+use model::{id::Name, listen::Listen, upstream::Protocol};
 use serde_json::{Value, json};
 use toolchains::Language;
 
@@ -58,6 +58,8 @@ pub struct Manifest<'a> {
 impl Manifest<'_> {
     pub fn render(&self) -> String {
         let Self { name, server, .. } = self;
+        // A gRPC stream is one request, for as long as it lasts.
+        let has_streams = server.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2);
         let mut text = format!(
             include_str!("../../../templates/existing.yaml"),
             name = name,
@@ -65,6 +67,7 @@ impl Manifest<'_> {
             command = json!(server.command),
             watch = server.watch,
             host = server.host.map_or_else(|| format!("{name}.localhost"), str::to_owned),
+            route_limits = if has_streams { ", maxBody: 64Gi, idleTimeout: 24h" } else { "" },
             settings = self.settings().join("\n      "),
         );
         let Some(volume) = self.volume() else { return text };

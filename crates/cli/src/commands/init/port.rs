@@ -17,7 +17,7 @@ pub fn after(sources: &[Source], starts: &[impl AsRef<str>]) -> Option<u16> {
     let before_tests = |source| code_lines(source).map(|(line, _)| line).take_while(|line| line.trim() != "mod tests {");
     sources.iter().flat_map(|source| before_tests(&source.text)).find_map(|line| {
         let line = line.replace(' ', "");
-        let rests = starts.iter().filter_map(|start| Some(line.split_once(start.as_ref())?.1));
+        let rests = starts.iter().flat_map(|start| line.match_indices(start.as_ref()).map(|(at, found)| &line[at + found.len()..]));
         rests.filter_map(|rest| rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()).find(|port| *port != 0)
     })
 }
