@@ -3,9 +3,11 @@
 import asyncio
 import contextlib
 import os
+import threading
 from collections.abc import AsyncIterator
 
 import sqlalchemy
+from asgiref.sync import async_to_sync, sync_to_async
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
@@ -37,6 +39,51 @@ async def together(_: Request) -> Response:
     answer = await run_in_threadpool(connection.scalar, sqlalchemy.text("SELECT 'together'"))
     await run_in_threadpool(connection.close)
     return PlainTextResponse(answer)
+
+
+class Session(threading.local):
+    def __init__(self) -> None:
+        self.user = "nobody"
+
+
+async def nested(_: Request) -> Response:
+    """Other work runs while the first waits, as when a Django view calls the channel layer in a transaction."""
+    session, lock, seen = Session(), threading.RLock(), []
+
+    def look(name: str) -> None:
+        if is_free := lock.acquire(blocking=False):
+            lock.release()
+        seen.append(f"{name}: {session.user} {is_free}")
+
+    def other() -> None:
+        look("other")
+        session.user = "bob"
+
+    async def meanwhile() -> None:
+        await run_in_threadpool(other)
+        await sync_to_async(look)("inner")
+
+    def first() -> None:
+        session.user = "alice"
+        with lock:
+            async_to_sync(meanwhile)()
+        look("first")
+
+    await sync_to_async(first)()
+    return PlainTextResponse(", ".join(seen))
+
+
+async def brief(_: Request) -> Response:
+    """No other work starts during a short wait, so SQLite would not be locked."""
+    steps = []
+
+    def save() -> None:
+        steps.append("(")
+        async_to_sync(asyncio.sleep)(0)
+        steps.append(")")
+
+    await asyncio.gather(*(sync_to_async(save, thread_sensitive=False)() for _ in range(3)))
+    return PlainTextResponse("".join(steps))
 
 
 async def client(request: Request) -> Response:
@@ -79,5 +126,6 @@ async def relay(request: Request) -> Response:
         return PlainTextResponse(await socket.recv())
 
 
-routes = [Route(f"/{handler.__name__}", handler, methods=["GET", "POST"]) for handler in (together, client, echo, events, relay)]
+handlers = (together, nested, brief, client, echo, events, relay)
+routes = [Route(f"/{handler.__name__}", handler, methods=["GET", "POST"]) for handler in handlers]
 app = Starlette(routes=[*routes, WebSocketRoute("/chat", chat)], lifespan=lifespan)

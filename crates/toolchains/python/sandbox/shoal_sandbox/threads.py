@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
-from . import thread_pool
+from . import thread_pool, thread_state
 from .futures import FinishedFuture, now, pass_until, working
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
@@ -31,6 +31,10 @@ left_loops: list[Any] = []
 
 # With `listen`, a task may run this many pieces of work in a row. A request of FastAPI needs two for each dependency, and two more.
 WORK_IN_A_ROW_MAX = 16
+
+# With `listen`, other work starts only when `async_to_sync` has waited this long, and the loop has had these rounds or is idle.
+HEAD_START_SECONDS = 0.05
+HEAD_START_ROUNDS = 32
 
 # The pieces of work that each task has handed over.
 work_counts = weakref.WeakKeyDictionary[asyncio.Task[Any], int]()
@@ -53,17 +57,31 @@ class ProcessLock:
         raise OSError(errno.ENOTSUP, f"a sandbox has no locks between processes; use those of `threading`, or {UPSTREAM}")
 
 
+def waiting_thread(executor: object) -> thread_state.Thread | None:
+    """asgiref's `CurrentThreadExecutor` runs work in the thread that waits in `async_to_sync`."""
+    while hasattr(executor, "_waiting_thread"):
+        if thread := vars(executor)["_waiting_thread"]:
+            return thread  # type: ignore[no-any-return]
+        executor = getattr(executor, "_old_executor", None)
+    return None
+
+
 @contextlib.contextmanager
-def another_thread(loop: Any, may_go_on: bool) -> Iterator[None]:
+def another_thread(loop: Any, may_go_on: bool, executor: object = None) -> Iterator[None]:
     """Work in here finds no running loop and no task, and may start its own."""
     if task := asyncio.current_task(loop):
         asyncio._leave_task(loop, task)
     thread, loop._thread_id = loop._thread_id, None
     asyncio._set_running_loop(None)
     left_loops.append(loop if may_go_on else None)
+    if not (pool := getattr(loop, "_pool", None)):
+        pool = loop._pool = thread_state.Pool()
+    pool.busy.append(waiting_thread(executor) or pool.free_thread())
     try:
-        yield
+        with thread_state.switched_to(pool.busy[-1]):
+            yield
     finally:
+        pool.busy.pop()
         left_loops.pop()
         asyncio._set_running_loop(loop)
         loop._thread_id = thread
@@ -96,9 +114,9 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
     return future
 
 
-def run_in_executor(loop: Any, _: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
+def run_in_executor(loop: Any, executor: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
     future: asyncio.Future[Any] = loop.create_future()
-    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments), loop.time()))
+    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments), loop.time(), executor))
     return future
 
 
@@ -123,17 +141,70 @@ class Waiters(deque[Any]):
 def adapt_to_concurrent_requests() -> None:
     replace(asyncio.SelectorEventLoop, run_in_executor=run_in_executor_depth_first)
     replace(threading, _deque=Waiters)
+    thread_state.install()
+    after_import("asgiref.current_thread_executor")(adapt_async_to_sync)
+
+
+def adapt_async_to_sync(module: Any) -> None:
+    standard = module.CurrentThreadExecutor.run_until_future
+
+    def run_until_future(executor: Any, future: Future[Any]) -> None:
+        executor._waiting_thread = thread_state.current
+        try:
+            if left_loops and left_loops[-1]:
+                give_head_start(left_loops[-1], future)
+            standard(executor, future)
+        finally:
+            executor._waiting_thread = None
+
+    replace(module.CurrentThreadExecutor, run_until_future=run_until_future)
+
+
+def give_head_start(loop: Any, future: Future[Any]) -> None:
+    """Most such waits are short. Work that started meanwhile would have to end first, and would find the waiter's transaction open."""
+    thread, deadline, rounds = thread_state.current, time.monotonic() + HEAD_START_SECONDS, 0
+    with resumed(loop, deadline) as step:
+        while not Future.done(future) and (time.monotonic() < deadline or (loop._ready and rounds < HEAD_START_ROUNDS)):
+            rounds += 1
+            if own := next((work for work in loop._work if waiting_thread(work[3]) is thread), None):
+                loop._work.remove(own)
+                loop._work.appendleft(own)
+            step(run_once if own else asyncio.BaseEventLoop._run_once)  # type: ignore[attr-defined]
+
+
+@contextlib.contextmanager
+def resumed(loop: Any, deadline: float | None) -> Iterator[Callable[[Callable[[Any], None]], None]]:
+    """Yields a function that runs a round of a loop that has been left. If the loop is told to stop, it does so after the work."""
+    alarm = None if deadline is None else loop.call_at(deadline, lambda: None)
+    stops = False
+
+    def step(run: Callable[[Any], None]) -> None:
+        nonlocal stops
+        stops, loop._stopping = stops or loop._stopping, False
+        run(loop)
+
+    loop._thread_id = threading.get_ident()
+    asyncio._set_running_loop(loop)
+    try:
+        with thread_state.switched_to(loop._pool.threads[0]):
+            yield step
+    finally:
+        asyncio._set_running_loop(None)
+        loop._thread_id = None
+        loop._stopping |= stops
+        if alarm:
+            alarm.cancel()
 
 
 def run_once(loop: Any) -> None:
     """Work runs between the rounds of a loop, so that the loop can go on when the work waits for it."""
     if not getattr(loop, "_work", None):
         return asyncio.BaseEventLoop._run_once(loop)  # type: ignore[attr-defined, no-any-return]
-    future, work, queued_at = loop._work.popleft()
+    future, work, queued_at, executor = loop._work.popleft()
     if future.cancelled():
         return None
     begin = loop.time()
-    with another_thread(loop, may_go_on=True):
+    with another_thread(loop, may_go_on=True, executor=executor):
         deliver = perform(future, work)
     # A thread would have started at once. Only the timers that are due before its end come before the outcome.
     ends_at = queued_at + loop.time() - begin
@@ -202,21 +273,10 @@ class Lock:
         raise TypeError("cannot pickle '_thread.lock' object")
 
     def run(self, loop: Any, deadline: float | None) -> None:
-        """Only the loop can end the wait. If it is told to stop, it does so after the work."""
-        alarm = None if deadline is None else loop.call_at(deadline, lambda: None)
-        stops = False
-        loop._thread_id = threading.get_ident()
-        asyncio._set_running_loop(loop)
-        try:
+        """Only the loop can end the wait."""
+        with resumed(loop, deadline) as step:
             while self.is_held and (deadline is None or time.monotonic() < deadline):
-                stops, loop._stopping = stops or loop._stopping, False
-                run_once(loop)
-        finally:
-            asyncio._set_running_loop(None)
-            loop._thread_id = None
-            loop._stopping |= stops
-            if alarm:
-                alarm.cancel()
+                step(run_once)
 
 
 @after_import("anyio._backends._asyncio")
