@@ -50,11 +50,38 @@ async def serve_with_asyncio() -> None:
     stop()
 
 
+def serve_with_quart() -> None:
+    import quart
+
+    server = quart.Quart(__name__)
+    server.get("/")(read_notes)
+    server.get("/failure")(fail)
+    try:
+        server.run(port=int(os.environ["PORT"]), debug=True)
+    finally:
+        stop()
+
+
+async def serve_with_tornado() -> None:
+    import tornado.web
+
+    class Page(tornado.web.RequestHandler):
+        def get(self, path: str) -> None:
+            self.write(fail() if path else read_notes())
+
+    tornado.web.Application([("/(.*)", Page)], debug=True).listen(int(os.environ["PORT"]))
+    await asyncio.Event().wait()
+
+
 if __name__ == "__main__":
     notes += ["ready", os.environ.get("SERVER", "flask")]
     signal.signal(signal.SIGTERM, stop)
     if notes[-1] == "flask":
         app.run(host="0.0.0.0", port=5001, debug=True)
+    elif notes[-1] == "quart":
+        serve_with_quart()
+    elif notes[-1] == "tornado":
+        asyncio.run(serve_with_tornado())
     elif notes[-1] == "asyncio":
         asyncio.run(serve_with_asyncio())
     else:

@@ -3,12 +3,13 @@
 import asyncio
 import functools
 import importlib
+import inspect
 import os
 import re
 import selectors
 import socket
 import sys
-from typing import Any
+from typing import Any, NoReturn
 
 from .. import signals, threads
 from ..net.listener import Listener
@@ -23,6 +24,14 @@ NO_UVICORN = (
     "with `listen`, an ASGI application needs uvicorn: add `uvicorn` and `websockets` to the packages of the project, "
     "or `--with uvicorn --with websockets` to `build.command`; for a WSGI application, remove `listen`"
 )
+
+# The node allows 10 s after SIGTERM. uvicorn then still has time to log the tasks that it cancels, and to end the lifespan.
+GRACEFUL_SHUTDOWN_SECONDS = 8
+
+NO_RELOADER = "the files of a sandbox do not change; `shoal dev` builds again"
+
+# The program expects to be reachable only from its own machine, but its route may be public.
+NO_DEBUG_PAGE = "it would show the source code to every client; tracebacks are in the log"
 
 BELOW_LOCALHOST = re.compile(r"([a-z\d-]+\.)+localhost(:\d+)?", re.ASCII | re.IGNORECASE)
 
@@ -41,6 +50,10 @@ def install() -> None:
     replace(threading_server, process_request=lambda server, *connection: server.process_request_thread(*connection))
     after_import("uvicorn.config")(adapt_uvicorn)
     after_import("werkzeug.serving")(adapt_werkzeug)
+    after_import("quart.app")(adapt_quart)
+    after_import("quart.asgi")(adapt_quart_errors)
+    after_import("tornado.web")(adapt_tornado)
+    after_import("aiohttp.web_protocol")(adapt_aiohttp)
     after_import("mcp.server.transport_security")(adapt_mcp)
 
 
@@ -68,6 +81,7 @@ class Uvicorn:
             sys.exit(1)
 
 
+@functools.cache
 def warn_of_ignored(option: str, reason: str) -> None:
     print(f"warning: {option} is ignored, because {reason}", file=sys.stderr)
 
@@ -78,8 +92,10 @@ def adapt_uvicorn(module: Any) -> None:
     @functools.wraps(standard)
     def create(config: Any, *arguments: Any, **options: Any) -> None:
         if options.pop("reload", False):
-            warn_of_ignored("uvicorn's `reload`", "the files of a sandbox do not change; `shoal dev` builds again")
+            warn_of_ignored("uvicorn's `reload`", NO_RELOADER)
         standard(config, *arguments, **options)
+        if getattr(config, "timeout_graceful_shutdown", None) is None:
+            config.timeout_graceful_shutdown = GRACEFUL_SHUTDOWN_SECONDS
         if config.workers > 1:
             warn_of_ignored("uvicorn's `workers`", "a sandbox has one process; set `reuse.sandboxes`")
             config.workers = 1
@@ -93,15 +109,67 @@ def adapt_werkzeug(serving: Any) -> None:
     @functools.wraps(standard)
     def run_simple(*arguments: Any, **options: Any) -> None:
         if options.pop("use_reloader", False):
-            warn_of_ignored("Werkzeug's reloader", "the files of a sandbox do not change; `shoal dev` builds again")
-        # The program expects to be reachable only from its own machine, but its route may be public.
+            warn_of_ignored("Werkzeug's reloader", NO_RELOADER)
         if options.pop("use_debugger", False):
-            warn_of_ignored("Werkzeug's debugger", "it would show the source code to every client; tracebacks are in the log")
+            warn_of_ignored("Werkzeug's debugger", NO_DEBUG_PAGE)
         standard(*arguments, **options)
 
     # The standard functions need UDP and a lookup of `localhost`.
     replace(serving, get_interface_ip=lambda _: "127.0.0.1", get_sockaddr=lambda host, port, _: (host, port))
     serving.run_simple = run_simple
+
+
+def adapt_quart(module: Any) -> None:
+    standard_run, standard_startup = module.Quart.run, module.Quart.startup
+
+    @functools.wraps(standard_run)
+    def run(*arguments: Any, **options: Any) -> None:
+        call = inspect.signature(standard_run).bind(*arguments, **options)
+        if call.arguments.get("use_reloader", True):
+            warn_of_ignored("Quart's reloader", NO_RELOADER)
+        call.arguments["use_reloader"] = False
+        standard_run(*call.args, **call.kwargs)
+
+    @functools.wraps(standard_startup)
+    async def startup(app: Any) -> None:
+        if app.debug or app.testing:
+            warn_of_ignored("Quart's debug page", NO_DEBUG_PAGE)
+        await standard_startup(app)
+
+    replace(module.Quart, run=run, startup=startup)
+
+
+def adapt_quart_errors(asgi: Any) -> None:
+    async def leave_to_server(error: Exception) -> NoReturn:
+        raise error
+
+    asgi.traceback_response = leave_to_server
+
+
+def adapt_tornado(web: Any) -> None:
+    standard = web.Application.__init__
+
+    @functools.wraps(standard)
+    def create(*arguments: Any, **settings: Any) -> None:
+        for name, reason in (("autoreload", NO_RELOADER), ("serve_traceback", NO_DEBUG_PAGE)):
+            if settings.get(name, settings.get("debug")):
+                warn_of_ignored(f"Tornado's `{name}`", reason)
+                settings[name] = False
+        standard(*arguments, **settings)
+
+    replace(web.Application, __init__=create)
+
+
+def adapt_aiohttp(protocol: Any) -> None:
+    standard = protocol.RequestHandler.__init__
+
+    @functools.wraps(standard)
+    def create(*arguments: Any, **options: Any) -> None:
+        if options.pop("debug", False):
+            warn_of_ignored("aiohttp's debug page", NO_DEBUG_PAGE)
+        standard(*arguments, **options)
+
+    replace(protocol.RequestHandler, __init__=create)
 
 
 def adapt_mcp(security: Any) -> None:

@@ -83,6 +83,8 @@ async fn one_sandbox_serves_requests_streams_and_sockets_at_once(node: &Node, pr
     };
     release("first");
     assert_eq!(raw::get(&node.http, HOST, "/client").await.unwrap().body, "http 127.0.0.1");
+    assert_eq!(raw::get(&node.http, HOST, "/nested").await.unwrap().body, "other: nobody False, inner: alice True, first: alice True");
+    assert_eq!(raw::get(&node.http, HOST, "/brief").await.unwrap().body, "()()()");
     let large = "0123456789".repeat(50_000);
     let upload = Request::post("/echo").header("host", HOST).body(Full::new(large.clone().into())).unwrap();
     assert!(raw::send(&node.http, upload).await.unwrap().body == large);
@@ -113,15 +115,17 @@ async fn an_application_stays_preloaded(node: &Node, project: &Path) {
 async fn a_script_runs_its_main_block_and_gets_sigterm(node: &Node, project: &Path) {
     let app = Initialized::new(node, project, "script.py --name script");
     let mut previous = None;
-    for server in ["threading", "asyncio", "flask"] {
+    for server in ["threading", "asyncio", "quart", "tornado", "flask"] {
         app.apply(&[("env: {}", &format!("env: {{SERVER: {server}}}"))]).expect(0);
         assert_eq!(raw::get(&node.http, "script.localhost", "/").await.unwrap().body, format!("ready {server}"));
         if let Some(stopped) = previous.replace(server) {
             node.until_says("logs script", &format!("{stopped} has got SIGTERM")).await;
         }
+        if !["threading", "asyncio"].contains(&server) {
+            let failure = raw::get(&node.http, "script.localhost", "/failure").await.unwrap();
+            assert!(failure.status == 500 && !failure.body.contains("a private detail"), "{server}: {}", failure.body);
+        }
     }
-    let failure = raw::get(&node.http, "script.localhost", "/failure").await.unwrap();
-    assert!(failure.status == 500 && !failure.body.contains("a private detail"), "{}", failure.body);
 
     let spec =
         format!("{{source: {}, suspend: true, retries: 0, env: {{SERVER: threading, PORT: '80'}}}}", project.join("app.wasm").display());
