@@ -69,12 +69,13 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
         None => (None, None),
     };
     let server_packages = listening.as_ref().map(|listening| server_packages(directory, listening, &sources)).unwrap_or_default();
+    let main_hint = python_server::skipped_main_hint(directory, &entry, listening.as_ref());
     let entry = listening.map_or(entry, |listening| listening.entry);
     // With `listen`, a file runs as a script.
     let preload_flag = if listen.is_some() && !entry.contains(':') { "" } else { form.preload_flag() };
     Ok(Server {
         listen,
-        hint: port_hint.or_else(|| mcp_hint(&sources)),
+        hint: [main_hint, port_hint.or_else(|| mcp_hint(&sources))].into_iter().flatten().reduce(|one, other| format!("{one}. {other}")),
         command: format!("shoal componentize {}{}{server_packages}{preload_flag}", shell_word(&entry), unlisted_packages(directory)),
         watch: project::watch_list(directory, &SOURCES, &unwatched),
         resources: Some(Resources {

@@ -78,6 +78,16 @@ pub fn listening(directory: &Path, entry: &str, is_asgi: bool, sources: &[Source
     }
 }
 
+/// Says so if the file `entry` will be imported, although its `__main__` block does more than start a server.
+pub fn skipped_main_hint(directory: &Path, entry: &str, listening: Option<&Listening>) -> Option<String> {
+    let text = read_text(directory.join(entry)).ok().filter(|_| listening.is_none_or(|listening| listening.entry != entry))?;
+    let starts_server =
+        |statement: &str| !statement.starts_with("asyncio.") && [".run(", "serve("].iter().any(|call| statement.contains(call));
+    let remedy = "move what the application needs from it to the top level";
+    let has_effect = !main_effects(&text)?.into_iter().all(starts_server);
+    has_effect.then(|| format!("{entry}: the `__main__` block will not run, because the sandbox imports the application; {remedy}"))
+}
+
 /// The default port of the server that `text` starts, if it starts one.
 pub fn server_call(text: &str) -> Option<Option<u16>> {
     let text = text.replace('\'', "\"");
@@ -123,17 +133,22 @@ fn module_of(file: &str) -> String {
     path.trim_end_matches(".py").trim_end_matches("/__init__").replace('/', ".")
 }
 
-/// Whether the `__main__` block has no effect but to start the server. An assignment of a port has none.
 fn only_starts_server(text: &str) -> bool {
+    main_effects(text).is_some_and(|statements| statements.is_empty())
+}
+
+/// The statements of the `__main__` block that have another effect than to start a known server. An assignment of a port has none.
+fn main_effects(text: &str) -> Option<Vec<&str>> {
     let block = code_lines(text).map(|(line, _)| line).skip_while(|line| !line.starts_with("if __name__")).skip(1);
     let block: Vec<_> = block.filter(|line| !line.trim().is_empty()).collect();
     let depth = |line: &str| line.len() - line.trim_start().len();
-    let Some(outermost) = block.first().map(|line| depth(line)) else { return false };
-    block.iter().filter(|line| depth(line) <= outermost).map(|line| line.trim()).all(|statement| {
+    let outermost = depth(block.first()?);
+    let has_effect = |statement: &&str| {
         let is_setting =
             ["import ", "from ", ")", "port ", "host ", "print("].iter().any(|start| statement.to_lowercase().starts_with(start));
-        is_setting || server_call(statement).is_some()
-    })
+        !is_setting && server_call(statement).is_none()
+    };
+    Some(block.into_iter().filter(|line| depth(line) <= outermost).map(str::trim).filter(has_effect).collect())
 }
 
 /// A port before the call of the server more often belongs to a database, unless a constant holds it.
@@ -184,10 +199,29 @@ mod tests {
             ("def app(environ, start): ...MAINset_up()\n    make_server('127.0.0.1', 84, app).serve_forever()", Some(84)),
             ("async def main():\n    async with serve(echo, 'localhost', 85) as server:\n        await server.serve_forever()", Some(85)),
             ("from mcp.server import MCPServer\nmcp = MCPServer('a')MAINmcp.run('streamable-http')", Some(8000)),
+            ("from fastmcp import FastMCP\nmcp = FastMCP('a')MAINmcp.run(transport='http', port=86)", Some(86)),
             ("from aiohttp import web\napp = web.Application()MAINweb.run_app(app)", Some(8080)),
             ("HTTPServer(address, Handler).serve_forever()", None),
         ] {
             check(text, &Form::OneProcess, Some(("main.py", Kind::Script(port))));
+        }
+    }
+
+    #[test]
+    fn a_skipped_main_block_with_effects_gets_a_hint() {
+        for (text, has_hint) in [
+            ("from mcp.server import MCPServer\nmcp = MCPServer('a')MAINmain()", true),
+            ("from mcp.server import MCPServer\nmcp = MCPServer('a')MAINmcp.run()", false),
+            ("import flask\napp = make()MAINcreate_tables()\n    serve(app, port=8080)", true),
+            ("import flask\napp = make()MAINserve(app, port=8080)", false),
+            ("import flask\napp = make()MAINcreate_tables()\n    app.run()", false),
+            ("import flask\napp = make()", false),
+        ] {
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("main.py"), text.replace("MAIN", "\nif __name__ == '__main__':\n    ")).unwrap();
+            let sources = project::sources(project.path(), Language::Python);
+            let found = listening(project.path(), "main.py", false, &sources, &Form::OneProcess);
+            assert_eq!(skipped_main_hint(project.path(), "main.py", found.as_ref()).is_some(), has_hint, "{text}");
         }
     }
 
