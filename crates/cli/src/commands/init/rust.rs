@@ -50,7 +50,7 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(&root, &workspace, program),
         listen,
-        resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: "memory: 128Mi".to_owned() }),
+        resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: "memory: 256Mi".to_owned() }),
         directories: Some(directories.map(str::to_owned).collect()),
         env,
         hint,
