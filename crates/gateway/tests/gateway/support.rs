@@ -161,8 +161,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
         "/forge" => forged(),
         "/forge-trailers" => Response::new(forged_trailers()),
         "/grpc-status" => Response::builder().header("grpc-status", "12").body(ends_later()).expect("a response"),
-        "/half" => Response::new(half()),
-        "/half-call" => Response::builder().header("content-type", "application/grpc").body(half()).expect("a response"),
+        "/half" => Response::builder().header("content-type", "application/grpc").body(half()).expect("a response"),
         // A body and its length where none is allowed; the body fails when it is read.
         status @ ("/204" | "/304") => {
             Response::builder().status(&status[1..]).header("content-length", "4").body(half()).expect("a response")

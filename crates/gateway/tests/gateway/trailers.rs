@@ -55,7 +55,7 @@ async fn forwards_grpc_status_trailers() {
     assert_eq!(trailers_only.trailers(), Some(&trailers(&[("grpc-status", "0")])), "forged trailers are removed");
 
     let (_, nothing) = Channel::<Bytes, BoxError>::new(1);
-    let broken = sender.send_request(call("/half-call").body(nothing).expect("a request")).await.expect("a response");
+    let broken = sender.send_request(call("/half").body(nothing).expect("a request")).await.expect("a response");
     let broken = with_deadline("the trailers", broken.into_body().collect()).await.expect("no reset");
     assert_eq!(broken.trailers().expect("trailers")["grpc-status"], "14", "a broken response ends with UNAVAILABLE");
 }
