@@ -30,6 +30,7 @@ mod report;
 mod rollout;
 mod rust;
 pub mod server;
+mod servers;
 mod shares;
 mod step;
 mod volumes;
@@ -59,6 +60,7 @@ Cost (most need wrk):
   javascript  a TypeScript service compared with Node.js: an edit, a request, and the memory of --apps (100) services
   python      a Flask service compared with gunicorn: an edit and a request
   rust        an axum service with `listen` compared with nginx in front of wasmtime and of the native program (needs PostgreSQL)
+  servers     FastAPI, `ws` and grpc-go with `listen`, compared with their native processes (needs npm, Python and Debian's grpc-go)
   frameworks  programs with the manifests that `shoal init` writes (needs npm, Python and Go)
               --only: flask, django, fastapi, express, nestjs (first request); burst, memory, burst-plain, leaving (Flask);
               go, hono (CPU time)
@@ -140,6 +142,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("javascript", Single(|bench, options| javascript::measure(bench, options.rounds, options.seconds, options.apps))),
     ("python", Single(|bench, options| python::measure(bench, options.rounds, options.seconds))),
     ("rust", Single(|bench, options| rust::measure(bench, options.rounds, options.seconds))),
+    ("servers", Single(|bench, options| servers::measure(bench, options.rounds, options.seconds))),
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
     ("logs", Single(|bench, options| log_export::measure(bench, options.rounds, options.seconds))),
     ("balance", Single(|bench, options| balance::measure(bench, options.rounds, options.seconds))),
@@ -188,7 +191,7 @@ struct Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
     // These build their own components.
-    if !["javascript", "python", "rust", "frameworks", "volumes"].contains(&options.selection.as_str()) {
+    if !["javascript", "python", "rust", "servers", "frameworks", "volumes"].contains(&options.selection.as_str()) {
         crate::guests::run(root)?;
     }
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
