@@ -265,6 +265,11 @@ pub struct FileMount {
     pub to: String,
 }
 
+impl FileMount {
+    /// The end of a `to` that stands for an empty directory. The guest sees the directory, and not this file.
+    pub const EMPTY_DIRECTORY: &str = "/.shoal-directory";
+}
+
 /// What one instance may use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -92,6 +92,7 @@ codes! {
     E0317 "event streams occupy every sandbox"
     E0318 "Django has development settings on a public host"
     E0319 "the program does not serve HTTP on its port"
+    E0320 "a write to a read-only path"
     E0401 "routes collide"
     E0402 "not found"
     E0403 "changed in the meantime"

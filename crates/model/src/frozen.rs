@@ -117,6 +117,11 @@ impl Frozen {
         self.derived().listens
     }
 
+    /// Whether a component has `files` below a mount of its Volume.
+    pub fn has_files_in_volume(&self) -> bool {
+        self.derived().has_files_in_volume
+    }
+
     /// Whether no other revision may get requests beside this one, because a component keeps its state and its timers in one process.
     pub fn serves_alone(&self) -> bool {
         !self.derived().kept_running.is_empty()

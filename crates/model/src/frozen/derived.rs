@@ -19,6 +19,7 @@ use crate::{
 pub(super) struct Derived {
     pub(super) has_links: bool,
     pub(super) listens: bool,
+    pub(super) has_files_in_volume: bool,
     pub(super) has_triggers: bool,
     pub(super) cron: Vec<(Name, CronTrigger)>,
     pub(super) has_auth: bool,
@@ -80,6 +81,10 @@ impl Derived {
     fn add_whole(&mut self, app: &App) {
         self.work = work_of(app);
         self.listens = app.spec.components.values().any(|component| component.listen.is_some());
+        self.has_files_in_volume = app.spec.components.values().any(|component| {
+            let mut mounts = component.volume.iter().flat_map(|mount| mount.paths.values());
+            mounts.any(|path| component.files.iter().any(|file| std::path::Path::new(&file.to).starts_with(path)))
+        });
         self.with_data = components_with_data(app);
         self.has_links = app.spec.components.values().any(|component| !component.links.is_empty());
         for (name, _, route) in app.routes() {

@@ -28,7 +28,7 @@ record! {
 record! {
     /// A file for the guest.
     pub FILE "File" {
-        /// The file or directory, relative to the manifest; or `sha256:…` already stored.
+        /// The file or directory, relative to the manifest; `.` is the project without its private files; or `sha256:…` already stored.
         "from": Shape::Text; required(),
         /// The path in the guest: `/etc/app.conf`.
         "to": Shape::Text; required(),

@@ -11,7 +11,7 @@ const DISPOSABLE: [&str; 4] = ["tmp", "temp", "cache", "scratch"];
 const OPERATIONAL: [&str; 4] = ["pid", "lock", "sock", "log"];
 
 /// How the names of SQLite databases end.
-pub const DATABASE_SUFFIXES: [&str; 3] = [".db", ".sqlite", ".sqlite3"];
+pub const DATABASE_SUFFIXES: [&str; 4] = [".db", ".db3", ".sqlite", ".sqlite3"];
 
 /// A stored revision may have such settings. A Job is exempt: its files last for its whole task.
 pub(super) fn lost_data(app: &App) -> Vec<Problem> {

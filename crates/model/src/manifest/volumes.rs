@@ -99,11 +99,11 @@ impl Check {
             }
         }
         for path in valid {
-            // An entry that is not stored yet may be a directory above the mount. Its files are checked once they are listed.
-            let overlaps = |to: &str, is_file: bool| is_within(to, path) || is_file && is_within(path, to);
-            if let Some(index) = component.files.iter().position(|file| overlaps(&file.to, file.source.digest().is_some())) {
-                let problem = Problem::new(Code::E0112, format!("`files[{index}]` of component `{name}` overlaps the mount `{path}`"));
-                let help = "put the file outside the mount, or copy it into the Volume";
+            // An entry that is not stored yet may be a directory. Its files are checked once they are listed.
+            if let Some(index) = component.files.iter().position(|file| file.source.digest().is_some() && is_within(path, &file.to)) {
+                let message = format!("the mount `{path}` of component `{name}` needs a directory where `files[{index}]` is a file");
+                let problem = Problem::new(Code::E0112, message);
+                let help = "mount the directory that contains the file";
                 self.add(problem.help(help), component_path(name, &format!("files[{index}].to")));
             }
         }

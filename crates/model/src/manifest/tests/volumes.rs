@@ -48,7 +48,8 @@ fn settings_that_need_two_instances_are_refused() {
         ("placement: {regions: all}", "E0112 placement.regions"),
         ("placement: {regions: load}", "E0112 placement.regions"),
         ("reuse: {mode: serial, sandboxes: 2}", "E0112 reuse.sandboxes"),
-        ("files: [{from: ./a, to: /app/data/a}]", "E0112 files[0].to"),
+        ("files: [{from: ./a, to: /app/data/a}]", ""),
+        (&format!("files: [{{from: 'sha256:{}', to: /app/data}}]", "0".repeat(64)), "E0112 files[0].to"),
         ("files: [{from: ./a, to: /app/database}, {from: ./b, to: /app}]", ""),
     ] {
         assert_eq!(refusals(&mounted(fields)), expected, "{fields}");
