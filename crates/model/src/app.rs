@@ -268,6 +268,11 @@ pub struct FileMount {
 impl FileMount {
     /// The end of a `to` that stands for an empty directory. The guest sees the directory, and not this file.
     pub const EMPTY_DIRECTORY: &str = "/.shoal-directory";
+
+    /// `to` as people read it: an empty directory ends with a slash.
+    pub fn shown_path(to: &str) -> &str {
+        to.strip_suffix(Self::EMPTY_DIRECTORY).map_or(to, |directory| &to[..=directory.len()])
+    }
 }
 
 /// What one instance may use.

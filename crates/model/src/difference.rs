@@ -1,11 +1,15 @@
 //! What changed between two apps, field by field, in the paths and the spelling of a manifest. Owns the comparison; must never decide what a change means.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{app::App, manifest::to_value, object::Limits};
+use crate::{
+    app::{App, FileMount},
+    manifest::to_value,
+    object::Limits,
+};
 
 /// One field that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +64,16 @@ fn walk(path: &str, before: &Value, after: &Value, changes: &mut Vec<Change>) {
                 walk(&path, &before[key.as_str()], &after[key.as_str()], changes);
             }
         }
+        // By their paths, because one new file would shift all the others.
+        (Value::Array(_), Value::Array(_) | Value::Null) | (Value::Null, Value::Array(_))
+            if path.ends_with(".files") && (holds_maps(before) || holds_maps(after)) =>
+        {
+            let [before, after] = [before, after].map(sources_by_path);
+            for to in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+                let [before, after] = [&before, &after].map(|files| files.get(to).copied().unwrap_or(&Value::Null));
+                walk(&format!("{path}[{}]", FileMount::shown_path(to)), before, after, changes);
+            }
+        }
         // Lists of maps are compared item by item; a list of values is one value.
         (Value::Array(_) | Value::Null, Value::Array(_) | Value::Null) if holds_maps(before) || holds_maps(after) => {
             let count = [before, after].into_iter().filter_map(Value::as_array).map(Vec::len).max().unwrap_or(0);
@@ -69,6 +83,10 @@ fn walk(path: &str, before: &Value, after: &Value, changes: &mut Vec<Change>) {
         }
         _ => changes.push(Change { path: path.to_owned(), before: shown(before), after: shown(after) }),
     }
+}
+
+fn sources_by_path(files: &Value) -> BTreeMap<&str, &Value> {
+    files.as_array().into_iter().flatten().filter_map(|file| Some((file["to"].as_str()?, &file["from"]))).collect()
 }
 
 fn holds_maps(value: &Value) -> bool {
@@ -86,8 +104,6 @@ fn shown(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use expect_test::{Expect, expect};
 
     use super::*;
@@ -109,6 +125,19 @@ mod tests {
             })
             .collect();
         expected.assert_eq(&lines.concat());
+    }
+
+    #[test]
+    fn files_are_compared_by_their_paths() {
+        check(
+            Some("{source: ./a.wasm, files: [{from: b, to: /b}, {from: c, to: /c}, {from: d, to: /d}]}"),
+            Some("{source: ./a.wasm, files: [{from: a, to: /a/.shoal-directory}, {from: b, to: /b}, {from: new, to: /c}]}"),
+            expect![[r#"
+                spec.components.web.files[/a/]: nothing -> a
+                spec.components.web.files[/c]: c -> new
+                spec.components.web.files[/d]: d -> nothing
+            "#]],
+        );
     }
 
     #[test]
