@@ -21,8 +21,20 @@ pub const TRAILER_BYTES_MAX: usize = 16 * 1024;
 /// Bytes that hyper may buffer per HTTP/1 connection. Twice the head size, because a head must fit.
 pub const CONNECTION_BUFFER_BYTES_MAX: usize = 128 * 1024;
 
-/// Concurrent streams of one HTTP/2 connection (Envoy's edge guide).
-pub const H2_STREAMS_MAX: u32 = 100;
+/// Concurrent streams of one HTTP/2 connection; the default of Envoy. A gRPC client has one connection, and further calls wait there for
+/// as long as its streams last. So this must exceed the 1,000 requests that `shoal init` gives an instance.
+///
+/// A lower limit would protect little, since a client can open more connections. A stream beyond `maxInFlight` and the queue is refused at
+/// once, all uploads share [`H2_CONNECTION_WINDOW_BYTES`], and an unread response ends at [`Limits::write_timeout`]. A reset frees its
+/// stream under any limit, so [`H2_PENDING_RESETS_MAX`] is what stops rapid resets.
+pub const H2_STREAMS_MAX: u32 = 1_024;
+
+/// The share of the slots of an instance, and of a queue, that long connections may take. The rest is enough for short requests: ten slots
+/// serve a thousand pages a second at 10 ms each.
+pub(crate) const STREAM_SHARE_PERCENT: usize = 90;
+
+/// Paths of one component that are remembered for their server-sent events, at 8 bytes each. An app has a few, when its ids do not count.
+pub(crate) const STREAM_PATHS_MAX: usize = 16;
 
 /// Receive window of one HTTP/2 stream in bytes: the most that one stream can make us buffer.
 pub const H2_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
@@ -355,3 +367,6 @@ pub(crate) const QUEUE_ABANDONED_MIN: u32 = 6;
 /// How many responses in a row, with no client leaving, restore arrival order. Patient clients would otherwise stay at the bottom of
 /// the queue. In an overload, old requests keep leaving the queue, and a wrong return wastes only the six requests above.
 pub(crate) const QUEUE_ANSWERED_MIN: u32 = 32;
+
+/// Kinds of request that one pass through a queue remembers to have no room. More would take longer to search than to ask the endpoints.
+pub(crate) const QUEUE_FULL_KINDS_MAX: usize = 16;

@@ -9,6 +9,7 @@ use crate::{
     balance::{
         endpoint::{EndpointSet, QueueLimits},
         queue::{ComponentState, Permit},
+        streams::RequestKind,
     },
     clock,
     release::counts::Counter,
@@ -63,8 +64,8 @@ impl Backend {
     }
 
     /// See [`EndpointSet::pick_without_room`].
-    pub(crate) fn permit_without_room(&self) -> Option<Permit> {
-        self.component.permit_at(self.endpoints.pick_without_room(clock::now()))
+    pub(crate) fn permit_without_room(&self, kind: RequestKind) -> Option<Permit> {
+        self.component.permit_at(kind, self.endpoints.pick_without_room(kind, clock::now()))
     }
 
     /// Whether the control plane set the queue length to 0: requests that are already queued are refused too.

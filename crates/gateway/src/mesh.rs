@@ -39,7 +39,10 @@ pub use self::tunnel::{decode_handshake_response, encode_handshake};
 pub use crate::body::forwarded::{CallId, UploadSignal};
 use crate::{
     backend::BackendService,
-    balance::queue::{Admission, EndpointScope, Permit, QueueTicket},
+    balance::{
+        queue::{Admission, EndpointScope, Permit, QueueTicket},
+        streams::RequestKind,
+    },
     body::{
         RequestBody,
         forwarded::{RemoteClient, Upload, UploadReader, Uploads},
@@ -325,8 +328,7 @@ async fn handle<S: BackendService>(
     let arrived = Instant::now();
     let deadline = arrived + call.timeout;
     let may_wait = !request.headers().contains_key(NO_WAIT_HEADER);
-    let affinity = parse_header(request.headers(), AFFINITY_HEADER);
-    let permit = acquire_permit(gateway, &call, affinity, may_wait.then_some(deadline)).await?.forwarded();
+    let permit = acquire_permit(gateway, &call, &request, may_wait.then_some(deadline)).await?.forwarded();
     let endpoint = permit.endpoint().clone();
     let (mut request, exchange) = prepare(request, connection, endpoint.target.clone(), &call, arrived);
     let (answered, permit) = match Continuation::of(&mut request.request, &exchange, &endpoint, deadline) {
@@ -383,7 +385,8 @@ async fn call_instance<S: BackendService>(
         () = sleep_until(deadline) => Err(call_error(CallErrorKind::Timeout, Code::E0505, "the component did not answer in time")),
     };
     permit.record_result();
-    (answered, permit)
+    let check = |response: Response<_>| permit.check_response(response.headers(), &exchange.method, exchange.uri.path()).map(|()| response);
+    (answered.and_then(check), permit)
 }
 
 async fn handle_message<B>(gateway: &GatewayState, uploads: Uploads, request: Request<Incoming>) -> Result<ClientResponse<B>, MeshError> {
@@ -408,30 +411,32 @@ fn call_error(kind: CallErrorKind, code: Code, message: &str) -> CallError {
 async fn acquire_permit(
     gateway: &GatewayState,
     call: &CallHeader,
-    affinity: Option<u64>,
+    request: &Request<Option<UploadReader>>,
     wait_until: Option<Instant>,
 ) -> Result<Permit, MeshError> {
     let key = (call.component.clone(), call.revision);
     let Some(backend) = gateway.publisher.live().serving(&key).cloned() else {
         let withdrawn = gateway.publisher.live().withdrawn(&key).cloned().ok_or(GONE)?;
+        let kind = RequestKind::of(request, &withdrawn.component.stream_paths);
         // Without room it is gone, not overloaded: the sender should wait for its next table.
-        return withdrawn.component.permit_at(withdrawn.endpoints.pick_local(clock::now())).ok_or(GONE);
+        return withdrawn.component.permit_at(kind, withdrawn.endpoints.pick_local(kind, clock::now())).ok_or(GONE);
     };
     let (endpoints, now) = (&backend.endpoints, clock::now());
-    let pick = || affinity.map_or_else(|| endpoints.pick_local(now), |hash| endpoints.pick_local_by_hash(hash, now));
-    if let Some(permit) = backend.component.try_admit_at(pick) {
+    let (kind, affinity) = (RequestKind::of(request, &backend.component.stream_paths), parse_header(request.headers(), AFFINITY_HEADER));
+    let pick = || affinity.map_or_else(|| endpoints.pick_local(kind, now), |hash| endpoints.pick_local_by_hash(hash, kind, now));
+    if let Some(permit) = backend.component.try_admit_at(kind, pick) {
         return Ok(permit);
     }
     let deadline = wait_until.ok_or(FULL)?;
     let arrived = Instant::now();
-    let permit = wait_in_queue(gateway, call, deadline).await;
+    let permit = wait_in_queue(gateway, call, kind, deadline).await;
     backend.component.metrics.record_wait(arrived.elapsed());
     permit
 }
 
 /// Queues for the rest of `queue.wait`. Where other nodes have instances too, it returns the request from time to time,
 /// and when they get more: only its own gateway can send it there. It keeps its position, which is the start of its wait.
-async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, deadline: Instant) -> Result<Permit, MeshError> {
+async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, kind: RequestKind, deadline: Instant) -> Result<Permit, MeshError> {
     let key = (call.component.clone(), call.revision);
     let arrived = Instant::now();
     let since = clock::micros(arrived).saturating_sub(call.waited.as_micros() as u64);
@@ -445,9 +450,9 @@ async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, deadline: Inst
         let backend = gateway.publisher.live().serving(&key).cloned().ok_or(GONE)?;
         let mut queued = match ticket.take() {
             Some(ticket) => ticket,
-            None => match backend.component.admit(call.revision, EndpointScope::Local, backend.queue_length(), since) {
+            None => match backend.component.admit(call.revision, EndpointScope::Local, kind, backend.queue_length(), since) {
                 Admission::Granted(permit) => return Ok(permit),
-                Admission::QueueFull => return backend.permit_without_room().ok_or(FULL),
+                Admission::QueueFull => return backend.permit_without_room(kind).ok_or(FULL),
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
                     ticket
@@ -465,7 +470,7 @@ async fn wait_in_queue(gateway: &GatewayState, call: &CallHeader, deadline: Inst
             permit = queued.turn() => return Ok(permit),
             _ = changes.changed() => ticket = Some(queued),
             () = sleep_until(deadline) => return Err(FULL),
-            () = sleep_until(wait_ends) => return backend.permit_without_room().ok_or(FULL),
+            () = sleep_until(wait_ends) => return backend.permit_without_room(kind).ok_or(FULL),
             () = sleep_until(return_at), if call.may_return && elsewhere > 0 => return Err(MeshError::Returned),
         }
     }

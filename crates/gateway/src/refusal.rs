@@ -9,6 +9,8 @@ use model::{Code, routing::path::PathError};
 
 use crate::error::{CallError, CallErrorKind};
 
+const STREAM_SHARE: &str = "; WebSockets and streams may take nine tenths of an instance";
+
 /// Why a request has no response of its component.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Refusal {
@@ -49,8 +51,8 @@ pub(crate) enum Refusal {
     CutOff { regions: Vec<String>, waited: Duration },
     #[error("the request queue of the component is full")]
     QueueFull,
-    #[error("the component is overloaded: no free endpoint within {} ms", waited.as_millis())]
-    QueueWait { waited: Duration },
+    #[error("the component is overloaded: no free endpoint within {} ms{}", waited.as_millis(), if *may_stream { STREAM_SHARE } else { "" })]
+    QueueWait { waited: Duration, may_stream: bool },
     #[error("this node is shutting down and no instance is left")]
     Draining,
     #[error("no response within {after:?}")]

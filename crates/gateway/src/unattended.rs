@@ -16,7 +16,11 @@ use http_body_util::BodyExt as _;
 use tokio::{runtime::Handle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{balance::endpoint::EndpointState, exchange::Exchange, route_limits::backend_timeout};
+use crate::{
+    balance::{endpoint::EndpointState, streams::is_event_stream},
+    exchange::Exchange,
+    route_limits::backend_timeout,
+};
 
 /// An extension of each request that is not GET, HEAD or OPTIONS.
 #[derive(Debug, Clone, Default)]
@@ -139,11 +143,8 @@ impl<F: Future<Output: Reply> + Send + 'static> Drop for Finishing<F> {
 
 impl<B: Body + Send, E: Send> Reply for Result<Response<B>, E> {
     async fn discard(self) {
-        let is_event_stream = |response: &Response<B>| {
-            response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
-        };
         // An event stream has no end to wait for, so it is treated like a response that already streams.
-        let Some(body) = self.ok().filter(|response| !is_event_stream(response)).map(Response::into_body) else { return };
+        let Some(body) = self.ok().filter(|response| !is_event_stream(response.headers())).map(Response::into_body) else { return };
         let mut body = pin!(body);
         while body.frame().await.is_some_and(|frame| frame.is_ok()) {
             tokio::task::consume_budget().await;

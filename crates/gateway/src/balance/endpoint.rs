@@ -6,6 +6,7 @@
 //! after the others, silent and ejected nodes last. Each of these kinds is tried in this region first, then in the others by
 //! distance, and never in one that cannot be reached. Among local instances, those with a free warm sandbox come first.
 
+mod choice;
 mod offload;
 
 use std::{
@@ -21,6 +22,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use model::{id::NodeId, placement::RegionName};
 use tokio::sync::Notify;
 
+use self::choice::{by_region, pick_nearest, pick_preferred, pick_warm};
 use crate::{
     balance::{
         affinity,
@@ -29,10 +31,10 @@ use crate::{
         load::{NodeLoad, RemoteLoad},
         region::FarRegion,
         room::Room,
+        streams::{RequestKind, StreamCounts},
     },
     clock,
     limits::{LOAD_REFRESH_AFTER, REFUSED_BACKOFF, WITHDRAWN_GRACE},
-    random,
     target::{EndpointLocation, Target},
 };
 
@@ -56,6 +58,7 @@ pub(crate) struct EndpointState {
     /// What else limits an instance of this process.
     room: ArcSwapOption<Box<dyn Room>>,
     in_flight: InFlight,
+    streams: StreamCounts,
     /// Requests admitted since the start.
     requests_total: AtomicU64,
     /// The instance is stopped, and its requests are aborted.
@@ -131,6 +134,7 @@ impl EndpointState {
             capacity: capacity.into(),
             room: ArcSwapOption::empty(),
             in_flight: InFlight::default(),
+            streams: StreamCounts::default(),
             requests_total: 0.into(),
             aborted: false.into(),
             removed_targets: ArcSwapOption::empty(),
@@ -249,12 +253,14 @@ impl EndpointState {
     }
 
     /// Admits one request, unless it is full.
-    fn try_enter(&self, now: u64) -> bool {
-        self.try_enter_below(self.requests_max(), now)
+    fn try_enter(&self, kind: RequestKind, now: u64) -> bool {
+        self.try_enter_below(None, kind, now)
     }
 
-    fn try_enter_below(&self, limit: u32, now: u64) -> bool {
-        let entered = self.in_flight.try_enter(limit, now);
+    /// Streams get only their share of its room, also under a higher `limit`.
+    fn try_enter_below(&self, limit: Option<u32>, kind: RequestKind, now: u64) -> bool {
+        let slots = self.requests_max();
+        let entered = self.streams.try_enter(kind, slots, || self.in_flight.try_enter(limit.unwrap_or(slots), now));
         if entered {
             self.requests_total.fetch_add(1, Ordering::Relaxed);
         }
@@ -277,8 +283,14 @@ impl EndpointState {
         }
     }
 
+    /// Counts a short request as `kind` from now on. Returns false instead if it `may_be_refused`, and does not fit.
+    pub(crate) fn count_as(&self, kind: RequestKind, may_be_refused: bool) -> bool {
+        self.streams.try_enter(kind, if may_be_refused { self.requests_max() } else { u32::MAX }, || true)
+    }
+
     /// Counts the end of a request.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn leave(&self, kind: RequestKind) {
+        self.streams.leave(kind);
         if self.in_flight.leave(clock::now()) && self.withdrawn_at() > 0 {
             self.drain_changed.notify_waiters();
         }
@@ -420,15 +432,15 @@ impl EndpointSet {
     }
 
     /// Chooses an endpoint with room and admits one request there.
-    pub(crate) fn pick(&self, now: u64) -> Option<Arc<EndpointState>> {
+    pub(crate) fn pick(&self, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
         if !self.has_remotes() {
-            return self.pick_local(now);
+            return self.pick_local(kind, now);
         }
-        self.pick_less_busy_node(now).or_else(|| self.pick_local(now)).or_else(|| self.pick_remote(now))
+        self.pick_less_busy_node(kind, now).or_else(|| self.pick_local(kind, now)).or_else(|| self.pick_remote(kind, now))
     }
 
     /// Chooses the first endpoint with room in the order that `hash` prefers. `own` is this node.
-    pub(crate) fn pick_by_hash(&self, hash: u64, own: Option<NodeId>, now: u64) -> Option<Arc<EndpointState>> {
+    pub(crate) fn pick_by_hash(&self, hash: u64, own: Option<NodeId>, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
         let remotes = self.remotes.load();
         let here = affinity::score(hash, own.unwrap_or_default().0, self.locals.iter().map(|local| u64::from(local.capacity())).sum());
         let others =
@@ -441,30 +453,33 @@ impl EndpointSet {
         let mut nodes: Vec<_> = others.chain([(Preference::Normal, here, None)]).collect();
         nodes.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.total_cmp(&one.1)));
         nodes.into_iter().find_map(|(_, _, endpoint)| match endpoint {
-            Some(endpoint) => endpoint.try_enter(now).then(|| endpoint.clone()),
-            None => self.pick_local_by_hash(hash, now),
+            Some(endpoint) => endpoint.try_enter(kind, now).then(|| endpoint.clone()),
+            None => self.pick_local_by_hash(hash, kind, now),
         })
     }
 
     /// The same among the instances of this process.
-    pub(crate) fn pick_local_by_hash(&self, hash: u64, now: u64) -> Option<Arc<EndpointState>> {
+    pub(crate) fn pick_local_by_hash(&self, hash: u64, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
         // Another hash than for the node, or the instance with the number of its node would get most values.
         let score = |local: &EndpointState| affinity::score(!hash, local.target.ordinal().unwrap_or_default().into(), 1);
         let mut locals: Vec<_> = self.locals.iter().collect();
         locals.sort_by(|one, other| score(other).total_cmp(&score(one)));
-        locals.into_iter().find(|local| local.try_enter(now)).cloned()
+        locals.into_iter().find(|local| local.try_enter(kind, now)).cloned()
     }
 
     /// Chooses among the instances of this process.
-    pub(crate) fn pick_local(&self, now: u64) -> Option<Arc<EndpointState>> {
-        pick_warm(&self.locals, now).or_else(|| pick_preferred(&self.locals, Preference::Normal, &[], now))
+    pub(crate) fn pick_local(&self, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
+        pick_warm(&self.locals, kind, now).or_else(|| pick_preferred(&self.locals, Preference::Normal, &[], kind, now))
     }
 
     /// Chooses an instance of this process that lacks only room, for a request that cannot wait in the queue any longer.
     /// The instance serves it after all, or refuses it with the name of what it lacks.
-    pub(crate) fn pick_without_room(&self, now: u64) -> Option<Arc<EndpointState>> {
+    pub(crate) fn pick_without_room(&self, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
         let limited = self.locals.iter().filter(|endpoint| endpoint.room.load().is_some());
-        limited.min_by_key(|endpoint| endpoint.in_flight()).filter(|endpoint| endpoint.try_enter_below(endpoint.capacity(), now)).cloned()
+        limited
+            .min_by_key(|endpoint| endpoint.in_flight())
+            .filter(|endpoint| endpoint.try_enter_below(Some(endpoint.capacity()), kind, now))
+            .cloned()
     }
 
     /// Wakes `waker` when an instance of this process may have more room.
@@ -477,13 +492,14 @@ impl EndpointSet {
     }
 
     /// Chooses among the other nodes.
-    pub(crate) fn pick_remote(&self, now: u64) -> Option<Arc<EndpointState>> {
-        pick_nearest(&self.remotes.load().endpoints, &[], now)
+    pub(crate) fn pick_remote(&self, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
+        pick_nearest(&self.remotes.load().endpoints, &[], kind, now)
     }
 
     /// Chooses among the endpoints that are not in `tried`, local instances first.
-    pub(crate) fn pick_untried(&self, tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-        pick_preferred(&self.locals, Preference::Normal, tried, now).or_else(|| pick_nearest(&self.remotes.load().endpoints, tried, now))
+    pub(crate) fn pick_untried(&self, tried: &[Arc<EndpointState>], kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
+        pick_preferred(&self.locals, Preference::Normal, tried, kind, now)
+            .or_else(|| pick_nearest(&self.remotes.load().endpoints, tried, kind, now))
     }
 
     /// The regions of the endpoints, if there are some and none of them can be reached.
@@ -524,60 +540,6 @@ impl EndpointSet {
         }
         may_eject
     }
-}
-
-fn by_region(endpoints: &[Arc<EndpointState>]) -> impl Iterator<Item = &[Arc<EndpointState>]> {
-    endpoints.chunk_by(|one, other| one.order().0 == other.order().0)
-}
-
-const PREFERENCES: [Preference; 3] = [Preference::Normal, Preference::Refused, Preference::Last];
-
-/// The nodes of this region, and those of the other regions.
-fn near_and_far(remotes: &[Arc<EndpointState>]) -> (&[Arc<EndpointState>], &[Arc<EndpointState>]) {
-    remotes.split_at(remotes.partition_point(|endpoint| endpoint.region.is_none()))
-}
-
-/// A node with room that is not in `tried`: by preference, and within that by distance.
-fn pick_nearest(remotes: &[Arc<EndpointState>], tried: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-    let (near, far) = near_and_far(remotes);
-    if let Some(found) = pick_preferred(near, Preference::Normal, tried, now) {
-        return Some(found);
-    }
-    let mut regions: Vec<_> = by_region(far).filter(|endpoints| !endpoints[0].is_cut_off()).collect();
-    regions.sort_by_cached_key(|endpoints| endpoints[0].region().map(FarRegion::round_trip_micros));
-    let all = std::iter::once(near).chain(regions);
-    let mut turns = PREFERENCES.into_iter().flat_map(|preference| all.clone().map(move |candidates| (preference, candidates))).skip(1);
-    turns.find_map(|(preference, candidates)| pick_preferred(candidates, preference, tried, now))
-}
-
-/// One of several local instances that has a free warm sandbox.
-fn pick_warm(locals: &[Arc<EndpointState>], now: u64) -> Option<Arc<EndpointState>> {
-    if locals.len() <= 1 {
-        return None;
-    }
-    let (before, after) = locals.split_at(random::below(locals.len()));
-    after.iter().chain(before).find(|local| local.in_flight() < local.warm_sandboxes() && local.try_enter(now)).cloned()
-}
-
-/// The better of two random candidates, if it has `preference` and room and is not in `tried`; else any such. The candidates
-/// must be all local or all remote: a local count includes the requests of other gateways, and a remote count does not.
-fn pick_preferred(
-    candidates: &[Arc<EndpointState>],
-    preference: Preference,
-    tried: &[Arc<EndpointState>],
-    now: u64,
-) -> Option<Arc<EndpointState>> {
-    let suits =
-        |endpoint: &Arc<EndpointState>| endpoint.preference(now) == preference && !tried.iter().any(|one| Arc::ptr_eq(one, endpoint));
-    let enters = |endpoint: &&Arc<EndpointState>| suits(endpoint) && endpoint.try_enter(now);
-    if candidates.len() <= 1 {
-        return candidates.first().filter(enters).cloned();
-    }
-    let [first, second] = random::two_below(candidates.len());
-    let (one, two) = (&candidates[first], &candidates[second]);
-    let best = if suits(one) && (!suits(two) || one.is_better_than(two, now)) { one } else { two };
-    // Both may be full while others have room: a request is refused only when all are full.
-    std::iter::once(best).chain(&candidates[first..]).chain(&candidates[..first]).find(enters).cloned()
 }
 
 #[cfg(test)]

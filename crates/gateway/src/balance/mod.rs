@@ -11,6 +11,7 @@ pub(crate) mod region;
 pub(crate) mod remote;
 pub(crate) mod retry;
 pub(crate) mod room;
+pub(crate) mod streams;
 
 use std::{
     future::Future,
@@ -33,6 +34,7 @@ use crate::{
         load::NodeLoad,
         queue::{Admission, EndpointScope, Permit, QueueTicket},
         retry::{Attempts, FailedRequest, is_idempotent},
+        streams::RequestKind,
     },
     body::{ReplayBody, RequestBody},
     clock,
@@ -78,9 +80,10 @@ where
         let now = clock::micros(routed.exchange.started);
         let Backend { component, endpoints, .. } = &*routed.backend;
         let node = &routed.exchange.connection.gateway.node;
+        let kind = kind(&routed);
         let permit = match routed.affinity {
-            Some(hash) => component.try_admit_at(|| endpoints.pick_by_hash(hash, node.get().copied(), now)),
-            None => component.try_admit(endpoints, scope(&routed.request), now),
+            Some(hash) => component.try_admit_at(kind, || endpoints.pick_by_hash(hash, node.get().copied(), kind, now)),
+            None => component.try_admit(endpoints, scope(&routed.request), kind, now),
         };
         match permit {
             Some(permit) if is_only_attempt(&routed, &permit) => {
@@ -258,8 +261,8 @@ fn record_failure(routed: &RoutedRequest, endpoint: &Arc<EndpointState>, error: 
 
 /// A permit for a request that failed at the endpoints `tried`: at another endpoint, or through the queue.
 async fn next_permit(routed: &mut RoutedRequest, tried: &[Arc<EndpointState>], failure: CallErrorKind) -> Result<Permit, Refusal> {
-    let backend = &routed.backend;
-    if let Some(permit) = backend.component.permit_at(backend.endpoints.pick_untried(tried, clock::now())) {
+    let (backend, kind) = (&routed.backend, kind(routed));
+    if let Some(permit) = backend.component.permit_at(kind, backend.endpoints.pick_untried(tried, kind, clock::now())) {
         return Ok(permit);
     }
     // The queue may lead to the same node at once. A new table or connection takes a moment.
@@ -287,7 +290,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
     let mut ticket: Option<QueueTicket> = None;
     loop {
         route_again(&gateway.publisher.live(), routed)?;
-        let backend = &routed.backend;
+        let (backend, scope, kind) = (&routed.backend, scope(&routed.request), kind(routed));
         if backend.endpoints.is_empty() {
             if gateway.draining.load(Ordering::Relaxed) {
                 return Err(Refusal::Draining);
@@ -301,11 +304,11 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
                 ticket.set_revision(backend.revision);
                 ticket
             }
-            None => match backend.component.admit(backend.revision, scope(&routed.request), backend.queue_length(), clock::micros(since)) {
+            None => match backend.component.admit(backend.revision, scope, kind, backend.queue_length(), clock::micros(since)) {
                 Admission::Granted(permit) => return Ok(permit),
                 Admission::QueueFull if backend.endpoints.is_empty() => return Err(no_endpoint(backend, since)),
                 Admission::QueueFull => {
-                    return backend.permit_without_room().ok_or_else(|| cut_off(backend, since).unwrap_or(Refusal::QueueFull));
+                    return backend.permit_without_room(kind).ok_or_else(|| cut_off(backend, since).unwrap_or(Refusal::QueueFull));
                 }
                 Admission::Queued(ticket) => {
                     gateway.publisher.count_queued(&ticket);
@@ -325,7 +328,7 @@ async fn wait_in_queue(routed: &mut RoutedRequest) -> Result<Permit, Refusal> {
             }
             _ = changes.changed() => ticket = Some(queued),
             () = tokio::time::sleep_until(since + backend.queue_wait()) => {
-                return backend.permit_without_room().ok_or_else(|| queue_timeout(backend, since));
+                return backend.permit_without_room(kind).ok_or_else(|| queue_timeout(backend, kind, since));
             }
         }
     }
@@ -343,11 +346,15 @@ fn scope<B>(request: &Request<B>) -> EndpointScope {
     if request.extensions().get::<crate::request::LocalOnly>().is_some() { EndpointScope::Local } else { EndpointScope::Any }
 }
 
-fn queue_timeout(backend: &Backend, since: Instant) -> Refusal {
+fn kind(routed: &RoutedRequest) -> RequestKind {
+    RequestKind::of(&routed.request, &routed.backend.component.stream_paths)
+}
+
+fn queue_timeout(backend: &Backend, kind: RequestKind, since: Instant) -> Refusal {
     if backend.endpoints.is_empty() {
         return no_endpoint(backend, since);
     }
-    cut_off(backend, since).unwrap_or(Refusal::QueueWait { waited: since.elapsed() })
+    cut_off(backend, since).unwrap_or(Refusal::QueueWait { waited: since.elapsed(), may_stream: kind != RequestKind::Short })
 }
 
 fn cut_off(backend: &Backend, since: Instant) -> Option<Refusal> {
@@ -392,6 +399,7 @@ where
                 permit.record_result();
                 record_outcome(permit.endpoint(), &mut result);
                 let mut response = result?;
+                permit.check_response(response.headers(), &exchange.method, exchange.uri.path()).map_err(Refusal::Failed)?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);
                 Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle, exchange.clone()))))

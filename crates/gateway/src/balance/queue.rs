@@ -1,5 +1,5 @@
 //! The request queue of a component. Owns the order by the start of the wait and the transfer of a free slot to the next
-//! waiter; must never know timeouts or what a request is. Uses a `std` mutex that is never held across an await, and not
+//! waiter; must never know timeouts, nor more of a request than its kind. Uses a `std` mutex that is never held across an await, and not
 //! locked while the queue is empty.
 
 use std::{
@@ -12,13 +12,21 @@ use std::{
 };
 
 use antidote::{Mutex, MutexGuard};
-use model::id::{ComponentId, RevisionNumber};
+use http::{HeaderMap, Method};
+use model::{
+    Code,
+    id::{ComponentId, RevisionNumber},
+};
 use tokio::sync::oneshot;
 
 use crate::{
-    balance::endpoint::{EndpointSet, EndpointState},
+    balance::{
+        endpoint::{EndpointSet, EndpointState},
+        streams::{RequestKind, StreamPaths, is_event_stream},
+    },
     clock,
-    limits::{QUEUE_ABANDONED_MIN, QUEUE_ANSWERED_MIN},
+    error::{CallError, CallErrorKind, Retry},
+    limits::{QUEUE_ABANDONED_MIN, QUEUE_ANSWERED_MIN, QUEUE_FULL_KINDS_MAX},
     release::{counts::Baseline, track_record::TrackRecord},
     telemetry::component_metrics::ComponentMetrics,
 };
@@ -38,6 +46,7 @@ pub(crate) struct ComponentState {
     pub(crate) metrics: ComponentMetrics,
     pub(crate) baseline: Baseline,
     pub(crate) track_record: TrackRecord,
+    pub(crate) stream_paths: StreamPaths,
     /// A request has made it a part of the load statistics.
     pub(crate) is_reported: AtomicBool,
     /// Length of the queue, read without the lock at the start and end of every request.
@@ -82,6 +91,7 @@ struct Waiter {
     position: Position,
     revision: RevisionNumber,
     scope: EndpointScope,
+    kind: RequestKind,
     turn: oneshot::Sender<Permit>,
 }
 
@@ -90,6 +100,7 @@ struct Waiter {
 pub(crate) struct Permit {
     endpoint: Arc<EndpointState>,
     component: Arc<ComponentState>,
+    kind: RequestKind,
     skip_wake: bool,
     /// The request has entered at another gateway.
     is_forwarded: bool,
@@ -124,6 +135,7 @@ impl ComponentState {
             metrics: ComponentMetrics::new(),
             baseline: Baseline::default(),
             track_record: TrackRecord::default(),
+            stream_paths: StreamPaths::default(),
             is_reported: AtomicBool::new(false),
             waiting: AtomicUsize::new(0),
             queue: Mutex::default(),
@@ -132,37 +144,47 @@ impl ComponentState {
 
     /// A permit without queueing, if the queue is empty and an endpoint has room. Nearly all requests take this path,
     /// without a lock.
-    pub(crate) fn try_admit(self: &Arc<Self>, set: &EndpointSet, scope: EndpointScope, now: u64) -> Option<Permit> {
+    pub(crate) fn try_admit(self: &Arc<Self>, set: &EndpointSet, scope: EndpointScope, kind: RequestKind, now: u64) -> Option<Permit> {
         if self.waiting() > 0 {
             return None;
         }
-        self.permit_at(match scope {
-            EndpointScope::Any => set.pick(now),
-            EndpointScope::Local => set.pick_local(now),
-        })
+        self.permit_at(
+            kind,
+            match scope {
+                EndpointScope::Any => set.pick(kind, now),
+                EndpointScope::Local => set.pick_local(kind, now),
+            },
+        )
     }
 
     /// The same at the endpoint that `pick` chooses.
-    pub(crate) fn try_admit_at(self: &Arc<Self>, pick: impl FnOnce() -> Option<Arc<EndpointState>>) -> Option<Permit> {
-        if self.waiting() > 0 { None } else { self.permit_at(pick()) }
+    pub(crate) fn try_admit_at(self: &Arc<Self>, kind: RequestKind, pick: impl FnOnce() -> Option<Arc<EndpointState>>) -> Option<Permit> {
+        if self.waiting() > 0 { None } else { self.permit_at(kind, pick()) }
     }
 
     /// The permit for an endpoint that was picked without the queue.
-    pub(crate) fn permit_at(self: &Arc<Self>, picked: Option<Arc<EndpointState>>) -> Option<Permit> {
-        picked.map(|endpoint| Permit::new(endpoint, self))
+    pub(crate) fn permit_at(self: &Arc<Self>, kind: RequestKind, picked: Option<Arc<EndpointState>>) -> Option<Permit> {
+        picked.map(|endpoint| Permit::new(endpoint, kind, self))
     }
 
     /// A permit, or a position in the queue of at most `length_max` for a request that has waited `since`.
-    pub(crate) fn admit(self: &Arc<Self>, revision: RevisionNumber, scope: EndpointScope, length_max: u32, since: u64) -> Admission {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        revision: RevisionNumber,
+        scope: EndpointScope,
+        kind: RequestKind,
+        length_max: u32,
+        since: u64,
+    ) -> Admission {
         let mut queue = self.lock();
         // Counted before looking for room, so that a request that ends from now on sees the waiter.
         self.waiting.fetch_add(1, Ordering::SeqCst);
         self.wake_on_room(&mut queue);
-        if let Some(endpoint) = queue.pick_new(revision, scope) {
+        if let Some(endpoint) = queue.pick_new(revision, scope, kind) {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
-            return Admission::Granted(Permit::new(endpoint, self));
+            return Admission::Granted(Permit::new(endpoint, kind, self));
         }
-        if queue.length(revision) >= length_max as usize {
+        if !queue.has_place(revision, kind, length_max as usize) {
             self.waiting.fetch_sub(1, Ordering::SeqCst);
             return Admission::QueueFull;
         }
@@ -170,7 +192,7 @@ impl ComponentState {
         queue.next_number += 1;
         let is_first = queue.waiters.is_empty();
         let (sender, turn) = oneshot::channel();
-        queue.push(Waiter { position, revision, scope, turn: sender });
+        queue.push(Waiter { position, revision, scope, kind, turn: sender });
         Admission::Queued(QueueTicket { component: self.clone(), position, is_first, turn })
     }
 
@@ -205,23 +227,26 @@ impl ComponentState {
             self.wake_on_room(queue);
         }
         let mut skipped = 0;
-        // The revision and scope of the last waiter without room. Those behind it mostly have the same.
-        let mut full = None;
+        // What the waiters without room have wanted. Those behind them mostly want the same.
+        let mut full = Vec::new();
         while let Some(at) = queue.next_after(skipped) {
             let waiter = &queue.waiters[at];
-            let wanted = (waiter.revision, waiter.scope);
-            let room = if full == Some(wanted) { None } else { queue.pick(waiter.revision, waiter.scope) };
+            let wanted = (waiter.revision, waiter.scope, waiter.kind);
+            let is_known = full.contains(&wanted);
+            let room = if is_known { None } else { queue.pick(waiter.revision, waiter.scope, waiter.kind) };
             let Some(endpoint) = room else {
-                if queue.sets.len() <= 1 && waiter.scope == EndpointScope::Any {
+                if queue.sets.len() <= 1 && waiter.scope == EndpointScope::Any && waiter.kind == RequestKind::Short {
                     return;
                 }
-                full = Some(wanted);
+                if !is_known && full.len() < QUEUE_FULL_KINDS_MAX {
+                    full.push(wanted);
+                }
                 skipped += 1;
                 continue;
             };
             let waiter = queue.remove(at);
             self.waiting.fetch_sub(1, Ordering::SeqCst);
-            let mut permit = Permit::new(endpoint, self);
+            let mut permit = Permit::new(endpoint, waiter.kind, self);
             permit.was_queued = true;
             if let Err(unwanted) = waiter.turn.send(permit) {
                 unwanted.release_locked();
@@ -272,23 +297,34 @@ impl Queue {
 
     /// The requests that wait for the endpoints of `revision`. A revision that hangs must not fill the queue of the other.
     fn length(&self, revision: RevisionNumber) -> usize {
-        if self.sets.len() <= 1 { self.waiters.len() } else { self.waiters.iter().filter(|waiter| waiter.revision == revision).count() }
+        if self.sets.len() <= 1 { self.waiters.len() } else { self.waiters_for(revision).count() }
     }
 
-    /// An endpoint for a new request, if that overtakes no queued request for the same endpoints.
-    fn pick_new(&self, revision: RevisionNumber, scope: EndpointScope) -> Option<Arc<EndpointState>> {
-        if self.length(revision) == 0 {
-            return self.pick(revision, scope);
+    fn waiters_for(&self, revision: RevisionNumber) -> impl Iterator<Item = &Waiter> {
+        self.waiters.iter().filter(move |waiter| self.sets.len() <= 1 || waiter.revision == revision)
+    }
+
+    /// Streams get the same share of the queue as of an instance.
+    fn has_place(&self, revision: RevisionNumber, kind: RequestKind, length_max: usize) -> bool {
+        let streams = || self.waiters_for(revision).filter(|waiter| waiter.kind != RequestKind::Short);
+        let fits = || kind.fits(length_max, streams().count(), streams().filter(|waiter| waiter.kind == kind).count());
+        self.length(revision) < length_max && (kind == RequestKind::Short || fits())
+    }
+
+    /// An endpoint for a new request, if that overtakes no queued request that could have the same slot.
+    fn pick_new(&self, revision: RevisionNumber, scope: EndpointScope, kind: RequestKind) -> Option<Arc<EndpointState>> {
+        if !self.waiters_for(revision).any(|waiter| waiter.kind == RequestKind::Short || waiter.kind == kind) {
+            return self.pick(revision, scope, kind);
         }
         // Forwarded requests wait for local instances only.
         let is_free = self.any_scope == 0 && scope == EndpointScope::Any;
-        self.set(revision).filter(|_| is_free).and_then(|set| set.pick_remote(clock::now()))
+        self.set(revision).filter(|_| is_free).and_then(|set| set.pick_remote(kind, clock::now()))
     }
 
-    fn pick(&self, revision: RevisionNumber, scope: EndpointScope) -> Option<Arc<EndpointState>> {
+    fn pick(&self, revision: RevisionNumber, scope: EndpointScope, kind: RequestKind) -> Option<Arc<EndpointState>> {
         self.set(revision).and_then(|set| match scope {
-            EndpointScope::Any => set.pick(clock::now()),
-            EndpointScope::Local => set.pick_local(clock::now()),
+            EndpointScope::Any => set.pick(kind, clock::now()),
+            EndpointScope::Local => set.pick_local(kind, clock::now()),
         })
     }
 
@@ -303,9 +339,9 @@ impl Queue {
 }
 
 impl Permit {
-    fn new(endpoint: Arc<EndpointState>, component: &Arc<ComponentState>) -> Self {
+    fn new(endpoint: Arc<EndpointState>, kind: RequestKind, component: &Arc<ComponentState>) -> Self {
         component.metrics.in_flight_at(&endpoint).fetch_add(1, Ordering::Relaxed);
-        Self { endpoint, component: component.clone(), skip_wake: false, is_forwarded: false, was_queued: false, has_result: false }
+        Self { endpoint, component: component.clone(), kind, skip_wake: false, is_forwarded: false, was_queued: false, has_result: false }
     }
 
     /// For a request that has entered at another gateway.
@@ -324,6 +360,20 @@ impl Permit {
         self.has_result = true;
     }
 
+    /// Counts a short request as a stream if its response `head` shows that it is one. Only a GET can still be refused.
+    pub(crate) fn check_response(&mut self, head: &HeaderMap, method: &Method, path: &str) -> Result<(), CallError> {
+        if self.kind != RequestKind::Short || !is_event_stream(head) {
+            return Ok(());
+        }
+        let kind = self.component.stream_paths.add(method, path);
+        if !self.endpoint.count_as(kind, method == Method::GET) {
+            let message = "streams have their whole share of the instance".to_owned();
+            return Err(CallError { kind: CallErrorKind::Overloaded, code: Code::E0504, message, retry: Retry::Unread });
+        }
+        self.kind = kind;
+        Ok(())
+    }
+
     /// Releases the slot without admitting a waiter: the caller holds the lock and continues to admit.
     fn release_locked(mut self) {
         self.skip_wake = true;
@@ -336,7 +386,7 @@ impl Drop for Permit {
         if self.is_forwarded {
             self.component.metrics.from_other_nodes.fetch_sub(1, Ordering::Relaxed);
         }
-        self.endpoint.leave();
+        self.endpoint.leave(self.kind);
         if !self.skip_wake && self.component.waiting() > 0 {
             let mut queue = self.component.lock();
             if self.was_queued && !queue.waiters.is_empty() {

@@ -22,6 +22,7 @@ mod responses;
 mod retries;
 mod room;
 mod script;
+mod streams;
 mod support;
 mod timeouts;
 mod tls;

@@ -21,9 +21,9 @@ use crate::{
     timeouts::streaming,
 };
 
-type Body = UnsyncBoxBody<Bytes, BoxError>;
+pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 
-fn empty() -> Body {
+pub fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
@@ -32,14 +32,14 @@ async fn h2(bench: &Bench) -> SendRequest<Body> {
     h2_over(bench.connect().await.stream).await
 }
 
-async fn h2_over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> SendRequest<Body> {
+pub async fn h2_over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> SendRequest<Body> {
     let (sender, connection) =
         with_deadline("a handshake", http2::handshake(TokioExecutor::new(), TokioIo::new(stream))).await.expect("HTTP/2");
     tokio::spawn(connection);
     sender
 }
 
-fn request(path: &str) -> http::request::Builder {
+pub fn request(path: &str) -> http::request::Builder {
     Request::builder().uri(format!("http://hello.localhost{path}")).version(Version::HTTP_2)
 }
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{EndpointSet, EndpointState, Preference, near_and_far};
+use super::{EndpointSet, EndpointState, Preference, choice::near_and_far};
 use crate::{
-    balance::load::NodeLoad,
+    balance::{load::NodeLoad, streams::RequestKind},
     limits::{LOAD_FORGOTTEN_AFTER, LOAD_REFRESH_ONE_IN, LOCAL_FIRST_PER_PROCESSOR},
     random,
 };
@@ -26,7 +26,7 @@ impl EndpointSet {
     }
 
     /// Admits the request at one of two random nodes, if that helps or the node's load needs a refresh.
-    pub(super) fn pick_less_busy_node(&self, now: u64) -> Option<Arc<EndpointState>> {
+    pub(super) fn pick_less_busy_node(&self, kind: RequestKind, now: u64) -> Option<Arc<EndpointState>> {
         let is_cpu_heavy = self.locals.first()?.room.load().as_ref().is_some_and(|room| room.is_cpu_heavy());
         let here = self.load_if_busy(is_cpu_heavy)?;
         let remotes = self.remotes.load();
@@ -46,7 +46,8 @@ impl EndpointSet {
             let is_less_busy = here.is_clearly_above(there) || is_cpu_heavy && here.has_backlog_over(there);
             is_less_busy && !node.load.fails_more_than(failing_here, age_max, now)
         };
-        let enter = |node: &Arc<EndpointState>| (node.preference(now) == Preference::Normal && node.try_enter(now)).then(|| node.clone());
+        let enter =
+            |node: &Arc<EndpointState>| (node.preference(now) == Preference::Normal && node.try_enter(kind, now)).then(|| node.clone());
         let takes_first = helps(first) || (random::below(LOAD_REFRESH_ONE_IN) == 0 && first.load.claim_refresh(now));
         if takes_first && let Some(node) = enter(first) {
             return Some(node);

@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{tests::Bench, *};
+use super::{RequestKind::Short, tests::Bench, *};
+use crate::random;
 
 const SECOND: u64 = 1_000_000;
 const HOP_MICROS: u64 = 250;
@@ -101,7 +102,7 @@ impl Cluster {
         match event {
             Event::Send(entry) if self.nodes[entry].machine.clients == 0 => {}
             Event::Send(entry) => {
-                let endpoint = self.nodes[entry].set.pick(self.now).expect("there is room");
+                let endpoint = self.nodes[entry].set.pick(Short, self.now).expect("there is room");
                 let (node, delay) = match endpoint.target.location {
                     EndpointLocation::Local { .. } => (entry, 0),
                     EndpointLocation::Node(id) => (self.nodes[entry].others[id.0 as usize - 1], HOP_MICROS),
@@ -111,7 +112,7 @@ impl Cluster {
             }
             Event::Arrive(call) => {
                 let at = call.node;
-                assert!(at == call.entry || self.nodes[at].set.pick_local(self.now).is_some());
+                assert!(at == call.entry || self.nodes[at].set.pick_local(Short, self.now).is_some());
                 self.nodes[at].waiting.push_back(call);
                 self.start_next(at);
             }
@@ -119,7 +120,7 @@ impl Cluster {
                 let node = &mut self.nodes[call.node];
                 let load = Some(node.set.local_load());
                 node.set.locals()[0].record_local_result(call.has_failed);
-                node.set.locals()[0].leave();
+                node.set.locals()[0].leave(Short);
                 node.running -= 1;
                 self.start_next(call.node);
                 self.schedule(if call.node == call.entry { 0 } else { HOP_MICROS }, Event::Respond(call, load));
@@ -127,7 +128,7 @@ impl Cluster {
             Event::Respond(call, load) => {
                 if call.node != call.entry {
                     call.endpoint.record_response(load, call.has_failed, self.now);
-                    call.endpoint.leave();
+                    call.endpoint.leave(Short);
                 }
                 self.schedule(exponential(self.nodes[call.entry].machine.pause_micros), Event::Send(call.entry));
                 let latency = self.now - call.sent_at;

@@ -2,7 +2,8 @@
 
 use model::id::{NodeId, RevisionNumber};
 
-use super::*;
+use super::{RequestKind::Short, *};
+use crate::random;
 use crate::target::EndpointLocation;
 
 const NOW: u64 = 1_000_000;
@@ -43,7 +44,7 @@ impl Bench {
 
     /// The endpoints of the next `count` requests: `.1` an instance, `node-1` another node, `-` none.
     fn pick(&self, count: usize) -> Vec<String> {
-        (0..count).map(|_| name(self.set.pick(NOW))).collect()
+        (0..count).map(|_| name(self.set.pick(Short, NOW))).collect()
     }
 }
 
@@ -119,7 +120,7 @@ fn a_reported_load_is_refreshed_by_one_request_and_later_forgotten() {
         let bench = Bench::new(&[1_000], &[1_000], 1);
         let node = &bench.set.remotes().load().endpoints[0];
         node.record_response(Some(NodeLoad { requests: 900, cores: 1 }), false, NOW);
-        assert!((0..1_000).all(|_| bench.set.pick(NOW + age_seconds * 1_000_000).is_some()));
+        assert!((0..1_000).all(|_| bench.set.pick(Short, NOW + age_seconds * 1_000_000).is_some()));
         assert!(node.in_flight().abs_diff(expected) <= expected / 100, "{} after {age_seconds} s", node.in_flight());
     }
 }
@@ -185,14 +186,14 @@ fn retries_on_an_untried_endpoint() {
     let bench = Bench::new(&[1], &[1, 1], 4);
     let mut tried = Vec::new();
     for _ in 0..3 {
-        let next = bench.set.pick_untried(&tried, NOW).expect("one was not tried");
-        next.leave();
+        let next = bench.set.pick_untried(&tried, Short, NOW).expect("one was not tried");
+        next.leave(Short);
         tried.push(next);
     }
     let mut names: Vec<_> = tried.iter().cloned().map(|endpoint| name(Some(endpoint))).collect();
     names.sort();
     assert_eq!(names, [".1", "node-1", "node-2"]);
-    assert_eq!(name(bench.set.pick_untried(&tried, NOW)), "-");
+    assert_eq!(name(bench.set.pick_untried(&tried, Short, NOW)), "-");
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn reports_each_load_delta_once() {
     let bench = Bench::new(&[10], &[], 4);
     let endpoint = &bench.set.locals()[0];
     for _ in 0..3 {
-        bench.set.pick(NOW);
+        bench.set.pick(Short, NOW);
     }
     assert_eq!(endpoint.take_load_delta(NOW + 500), LoadDelta { request_micros: 1_500, finished: 0 });
     endpoint.in_flight.leave(NOW + 1_000);
@@ -237,7 +238,7 @@ fn stays_in_its_region_while_that_has_a_healthy_instance_with_room_and_then_take
     bench.nodes[0].set_silent(true);
     assert_eq!(bench.pick(3), ["node-3", "node-2", "node-1"]);
     let bench = Bench::in_regions(&[], &regions);
-    assert_eq!(name(bench.set.pick_untried(&bench.set.remotes().load().endpoints[..1], NOW)), "node-3");
+    assert_eq!(name(bench.set.pick_untried(&bench.set.remotes().load().endpoints[..1], Short, NOW)), "node-3");
 }
 
 #[test]
@@ -247,7 +248,7 @@ fn sends_nothing_to_a_region_that_cannot_be_reached() {
     us.set_round_trip(None);
     assert_eq!((bench.set.cut_off_regions(), bench.set.can_serve()), (None, true));
     assert_eq!(bench.pick(2), ["node-1", "-"]);
-    assert_eq!(name(bench.set.pick_by_hash(7, None, NOW)), "-");
+    assert_eq!(name(bench.set.pick_by_hash(7, None, Short, NOW)), "-");
     ap.set_round_trip(None);
     assert_eq!((bench.set.cut_off_regions(), bench.set.can_serve()), (Some(vec!["ap".to_owned(), "us".to_owned()]), false));
     us.set_round_trip(Some(Duration::from_millis(80)));

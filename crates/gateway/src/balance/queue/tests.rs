@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt as _;
 
-use super::*;
+use super::{RequestKind::Short, *};
 use crate::{
     balance::endpoint::{RemoteNodes, RemoteSet},
     target::{EndpointLocation, Target},
@@ -35,7 +35,7 @@ impl Bench {
     }
 
     fn now(&self, revision: RevisionNumber) -> Permit {
-        match self.component.admit(revision, EndpointScope::Any, 0, 0) {
+        match self.component.admit(revision, EndpointScope::Any, Short, 0, 0) {
             Admission::Granted(permit) => permit,
             other => panic!("{other:?}"),
         }
@@ -46,7 +46,7 @@ impl Bench {
     }
 
     fn wait_for(&self, revision: RevisionNumber, reach: EndpointScope) -> QueueTicket {
-        match self.component.admit(revision, reach, 50, 0) {
+        match self.component.admit(revision, reach, Short, 50, 0) {
             Admission::Queued(ticket) => ticket,
             other => panic!("{other:?}"),
         }
@@ -116,8 +116,8 @@ fn new_requests_do_not_overtake_queued_ones() {
     let _waiting = bench.wait(R1);
     let set = bench.update(&[(R2, 0)]).remove(0);
     set.locals()[0].update(1);
-    assert!(bench.component.try_admit(&set, EndpointScope::Any, 0).is_none());
-    assert!(matches!(bench.component.admit(R2, EndpointScope::Any, 1, 0), Admission::QueueFull));
+    assert!(bench.component.try_admit(&set, EndpointScope::Any, Short, 0).is_none());
+    assert!(matches!(bench.component.admit(R2, EndpointScope::Any, Short, 1, 0), Admission::QueueFull));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn limits_the_queue_length() {
     let bench = Bench::new(&[(R1, 1)]);
     let _first = bench.now(R1);
     let _tickets: Vec<_> = (0..10).map(|_| bench.wait(R1)).collect();
-    assert!(matches!(bench.component.admit(R1, EndpointScope::Any, 10, 0), Admission::QueueFull));
+    assert!(matches!(bench.component.admit(R1, EndpointScope::Any, Short, 10, 0), Admission::QueueFull));
     assert_eq!(bench.component.waiting(), 10);
 }
 
