@@ -14,15 +14,18 @@ struct Feature {
     is_used: fn(&Frozen) -> bool,
 }
 
-const FEATURES: [Feature; 2] = [
-    Feature {
-        name: "`reuse.keepRunning` with `autoRollback`",
-        path: "spec.rollout",
-        schema: LONE_ROLLBACK_SCHEMA,
-        is_used: |frozen| frozen.serves_alone() && frozen.rollout().auto_rollback,
-    },
+/// A worker that lacks one of these would run the program wrongly, so it gets no instances while a stored revision uses it.
+const OF_WORKERS: [Feature; 2] = [
     Feature { name: "`listen`", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::listens },
+    Feature { name: "`files` below a mount", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::has_files_in_volume },
 ];
+
+const OF_ROLLOUTS: [Feature; 1] = [Feature {
+    name: "`reuse.keepRunning` with `autoRollback`",
+    path: "spec.rollout",
+    schema: LONE_ROLLBACK_SCHEMA,
+    is_used: |frozen| frozen.serves_alone() && frozen.rollout().auto_rollback,
+}];
 
 const UPGRADE_HELP: &str = concat!("install shoal ", env!("CARGO_PKG_VERSION"), " on that machine, and start it again");
 
@@ -32,7 +35,7 @@ pub fn unsupported_app(state: &State, freeze: impl FnOnce() -> Frozen) -> Option
     let frozen = freeze();
     // A node that gets no instances holds nothing up.
     let oldest = oldest_node_schema(state);
-    FEATURES.iter().filter(|feature| feature.schema > oldest && (feature.is_used)(&frozen)).find_map(|feature| {
+    OF_ROLLOUTS.iter().chain(&OF_WORKERS).filter(|feature| feature.schema > oldest && (feature.is_used)(&frozen)).find_map(|feature| {
         let node = state.node_below(feature.schema)?;
         let message = format!("{} needs every node to be new enough, and {} runs shoal {}", feature.name, node.name, node.release);
         let help = concat!("upgrade every node to shoal ", env!("CARGO_PKG_VERSION"), ", one after the other, then apply it again");
@@ -45,25 +48,28 @@ pub fn unsupported_app(state: &State, freeze: impl FnOnce() -> Frozen) -> Option
 pub fn unsupported_node(state: &State, name: &str, release: &str, schema: u32) -> Option<Problem> {
     let need = match schema {
         LISTEN_SCHEMA.. => return None,
-        OLDEST_PEER_SCHEMA.. => format!("the app {} uses `listen`, which needs 0.6", listening_revision(state)?.app),
+        OLDEST_PEER_SCHEMA.. => {
+            let (revision, feature) = demanding_revision(state)?;
+            format!("the app {} uses {}, which needs 0.6", revision.app, feature.name)
+        }
         _ => "this cluster needs 0.5".to_owned(),
     };
     Some(Problem::new(Code::E0414, format!("{name} runs shoal {release}, and {need} or later on every node")).help(UPGRADE_HELP))
 }
 
-/// The same if the node may not follow the cluster at all. A node that only lacks `listen` keeps its routes up to date.
+/// The same if the node may not follow the cluster at all. A node that only lacks a feature of workers keeps its routes up to date.
 pub fn unsupported_gateway(state: &State, node: &NodeRecord) -> Option<Problem> {
     unsupported_node(state, &node.name, &node.release, node.schema).filter(|_| node.schema < OLDEST_PEER_SCHEMA)
 }
 
 /// The lowest schema that [`unsupported_node`] accepts for the nodes of `state`.
 pub fn oldest_node_schema(state: &State) -> u32 {
-    state.node_below(LISTEN_SCHEMA).and_then(|_| listening_revision(state)).map_or(OLDEST_PEER_SCHEMA, |_| LISTEN_SCHEMA)
+    state.node_below(LISTEN_SCHEMA).and_then(|_| demanding_revision(state)).map_or(OLDEST_PEER_SCHEMA, |_| LISTEN_SCHEMA)
 }
 
 /// Earlier revisions count, because a rollback may start them.
-fn listening_revision(state: &State) -> Option<&Revision> {
-    state.all_revisions().find(|revision| revision.frozen.listens())
+fn demanding_revision(state: &State) -> Option<(&Revision, &'static Feature)> {
+    state.all_revisions().find_map(|revision| Some((revision, OF_WORKERS.iter().find(|feature| (feature.is_used)(&revision.frozen))?)))
 }
 
 /// Whether a server that is older than the previous release keeps the schema down. The leader then schedules nothing, because `apply`
@@ -125,10 +131,17 @@ mod tests {
     #[test]
     fn a_feature_waits_for_the_last_node() {
         let listen = "listen: {port: 80}";
+        let overlay =
+            format!("files: [{{from: 'sha256:{}', to: /app/a}}], volume: {{to: notes, paths: {{project: /app}}}}", "0".repeat(64));
         let lone = "scale: {replicas: 1}, reuse: {mode: concurrent, sandboxes: 1, maxRequests: 0, keepRunning: true}";
-        for (fields, schema, is_refused) in
-            [(listen, OLDEST_PEER_SCHEMA, true), (lone, OLDEST_PEER_SCHEMA, true), (lone, SCHEMA, false), ("", OLDEST_PEER_SCHEMA, false)]
-        {
+        for (fields, schema, is_refused) in [
+            (listen, OLDEST_PEER_SCHEMA, true),
+            (&overlay, OLDEST_PEER_SCHEMA, true),
+            (&overlay, SCHEMA, false),
+            (lone, OLDEST_PEER_SCHEMA, true),
+            (lone, SCHEMA, false),
+            ("", OLDEST_PEER_SCHEMA, false),
+        ] {
             let mut state = fixture::founded_with(SCHEMA);
             fixture::join(&mut state, fixture::worker("two", 3, schema));
             let problem = unsupported_app(&state, || deploy(fields).frozen);

@@ -215,6 +215,12 @@ pub(crate) fn without_client_max(concurrent_max: u32) -> u32 {
 /// The same for a component with a Volume, which has a single sandbox. A program may write a whole file in one call.
 pub(crate) const HOST_CALL_WITH_VOLUME_BYTES_MAX: usize = 64 << 20;
 
+/// Paths whose refused write one sandbox logs. A path may come from a request.
+pub(crate) const REFUSED_WRITES_LOGGED_MAX: usize = 10;
+
+/// Bytes of such a path in the log.
+pub(crate) const REFUSED_PATH_BYTES_MAX: usize = 400;
+
 /// Bytes of one write to the stream of a file in a Volume.
 pub(crate) const FILE_WRITE_BYTES_MAX: usize = 1 << 20;
 

@@ -85,7 +85,7 @@ impl Program {
         config.instances.set_limits(policy.instance);
         let mut grants = Grants::from_config(&config, &shared.host_context)?;
         if linked.component().get_export_index(None, inspect::lifecycle::MARKER).is_some() {
-            grants.hide_random_device();
+            grants.expect_own_file_system();
         }
         let memory_budget = MemoryBudget {
             instances: Arc::clone(&config.instances),

@@ -57,8 +57,8 @@ type Grant<C> = <C as Capability>::Grant;
 type State<C> = <C as Capability>::State;
 
 impl Grants {
-    pub(crate) fn hide_random_device(&mut self) {
-        self.filesystem.hide_random_device();
+    pub(crate) fn expect_own_file_system(&mut self) {
+        self.filesystem.expect_own_file_system();
     }
 
     pub(crate) fn from_config(config: &ProgramConfig, context: &HostContext) -> Result<Self, OpenError> {

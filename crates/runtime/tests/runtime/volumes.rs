@@ -8,7 +8,10 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use model::{app::Reuse, id::Timestamp};
+use model::{
+    app::{Reuse, ReuseMode},
+    id::Timestamp,
+};
 use runtime::{LogRecord, LogSource, Program, ProgramConfig, SandboxError, SharedVolume, Task, TaskOutput, VolumeMounts};
 use storage::{
     Entry, KeyValue, ListQuery, Page, Storage, StoreFuture,
@@ -23,6 +26,7 @@ use volume::{Grant, Limits, Volume};
 
 use crate::{
     host_access::config_with_egress,
+    sandbox_reuse::reuse_with_mode,
     support::{TestRuntime, config, fetch, get, next, request_context},
     tasks::{task, task_config},
 };
@@ -156,6 +160,75 @@ async fn a_sandbox_removes_the_remains_of_an_interrupted_upload() {
     let program = bench.sample_with("files", ProgramConfig { volume: Some(mounts), ..config() });
     assert_eq!(call(&program, "POST", "/log", b"a").await.unwrap().0, 200);
     assert_eq!(root.entry_after("").unwrap().unwrap().name, "data");
+}
+
+/// The `files` of the sample `files`.
+fn packaged() -> tempfile::TempDir {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(root.path().join("data/deep/empty")).unwrap();
+    for (name, content) in [("page", &b"page"[..]), ("deep/log", b"one "), ("places", b"SQLite format 3\0"), ("large", &vec![1; 9 << 20])] {
+        std::fs::write(root.path().join("data").join(name), content).unwrap();
+    }
+    root
+}
+
+#[tokio::test]
+async fn files_stay_visible_below_a_mount_and_their_changes_go_to_the_volume() {
+    let (bench, bucket, files) = (TestRuntime::new(), Arc::<Bucket>::default(), packaged());
+    let start = async |grant| {
+        let volume = bucket.attach(grant).await;
+        let stored = volume.as_ref().unwrap().shared.volume().clone();
+        (bench.sample_with("files", ProgramConfig { volume, files: Some(files.path().to_owned()), ..config() }), stored)
+    };
+    let check = async |program: &Arc<Program>, steps: &[(&str, &str, &str, &str)]| {
+        for (method, path, body, expected) in steps {
+            let (status, answer) = call(program, method, path, body.as_bytes()).await.unwrap();
+            let answer = format!("{status} {}", String::from_utf8_lossy(&answer));
+            assert!(answer == *expected || status != 200 && answer.starts_with(expected), "{method} {path}: {answer}");
+        }
+    };
+    let (program, stored) = start(1).await;
+    let top = ("GET", "/", "", "200 deep\nlarge\npage\nplaces\n");
+    let unchanged = [
+        top,
+        ("GET", "/deep/../page", "", "200 page"),
+        ("GET", "/deep/empty", "", "200 "),
+        ("GET", "/missing", "", "404"),
+        ("GET", "/../data/page", "", "400"),
+        ("DELETE", "/page", "", "400 Read-only"),
+        ("DELETE", "/deep", "", "400 Read-only"),
+        ("PUT", "/deep", "", "400 Is a directory"),
+        ("POST", "/large", "more than fits", "507"),
+    ];
+    check(&program, &unchanged).await;
+    assert_eq!(stored.usage().unwrap().inodes, 1, "the Volume has only the mount");
+    check(&program, &[("POST", "/deep/log", "two", "200 "), ("PUT", "/page", "new", "200 "), ("PUT", "/deep/empty/a/b", "b", "200 ")])
+        .await;
+    let kept = [
+        top,
+        ("GET", "/deep", "", "200 empty\nlog\n"),
+        ("GET", "/deep/log", "", "200 one two"),
+        ("GET", "/page", "", "200 new"),
+        ("DELETE", "/page", "", "400 Read-only"),
+        ("GET", "/deep/empty/a/b", "", "200 b"),
+        ("DELETE", "/deep/empty/a", "", "200 "),
+    ];
+    check(&start(2).await.0, &kept).await;
+    assert!(!bench.lines.of(LogSource::Host).concat().contains("E0320"));
+}
+
+#[tokio::test]
+async fn a_write_outside_the_mounts_is_logged_once_for_each_path() {
+    let (bench, files) = (TestRuntime::new(), packaged());
+    let reuse = Some(Reuse { sandboxes: Some(1), max_requests: 0, ..reuse_with_mode(ReuseMode::Serial) });
+    let program = bench.sample_with("files", ProgramConfig { files: Some(files.path().to_owned()), reuse, ..config() });
+    for (method, path) in
+        [("POST", "/deep/../page"), ("POST", "/page"), ("POST", "/places"), ("DELETE", "/large"), ("PUT", "/a"), ("PUT", "/b/c")]
+    {
+        assert_eq!(call(&program, method, path, b"").await.unwrap().0, 400, "{method} {path}");
+    }
+    let line = |name| format!("E0320: a write to /data/{name} denied: the path is read-only; to keep files there, mount a Volume");
+    assert_eq!(bench.lines.of(LogSource::Host), ["page", ".upload", "b"].map(line));
 }
 
 #[tokio::test]

@@ -15,10 +15,10 @@ use std::{
 
 use antidote::Mutex;
 use api::node::AssignedFile;
-use model::id::Digest;
+use model::{app::FileMount, id::Digest};
 
-/// Files and directories are read-only for their owner too, because they never change.
-const DIRECTORY_MODE: u32 = 0o555;
+/// Files are read-only for their owner too, because they never change. Directories are not, or only root could delete a data directory.
+const DIRECTORY_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o444;
 
 /// The directories of this node. Cheap to clone.
@@ -82,7 +82,7 @@ impl GuestFiles {
     /// Gives the files of `list` the current time, if they are installed. Blocks.
     pub fn renew_times(&self, list: &[AssignedFile]) {
         let Some(directory) = self.directory(list).filter(|directory| directory.is_dir()) else { return };
-        let mut paths = list.iter().filter_map(|file| relative_path(&file.to));
+        let mut paths = list.iter().filter(|file| !is_empty_directory(file)).filter_map(|file| relative_path(&file.to));
         if let Err(error) = paths.try_for_each(|path| fs::File::open(directory.join(path))?.set_modified(SystemTime::now())) {
             tracing::warn!(path = %directory.display(), %error, "cannot renew the times of guest files");
         }
@@ -129,6 +129,9 @@ fn write_files(directory: &Path, list: &[AssignedFile], artifacts: &BTreeMap<Dig
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(|_| GuestFilesError::InvalidPath { path: file.to.clone() })?;
         }
+        if is_empty_directory(file) {
+            continue;
+        }
         let artifact = artifacts.get(&file.digest).ok_or_else(|| write(&path)(io::ErrorKind::NotFound.into()))?;
         if fs::symlink_metadata(&path).is_ok() {
             return Err(GuestFilesError::InvalidPath { path: file.to.clone() });
@@ -143,6 +146,11 @@ fn write_files(directory: &Path, list: &[AssignedFile], artifacts: &BTreeMap<Dig
             .map_err(write(path))?;
     }
     Ok(())
+}
+
+/// Whether the entry only stands for the directory that would contain it.
+fn is_empty_directory(file: &AssignedFile) -> bool {
+    file.to.ends_with(FileMount::EMPTY_DIRECTORY)
 }
 
 /// `to` below the directory, if it is absolute and normal.
@@ -211,11 +219,12 @@ mod tests {
     #[test]
     fn installs_read_only_files_at_listed_paths() {
         let bench = Bench::new();
-        let list = [("/etc/app.toml", "one"), ("/etc/deep/er/b", "two"), ("/c", "one")];
+        let list = [("/etc/app.toml", "one"), ("/etc/deep/er/b", "two"), ("/c", "one"), ("/empty/.shoal-directory", "")];
         let directory = bench.lay_out(&list).unwrap();
         assert_eq!(bench.lay_out(&list).unwrap(), directory, "the same list has one directory");
         assert_eq!(fs::read_to_string(directory.join("etc/deep/er/b")).unwrap(), "two");
-        for (path, mode) in [("", DIRECTORY_MODE), ("etc/deep", DIRECTORY_MODE), ("c", FILE_MODE)] {
+        assert_eq!(fs::read_dir(directory.join("empty")).unwrap().count(), 0);
+        for (path, mode) in [("", DIRECTORY_MODE), ("etc/deep", DIRECTORY_MODE), ("empty", DIRECTORY_MODE), ("c", FILE_MODE)] {
             assert_eq!(fs::metadata(directory.join(path)).unwrap().permissions().mode() & 0o777, mode, "{path}");
         }
         assert_ne!(bench.lay_out(&[("/c", "one")]).unwrap(), directory);

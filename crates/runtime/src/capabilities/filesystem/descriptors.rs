@@ -1,4 +1,4 @@
-//! `wasi:filesystem` 0.2. Each call goes to the Volume, to the random device, or to wasmtime for a descriptor of `files`.
+//! `wasi:filesystem` 0.2. Each call goes to a mount, to the random device, or to wasmtime for a descriptor of `files`.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,21 +20,28 @@ use wasmtime_wasi::{
 use wasmtime_wasi_io::streams::{DynInputStream, DynOutputStream};
 
 use super::{
-    mounted::{ErrorLog, Listing, MountedVolume, OpenFile, StreamKind, hash_of, stat_of, type_of},
+    Layout,
+    mounted::{ErrorLog, MountedVolume, OpenFile, StreamKind, hash_of, stat_of, type_of},
+    overlay::{GuestPath, Listing, marked_as_packaged},
+    packaged::Kind,
     random_device::{self, RandomDevice, RandomReader},
+    refusals::Refusals,
     streams::{FileReader, FileWriter},
 };
+use crate::logs::SandboxLog;
 
 pub(super) struct Descriptors;
 
 pub(super) struct View<'a> {
     pub(super) files: WasiFilesystemCtxView<'a>,
-    pub(super) has_random_device: bool,
+    pub(super) layout: &'a Layout,
+    pub(super) refusals: &'a mut Refusals,
+    pub(super) log: &'a SandboxLog,
     /// `None` without a Volume, and in a probe sandbox, which sees no mounts.
     pub(super) mounted: Option<&'a mut MountedVolume>,
 }
 
-type Fd = Resource<Descriptor>;
+pub(super) type Fd = Resource<Descriptor>;
 
 impl HasData for Descriptors {
     type Data<'a> = View<'a>;
@@ -42,7 +49,7 @@ impl HasData for Descriptors {
 
 impl<'a> View<'a> {
     /// wasmtime, for a descriptor that is not of a Volume. The random device supports only what its callers have handled before.
-    fn files_for(&mut self, fd: &Fd) -> FsResult<&mut WasiFilesystemCtxView<'a>> {
+    pub(super) fn files_for(&mut self, fd: &Fd) -> FsResult<&mut WasiFilesystemCtxView<'a>> {
         if self.device(fd).is_some() { Err(ErrorCode::NotPermitted.into()) } else { Ok(&mut self.files) }
     }
 
@@ -63,7 +70,7 @@ impl<'a> View<'a> {
         self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().cloned()
     }
 
-    fn mounted(&mut self) -> &mut MountedVolume {
+    pub(super) fn mounted(&mut self) -> &mut MountedVolume {
         self.mounted.as_mut().expect("only a mount leads to a file of a Volume")
     }
 
@@ -71,12 +78,12 @@ impl<'a> View<'a> {
         self.mounted().errors.clone()
     }
 
-    fn answer<T>(&mut self, result: Result<T, FileError>) -> FsResult<T> {
+    pub(super) fn answer<T>(&mut self, result: Result<T, FileError>) -> FsResult<T> {
         result.map_err(|error| self.mounted().errors.for_call(error))
     }
 
     /// Stores `value` under a handle of wasmtime's type `T`.
-    fn push<T: 'static>(&mut self, value: impl Send + 'static) -> FsResult<Resource<T>> {
+    pub(super) fn push<T: 'static>(&mut self, value: impl Send + 'static) -> FsResult<Resource<T>> {
         Ok(Resource::new_own(self.files.table.push(value)?.rep()))
     }
 
@@ -103,12 +110,14 @@ impl<'a> View<'a> {
 impl preopens::Host for View<'_> {
     fn get_directories(&mut self) -> wasmtime::Result<Vec<(Fd, String)>> {
         let mut directories = preopens::Host::get_directories(&mut self.files)?;
+        self.refusals.directories.extend(directories.iter().map(|(root, _)| (root.rep(), String::new())));
         for (handle, path) in self.mounted.iter().flat_map(|mounted| &mounted.turn.mounts) {
-            let mount = OpenFile { handle: handle.clone(), flags: DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY };
+            let merged = self.layout.packaged.entries(path).map(|_| GuestPath::of_mount(path));
+            let mount = OpenFile { handle: handle.clone(), flags: DescriptorFlags::READ | DescriptorFlags::MUTATE_DIRECTORY, merged };
             directories.push((Resource::new_own(self.files.table.push(mount)?.rep()), path.clone()));
         }
         // Last, because some guests take the first directory for their working directory.
-        if self.has_random_device {
+        if !self.layout.has_own_file_system {
             directories.push((Resource::new_own(self.files.table.push(RandomDevice::Preopened)?.rep()), random_device::PATH.to_owned()));
         }
         Ok(directories)
@@ -126,7 +135,7 @@ impl types::Host for View<'_> {
 }
 
 impl HostDescriptor for View<'_> {
-    async fn open_at(&mut self, fd: Fd, path_flags: PathFlags, path: String, how: OpenFlags, mut flags: DescriptorFlags) -> FsResult<Fd> {
+    async fn open_at(&mut self, fd: Fd, path_flags: PathFlags, path: String, how: OpenFlags, flags: DescriptorFlags) -> FsResult<Fd> {
         if self.names_device(&fd, &path)? {
             return if how == OpenFlags::empty() && !flags.contains(DescriptorFlags::WRITE) {
                 self.push(RandomDevice::Open)
@@ -134,7 +143,7 @@ impl HostDescriptor for View<'_> {
                 Err(ErrorCode::NotPermitted.into())
             };
         }
-        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.open_at(fd, path_flags, path, how, flags).await };
+        let Some(base) = self.file(&fd) else { return self.open_in_files(fd, path_flags, path, how, flags).await };
         let options = OpenOptions {
             create: how.contains(OpenFlags::CREATE),
             exclusive: how.contains(OpenFlags::EXCLUSIVE),
@@ -142,14 +151,7 @@ impl HostDescriptor for View<'_> {
             directory: how.contains(OpenFlags::DIRECTORY),
             write: flags.contains(DescriptorFlags::WRITE),
         };
-        let handle = self.answer(base.handle.open(&path, options).await)?;
-        if !options.write {
-            flags |= DescriptorFlags::READ;
-        }
-        if self.answer(handle.metadata())?.is_directory {
-            flags |= DescriptorFlags::MUTATE_DIRECTORY;
-        }
-        self.push(OpenFile { handle, flags })
+        self.open_place(self.place(base, path)?, options, flags).await
     }
 
     async fn read(&mut self, fd: Fd, length: u64, offset: u64) -> FsResult<(Vec<u8>, bool)> {
@@ -234,6 +236,9 @@ impl HostDescriptor for View<'_> {
             return Ok(random_device::STAT);
         }
         let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.stat(fd).await };
+        if file.merged.is_some() {
+            return self.stat_at(fd, PathFlags::empty(), ".".to_owned()).await;
+        }
         self.answer(file.handle.metadata().map(stat_of))
     }
 
@@ -242,14 +247,17 @@ impl HostDescriptor for View<'_> {
             return Ok(random_device::STAT);
         }
         let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.stat_at(fd, path_flags, path).await };
-        self.answer(base.handle.metadata_for_guest(&path).map(stat_of))
+        self.stat_place(&self.place(base, path)?).await
     }
 
     async fn metadata_hash(&mut self, fd: Fd) -> FsResult<MetadataHashValue> {
         if self.device(&fd).is_some() {
             return Ok(random_device::HASH);
         }
-        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.metadata_hash(fd).await };
+        let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.metadata_hash(fd).await.map(marked_as_packaged) };
+        if file.merged.is_some() {
+            return self.metadata_hash_at(fd, PathFlags::empty(), ".".to_owned()).await;
+        }
         self.answer(file.handle.metadata().map(hash_of))
     }
 
@@ -257,8 +265,10 @@ impl HostDescriptor for View<'_> {
         if self.names_device(&fd, &path)? {
             return Ok(random_device::HASH);
         }
-        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.metadata_hash_at(fd, path_flags, path).await };
-        self.answer(base.handle.metadata_at(&path).map(hash_of))
+        let Some(base) = self.file(&fd) else {
+            return self.files_for(&fd)?.metadata_hash_at(fd, path_flags, path).await.map(marked_as_packaged);
+        };
+        self.hash_place(&self.place(base, path)?).await
     }
 
     async fn is_same_object(&mut self, fd: Fd, other: Fd) -> wasmtime::Result<bool> {
@@ -268,12 +278,17 @@ impl HostDescriptor for View<'_> {
         }
         match (self.file(&fd), self.file(&other)) {
             (None, None) => self.files.is_same_object(fd, other).await,
-            (file, other) => Ok(file.zip(other).is_some_and(|(file, other)| file.handle.is_same_file(&other.handle))),
+            (file, other) => {
+                Ok(file.zip(other).is_some_and(|(file, other)| file.handle.is_same_file(&other.handle) && file.merged == other.merged))
+            }
         }
     }
 
     async fn set_times(&mut self, fd: Fd, accessed: NewTimestamp, modified: NewTimestamp) -> FsResult<()> {
         let Some(file) = self.file(&fd) else { return self.files_for(&fd)?.set_times(fd, accessed, modified).await };
+        if file.merged.is_some() {
+            return self.set_times_at(fd, PathFlags::empty(), ".".to_owned(), accessed, modified).await;
+        }
         self.set_modified(&file.handle, modified).await
     }
 
@@ -286,7 +301,7 @@ impl HostDescriptor for View<'_> {
         modified: NewTimestamp,
     ) -> FsResult<()> {
         let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.set_times_at(fd, flags, path, accessed, modified).await };
-        let handle = self.answer(base.handle.open(&path, OpenOptions::default()).await)?;
+        let handle = self.open_stored(&self.place(base, path)?).await?;
         self.set_modified(&handle, modified).await
     }
 
@@ -295,30 +310,35 @@ impl HostDescriptor for View<'_> {
         if !self.answer(file.handle.metadata())?.is_directory {
             return Err(ErrorCode::NotDirectory.into());
         }
-        self.push(Listing { directory: file.handle, last_name: String::new() })
+        let listing = self.list(file).await?;
+        self.push(listing)
     }
 
     async fn create_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.create_directory_at(fd, path).await };
-        self.answer(base.handle.create_directory(&path).await)
+        let Some(base) = self.file(&fd) else { return Err(self.refuse_directory(&fd, &path).await) };
+        self.create_directory(&self.place(base, path)?).await
     }
 
     async fn remove_directory_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.remove_directory_at(fd, path).await };
-        self.answer(base.handle.remove_directory(&path).await)
+        let Some(base) = self.file(&fd) else { return Err(self.refuse_removal(&fd, &path).await) };
+        self.remove(&self.place(base, path)?, Kind::Directory).await
     }
 
     async fn unlink_file_at(&mut self, fd: Fd, path: String) -> FsResult<()> {
-        let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.unlink_file_at(fd, path).await };
-        self.answer(base.handle.remove_file(&path).await)
+        let Some(base) = self.file(&fd) else { return Err(self.refuse_removal(&fd, &path).await) };
+        self.remove(&self.place(base, path)?, Kind::File).await
     }
 
     async fn rename_at(&mut self, fd: Fd, path: String, new_fd: Fd, new_path: String) -> FsResult<()> {
         self.files_for(&new_fd)?;
         match (self.file(&fd), self.file(&new_fd)) {
-            (Some(base), Some(new_base)) => self.answer(base.handle.rename(&path, &new_base.handle, &new_path).await),
-            (None, None) => self.files_for(&fd)?.rename_at(fd, path, new_fd, new_path).await,
-            _ => Err(ErrorCode::CrossDevice.into()),
+            (Some(base), Some(new_base)) => self.rename(&self.place(base, path)?, &self.place(new_base, new_path)?).await,
+            (None, Some(_)) => Err(ErrorCode::CrossDevice.into()),
+            (Some(_), None) => Err(self.refuse_write(&new_fd, &new_path, ErrorCode::CrossDevice)),
+            (None, None) => {
+                self.type_in_files(&fd, &path).await?;
+                Err(self.refuse_write(&new_fd, &new_path, ErrorCode::NotPermitted))
+            }
         }
     }
 
@@ -333,7 +353,7 @@ impl HostDescriptor for View<'_> {
 
     async fn readlink_at(&mut self, fd: Fd, path: String) -> FsResult<String> {
         let Some(base) = self.file(&fd) else { return self.files_for(&fd)?.readlink_at(fd, path).await };
-        self.answer(base.handle.metadata_at(&path).and(Err(FileError::Invalid)))
+        self.hash_place(&self.place(base, path)?).await.and(Err(ErrorCode::Invalid.into()))
     }
 
     fn drop(&mut self, fd: Fd) -> wasmtime::Result<()> {
@@ -342,6 +362,7 @@ impl HostDescriptor for View<'_> {
             return Ok(());
         }
         if self.file(&fd).is_none() {
+            self.refusals.directories.remove(&fd.rep());
             return HostDescriptor::drop(&mut self.files, fd);
         }
         self.files.table.delete(Resource::<OpenFile>::new_own(fd.rep()))?;
@@ -354,11 +375,8 @@ impl HostDirectoryEntryStream for View<'_> {
         let Some(listing) = self.files.table.get_any_mut(stream.rep())?.downcast_mut::<Listing>() else {
             return self.files.read_directory_entry(stream).await;
         };
-        let next = listing.directory.entry_after(&listing.last_name);
-        if let Ok(Some(entry)) = &next {
-            listing.last_name.clone_from(&entry.name);
-        }
-        Ok(self.answer(next)?.map(|entry| DirectoryEntry { type_: type_of(entry.is_directory), name: entry.name }))
+        let next = listing.next_entry();
+        self.answer(next)
     }
 
     fn drop(&mut self, stream: Resource<DirectoryEntryStream>) -> wasmtime::Result<()> {

@@ -7,7 +7,10 @@ use wasmtime_wasi::{
     p3::bindings::filesystem as wasi03,
 };
 
-use super::descriptors::{Descriptors, View};
+use super::{
+    SandboxFiles,
+    descriptors::{Descriptors, View},
+};
 use crate::capabilities::host_state::HostState;
 
 pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
@@ -21,10 +24,11 @@ pub(crate) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<(
 }
 
 fn descriptors(host: &mut HostState) -> View<'_> {
-    let files = WasiFilesystemCtxView { ctx: &mut host.filesystem.directories, table: &mut host.table };
-    View { files, has_random_device: host.filesystem.has_random_device, mounted: host.volume.as_deref_mut() }
+    let SandboxFiles { granted, refusals } = &mut host.filesystem;
+    let files = WasiFilesystemCtxView { ctx: &mut granted.directories, table: &mut host.table };
+    View { files, layout: &granted.layout, refusals, log: &host.log, mounted: host.volume.as_deref_mut() }
 }
 
 fn view(host: &mut HostState) -> WasiFilesystemCtxView<'_> {
-    WasiFilesystemCtxView { ctx: &mut host.filesystem.directories, table: &mut host.table }
+    WasiFilesystemCtxView { ctx: &mut host.filesystem.granted.directories, table: &mut host.table }
 }

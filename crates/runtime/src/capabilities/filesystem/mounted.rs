@@ -12,6 +12,7 @@ use wasmtime_wasi::p2::{
 };
 use wasmtime_wasi_io::streams::StreamError;
 
+use super::overlay::GuestPath;
 use crate::{capabilities::denial_log::DenialLog, error::SandboxError, logs::SandboxLog, volumes::turn::Turn};
 
 /// The upper half of every metadata hash. The lower half is the inode number.
@@ -35,12 +36,8 @@ pub(crate) enum StreamKind {
 pub(super) struct OpenFile {
     pub(super) handle: Handle,
     pub(super) flags: DescriptorFlags,
-}
-
-/// A `directory-entry-stream` of a Volume.
-pub(super) struct Listing {
-    pub(super) directory: Handle,
-    pub(super) last_name: String,
+    /// For a directory that `files` has. The Volume may lack it, so `handle` is then its mount.
+    pub(super) merged: Option<GuestPath>,
 }
 
 /// Converts errors for the guest, and logs the remedy for a full Volume.
