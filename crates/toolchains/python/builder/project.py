@@ -2,8 +2,11 @@
 
 import ast
 import os
+import posixpath
 import re
 import subprocess
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +42,31 @@ COMPONENT_HEADER = b"\0asm\x0d\0\x01\0"
 NAMES_SHOWN_MAX = 8
 
 Rules = list[tuple[Path, pathspec.GitIgnoreSpec]]
+
+
+class DockerRules:
+    """The project's .dockerignore. Its patterns start at the top, and an exception can lie in an excluded directory."""
+
+    def __init__(self, top: Path) -> None:
+        file = top / ".dockerignore"
+        lines = [line.strip() for line in text_of(file).splitlines() if not line.startswith("#")] if os.path.isfile(file) else []
+        # Whether it is an exception, and the parts of its pattern.
+        self.rules = [(line[0] == "!", posixpath.normpath(line.lstrip("!").strip()).strip("/").split("/")) for line in lines if line]
+
+    def excludes(self, name: str, is_directory: bool) -> bool:
+        parts, is_excluded = name.split("/"), False
+        for is_exception, pattern in self.rules:
+            if self.matches(pattern, parts, or_below=is_exception and is_directory):
+                is_excluded = not is_exception
+        return is_excluded
+
+    def matches(self, pattern: list[str], parts: list[str], or_below: bool) -> bool:
+        """Whether the pattern names the path or a directory above it."""
+        if not pattern or not parts:
+            return not pattern or or_below
+        if pattern[0] == "**":
+            return self.matches(pattern[1:], parts, or_below) or self.matches(pattern, parts[1:], or_below)
+        return fnmatchcase(parts[0], pattern[0].replace("[^", "[!")) and self.matches(pattern[1:], parts[1:], or_below)
 
 
 def entry_of(text: str) -> dict[str, Any]:
@@ -78,15 +106,16 @@ def has_literal_arguments(call: str) -> bool:
     return all(option.arg for option in parsed.keywords)
 
 
-def files_of(top: Path, target: Path) -> tuple[dict[str, bytes], dict[str, str]]:
+def files_of(top: Path, target: Path, value_sources: Iterable[str] = ()) -> tuple[dict[str, bytes], dict[str, str]]:
     """The content of the files by their relative path, and the reason for each one that is left out by its path in the sandbox.
 
-    The path of a directory ends with a slash: a program may need one that is empty.
+    The path of a directory ends with a slash: a program may need one that is empty, or whose content is ignored.
     """
     files: dict[str, bytes] = {}
     left_out: dict[str, str] = {}
     repository = next((parent for parent in [top, *top.parents] if (parent / ".git").exists()), top)
     tracked = tracked_paths(top) if (repository / ".git").exists() else set()
+    docker, of_values = DockerRules(top), {(top / source).resolve() for source in value_sources}
 
     def visit(directory: Path, rules: Rules, above: list[Path], is_in_ignored: bool) -> None:
         rules = rules + rules_of(directory)
@@ -95,9 +124,15 @@ def files_of(top: Path, target: Path) -> tuple[dict[str, bytes], dict[str, str]]
             if is_of_tools(path, top / target) or any(parent.is_relative_to(path.resolve()) for parent in above):
                 continue
             has_rule = is_in_ignored or is_ignored(path, rules)
-            is_wanted = not has_rule or name in tracked or GENERATED.match_file(name)
-            if reason := why_left_out(path, name, repository.resolve()) if is_wanted else "which .gitignore names":
+            ignorer = ".gitignore" if has_rule and name not in tracked else docker.excludes(name, path.is_dir()) and ".dockerignore"
+            if ignorer and not GENERATED.match_file(name):
+                left_out[f"/app/{name}"] = f"which {ignorer} names"
+                if path.is_dir() and not why_left_out(path, name, repository.resolve()):
+                    files[f"{name}/"] = b""
+            elif reason := why_left_out(path, name, repository.resolve()):
                 left_out[f"/app/{name}"] = reason
+            elif path.resolve() in of_values:
+                left_out[f"/app/{name}"] = "which is a `fromFile` of a manifest"
             elif path.is_file():
                 files[name] = path.read_bytes()
             elif path.is_dir():

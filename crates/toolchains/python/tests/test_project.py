@@ -42,6 +42,10 @@ class Contents(unittest.TestCase):
             ("a", {".gitignore": "a\\\n!\n[z-a]", "a": ""}),
             ("locale/de.mo", {".gitignore": "*.mo", "locale/de.mo": ""}),
             ("staticfiles/a.css", {".gitignore": "staticfiles/", "staticfiles/a.css": ""}),
+            ("instance/", {".gitignore": "instance/", "instance/notes": ""}),
+            ("uploads/", {".dockerignore": "uploads", "uploads/photo": ""}),
+            ("sub/a.md", {".dockerignore": "*.md", "sub/a.md": ""}),
+            ("src/deep/a.py", {".dockerignore": "*\n!src/**/*.py", "src/deep/a.py": ""}),
             ("static/", {"static/.gitkeep": ""}),
             ("static/.well-known/a", {"static/.well-known/a": ""}),
             ("page.wasm", {"page.wasm": b"\0asm\x01\0\0\0"}),
@@ -57,6 +61,9 @@ class Contents(unittest.TestCase):
         cases: list[tuple[str, str, Files]] = [
             ("local.py", ".gitignore", {".gitignore": "local.py".encode("utf-16"), "local.py": ""}),
             ("local.py", ".gitignore", {"../.git/info/exclude": "local.py", "local.py": ""}),
+            ("docs", ".dockerignore", {".dockerignore": "# notes\n./docs/ \n", "docs/a": ""}),
+            ("sub/a.md", ".dockerignore", {".dockerignore": "**/*.md\n!README.md", "sub/a.md": ""}),
+            ("src/a.txt", ".dockerignore", {".dockerignore": "*\n!src/*.py", "src/a.txt": ""}),
             (".env", "hidden", {".env": ""}),
             ("notes", "hidden", {".aws/credentials": "", "notes": Path(".aws/credentials")}),
             ("notes", "outside", {"../notes": "", "notes": Path("../notes")}),
@@ -84,6 +91,14 @@ class Contents(unittest.TestCase):
         links: Files = {"loop": Path("loop"), "gone": Path("nowhere"), "here": Path(), "up": Path("..")}
         with project_with({**dict.fromkeys(names, ""), "job.wasm": project.COMPONENT_HEADER, **links}) as top:
             self.assertEqual(project.files_of(top, Path("app.wasm")), ({}, {}))
+
+    def test_has_no_ignored_directory_of_tools(self) -> None:
+        with project_with({".gitignore": "*", ".cache/a": "", "node_modules/a": "", "env/pyvenv.cfg": "", "media/a": ""}) as top:
+            self.assertEqual(list(project.files_of(top, Path("app.wasm"))[0]), ["media/"])
+
+    def test_has_no_source_of_a_secret(self) -> None:
+        with project_with({"token": "a", "link": Path("token"), "page": ""}) as top:
+            self.assertEqual(list(project.files_of(top, Path("app.wasm"), ["./token"])[0]), ["page"])
 
     # In a hook, the environment would point git at Shoal's repository.
     @mock.patch.dict(os.environ, {"PATH": os.environ["PATH"]}, clear=True)
