@@ -84,8 +84,11 @@ export class Writer extends Destination {
   }
 
   write(bytes: Input | undefined, done?: Callback): void {
-    this.#queue.push([bytes, done]);
-    this.#next();
+    if (this.#running === undefined && this.#queue.length === 0) this.#start(bytes, done);
+    else {
+      this.#queue.push([bytes, done]);
+      this.#next();
+    }
   }
 
   abort(): void {
@@ -95,8 +98,10 @@ export class Writer extends Destination {
 
   #next(): void {
     const entry = this.#running === undefined && this.#queue.shift();
-    if (!entry) return;
-    const [bytes, done] = entry;
+    if (entry) this.#start(entry[0], entry[1]);
+  }
+
+  #start(bytes: Input | undefined, done: Callback | undefined): void {
     const written = (error?: Failure): void => {
       this.#running = undefined;
       done?.(error);

@@ -92,14 +92,16 @@ export function view(value: unknown): Bytes {
   );
 }
 
+/** Every framed message of a socket passes through here, and callbacks are slow in an interpreter. */
 export function concat(parts: (Uint8Array | string)[]): Bytes {
-  const all = parts.map((part) => (typeof part === "string" ? host.encode(part, "utf8") : part));
-  const joined = new Uint8Array(all.reduce((sum, part) => sum + part.length, 0));
-  let at = 0;
-  for (const part of all) {
-    joined.set(part, at);
-    at += part.length;
+  const all = parts.slice() as Uint8Array[];
+  let length = 0;
+  for (let index = 0; index < all.length; index++) {
+    if (typeof all[index] === "string") all[index] = host.encode(parts[index] as string, "utf8");
+    length += all[index].length;
   }
+  const joined = new Uint8Array(length);
+  for (let index = 0, at = 0; index < all.length; at += all[index++].length) joined.set(all[index], at);
   return joined;
 }
 

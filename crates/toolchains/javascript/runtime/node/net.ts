@@ -224,8 +224,13 @@ export class Socket extends Duplex {
   override _read(): void {
     this.#receiver?.want();
   }
+  override _write(chunk: Buffer, _encoding: string, done: Callback): void {
+    this._send(chunk, done);
+  }
   override _writev(all: { chunk: Buffer }[], done: Callback): void {
-    this._send(all.length === 1 ? all[0].chunk : concat(all.map(({ chunk }) => chunk)), done);
+    const chunks: Buffer[] = [];
+    for (let at = 0; at < all.length; at++) chunks[at] = all[at].chunk;
+    this._send(concat(chunks), done);
   }
   override _final(done: Callback): void {
     this._send(undefined, done);

@@ -60,14 +60,14 @@ class CallSocket extends Socket {
     return {};
   }
 
-  override write(...values: unknown[]): boolean {
+  override write(chunk: unknown, encoding?: unknown, done?: unknown): boolean {
     const lags = this.writableLength > LAG_BYTES && performance.now() - this.#sentAt > LAG_MS;
     // Unsent chunks are joined before they are sent.
     if (lags && !this.destroyed && !node.hasRoom(SPARE_BYTES + this.writableLength)) {
       warnOnce("a WebSocket was closed, because its client reads too slowly and the sandbox is short of memory");
       this.destroy();
     }
-    return Reflect.apply(super.write, this, values);
+    return super.write(chunk, encoding as BufferEncoding, done as Callback);
   }
 
   override _destroy(error: Error | null, done: Callback): void {
