@@ -5,7 +5,6 @@ import { once } from "node:events";
 import fs from "node:fs";
 import https from "node:https";
 import { Socket } from "node:net";
-import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import tls from "node:tls";
 import { Worker } from "node:worker_threads";
@@ -97,7 +96,6 @@ const TASKS: Record<string, () => unknown> = {
     await sleep(1);
     console.log("WebAssembly:", await failure(() => compiled));
   },
-  omitted: () => fs.existsSync(join("public", "gone.txt")),
   async refusals() {
     const swedish = ["sv", "SE"].join("-").toUpperCase();
     console.log(await failure(() => new Worker("./other.js")), await failure(() => (1).toLocaleString(swedish)));

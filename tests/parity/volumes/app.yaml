@@ -23,6 +23,7 @@ spec:
   suspend: true
   retries: 0
   resources: {cpuTime: 60s, memory: 128Mi}
+  files: [{from: ./site, to: /app/site}]
   volume: {to: notes, paths: {project: /app}}
 ---
 # It sees the overlay's directory of the Volume without the packaged files.

@@ -17,7 +17,7 @@ import { adapted } from "./adaptations.ts";
 import { Discovery } from "./discovery.ts";
 import { origins } from "./origins.ts";
 import { withCompiledHashing } from "./passwords.ts";
-import { inSandbox, packageOf } from "./paths.ts";
+import { inSandbox, packageOf, withSandboxPaths } from "./paths.ts";
 import { withCompiledSqlite } from "./sqlite.ts";
 import { withOwnModes } from "./strictness.ts";
 import { Script } from "./syntax.ts";
@@ -35,8 +35,8 @@ export interface Bundle {
   ownSources: string[];
   /** The files that the program can read without `files` in its manifest. */
   data: string[];
-  /** The files and directories of the project that its code names, and that are not among `data`. */
-  omitted: string[];
+  /** The files that the code contains. `files` has their originals instead, if they have source maps. */
+  bundled: string[];
   /** The directories, files and packages that are included only because a computed name may refer to them. */
   additions: string[];
 }
@@ -88,7 +88,7 @@ function withoutSourceMap(path: string, source: string): string {
 
 const CHANGES = [
   withPlainRequire,
-
+  withSandboxPaths,
   withCompiledHashing,
   withCompiledSqlite,
   adapted,
@@ -232,7 +232,7 @@ export async function bundle(given: string, include: string[]): Promise<Bundle> 
     files: sources,
     ownSources: own.map((path) => readFileSync(path, "utf8")),
     data: [...discovery.data].sort(),
-    omitted: discovery.omitted(output.script.facts),
+    bundled: files,
     additions: additions(
       own,
       [...discovery.named.values()].map(({ specifier }) => specifier),

@@ -34,7 +34,7 @@ async function componentize({ entry, to, script, locales, include, preload }: Or
   warnOfUnsupported();
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
-  const { code, files, lines, ownSources, data, omitted, additions } = await bundle(entry, include);
+  const { code, files, lines, ownSources, data, bundled, additions } = await bundle(entry, include);
   reportSubstitutions();
   if (additions.length > 0) console.error(`note: the program loads modules by computed names, so it includes ${additions.join(", ")}`);
   if (existsSync(".env") && files.some((file) => file.includes("node_modules/dotenv"))) {
@@ -50,7 +50,7 @@ async function componentize({ entry, to, script, locales, include, preload }: Or
   }
   engine.addAsset("source files", Buffer.from(files.join("\n")));
   engine.addAsset("source lines", new Uint8Array(lines.buffer));
-  engine.addAsset("omitted paths", Buffer.from(JSON.stringify(omitted.map(inSandbox))));
+  engine.addAsset("bundled files", Buffer.from(bundled.map(inSandbox).join("\n")));
   engine.addAsset("dependencies", Buffer.from(dependenciesOf(manifestOf(".")).join("\n")));
   for (const assets of [sourceAssets(Buffer.from(scriptOf(body))), fileAssets(data), intlAssets(code, ownSources, locales)])
     for (const [name, content] of assets) engine.addAsset(name, content);

@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { SQLITE_PACKAGES } from "./sqlite.ts";
 
 const STAMP = "node_modules/.shoal-installed";
 const NPM = "npm install --include=dev --no-audit --no-fund";
@@ -33,6 +34,18 @@ function managerRelease(program: string): string {
   return `${program}@${named[2]}`;
 }
 
+/** The install scripts of the project, and those of the other packages if npm has listed them. */
+function runOtherScripts(): void {
+  const list = "node_modules/.package-lock.json";
+  const installed: Record<string, { hasInstallScript?: boolean }> = existsSync(list) ? JSON.parse(readFileSync(list, "utf8")).packages : {};
+  const names = Object.keys(installed)
+    .filter((path) => installed[path].hasInstallScript && path.includes("node_modules/"))
+    .map((path) => path.replace(/.*node_modules\//, ""))
+    .filter((name) => !SQLITE_PACKAGES.includes(name));
+  if (names.length > 0) run("npm", "rebuild", ...new Set(names));
+  for (const script of ["postinstall", "prepare"]) run("npm", "run", "--if-present", script);
+}
+
 export function install(): void {
   const text = (path: string): string => (existsSync(path) ? readFileSync(path, "utf8") : "");
   const wanted = (): string =>
@@ -41,8 +54,18 @@ export function install(): void {
       .digest("hex");
   if (!/ependencies"/.test(text("package.json")) || text(STAMP) === wanted()) return;
   const [program, ...words] = installer(process.cwd())[1].split(" ");
-  if (spawnSync(program, ["--version"]).error) run("npx", "--yes", managerRelease(program), ...words);
-  else run(program, ...words);
+  const manager = spawnSync(program, ["--version"]).error ? ["npx", "--yes", managerRelease(program)] : [program];
+  const runInstaller = (...flags: string[]): void => run(manager[0], ...manager.slice(1), ...words, ...flags);
+  try {
+    runInstaller();
+  } catch (error) {
+    const lists = text("package.json") + text(installer(process.cwd())[0]);
+    const unneeded = SQLITE_PACKAGES.find((name) => lists.includes(name));
+    if (!unneeded) throw error;
+    console.error(`note: Shoal does not need the addon of ${unneeded}, so it installs the packages again without building it`);
+    runInstaller("--ignore-scripts");
+    runOtherScripts();
+  }
   mkdirSync(dirname(STAMP), { recursive: true });
   writeFileSync(STAMP, wanted());
 }

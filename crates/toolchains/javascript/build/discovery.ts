@@ -22,8 +22,6 @@ const LISTS_DIRECTORIES = /readdir|opendir|\bglob(by|Sync)?\b/i;
 
 /** Skipped unless `shoal.include` names them. */
 const NOT_FOR_PRODUCTION = /^(\..*|node_modules|tests?|__\w+__|coverage)$|\.(test|spec|d)\.[cm]?[jt]sx?$|\.(map|md|node)$/;
-/** The build has its own warning for `.env`, and programs probe the others without needing them. */
-const NOT_WORTH_A_WARNING = /^\.(env|git)?$/;
 const FOR_BROWSERS = /(^|\/)(public|static|assets)(\/|$)|\.min\.js$/;
 const TOOL_SETTINGS = /^[^/]*\.config\.\w+$/;
 
@@ -61,7 +59,7 @@ function matchingFiles(directory: string, pattern: string): string[] {
 }
 
 /** The files and directories below `root` that the strings of `file` name, relative to the file or to `root`. */
-function namedPaths(file: string, strings: Iterable<string>, root: string, skipped = NOT_FOR_PRODUCTION): string[] {
+function namedPaths(file: string, strings: Iterable<string>, root: string): string[] {
   const found = [...strings].flatMap((text) => {
     const fixed = text.replace(/[^/]*[*{].*/s, "");
     const isPattern = fixed !== text && /\*.*\.[{(\w]/.test(text);
@@ -78,7 +76,7 @@ function namedPaths(file: string, strings: Iterable<string>, root: string, skipp
     isWithin(path, root) &&
     !relative(root, path)
       .split("/")
-      .some((name) => skipped.test(name));
+      .some((name) => NOT_FOR_PRODUCTION.test(name));
   return [...new Set(found)].filter((path) => isAllowed(path) && kindOf(path));
 }
 
@@ -122,13 +120,6 @@ export class Discovery {
     const before = this.#reported;
     this.#reported = this.modules.size + this.named.size;
     return this.#reported > before;
-  }
-
-  /** What the project's own code may read, and finds only if the manifest lists it in `files`. */
-  omitted(facts: ReadonlyMap<string, Facts>): string[] {
-    const own = [...facts].filter(([file]) => kindOf(file) === "file" && !packageOf(file) && !file.endsWith(".json"));
-    const paths = own.flatMap(([file, { strings }]) => namedPaths(file, strings, ".", NOT_WORTH_A_WARNING));
-    return [...new Set(paths)].filter((path) => !this.data.has(path) && !facts.has(path) && path !== "node_modules").sort();
   }
 
   #include(item: string): void {

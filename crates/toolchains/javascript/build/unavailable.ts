@@ -5,7 +5,7 @@ import { basename, join } from "node:path";
 import type { Metafile, OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from "esbuild";
 import { hashesPasswords } from "./passwords.ts";
 import { dependenciesOf, installedIn, type Manifest, manifestOf, packageName, packageOf } from "./paths.ts";
-import { BETTER_SQLITE_REMEDY, isBetterSqlite } from "./sqlite.ts";
+import { sqliteRemedy, usesEngineSqlite } from "./sqlite.ts";
 
 const NAMESPACE = "unavailable";
 
@@ -17,15 +17,11 @@ const NOT_A_SCRIPT = /\.([^./]|[^j./][^./]|j[^s./]|[^./]{3,})$/;
 export const UNCHECKED = "unchecked";
 
 const NATIVE = "is a native addon, which no sandbox can load";
-const WAYS_AROUND: Record<string, string> = {
-  "better-sqlite3": BETTER_SQLITE_REMEDY,
-  sqlite3: "use better-sqlite3 or `node:sqlite`",
-};
 
 function isNative(file: string): boolean {
   const root = packageOf(file);
   if (file.endsWith(".node") || !root || !existsSync(join(root, "package.json"))) return file.endsWith(".node");
-  if (hashesPasswords(root) || isBetterSqlite(root)) return false;
+  if (hashesPasswords(root) || usesEngineSqlite(root)) return false;
   return (
     ["binding.gyp", "src/binding.gyp"].some((name) => existsSync(join(root, name))) ||
     /"napi":/.test(readFileSync(join(root, "package.json"), "utf8"))
@@ -34,7 +30,7 @@ function isNative(file: string): boolean {
 
 /** The reason why `specifier` cannot be loaded, if `file` belongs to a native addon. */
 export function nativeAddon(specifier: string, file: string): string | undefined {
-  const remedy = WAYS_AROUND[specifier] ?? "use a package of pure JavaScript, or run the program behind an `upstream`";
+  const remedy = sqliteRemedy(specifier) ?? "use a package of pure JavaScript, or run the program behind an `upstream`";
   return isNative(file) ? `'${specifier}' ${NATIVE}: ${remedy}` : undefined;
 }
 

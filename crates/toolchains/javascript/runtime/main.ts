@@ -19,6 +19,7 @@ import { perfHooks } from "./node/monitoring.ts";
 import { addons } from "./node/passwords/index.ts";
 import { beginProcess, process } from "./node/process.ts";
 import { betterSqlite3 } from "./node/sqlite/better.ts";
+import { sqlite3 } from "./node/sqlite/sqlite3.ts";
 import { standardStreams, util } from "./node/util.ts";
 import { serveFetch } from "./web/serve.ts";
 import { webAssembly } from "./web/webassembly.ts";
@@ -54,7 +55,7 @@ const [toStdout, toStderr] = [standardStreams.stdout, standardStreams.stderr].ma
 }));
 Object.assign(console, Console(toStdout, toStderr));
 Object.assign(process, standardStreams, { getBuiltinModule: builtinModule, loadEnvFile });
-Object.assign(host, { addons: { ...addons, betterSqlite3 }, warn: warnOnce, unsupported, webAssembly });
+Object.assign(host, { addons: { ...addons, betterSqlite3, sqlite3 }, warn: warnOnce, unsupported, webAssembly });
 Object.assign(host, { addModules: loader.add.bind(loader), loader: loader.of.bind(loader), newModule: loader.newModule.bind(loader) });
 
 function crash(error: unknown): never {

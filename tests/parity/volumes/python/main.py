@@ -12,6 +12,9 @@ from files import outcome, results
 DATA, MEDIA = Path("/app/data"), Path("/srv/www/media")
 JOURNALS = ("delete", "wal")
 
+# What `files` has below the mount.
+SITE = ["data", "db.json", "index.html", "log.txt"]
+
 # Keeps connections from being closed.
 unfinished: list[sqlite3.Connection] = []
 
@@ -29,7 +32,9 @@ def compare() -> None:
 def mounts() -> None:
     expect([sorted(os.listdir(path)) for path in ("/srv", "/srv/www")], [["app.yaml", "www"], ["media"]])
     expect([{"app", "srv", "tmp"} <= set(os.listdir("/")), "data" in os.listdir()], [True, True])
-    expect([outcome(Path(path).touch) for path in ("/app/database", "/app/data/../x", "/srv/www/x")], ["EROFS"] * 3)
+    expect([outcome(Path(path).touch) for path in ("/app/database", "/app/data/../x", "/srv/www/x", "/app/x")], ["EROFS"] * 4)
+    expect("unable to open" in outcome(sqlite3.connect, "/missing/app.db"), True)
+    expect([outcome(os.mkdir, "/srv"), outcome(os.mkdir, "/app/__pycache__"), outcome(os.unlink, "main.py")], ["EEXIST", "EROFS", "EROFS"])
     expect([outcome(DATA.rmdir), outcome(DATA.mkdir), outcome((DATA / "\udcff").touch)], ["EBUSY", "EEXIST", "EILSEQ"])
     upload = Path("/tmp/upload")
     upload.write_text("photo")
@@ -106,26 +111,42 @@ def overlay() -> None:
         database.execute("CREATE TABLE notes (text)")
     Path("generated.py").write_text("VALUE = 7")
     expect(__import__("generated").VALUE, 7)
-    changes = [
-        outcome(seed.unlink),
-        outcome(seed.write_text, ""),
-        outcome(os.replace, "generated.py", seed),
-        outcome(instance.rename, "other"),
-    ]
-    expect(changes, ["EROFS"] * len(changes))
+    expect([outcome(seed.unlink), outcome(instance.rename, "other")], ["EROFS"] * 2)
+    with seed.open("a") as file:
+        file.write(" and stored")
     expect(sorted(os.listdir(instance)), ["flask.sqlite", "seed.txt"])
-
-
-def collide() -> None:
-    expect([sorted(os.listdir(path)) for path in ("/project", "/project/instance")], [["generated.py", "instance"], ["flask.sqlite"]])
-    Path("/project/instance/seed.txt").write_text("stored")
 
 
 def prefer() -> None:
     seed = Path("instance/seed.txt")
-    expect(seed.read_text(), "stored")
-    seed.unlink()
-    expect(seed.read_text(), "packaged")
+    expect([seed.read_text(), outcome(seed.unlink)], ["packaged and stored", "EROFS"])
+    os.replace("generated.py", "files.py")
+    expect(Path("files.py").read_text(), "VALUE = 7")
+
+
+def browse() -> None:
+    page = Path("site/index.html")
+    expect([sorted(os.listdir("site")), page.read_text()], [SITE, "packaged"])
+    os.chmod("main.py", 0o600)
+    expect([outcome(page.unlink), outcome(os.rename, "site/data", "other")], ["EROFS"] * 2)
+
+
+def untouched() -> None:
+    expect(os.listdir("/project"), [])
+
+
+def edit() -> None:
+    with open("site/log.txt", "a") as log:
+        log.write(" and more")
+    Path("site/index.html").write_text("new")
+    Path("site/data/next").write_text("renamed")
+    os.replace("site/data/next", "site/db.json")
+    sqlite3.connect("site/data/app.db").execute("CREATE TABLE notes (text)")
+
+
+def edited() -> None:
+    expect([Path("site", name).read_text() for name in ("log.txt", "index.html", "db.json")], ["packaged and more", "new", "renamed"])
+    expect([sorted(os.listdir(path)) for path in ("site", "site/data")], [SITE, ["app.db", "seed.txt"]])
 
 
 for task in sys.argv[1:]:

@@ -115,7 +115,8 @@ export class Loader {
 
   #evaluate(file: string): unknown {
     if (file.endsWith(".node")) throw unsupported(`the native addon ${file}`);
-    const isBundled = listed("source files").some((source) => path.join(PROJECT, source) === file);
+    // `files` may have the source of a module that is already running.
+    const isBundled = !file.endsWith(".json") && listed("bundled files").includes(file);
     if (isBundled) throw unsupported(`a second instance of ${file}`, INCLUDE);
     const module = this.newModule(file);
     const { require } = this.of(file);

@@ -153,8 +153,6 @@ fn check_refusals(node: &Node) {
     let refusals = [
         "run git: a program that starts processes belongs behind an `upstream`",
         "run /bin/true:",
-        "write to /app/server.log: only /tmp is writable",
-        "write to /data:",
         "create links:",
         "connect to udp 127.0.0.1:8125:",
         "be reached on udp 127.0.0.1:5353:",
@@ -166,6 +164,7 @@ fn check_refusals(node: &Node) {
     for refusal in refusals {
         assert_eq!(output.matches(&format!("warning: a sandbox cannot {refusal}")).count(), 1, "{refusal}: {ran:?}");
     }
+    assert_eq!(volumes::refused_writes(&output), ["/app/server.log", "/data"]);
     assert!(output.matches("warning: a sandbox").count() == refusals.len() && output.contains("unsupported: true true"), "{ran:?}");
 }
 

@@ -117,7 +117,6 @@ async fn a_job_ends_as_a_process_would_and_within_its_limits() {
         ("refusals", true, "warning: worker_threads.Worker is not available in Shoal: a sandbox has one thread"),
         ("undici", true, "undici: ERR_NOT_SUPPORTED ERR_NOT_SUPPORTED"),
         ("webAssembly", true, "WebAssembly: ERR_NOT_SUPPORTED"),
-        ("omitted", true, "add {from: ./public, to: /app/public} to `files`"),
         ("hash", false, "CPU time"),
         ("bcrypt", false, "CPU time"),
         ("language", true, "as in Node.js"),
@@ -424,6 +423,6 @@ async fn files_and_sqlite_in_a_volume_survive_their_sandbox() {
     let Some(_) = project_with(&[]) else { return };
     let node = volumes::node_after_file_checks("javascript", "componentize main.ts --run check").await;
     volumes::check_overlay(&node);
-    volumes::check(&node, "mounts", "builtIn addon libraries begin");
+    volumes::check(&node, "mounts", "builtIn addon libraries callbacks begin");
     volumes::check(&node, "mounts", "recover");
 }

@@ -152,8 +152,9 @@ fn a_job_ends_as_a_process_would_and_within_its_limits(node: &Node) {
         assert!((ran.code == 0) == succeeds && said.iter().all(|text| format!("{}{}", ran.out, ran.err).contains(text)), "{ran:?}");
     }
     let log = node.run("job run tasks -- caught").expect(0).err;
-    let reasons = ["new thread", "new process", "below /tmp", "only TCP", "C libraries", "map files", "no devices", "users", "compression"];
-    assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 9], "{log}");
+    let reasons = ["new thread", "new process", "only TCP", "C libraries", "map files", "no devices", "users", "compression"];
+    assert_eq!(reasons.map(|reason| log.matches(reason).count()), [1; 8], "{log}");
+    assert_eq!(volumes::refused_writes(&log), ["/app/result.txt"]);
     // `os.kill` is refused for another reason than a new process.
     assert_eq!(log.matches("warning: refused a call at /app/").count(), reasons.len() + 1, "{log}");
     assert_eq!(log.matches("'os.kill'").count(), 1, "{log}");

@@ -14,22 +14,40 @@ pub async fn node_after_file_checks(language: &str, componentize: &str) -> Node 
     shoal(&project, componentize).expect(0);
     let node = parity::node_with_code(language).await;
     fs::write(project.join("app.yaml"), MANIFEST).unwrap();
+    add_site(&project);
     an_older_runtime_is_refused(&node, &project);
     run(node.command(&["apply", "--accept-permissions", "-f"]).arg(project.join("app.yaml"))).expect(0);
     let log = check(&node, "mounts", "compare");
     parity::keep_code(&node, language);
     assert!(!log.contains("warning"), "{log}");
-    check(&node, "mounts", "mounts fill write");
+    let log = check(&node, "mounts", "mounts fill write");
+    assert_eq!(refused_writes(&log), ["/app/database", "/app/x", "/srv/www/x", "/missing/app.db"]);
     check(&node, "mounts", "read");
+    for (job, task) in [("overlay", "browse"), ("beneath", "untouched"), ("overlay", "edit"), ("overlay", "edited")] {
+        let log = check(&node, job, task);
+        assert!(!log.contains("warning"), "{log}");
+    }
     node
 }
 
-/// Packaged files stay visible below a mount, and never hide a file of the Volume.
+/// The `files` below the mount of the Job `overlay`.
+fn add_site(project: &Path) {
+    fs::create_dir_all(project.join("site/data")).unwrap();
+    for name in ["index.html", "log.txt", "db.json", "data/seed.txt"] {
+        fs::write(project.join("site").join(name), "packaged").unwrap();
+    }
+}
+
+/// The files of the component behave like `files` below a mount.
 pub fn check_overlay(node: &Node) {
-    check(node, "overlay", "overlay");
-    check(node, "beneath", "collide");
-    let log = check(node, "overlay", "prefer");
-    assert_eq!(log.matches("both the Volume and the component have /app/instance/seed.txt").count(), 1, "{log}");
+    let log = check(node, "overlay", "overlay") + &check(node, "overlay", "prefer");
+    assert!(!log.contains("warning"), "{log}");
+}
+
+/// The paths of the lines that the CLI reads.
+pub fn refused_writes(log: &str) -> Vec<&str> {
+    let lines = log.lines().filter_map(|line| line.split_once("E0320: a write to "));
+    lines.filter_map(|(_, rest)| rest.strip_suffix(" denied: the path is read-only; to keep files there, mount a Volume")).collect()
 }
 
 /// Runs `tasks` in one new sandbox, and returns its output.
@@ -52,6 +70,7 @@ fn an_older_runtime_is_refused(node: &Node, project: &Path) {
     }
     let older = parity::directory_with(&[("app.yaml", MANIFEST)]);
     fs::write(older.path().join("app.wasm"), component).unwrap();
+    add_site(older.path());
     let refused = run(node.command(&["apply", "--accept-permissions", "-f"]).arg(older.path().join("app.yaml")));
     assert!(refused.code != 0 && refused.err.contains("build it again"), "{refused:?}");
 }

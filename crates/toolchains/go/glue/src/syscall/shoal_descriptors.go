@@ -28,6 +28,7 @@ func shoalNewTemporary() *shoalNode {
 func fd_close(fd int32) Errno {
 	if shoalFiles[fd] == nil {
 		delete(shoalMountedFiles, fd)
+		delete(shoalOpenPaths, fd)
 		return native_fd_close(fd)
 	}
 	delete(shoalFiles, fd)

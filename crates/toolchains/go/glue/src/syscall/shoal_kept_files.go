@@ -1,6 +1,9 @@
 package syscall
 
-import "internal/stringslite"
+import (
+	"internal/stringslite"
+	"unsafe"
+)
 
 var shoalHasWarnedOfFile bool
 
@@ -21,7 +24,7 @@ func ShoalWarnOfKeptFile() {
 	}
 }
 
-// ShoalAdmitDatabase returns an error, and logs it, unless SQLite may write the file with this absolute path.
+// ShoalAdmitDatabase returns an error unless SQLite may write the file with this absolute path.
 func ShoalAdmitDatabase(path string) error {
 	const scratch = "/tmp/scratch"
 	rest, isTemporary := stringslite.CutPrefix(path, "/tmp/")
@@ -32,10 +35,20 @@ func ShoalAdmitDatabase(path string) error {
 		}
 	}
 	if !isTemporary {
+		// SQLite then opens the file for reading, so this is not logged.
+		if fd, _, _ := preparePath(path); !shoalIsMounted(fd) && shoalIsHosts(fd) && shoalExists(path) {
+			return EROFS
+		}
 		return nil
 	}
 	ShoalRefuse("keep the database "+path, "E0115: /tmp ends with the sandbox; move it to a Volume, or to "+scratch+" if it is disposable")
 	return EROFS
+}
+
+// shoalExists does not note a missing path for the hint.
+func shoalExists(path string) bool {
+	fd, name, length := preparePath(path)
+	return native_path_filestat_get(fd, 0, name, length, unsafe.Pointer(new(Stat_t))) == 0
 }
 
 // keptFile returns the path of any file at or below the node that the program may need.

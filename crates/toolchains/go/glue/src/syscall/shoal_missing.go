@@ -46,7 +46,7 @@ func shoalNoteMissing(fd int32, path *byte, length size, errno Errno) Errno {
 		list += earlier + ", "
 	}
 	shoalMissingPaths = append(paths, name)
-	runtime.ShoalHint = "hint: the program did not find " + list + name + "; a sandbox has only the `files` that its manifest lists\n"
+	runtime.ShoalHint = "hint: the program did not find " + list + name + "; a sandbox has only the `files` of its manifest, and `from: .` omits hidden and private files\n"
 	return errno
 }
 
@@ -54,7 +54,7 @@ func shoalNoteMissing(fd int32, path *byte, length size, errno Errno) Errno {
 func shoalNoteUnwritable(name string) {
 	if !shoalHasStarted {
 		shoalMissingPaths, shoalUnwritable = nil, shoalPrintable(stringslite.TrimSuffix(name, "/"))
-		runtime.ShoalHint = "hint: " + shoalDiskRemedy + "\n"
+		runtime.ShoalHint = "hint: only /tmp is writable, and it ends with the sandbox; to keep files, mount a Volume\n"
 	}
 }
 

@@ -6,7 +6,8 @@ import (
 	"unsafe"
 )
 
-// The mounts of a Volume are the preopened directories other than "/", which holds the `files` of the manifest.
+// The mounts of a Volume are the preopened directories other than "/", which holds the `files` of the manifest. The
+// host also shows those files below a mount.
 
 // A shoalMountedFile is an open file or directory of a mount. Reads and writes name their position, because the adapter's
 // streams split a write into pieces of 4 KiB, and keep positions of their own.

@@ -23,6 +23,9 @@ var (
 // Stands for /app if `files` puts nothing there, because the working directory of a process exists.
 var shoalEmptyDirectory = shoalNewNode(true)
 
+// The path of each open descriptor of `files`.
+var shoalOpenPaths = map[int32]string{}
+
 func preparePath(path string) (int32, *byte, size) {
 	directory := cwd
 	if isAbs(path) {
@@ -52,6 +55,14 @@ func shoalNameOf(fd int32, path *byte, length size) string {
 		return joinPath("/", name)
 	}
 	return name
+}
+
+// shoalAbsoluteNameOf also resolves a path below an open directory of `files`.
+func shoalAbsoluteNameOf(fd int32, path *byte, length size) string {
+	if directory, isOpen := shoalOpenPaths[fd]; isOpen {
+		return joinPath(directory, unsafe.String(path, length))
+	}
+	return shoalNameOf(fd, path, length)
 }
 
 func shoalFind(fd int32, path *byte, length size) (parent *shoalNode, name string, node *shoalNode, errno Errno) {
@@ -104,6 +115,8 @@ func path_open(fd int32, lookup lookupflags, path *byte, length size, open oflag
 			errno = EROFS
 		}
 		switch {
+		case errno == 0:
+			shoalOpenPaths[*opened] = shoalAbsoluteNameOf(fd, path, length)
 		case open&OFLAG_CREATE != 0 || allowed&RIGHT_FD_WRITE != 0:
 			return shoalRefuseWrite(fd, path, length, errno)
 		case shoalLacksWorkingDirectory(fd, path, length, errno):
@@ -165,7 +178,7 @@ func path_create_directory(fd int32, path *byte, length size) Errno {
 	if shoalIsMounted(fd) {
 		return shoalInMount(path, length, func() Errno { return native_path_create_directory(fd, path, length) })
 	}
-	if _, node := shoalParentAt(fd, path, length); node != nil {
+	if _, node := shoalParentAt(fd, path, length); node != nil || fd < shoalTemporary && shoalLacksWorkingDirectory(fd, path, length, ENOENT) {
 		return EEXIST
 	}
 	if shoalIsHosts(fd) {
@@ -189,7 +202,7 @@ func path_remove_directory(fd int32, path *byte, length size) Errno {
 		return shoalInMount(path, length, func() Errno { return native_path_remove_directory(fd, path, length) })
 	}
 	if shoalIsHosts(fd) {
-		return shoalRefuseWrite(fd, path, length, native_path_remove_directory(fd, path, length))
+		return native_path_remove_directory(fd, path, length)
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
@@ -212,7 +225,7 @@ func path_unlink_file(fd int32, path *byte, length size) Errno {
 		return shoalInMount(path, length, func() Errno { return native_path_unlink_file(fd, path, length) })
 	}
 	if shoalIsHosts(fd) {
-		return shoalRefuseWrite(fd, path, length, native_path_unlink_file(fd, path, length))
+		return native_path_unlink_file(fd, path, length)
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	switch {
@@ -231,17 +244,17 @@ func path_rename(fd int32, path *byte, length size, newFd int32, newPath *byte, 
 	case isMounted && isNewMounted:
 		rename := func() Errno { return native_path_rename(fd, path, length, newFd, newPath, newLength) }
 		return shoalInMount(path, length, func() Errno { return shoalInMount(newPath, newLength, rename) })
-	case isMounted || isNewMounted:
+	case isNewMounted || isMounted && newFd >= shoalTemporary:
 		return EXDEV
 	}
-	if shoalIsHosts(fd) && shoalIsHosts(newFd) {
+	if !isMounted && shoalIsHosts(fd) && shoalIsHosts(newFd) {
 		return shoalRefuseWrite(newFd, newPath, newLength, native_path_rename(fd, path, length, newFd, newPath, newLength))
 	}
 	if newFd < shoalTemporary {
 		return shoalRefuseWrite(newFd, newPath, newLength, EXDEV)
 	}
 	if fd < shoalTemporary {
-		return shoalRefuseWrite(fd, path, length, EXDEV)
+		return EXDEV
 	}
 	parent, name, node, errno := shoalFind(fd, path, length)
 	newParent, newName, replaced, newErrno := shoalFind(newFd, newPath, newLength)

@@ -1,5 +1,7 @@
 package syscall
 
+import "internal/stringslite"
+
 // Programs often discard errors, so the log names each refused call. The node logs what `egress.allow` refuses.
 
 const (
@@ -8,11 +10,10 @@ const (
 	shoalActionBytesMax       = 200
 
 	shoalProcessRemedy = "a program that starts processes belongs behind an `upstream`"
-	shoalDiskRemedy    = "only /tmp is writable, and it ends with the sandbox; to keep files, add their directory to the `paths` of a `volume`"
 	shoalSystemRemedy  = "a program that needs this part of the operating system belongs behind an `upstream`"
 )
 
-// The actions that have been logged, by their remedy.
+// The problems that have been logged, by their remedy.
 var shoalRefusals map[string][]string
 
 // A shoalRefusal matches errors.ErrUnsupported.
@@ -25,20 +26,25 @@ func (shoalRefusal) Unwrap() error { return ENOSYS }
 // ShoalRefuse logs, once per sandbox, that an action is not possible. It returns the same text as an error.
 func ShoalRefuse(action, remedy string) error {
 	refusal := shoalRefusal{shoalPrintable(action), remedy}
+	shoalWarn("a sandbox cannot "+refusal.action+": ", remedy)
+	return refusal
+}
+
+// shoalWarn logs a problem with its remedy, once per sandbox.
+func shoalWarn(problem, remedy string) {
 	logged := shoalRefusals[remedy]
 	isNew := len(logged) < shoalRefusalsPerRemedyMax
 	for _, earlier := range logged {
-		isNew = isNew && earlier != refusal.action
+		isNew = isNew && earlier != problem
 	}
 	if isNew {
 		if shoalRefusals == nil {
 			shoalRefusals = map[string][]string{}
 		}
-		shoalRefusals[remedy] = append(logged, refusal.action)
-		print("warning: " + refusal.Error() + "\n")
+		shoalRefusals[remedy] = append(logged, problem)
+		print("warning: " + problem + remedy + "\n")
 		shoalNoteOutput = Stderr
 	}
-	return refusal
 }
 
 // shoalPrintable returns a copy that fits on one line of the log.
@@ -58,14 +64,14 @@ func ShoalUnsupported(function string) error { return ShoalRefuse("call "+functi
 // ShoalRefuseProcess refuses to run a program.
 func ShoalRefuseProcess(name string) error { return ShoalRefuse("run "+name, shoalProcessRemedy) }
 
-// shoalRefuseWrite logs an error of changing a path outside of /tmp, and returns it.
+// shoalRefuseWrite logs the error of creating or changing a path outside of /tmp and the mounts, and returns it. The CLI reads the line.
 func shoalRefuseWrite(fd int32, path *byte, length size, errno Errno) Errno {
-	if errno == 0 || errno == EEXIST {
+	if errno != EPERM && errno != EROFS && errno != EXDEV {
 		return errno
 	}
-	name := shoalNameOf(fd, path, length)
+	name := stringslite.TrimSuffix(shoalAbsoluteNameOf(fd, path, length), "/")
 	shoalNoteUnwritable(name)
-	ShoalRefuse("write to "+name, shoalDiskRemedy)
+	shoalWarn("E0320: a write to "+shoalPrintable(name)+" denied: the path is read-only; ", "to keep files there, mount a Volume")
 	return errno
 }
 

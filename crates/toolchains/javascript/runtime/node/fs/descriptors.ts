@@ -42,8 +42,8 @@ function openInode(file: string, flags: number, mode: number): Inode {
   }
   if (flags & O_CREAT && flags & O_EXCL) throw failure("EEXIST");
   if (!(flags & (O_WRONLY | O_RDWR))) return held(file, find(file));
-  const inode = held(file, writable(file));
-  if (inode.isDirectory) throw failure("EISDIR");
+  if (find(file).isDirectory) throw failure("EISDIR");
+  const inode = held(file, writable(file, !(flags & O_TRUNC)));
   if (flags & O_TRUNC) {
     inode.truncate(0);
     notify("change", file);

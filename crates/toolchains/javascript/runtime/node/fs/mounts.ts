@@ -1,4 +1,4 @@
-/** The mounts of a Volume. Every change reaches the host before its function returns. */
+/** The mounts of a Volume, in which the host also shows `files`. Every change reaches the host before its function returns. */
 import { type Bytes, type Handle, host } from "../../core/host.ts";
 import type { Failure } from "../../core/support.ts";
 import { failure, type WritableInode } from "./inodes.ts";
@@ -7,6 +7,12 @@ import { failure, type WritableInode } from "./inodes.ts";
 export type Place = [mount: Handle<"file">, path: string];
 
 export const VOLUME_DEVICE = 1;
+
+/** The name of an unfinished copy, at the top of a mount. */
+export const STAGED = ".shoal-copy";
+
+/** The host gives the inode numbers from here on to `files`. */
+const FIRST_PACKAGED_INODE = 2 ** 52;
 
 let mounts: [path: string, mount: Handle<"file">][] | undefined;
 
@@ -54,6 +60,10 @@ export class VolumeInode implements WritableInode {
     return new VolumeInode([host.fileOpen(...place, creates), ""]);
   }
 
+  /** Whether only `files` has it. Opening it would copy it into the Volume. */
+  get isPackagedFile(): boolean {
+    return !this.isDirectory && this.ino >= FIRST_PACKAGED_INODE;
+  }
   get size(): number {
     return this.isDirectory ? 0 : this.#status()[1];
   }

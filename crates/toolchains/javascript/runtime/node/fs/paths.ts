@@ -86,7 +86,9 @@ const writing = (flag: string) => (name: unknown, data: unknown, given?: Options
 const attributes = Object.entries(ATTRIBUTES).flatMap(([syscall, change]) => {
   const work = (name: unknown, ...values: unknown[]): void =>
     attempt(syscall, name, (file) => {
-      change(writable(file), ...values);
+      // A Volume stores neither permissions nor owners, so these calls need no copy of a project's file.
+      if (syscall === "utimes" || !placeOf(file)) change(writable(file), ...values);
+      else find(file);
       notify("change", file);
     });
   return (syscall === "chmod" ? [syscall] : [syscall, `l${syscall}`]).map((name) => [name, work] as const);
@@ -111,8 +113,7 @@ export const BY_PATH = {
   realpath: (name: unknown, options?: Options) => stat(name) && nameIn(options, locate(name)),
   access: (name: unknown, mode = 0): void =>
     attempt("access", name, (file) => {
-      const { isWritable, isDirectory } = find(file);
-      if (!isWritable && !(isDirectory && placeOf(file)) && mode & constants.W_OK) throw failure("EROFS");
+      if (!find(file).isWritable && !placeOf(file) && mode & constants.W_OK) throw failure("EROFS");
     }),
   mkdir(name: unknown, given?: Options | number | string): string | undefined {
     const options = typeof given === "object" ? given : { mode: given };

@@ -1,14 +1,14 @@
 /**
  * The file system has four layers: `/tmp` in memory, the mounts of a Volume, the `files` of the manifest, and the files that the build has
- * packed. A mount overlays the packed directory of the same path.
+ * packed. Each layer hides the names of the layers after it.
  */
 import path from "node:path";
 import { unpackedAsset } from "../../core/codec.ts";
 import { type Bytes, host } from "../../core/host.ts";
-import { type Failure, PROJECT, warnOnce } from "../../core/support.ts";
+import { type Failure, PROJECT } from "../../core/support.ts";
 import { performance } from "../process.ts";
 import { failure, type Inode, MemoryDirectory, type MemoryFile } from "./inodes.ts";
-import { inVolume, mountPaths, type Place, placeOf } from "./mounts.ts";
+import { inVolume, mountPaths, type Place, placeOf, STAGED, VolumeInode } from "./mounts.ts";
 import { checkWhenIdle, SCRATCH } from "./temporary.ts";
 
 const TEMPORARY = "/tmp";
@@ -20,7 +20,6 @@ export const generated = new Map<string, () => string | string[]>();
 
 let temporary: MemoryDirectory | undefined;
 let packed: Packed | undefined;
-let omitted: Set<string> | undefined;
 
 export const isTemporary = (file: string): boolean => file === TEMPORARY || file.startsWith(`${TEMPORARY}/`);
 
@@ -82,35 +81,23 @@ export function find(file: string): Inode {
   const place = placeOf(file);
   if (place) return inMount(file, place);
   try {
-    return readOnly(...host.stat(file), (start, length) => host.readFile(file, start, length));
+    return inFiles(file, ...host.stat(file));
   } catch (error) {
     const found = inComponent(file);
     if (found) return found;
-    warnIfOmitted(file);
     throw error;
   }
 }
 
-/** The Volume has priority, so that a new release never hides data. */
-function inMount(file: string, place: Place): Inode {
-  const [stored, packedInode] = [inVolume(place), inComponent(file)];
-  if (stored && packedInode && !(stored.isDirectory && packedInode.isDirectory))
-    warnOnce(`both the Volume and the component have ${file}; the program sees the copy in the Volume`);
-  const found = stored ?? packedInode;
-  if (found) return found;
-  warnIfOmitted(file);
-  throw failure("ENOENT");
+function inFiles(file: string, isDirectory: boolean, size: number, modifiedMs: number): Inode {
+  return readOnly(isDirectory, size, modifiedMs, (start, length) => host.readFile(file, start, length));
 }
 
-/** Programs often take a missing file for normal, as `express.static` does, and would give other answers than in Node.js without a trace. */
-function warnIfOmitted(file: string): void {
-  omitted ??= new Set(JSON.parse(host.decode(host.assets.get("omitted paths") as Bytes, "utf8")));
-  for (let place = file; place.length > PROJECT.length; place = place.slice(0, place.lastIndexOf("/"))) {
-    if (!omitted.delete(place) || exists(place)) continue;
-    const entry = `{from: .${place.slice(PROJECT.length)}, to: ${place}}`;
-    const remedy = placeOf(place) ? "copy it into the Volume, or add it to `shoal.include` in package.json" : `add ${entry} to \`files\``;
-    warnOnce(`the program looks for ${place}, which the project has but the component does not: ${remedy}`);
-  }
+/** The Volume has priority, so that a new release never hides data. */
+function inMount(file: string, place: Place): Inode {
+  const found = inVolume(place) ?? inComponent(file);
+  if (!found) throw failure("ENOENT");
+  return found instanceof VolumeInode && found.isPackagedFile ? inFiles(file, false, found.size, Math.floor(found.modifiedMs)) : found;
 }
 
 export function exists(file: string): boolean {
@@ -127,7 +114,7 @@ export function list(directory: string): string[] {
   const names = [...(written?.entries.keys() ?? []), ...(packedFiles().directories.get(directory) ?? generated.get(directory)?.() ?? [])];
   const place = placeOf(directory);
   try {
-    for (const name of place ? host.fileList(...place) : host.readDirectory(directory)) names.push(name);
+    for (const name of place ? host.fileList(...place) : host.readDirectory(directory)) if (name !== STAGED) names.push(name);
   } catch (error) {
     if ((error as Failure).code !== "ENOENT") throw error;
   }

@@ -2,6 +2,8 @@
 import { type Handle, host, type SqliteValue } from "../../core/host.ts";
 import { type AnyFunction, unsupported } from "../../core/support.ts";
 import { asBuffer } from "../buffer.ts";
+import { locate } from "../fs/calls.ts";
+import { logRefusedWrite } from "../fs/changes.ts";
 import { codeName } from "./codes.ts";
 import * as core from "./core.ts";
 
@@ -354,5 +356,8 @@ function initialize(errorClass: ErrorClass): void {
   SqliteError = errorClass;
 }
 
+/** The package itself refuses to create a database in a directory that does not exist. */
+const noteMissingDirectory = (name: string): void => logRefusedWrite(locate(name));
+
 /** Version 13 has renamed `setErrorConstructor`. */
-export const betterSqlite3 = { Database, initialize, setErrorConstructor: initialize };
+export const betterSqlite3 = { Database, initialize, setErrorConstructor: initialize, noteMissingDirectory };

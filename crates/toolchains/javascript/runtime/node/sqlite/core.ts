@@ -1,4 +1,4 @@
-/** What `node:sqlite` and better-sqlite3 share. An error of SQLite has the properties `errcode` and `errstr`. */
+/** What `node:sqlite`, better-sqlite3 and sqlite3 share. An error of SQLite has the properties `errcode` and `errstr`. */
 import { type Handle, host, type SqliteValue } from "../../core/host.ts";
 import type { AnyFunction } from "../../core/support.ts";
 import { immutableUri } from "./files.ts";
@@ -30,7 +30,7 @@ export interface Settings {
   defensive: boolean;
 }
 
-/** How one of the two libraries converts values. */
+/** How a library converts values. */
 export interface Conversion {
   wantsBigint: boolean;
   received(value: SqliteValue): unknown;
@@ -52,7 +52,7 @@ export const isSqliteFailure = (error: unknown): error is SqliteFailure => error
 export const fitsInteger = (value: bigint): boolean => BigInt.asIntN(64, value) === value;
 
 export function openFile(name: string, flags: number): Database {
-  const uri = immutableUri(name);
+  const uri = immutableUri(name, !!(flags & OPEN.readWrite));
   try {
     return host.sqliteOpen(uri ?? name, uri ? OPEN.readOnly | OPEN.uri : flags);
   } catch (error) {

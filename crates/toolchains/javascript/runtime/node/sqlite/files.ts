@@ -4,6 +4,7 @@ import type { Failure } from "../../core/support.ts";
 import { constants, locate } from "../fs/calls.ts";
 import { BY_DESCRIPTOR, readBytes, using, writeBytes } from "../fs/descriptors.ts";
 import type { Inode } from "../fs/inodes.ts";
+import { placeOf } from "../fs/mounts.ts";
 import { BY_PATH } from "../fs/paths.ts";
 import { admitsDatabase, madeByMkdtemp } from "../fs/temporary.ts";
 import { exists, find } from "../fs/tree.ts";
@@ -39,7 +40,7 @@ function isInTemporaryDirectory(file: string): boolean {
 
 function open(file: string, how: number): number {
   // SQLite then opens the file for reading, so this is not logged as a refusal.
-  if (how & WRITE && readOnlyFile(locate(file))) return -ERROR_NUMBERS.EROFS;
+  if (how & WRITE && readOnlyFile(locate(file)) && !placeOf(locate(file))) return -ERROR_NUMBERS.EROFS;
   if (how & WRITE && !isInTemporaryDirectory(locate(file)) && !admitsDatabase(locate(file))) return -ERROR_NUMBERS.EROFS;
   const { O_RDWR, O_CREAT, O_EXCL } = constants;
   return BY_DESCRIPTOR.open(file, (how & WRITE && O_RDWR) | (how & CREATE && O_CREAT) | (how & EXCLUSIVE && O_EXCL), 0o644);
@@ -66,9 +67,10 @@ host.sqliteFile = (name, file, number, data) => {
 };
 
 /** For a read-only file, a URI that opens it without creating a WAL. Such a URI would hide the changes in an existing journal. */
-export function immutableUri(name: string): string | undefined {
+export function immutableUri(name: string, mayWrite: boolean): string | undefined {
   if (["", ":memory:"].includes(name) || name.startsWith("file:")) return undefined;
   const file = locate(name);
+  if (mayWrite && placeOf(file)) return undefined;
   if (!readOnlyFile(file) || ["wal", "journal"].some((suffix) => readOnlyFile(`${file}-${suffix}`)?.size)) return undefined;
   return `file:${file.replace(/[%?#]/g, encodeURIComponent)}?immutable=1`;
 }

@@ -12,8 +12,8 @@ from collections.abc import Buffer, Callable
 from typing import Any
 
 from ..patching import replace
-from .tree import File, Node, TemporaryFile, disk, failure, host_open, read_only
-from .volume import VolumeFile, host_open_descriptor, packaged_failure
+from .tree import File, Node, TemporaryFile, disk, failure, host_open
+from .volume import VolumeFile, host_open_descriptor, writable
 
 # Lower ones belong to the C library, and sockets have the odd ones.
 FIRST_DESCRIPTOR = 1000
@@ -149,7 +149,9 @@ DEVICES = {os.devnull: NullDevice, "/dev/random": RandomDevice, "/dev/urandom": 
 
 class OpenVolumeFile(OpenFile):
     def __init__(self, path: str, flags: int) -> None:
-        self.descriptor = host_open_descriptor(path, flags & ACCESS or os.O_RDONLY)
+        # With truncation, the host need not copy a file of `files`.
+        truncation = flags & os.O_TRUNC if flags & os.O_WRONLY else 0
+        self.descriptor = host_open_descriptor(path, (flags & ACCESS or os.O_RDONLY) | truncation)
         super().__init__(VolumeFile(self.descriptor), flags)
 
     def size(self) -> int:
@@ -200,7 +202,7 @@ def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | N
     except FileNotFoundError:
         if not flags & os.O_CREAT:
             raise
-        parent, name = disk.place(path)
+        parent, name = disk.new_place(path)
         node = parent.create_file(name, mode & 0o777 & ~disk.umask)
     else:
         if flags & os.O_CREAT and flags & os.O_EXCL:
@@ -211,8 +213,8 @@ def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | N
         return register(OpenFile(node, flags))
     if flags & os.O_DIRECTORY:
         raise failure(errno.ENOTDIR, os.fspath(path))
-    if flags & os.O_WRONLY and not node.is_writable:
-        raise unchangeable(path)
+    if flags & os.O_WRONLY:
+        node = writable(path, node, keeps_content=not flags & os.O_TRUNC)
     file = OpenVolumeFile(whole, flags) if isinstance(node, VolumeFile) else OpenMemoryFile(node, flags)
     descriptor = register(file)
     if flags & os.O_TRUNC and flags & os.O_WRONLY:
@@ -228,10 +230,6 @@ def refuse_relative(*directories: int | None) -> None:
     """As CPython does on a system without `openat`. `os.supports_dir_fd` is empty."""
     if any(directory is not None for directory in directories):
         raise NotImplementedError("dir_fd unavailable on this platform")
-
-
-def unchangeable(path: Any) -> OSError:
-    return packaged_failure(os.fspath(path)) if disk.is_mounted(disk.absolute(path)) else read_only(path)
 
 
 def close(descriptor: int) -> None:

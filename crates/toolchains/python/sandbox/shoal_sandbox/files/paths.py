@@ -11,9 +11,9 @@ from types import GenericAlias
 from typing import Any, NoReturn, Self
 
 from ..patching import replace
-from .descriptors import opened, refuse_relative, unchangeable
+from .descriptors import opened, refuse_relative
 from .tree import USER, Directory, Node, disk, failure, read_only
-from .volume import VolumeDirectory
+from .volume import VolumeDirectory, writable
 
 
 class DirEntry:
@@ -84,7 +84,8 @@ def access(path: Any, mode: int, *, dir_fd: int | None = None, **_: object) -> b
         node = disk.find(path)
     except OSError:
         return False
-    return (node.is_writable or not mode & os.W_OK) and (isinstance(node, Directory) or not mode & os.X_OK)
+    is_writable = node.is_writable or disk.is_mounted(disk.absolute(path))
+    return (is_writable or not mode & os.W_OK) and (isinstance(node, Directory) or not mode & os.X_OK)
 
 
 def chdir(path: Any) -> None:
@@ -95,7 +96,8 @@ def chdir(path: Any) -> None:
 def mkdir(path: Any, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
     if access(path, os.F_OK, dir_fd=dir_fd):
         raise failure(errno.EEXIST, os.fspath(path))
-    parent, name = disk.place(path)
+    # If the parent is missing, a recursive call continues with the parent.
+    parent, name = disk.new_place(path, logged=(errno.EROFS,))
     parent.create_directory(name, mode & 0o777 & ~disk.umask)
 
 
@@ -120,8 +122,8 @@ def unlink(path: Any, *, dir_fd: int | None = None) -> None:
 def rename(src: Any, dst: Any, *, src_dir_fd: int | None = None, dst_dir_fd: int | None = None) -> None:
     refuse_relative(src_dir_fd, dst_dir_fd)
     node = disk.find(src)
+    new_parent, new_name = disk.new_place(dst)
     old_parent, old_name = disk.place(src)
-    new_parent, new_name = disk.place(dst)
     if old_parent.device != new_parent.device:
         raise OSError(errno.EXDEV, os.strerror(errno.EXDEV), os.fspath(src), None, os.fspath(dst))
     if disk.absolute(dst) == disk.absolute(src):
@@ -134,23 +136,26 @@ def rename(src: Any, dst: Any, *, src_dir_fd: int | None = None, dst_dir_fd: int
     old_parent.move(old_name, new_parent, new_name)
 
 
-def changeable(path: Any, dir_fd: int | None) -> Node:
-    """`path` may be a descriptor."""
+def changeable(path: Any, dir_fd: int | None, is_stored: bool = True) -> Node | None:
+    """`path` may be a descriptor. None if a Volume would not store the change, so that it needs no copy of a packaged file."""
     refuse_relative(dir_fd)
     if isinstance(path, int) and path not in opened:
         raise failure(errno.EBADF, None)
     node = opened[path].file if isinstance(path, int) else disk.find(path)
-    if not node.is_writable:
-        raise read_only(str(path)) if isinstance(path, int) else unchangeable(path)
-    return node
+    if isinstance(path, int):
+        if not node.is_writable:
+            raise read_only(str(path))
+        return node
+    return writable(path, node) if is_stored or not disk.is_mounted(disk.absolute(path)) else None
 
 
 def chmod(path: Any, mode: int, *, dir_fd: int | None = None, **_: object) -> None:
-    changeable(path, dir_fd).set_permissions(stat.S_IMODE(mode))
+    if node := changeable(path, dir_fd, is_stored=False):
+        node.set_permissions(stat.S_IMODE(mode))
 
 
 def chown(path: Any, uid: int, gid: int, *, dir_fd: int | None = None, **_: object) -> None:
-    changeable(path, dir_fd)
+    changeable(path, dir_fd, is_stored=False)
     if not {uid, gid} <= {-1, USER}:
         raise failure(errno.EPERM, path, "Operation not permitted: a sandbox has only one user")
 
@@ -163,7 +168,8 @@ def umask(mask: int, /) -> int:
 def utime(
     path: Any, times: tuple[float, float] | None = None, *, ns: tuple[int, int] | None = None, dir_fd: int | None = None, **_: object
 ) -> None:
-    changeable(path, dir_fd).set_modified(ns[1] if ns else round(times[1] * 1e6) * 1000 if times else time.time_ns())
+    if node := changeable(path, dir_fd):
+        node.set_modified(ns[1] if ns else round(times[1] * 1e6) * 1000 if times else time.time_ns())
 
 
 def truncate(path: Any, length: int) -> None:

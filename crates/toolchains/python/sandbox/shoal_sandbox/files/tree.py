@@ -1,5 +1,6 @@
 """The files and directories that a program sees. Only those below /tmp and in the mounts of a Volume can change."""
 
+import contextlib
 import errno
 import io
 import itertools
@@ -11,19 +12,24 @@ import time
 import zlib
 from typing import Any
 
-from ..refusals import UPSTREAM, refused
+from ..refusals import PROBING, callers
 
 # Taken before they are replaced.
 host_open, host_listdir, host_stat = io.open, os.listdir, os.stat
 
 PROJECT = "/app"
-READ_ONLY = f"Read-only file system: a sandbox writes only below /tmp and in a Volume; add a `volume`, use a database, or {UPSTREAM}"
+READ_ONLY = "Read-only file system: a sandbox writes only below /tmp and in a Volume"
 LENGTH_BYTES = 4
 
 # The user and the group of a program are `nobody`. Root owns the files that the program cannot change.
 USER = 65534
 
+# A path may come from a request.
+LOGGED_PATHS_MAX = 10
+LOGGED_PATH_LENGTH_MAX = 400
+
 inodes = itertools.count(1)
+logged_paths: set[str] = set()
 
 
 def failure(number: int, path: object, message: str | None = None) -> OSError:
@@ -31,7 +37,21 @@ def failure(number: int, path: object, message: str | None = None) -> OSError:
 
 
 def read_only(path: Any) -> OSError:
-    return refused(failure(errno.EROFS, os.fspath(path), READ_ONLY))
+    return failure(errno.EROFS, os.fspath(path), READ_ONLY)
+
+
+def log_refused_write(path: Any) -> None:
+    """Logs that the program could not create or change `path`, if a Volume would allow it. The CLI reads this line."""
+    whole = disk.absolute(path)
+    shown = "".join(letter if letter.isprintable() else "?" for letter in whole[:LOGGED_PATH_LENGTH_MAX])
+    if shown in logged_paths or len(logged_paths) >= LOGGED_PATHS_MAX or f"{whole}/".startswith("/tmp/") or disk.is_mounted(whole):
+        return
+    if "__pycache__" in whole.split("/") or any(frame.f_code.co_filename in PROBING for frame in callers()):
+        return
+    logged_paths.add(shown)
+    # The program may have redirected `sys.stderr` to a logger, whose handler may be the caller.
+    with contextlib.suppress(OSError):
+        os.write(2, f"warning: E0320: a write to {shown} denied: the path is read-only; to keep files there, mount a Volume\n".encode())
 
 
 class Node:
@@ -173,7 +193,7 @@ class Disk:
         self.mounts: list[str] = []
 
     def mount(self, archive: memoryview) -> dict[str, Any]:
-        """Replaces all files by those of the component and of the manifest. Returns what the builder has noted about the program."""
+        """Replaces all files by those of the component. Returns what the builder has noted about the program."""
         self.modified = time.time()
         self.current = PROJECT
         temporary = Directory.temporary(0o1777)
@@ -188,7 +208,6 @@ class Disk:
             notes |= layer["notes"]
             archive = archive[layer_end:]
         self.left_out = notes["leftOut"]
-        add_host_files(self.top, "/")
         return notes
 
     def absolute(self, path: Any) -> str:
@@ -219,7 +238,7 @@ class Disk:
     def why_missing(self, path: str) -> str | None:
         while path != "/":
             if path in self.left_out:
-                remedy = "copy it into the Volume" if self.is_mounted(path) else "add it with `files` in the manifest"
+                remedy = "add it with `files` in the manifest"
                 return f"No such file or directory: the build has left out {path}, {self.left_out[path]}; {remedy}"
             path = posixpath.dirname(path)
         return None
@@ -245,15 +264,26 @@ class Disk:
         parent.modified = time.time()
         return parent, name
 
+    def new_place(self, path: Any, logged: tuple[int, ...] = (errno.EROFS, errno.ENOENT)) -> tuple[Directory, str]:
+        """The same for a path that is about to be created."""
+        try:
+            return self.place(path)
+        except OSError as error:
+            if error.errno in logged:
+                log_refused_write(path)
+            raise
+
 
 def add_host_files(entries: dict[str, Node], path: str) -> None:
-    """They hide files of the component that have the same path."""
+    """They hide files of the component that have the same path. Below a mount, the host shows them together with the Volume."""
     try:
         names = host_listdir(path)
     except OSError:
         return
     for name in names:
         below = posixpath.join(path, name)
+        if below in disk.mounts:
+            continue
         status = host_stat(below)
         if not stat.S_ISDIR(status.st_mode):
             entries[name] = HostFile(below, status.st_size)

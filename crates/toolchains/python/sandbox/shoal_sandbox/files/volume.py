@@ -1,19 +1,18 @@
 """The mounts of a Volume. Every operation is a call of the C library, so no write waits in a buffer.
 
-A mount overlays the packaged directory of the same path. Packaged files stay read-only, and new names go to the Volume.
+The host shows `files` below a mount. This module does the same for the files of the component: every change goes to the Volume.
 """
 
-import contextlib
 import errno
 import os
 import posixpath
 import stat
+from typing import Any
 
 from wit_world.imports import preopens
 from wit_world.imports.wasi_filesystem_types import DescriptorFlags
 
-from ..refusals import refused
-from .tree import USER, Directory, File, Node, disk, failure, host_listdir, host_stat
+from .tree import USER, Directory, File, Node, add_host_files, disk, failure, host_listdir, host_stat, read_only
 
 # Taken before they are replaced.
 host_open_descriptor, host_mkdir, host_rename = os.open, os.mkdir, os.rename
@@ -24,10 +23,10 @@ DEVICE = 2
 # A Volume stores no permissions. These are the permissions that Go reports too.
 FILE_MODE, DIRECTORY_MODE = stat.S_IFREG | 0o600, stat.S_IFDIR | 0o700
 
-PACKAGED = "Read-only file system: this path is part of the component; to change it, move it from the project into the Volume"
+PACKAGED = "Read-only file system: a file of the project can be changed in a Volume, but not deleted or renamed"
 
-# The packaged paths that the Volume hides, once they are logged.
-hidden: set[str] = set()
+# The name of an unfinished copy.
+STAGED = ".shoal-copy"
 
 
 class VolumeFile(File):
@@ -79,7 +78,8 @@ class VolumeDirectory(Directory):
     def names(self) -> list[str]:
         if not self.packaged:
             return host_listdir(self.path)
-        return list(dict.fromkeys([*self.packaged.names(), *(host_listdir(self.path) if stored(self.path) else [])]))
+        names = dict.fromkeys([*self.packaged.names(), *(host_listdir(self.path) if stored(self.path) else [])])
+        return [name for name in names if name != STAGED]
 
     def child(self, name: str) -> Node | None:
         path = self.path_of(name)
@@ -88,8 +88,6 @@ class VolumeDirectory(Directory):
             return VolumeDirectory(path, packaged)
         if not found:
             return packaged
-        if packaged:
-            warn_of_hidden(path)
         return VolumeDirectory(path, None) if stat.S_ISDIR(found.st_mode) else VolumeFile(path, found)
 
     def create_file(self, name: str, permissions: int) -> File:
@@ -97,25 +95,39 @@ class VolumeDirectory(Directory):
         os.close(host_open_descriptor(self.path_of(name), os.O_WRONLY | os.O_CREAT))
         return VolumeFile(self.path_of(name))
 
+    def store_file(self, name: str, content: bytes | bytearray) -> None:
+        """The copy of a packaged file gets its name when it is complete."""
+        self.store()
+        staged = self.path_of(STAGED)
+        try:
+            with open(staged, "wb") as copy:
+                copy.write(content)
+            host_rename(staged, self.path_of(name))
+        finally:
+            if stored(staged):
+                host_unlink(staged)
+
     def create_directory(self, name: str, permissions: int) -> None:
         self.store()
         host_mkdir(self.path_of(name))
 
     def remove(self, name: str) -> None:
-        (host_rmdir if isinstance(self.changeable(name), Directory) else host_unlink)(self.path_of(name))
+        (host_rmdir if isinstance(self.removable(name), Directory) else host_unlink)(self.path_of(name))
 
     def move(self, name: str, target: Directory, new_name: str) -> None:
         assert isinstance(target, VolumeDirectory), "the caller has compared the devices"
-        self.changeable(name)
-        target.changeable(new_name)
+        node, replaced = self.removable(name), target.packaged and target.child(new_name)
+        if replaced and isinstance(node, Directory) != isinstance(replaced, Directory):
+            raise failure(errno.ENOTDIR if isinstance(node, Directory) else errno.EISDIR, target.path_of(new_name))
+        if isinstance(replaced, Directory) and replaced.names():
+            raise failure(errno.ENOTEMPTY, target.path_of(new_name))
         target.store()
         host_rename(self.path_of(name), target.path_of(new_name))
 
-    def changeable(self, name: str) -> Node | None:
-        node = self.child(name)
-        if node and (not node.is_writable or (isinstance(node, VolumeDirectory) and node.packaged)):
-            raise packaged_failure(self.path_of(name))
-        return node
+    def removable(self, name: str) -> Node | None:
+        if self.packaged and self.packaged.child(name):
+            raise failure(errno.EROFS, self.path_of(name), PACKAGED)
+        return self.child(name)
 
     def store(self) -> None:
         """A packaged directory is created in the Volume when it gets its first entry there."""
@@ -133,11 +145,14 @@ class VolumeDirectory(Directory):
 
 
 def attach() -> None:
-    """Runs in each sandbox, because a snapshot must not keep the preopened directories."""
+    """Adds the mounts and `files`. Runs in each sandbox, because a snapshot must not keep the preopened directories."""
     for descriptor, path in preopens.get_directories():
         with descriptor:
             if DescriptorFlags.MUTATE_DIRECTORY in descriptor.get_flags():
-                add_mount(path)
+                disk.mounts.append(path)
+    add_host_files(disk.top, "/")
+    for path in disk.mounts:
+        add_mount(path)
 
 
 def add_mount(path: str) -> None:
@@ -150,7 +165,6 @@ def add_mount(path: str) -> None:
         entries = parent.entries
     packaged = entries.get(last)
     entries[last] = VolumeDirectory(path, packaged if isinstance(packaged, Directory) else None)
-    disk.mounts.append(path)
 
 
 def stored(path: str) -> os.stat_result | None:
@@ -173,13 +187,12 @@ def converted(found: os.stat_result, inode: int | None = None) -> os.stat_result
     return os.stat_result(fields, times | {"st_blksize": 4096})
 
 
-def packaged_failure(path: object) -> OSError:
-    return refused(failure(errno.EROFS, path, PACKAGED))
-
-
-def warn_of_hidden(path: str) -> None:
-    """The Volume has priority, so that a new release never hides data."""
-    if path not in hidden:
-        hidden.add(path)
-        with contextlib.suppress(OSError):
-            os.write(2, f"warning: both the Volume and the component have {path}; the program sees the copy in the Volume\n".encode())
+def writable[Kind: Node](path: Any, node: Kind, keeps_content: bool = True) -> Kind | VolumeFile:
+    """The node at `path`, which the program is about to change. Below a mount, the Volume first gets its own copy."""
+    if node.is_writable:
+        return node
+    parent, name = disk.new_place(path)
+    if not isinstance(parent, VolumeDirectory) or not isinstance(node, File):
+        raise read_only(path)
+    parent.store_file(name, node.content() if keeps_content else b"")
+    return VolumeFile(parent.path_of(name))
