@@ -3,6 +3,7 @@ package net
 import (
 	"context"
 	"internal/shoal"
+	"internal/stringslite"
 )
 
 func (r *Resolver) lookupIP(ctx context.Context, network, host string) ([]IPAddr, error) {
@@ -41,6 +42,21 @@ func (r *Resolver) lookupHost(ctx context.Context, host string) ([]string, error
 		texts = append(texts, address.String())
 	}
 	return texts, err
+}
+
+// The node resolves only addresses. grpc-go asks every name for optional records too, and needs no warning about them.
+func (r *Resolver) lookupSRV(ctx context.Context, service, proto, name string) (string, []*SRV, error) {
+	if service == "grpclb" && (r == nil || r.Dial == nil) {
+		return "", nil, newDNSError(errNoSuchHost, name, "")
+	}
+	return r.native_lookupSRV(ctx, service, proto, name)
+}
+
+func (r *Resolver) lookupTXT(ctx context.Context, name string) ([]string, error) {
+	if stringslite.HasPrefix(name, "_grpc_config.") && (r == nil || r.Dial == nil) {
+		return nil, newDNSError(errNoSuchHost, name, "")
+	}
+	return r.native_lookupTXT(ctx, name)
 }
 
 // Marks the context of a connection that leaves the program.
