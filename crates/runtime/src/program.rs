@@ -18,7 +18,6 @@ use crate::{
     lifecycle::state::Lifecycle,
     limits,
     lingering::{LingeringSandboxes, PlaceWanted},
-    listen::websocket::WebSockets,
     logs::{LogSink, ProgramLog, SandboxLog},
     memory_budget::{MemoryBudget, Shortage},
     memory_limit::{MemoryLimit, Reserved},
@@ -63,7 +62,6 @@ pub struct Program {
     after_response: Arc<Semaphore>,
     pub(crate) lingering: LingeringSandboxes,
     pub(crate) event_streams: Arc<EventStreams>,
-    pub(crate) websockets: WebSockets,
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
     pub(crate) spin: Option<model::spin::Spin>,
@@ -126,7 +124,6 @@ impl Program {
             after_response,
             lingering: LingeringSandboxes::default(),
             event_streams: Arc::default(),
-            websockets: WebSockets::default(),
             share,
             log,
             spin,
@@ -295,7 +292,11 @@ impl Program {
         }
         let setting = deadline.setting.describe();
         let policy = &self.reuse.policy;
-        let may_continue = if matches!(self.handler, Handler::Wasi03(_)) { policy.keeps_running } else { policy.listen.is_some() };
+        let may_continue = if matches!(self.handler, Handler::Wasi03(_)) {
+            policy.keeps_running || policy.shares_calls()
+        } else {
+            policy.listen.is_some()
+        };
         let effect = if may_continue { "the request was abandoned" } else { "the sandbox was terminated" };
         log.write_host_line(format!("{error}; {effect}; the limit is {setting}"));
         error

@@ -5,6 +5,7 @@
 
 use std::{
     future::poll_fn,
+    net::IpAddr,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -51,7 +52,14 @@ pub(crate) struct Connections {
 #[derive(Clone, Copy)]
 pub(crate) enum Way {
     Open(usize),
-    New(Protocol),
+    New(Protocol, Peer),
+}
+
+/// What the guest sees at the other end of a connection. A command always sees the default.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) is_secure: bool,
 }
 
 /// Counts a request on its connection until it is dropped.
@@ -67,6 +75,7 @@ pub(crate) struct Receipt {
 
 struct Connection {
     sender: Sender,
+    peer: Peer,
     to_guest: Pipe,
     /// Each [`Stream`] has a reference.
     is_spoiled: Arc<AtomicBool>,
@@ -96,7 +105,7 @@ impl Connections {
         Self { port, open: Vec::new(), tasks: FuturesUnordered::new(), spawned: Spawned::default(), uploads: Uploads::default() }
     }
 
-    pub(crate) fn find_way(&self, protocol: Protocol) -> Option<Way> {
+    pub(crate) fn find_way(&self, protocol: Protocol, peer: Peer) -> Option<Way> {
         let has_room = |connection: &Connection| match (&connection.sender, protocol) {
             (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
             (Sender::Http2(sender, task), Protocol::Http2) => {
@@ -105,15 +114,16 @@ impl Connections {
             }
             _ => false,
         };
-        self.open.iter().position(has_room).map(Way::Open).or_else(|| self.port.is_wanted().then_some(Way::New(protocol)))
+        let open = self.open.iter().position(|connection| connection.peer == peer && has_room(connection));
+        open.map(Way::Open).or_else(|| self.port.is_wanted().then_some(Way::New(protocol, peer)))
     }
 
     /// The same for a request that is sent now. Connections that are too old for it are closed.
-    pub(crate) fn choose_way(&mut self, protocol: Protocol, now: Instant) -> Option<Way> {
-        match self.find_way(protocol)? {
+    pub(crate) fn choose_way(&mut self, protocol: Protocol, peer: Peer, now: Instant) -> Option<Way> {
+        match self.find_way(protocol, peer)? {
             Way::Open(index) if self.open[index].is_idle(now) => {
                 self.close_idle(now);
-                self.find_way(protocol)
+                self.find_way(protocol, peer)
             }
             way => Some(way),
         }
@@ -128,7 +138,7 @@ impl Connections {
     ) -> (impl Future<Output = hyper::Result<Response<Incoming>>> + use<>, Stream, Receipt) {
         let index = match way {
             Way::Open(index) => index,
-            Way::New(protocol) => self.connect(protocol, now),
+            Way::New(protocol, peer) => self.connect(protocol, peer, now),
         };
         let connection = &mut self.open[index];
         connection.last_use = now;
@@ -140,7 +150,7 @@ impl Connections {
         (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled) }, receipt)
     }
 
-    fn connect(&mut self, protocol: Protocol, now: Instant) -> usize {
+    fn connect(&mut self, protocol: Protocol, peer: Peer, now: Instant) -> usize {
         const HANDSHAKE: &str = "a handshake only writes a few bytes to an empty pipe";
         let end = self.port.connect();
         let (to_guest, is_spoiled) = (end.writer().0.clone(), Arc::default());
@@ -168,7 +178,7 @@ impl Connections {
                 sender
             }
         };
-        self.open.push(Connection { sender, to_guest, is_spoiled, last_use: now });
+        self.open.push(Connection { sender, peer, to_guest, is_spoiled, last_use: now });
         self.open.len() - 1
     }
 
@@ -193,6 +203,10 @@ impl Connections {
         self.open.is_empty() && self.uploads.is_empty()
     }
 
+    pub(crate) fn is_finished(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
     pub(crate) fn sweep(&mut self, now: Instant) {
         self.close_idle(now);
         self.uploads.end_stalled(now);
@@ -212,7 +226,7 @@ impl Connections {
         self.close_all();
         poll_fn(|context| {
             self.poll(context);
-            if self.tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+            if self.is_finished() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }

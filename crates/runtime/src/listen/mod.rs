@@ -3,6 +3,7 @@
 //! The guest accepts connections from its [`port`], each of which is two [`pipe`]s. The host is the only client: [`connections`] sends the
 //! requests. `reuse/process.rs` drives both sides, and `capabilities/sockets/memory.rs` has the guest's side.
 
+pub(crate) mod call;
 pub(crate) mod connections;
 pub(crate) mod grpc;
 pub(crate) mod head_timer;

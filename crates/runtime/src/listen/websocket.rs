@@ -1,7 +1,6 @@
 //! A WebSocket to a listening program stays a request. What the guest sends is the body of its 101, so it passes the gate of a Volume.
 
 use std::{
-    collections::BTreeMap,
     io,
     pin::Pin,
     sync::Arc,
@@ -38,39 +37,16 @@ pub struct WebSocketInput {
 #[derive(Clone)]
 pub(crate) struct Stopping(pub(crate) [CancellationToken; 2]);
 
-/// Counts the WebSockets of each instance of a program.
-#[derive(Default)]
-pub(crate) struct WebSockets(Mutex<BTreeMap<u32, Arc<()>>>);
-
-/// Counts a WebSocket until it is dropped. It takes the place of [`WebSocketHandshake`] in an admitted request. Only
-/// `http::Extensions` needs `Clone`: a copy would count as another socket.
-#[derive(Clone)]
-pub(crate) struct WebSocketSlot {
-    _count: Arc<()>,
-}
-
-impl WebSockets {
-    /// Sockets may take nine tenths of the `requests_max` of an instance, so that its pages still load.
-    pub(crate) fn add(&self, ordinal: u32, requests_max: u32) -> Option<WebSocketSlot> {
-        let mut instances = self.0.lock();
-        let count = instances.entry(ordinal).or_default();
-        (Arc::strong_count(count) <= (requests_max as usize * 9 / 10).max(1)).then(|| WebSocketSlot { _count: Arc::clone(count) })
-    }
-}
-
 /// Takes over the connection of a 101.
 pub(crate) async fn open(
     mut response: Response<Incoming>,
-    slot: WebSocketSlot,
     meter: Option<Arc<CpuMeter>>,
     stopping: Stopping,
 ) -> hyper::Result<Response<WasiBody>> {
     let (reader, writer) = tokio::io::split(TokioIo::new(hyper::upgrade::on(&mut response).await?));
     response.extensions_mut().insert(WebSocketInput { writer: Arc::new(Mutex::new(writer)), meter, stopping });
-    let frames = ReaderStream::new(reader).map(move |read| {
-        let _ = &slot;
-        read.map(Frame::data).map_err(|error| HttpError::InternalError(Some(error.to_string())))
-    });
+    let frames =
+        ReaderStream::new(reader).map(|read| read.map(Frame::data).map_err(|error| HttpError::InternalError(Some(error.to_string()))));
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
@@ -95,22 +71,5 @@ impl AsyncWrite for WebSocketInput {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut *self.writer.lock()).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sockets_leave_a_tenth_of_each_instance() {
-        for (requests_max, expected) in [(100, 90), (10, 9), (1, 1)] {
-            let sockets = WebSockets::default();
-            let mut open: Vec<_> = std::iter::from_fn(|| sockets.add(0, requests_max)).collect();
-            assert_eq!(open.len(), expected);
-            assert!(sockets.add(1, requests_max).is_some());
-            open.pop();
-            assert!(sockets.add(0, requests_max).is_some());
-        }
     }
 }

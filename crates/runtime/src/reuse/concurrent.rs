@@ -9,7 +9,7 @@ use tokio::{
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
-    enqueue,
+    call_connections, enqueue,
     exchange::timeout_cause,
     pool::{Queued, Request, SharedRequest},
     shared_sandbox::{PendingRequest, ResponseWaiter, SharedSandbox},
@@ -18,8 +18,7 @@ use super::{
 use crate::{
     body::{ResponseContext, SandboxBody},
     error::SandboxError,
-    listen::{head_timer::HeadTimer, websocket::WebSocketHandshake},
-    logs::SandboxLog,
+    listen::head_timer::HeadTimer,
     program::Program,
     request::{Deadline, Purpose, RequestContext},
 };
@@ -40,6 +39,7 @@ pub(super) async fn handle(
     );
     let client_left = context.trace.as_ref().filter(|_| program.reuse.policy.keeps_running).and_then(|trace| trace.client_left.clone());
     let timer = HeadTimer::new(&request, program.reuse.policy.listen.as_ref(), &context, deadline);
+    let is_carried = call_connections::carries(&program.reuse.policy, &request, context.purpose);
     let (answer, answered) = oneshot::channel();
     let pending = PendingRequest::new(Arc::clone(&context.request_id), context.purpose, context.trace.take());
     let waiter = ResponseWaiter::new(&pending);
@@ -69,23 +69,12 @@ pub(super) async fn handle(
         Ok(Ok(Ok(response))) => SandboxBody::from_shared_response(response, waiter, response_context),
         Ok(Ok(answer)) => Err(response_context.invalid_response_error(Some(answer))),
         Ok(Err(_)) => Err(waiter.wait_for_failure().await),
-        Err(_) => Err(time_out(&program, waiter.sandbox(), context.purpose, deadline, &response_context)),
+        Err(_) => {
+            // A guest that accepts its connections only sees a stream end.
+            let sandbox = waiter.sandbox().filter(|sandbox| !is_carried || sandbox.is_starting());
+            Err(time_out(&program, sandbox, context.purpose, deadline, &response_context))
+        }
     }
-}
-
-/// Gives the handshake of a WebSocket its slot.
-pub(super) fn admit_websocket(program: &Program, request: &mut http::Request<WasiBody>, ordinal: u32) -> Result<(), SandboxError> {
-    let policy = &program.reuse.policy;
-    if policy.listen.is_some() && request.extensions().get::<WebSocketHandshake>().is_some() {
-        let slot = program.websockets.add(ordinal, policy.concurrent_requests_max()).ok_or_else(|| {
-            let text =
-                "a WebSocket was refused, because sockets may take nine tenths of `resources.maxInFlight`; raise it, or add instances";
-            SandboxLog::new(program.log(), None).log_failure(text, "");
-            SandboxError::Busy { sandboxes: policy.sandboxes_max }
-        })?;
-        request.extensions_mut().insert(slot);
-    }
-    Ok(())
 }
 
 fn time_out(

@@ -1,6 +1,6 @@
 //! One request to a listening program, from its head until the end of its response.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error as _, sync::Arc, time::Duration};
 
 use futures_util::future::{Either, select};
 use http::{Method, Response, StatusCode, Version};
@@ -24,7 +24,7 @@ use crate::{
         grpc::GrpcCall,
         port::Port,
         request_head,
-        websocket::{self, Stopping, WebSocketSlot},
+        websocket::{self, Stopping, WebSocketHandshake},
     },
     request::{Purpose, Started},
 };
@@ -41,17 +41,17 @@ pub(super) struct Exchange {
 struct Place {
     sandbox: Arc<SharedSandbox>,
     pending: Arc<PendingRequest>,
-    socket: Option<WebSocketSlot>,
+    is_socket: bool,
     stream: Option<Stream>,
 }
 
 impl Exchange {
     pub(super) fn new(job: SharedRequest, sandbox: &Arc<SharedSandbox>, protocol: Protocol) -> Self {
-        let SharedRequest { mut request, answer, pending, .. } = job;
-        let socket = request.extensions_mut().remove::<WebSocketSlot>();
-        let protocol = if socket.is_some() { Protocol::Http1 } else { protocol };
+        let SharedRequest { request, answer, pending, .. } = job;
+        let is_socket = request.extensions().get::<WebSocketHandshake>().is_some();
+        let protocol = if is_socket { Protocol::Http1 } else { protocol };
         sandbox.begin(None, &pending);
-        Self { request, answer, protocol, place: Place { sandbox: Arc::clone(sandbox), pending, socket, stream: None } }
+        Self { request, answer, protocol, place: Place { sandbox: Arc::clone(sandbox), pending, is_socket, stream: None } }
     }
 
     pub(super) fn purpose(&self) -> Purpose {
@@ -76,7 +76,7 @@ impl Exchange {
         if self.purpose() == Purpose::Start {
             request_head::make_probe(&mut self.request, self.protocol);
         }
-        if let Err(error) = request_head::prepare(&mut self.request, self.protocol, self.place.socket.is_some()) {
+        if let Err(error) = request_head::prepare(&mut self.request, self.protocol, self.place.is_socket) {
             self.fail(SandboxError::BadRequest { reason: error.to_string() });
             return None;
         }
@@ -91,16 +91,14 @@ impl Exchange {
         let (response, stream, receipt) = connections.send(way, request, now);
         place.stream = Some(stream);
         connections.spawn(async move {
-            let socket = place.socket.take();
-            let is_socket = socket.is_some();
-            let response = async { place.receive(response.await, socket, grpc).await };
+            let response = async { place.receive(response.await, grpc).await };
             // Dropping the request closes its connection or stream, so the program sees that its client has left.
             let received = match select(std::pin::pin!(response), std::pin::pin!(answer.closed())).await {
                 Either::Left((received, _)) => received,
                 Either::Right(_) => return,
             };
             match received {
-                Ok(response) if let Some(fault) = framing::fault(&response, is_socket) => {
+                Ok(response) if let Some(fault) = framing::fault(&response, place.is_socket) => {
                     place.spoil_connection();
                     place.report(SandboxError::BadResponse { reason: fault.to_owned() });
                 }
@@ -116,6 +114,8 @@ impl Exchange {
                 Err(error) if protocol == Protocol::Http2 && framing::is_unprocessed(&error) => {
                     place.pending.fail(SandboxError::Unprocessed)
                 }
+                // That is how a client cancels a gRPC stream.
+                Err(error) if is_broken_upload(&error) => place.pending.fail(SandboxError::BadRequest { reason: chain(&error) }),
                 Err(error) => place.report(no_response(&error)),
             }
         });
@@ -124,18 +124,13 @@ impl Exchange {
 }
 
 impl Place {
-    async fn receive(
-        &self,
-        received: hyper::Result<Response<Incoming>>,
-        socket: Option<WebSocketSlot>,
-        grpc: Option<GrpcCall>,
-    ) -> hyper::Result<Response<WasiBody>> {
-        let (response, slot) = match (received, socket) {
-            (Ok(response), Some(slot)) if response.status() == StatusCode::SWITCHING_PROTOCOLS => (response, slot),
-            (received, _) => return from_guest(received, grpc),
+    async fn receive(&self, received: hyper::Result<Response<Incoming>>, grpc: Option<GrpcCall>) -> hyper::Result<Response<WasiBody>> {
+        let response = match received {
+            Ok(response) if self.is_socket && response.status() == StatusCode::SWITCHING_PROTOCOLS => response,
+            received => return from_guest(received, grpc),
         };
         let closing = self.sandbox.closing.clone().unwrap_or_default();
-        Box::pin(websocket::open(response, slot, Some(Arc::clone(&self.sandbox.meter)), Stopping([closing.clone(), closing]))).await
+        Box::pin(websocket::open(response, Some(Arc::clone(&self.sandbox.meter)), Stopping([closing.clone(), closing]))).await
     }
 
     fn hold_during(self, body: WasiBody) -> WasiBody {
@@ -174,14 +169,20 @@ pub(super) fn from_guest(received: hyper::Result<Response<Incoming>>, grpc: Opti
     Ok(response)
 }
 
+/// Whether hyper has reset an HTTP/2 stream because the body of its request has failed.
+fn is_broken_upload(error: &hyper::Error) -> bool {
+    let is_own_reset = |cause: &h2::Error| cause.is_reset() && !cause.is_remote() && !cause.is_library();
+    error.source().and_then(|cause| cause.downcast_ref()).is_some_and(is_own_reset)
+}
+
 /// Why a connection has ended with `error` instead of a response.
 pub(super) fn no_response(error: &hyper::Error) -> SandboxError {
     let reason = chain(error);
     if error.is_user() { SandboxError::BadRequest { reason } } else { SandboxError::BadResponse { reason } }
 }
 
-/// The same in a start check.
-pub(super) fn wrong_protocol(protocol: Protocol, error: &hyper::Error) -> SandboxError {
+/// Why a connection has ended with `error` in a start check.
+fn wrong_protocol(protocol: Protocol, error: &hyper::Error) -> SandboxError {
     let cause = chain(error);
     let reason = match protocol {
         Protocol::Http1 => format!("does not speak HTTP/1.1 ({cause}); turn off its TLS, or for gRPC set `listen.protocol` to `http2`"),

@@ -1,6 +1,7 @@
 //! Reuses sandboxes for several requests, serially or concurrently. [`machine`] decides, and this file carries out its actions.
 
 pub(crate) mod abandoned;
+mod call_connections;
 mod concurrent;
 pub(crate) mod event_streams;
 pub(crate) mod eviction;
@@ -15,8 +16,8 @@ mod shared_driver;
 pub(crate) mod shared_sandbox;
 pub(crate) mod standby;
 mod start_gate;
-mod stream_call;
 pub(crate) mod unattended;
+mod websocket_call;
 
 use std::{
     collections::VecDeque,
@@ -43,6 +44,7 @@ use self::{
 use crate::{
     error::SandboxError,
     handler::HandlerInstance,
+    listen::websocket::WebSocketHandshake,
     logs::SandboxLog,
     memory_limit::Reserved,
     meter::CpuMeter,
@@ -74,12 +76,11 @@ where
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     if program.reuse.policy.mode == SandboxMode::Concurrent {
-        let (mut request, program) = (shared_driver::box_body(request), Arc::clone(program));
-        concurrent::admit_websocket(&program, &mut request, context.ordinal)?;
-        return Ok(StartedRequest::Pending(match stream_call::protocol_of(&program, &request, context.purpose) {
-            Some(protocol) => Box::pin(stream_call::handle(program, request, protocol, context, deadline)),
-            None => Box::pin(concurrent::handle(program, request, context, deadline)),
-        }));
+        let (request, program) = (shared_driver::box_body(request), Arc::clone(program));
+        if program.reuse.policy.takes_streams && request.extensions().get::<WebSocketHandshake>().is_some() {
+            return Ok(StartedRequest::Pending(Box::pin(websocket_call::handle(program, request, context, deadline))));
+        }
+        return Ok(StartedRequest::Pending(Box::pin(concurrent::handle(program, request, context, deadline))));
     }
     serial::handle(program, request, context, deadline)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     app::{Reuse, ReuseMode},
     listen::Listen,
+    upstream::Protocol,
 };
 use tokio::time::Instant;
 
@@ -105,9 +106,9 @@ impl ReusePolicy {
         }
     }
 
-    /// The requests that the shared sandboxes of an instance take at once.
-    pub(crate) fn concurrent_requests_max(&self) -> u32 {
-        self.instance.max_in_flight.min(self.sandboxes_max.saturating_mul(self.concurrent_max))
+    /// Whether its handler takes HTTP/2 connections as calls, each with many requests.
+    pub(crate) fn shares_calls(&self) -> bool {
+        self.takes_streams && self.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2)
     }
 
     /// Whether a request may take an idle sandbox of another instance. A client cannot tell which of several serial

@@ -78,10 +78,6 @@ pub(super) struct SharedRequest {
     pub(super) pending: Arc<PendingRequest>,
 }
 
-/// Marks a call whose body is a connection. An extension of the request.
-#[derive(Clone, Copy)]
-pub(super) struct StreamCall;
-
 /// Removes a request from the queue if its client leaves before the answer.
 pub(super) struct Queued<'a, Answer> {
     pub(super) pool: &'a SandboxPool,
@@ -170,7 +166,7 @@ impl SandboxPool {
 
     /// Ends the sandboxes without a request. A listening program first runs its shutdown code.
     pub(crate) fn end_unused_now(&self) {
-        let listening = self.shared_sandboxes().into_iter().filter(|(_, sandbox)| sandbox.port.is_some() && !sandbox.is_starting());
+        let listening = self.shared_sandboxes().into_iter().filter(|(_, sandbox)| sandbox.has_connections && !sandbox.is_starting());
         listening.filter(|(_, sandbox)| !sandbox.has_waiters()).for_each(|(_, sandbox)| sandbox.drain());
         while self.evict_oldest() {}
     }

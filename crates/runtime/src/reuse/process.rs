@@ -26,7 +26,7 @@ use crate::{
     guest_task::{GuestExit, GuestTask},
     limits::REUSE_TURNS_MAX,
     listen::{
-        connections::{Connections, Receipt},
+        connections::{Connections, Peer, Receipt},
         limits::{CPU_REFILL_FACTOR, STOP_TIMEOUT, SWEEP_INTERVAL},
         port::Port,
         wakers::Wakers,
@@ -239,7 +239,7 @@ impl Process {
     /// A guest is responsive when it reads a request, and when it waits for one and has left none unread.
     fn note_progress(&mut self) {
         let has_read = self.unread.take_if(|receipt| !receipt.is_unread()).is_some_and(|receipt| receipt.is_read());
-        let waits = || self.unread.is_none() && self.connections.find_way(self.protocol).is_some();
+        let waits = || self.unread.is_none() && self.connections.find_way(self.protocol, Peer::default()).is_some();
         if self.times.unresponsive.is_some() && (has_read || waits()) {
             self.times.unresponsive = None;
         }
@@ -257,7 +257,9 @@ impl Process {
     /// Whether a further request would be the next that the guest reads.
     fn is_ready(&self) -> bool {
         let is_first = !self.is_spare && self.shared.is_starting();
-        self.waiting.is_empty() && self.unread.is_none() && (is_first || self.connections.find_way(self.protocol).is_some())
+        self.waiting.is_empty()
+            && self.unread.is_none()
+            && (is_first || self.connections.find_way(self.protocol, Peer::default()).is_some())
     }
 
     /// Returns whether it has taken any.
@@ -287,7 +289,7 @@ impl Process {
     fn send_waiting(&mut self, now: Instant) -> bool {
         let mut has_sent = false;
         while let Some(next) = self.waiting.front() {
-            let way = self.connections.choose_way(next.protocol, now);
+            let way = self.connections.choose_way(next.protocol, Peer::default(), now);
             let is_wake = next.purpose() == Purpose::Wake && self.port.has_listened();
             let Some(exchange) = self.waiting.pop_front_if(|next| is_wake || way.is_some() || next.is_abandoned()) else { break };
             match way {
@@ -379,8 +381,7 @@ impl Drop for Process {
 impl Program {
     /// Whether a request can fail with [`SandboxError::Unprocessed`].
     pub fn may_refuse_requests(&self) -> bool {
-        let policy = &self.reuse.policy;
-        !policy.takes_streams && policy.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2)
+        self.reuse.policy.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2)
     }
 
     /// Logs that a request fails with [`SandboxError::Unprocessed`] for good.

@@ -13,7 +13,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::stream::{FuturesUnordered, Stream};
+use futures_util::{
+    FutureExt as _,
+    future::{Either, try_join},
+    stream::{FuturesUnordered, Stream},
+};
 use http_body::Body;
 use http_body_util::BodyExt;
 use tokio::{
@@ -27,10 +31,11 @@ use wasmtime::{
 use wasmtime_wasi_http::{WasiBody, p3::bindings::Service};
 
 use super::{
+    call_connections::{self, CallConnections, NewConnection},
     free,
     idle_cpu::IdleCpuBudget,
     machine::{Phase, Refusal, SandboxId},
-    pool::{Reusable, SharedRequest, StreamCall},
+    pool::{Reusable, SharedRequest},
     report,
     shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
     start_gate::CpuClaim,
@@ -39,10 +44,11 @@ use crate::{
     capabilities::host_state::HostState,
     error::SandboxError,
     guest_task::{GuestExit, GuestTask},
-    handler::{ConcurrentCall, HandlerInstance, bad_request, insert_request_03, metered},
+    handler::{ConcurrentCall, GuestResponse, HandlerInstance, bad_request, insert_request_03, metered},
     lifecycle::wake,
     limits,
     lingering::Displaced,
+    listen::call::StreamCall,
     program::Program,
     request::{Purpose, Scheme},
     volumes::turn::unless_interrupted,
@@ -129,7 +135,10 @@ impl DriverRun {
         host.set_trace_lookup(Arc::clone(shared_sandbox) as _);
         let requests = AtomicU32::new(warm.requests);
         let born = warm.born;
-        let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, &requests, born).await;
+        // They outlive the run, so that their requests find the failure of the sandbox, and none is logged as a bad response.
+        let mut connections = self.program.reuse.policy.shares_calls().then(CallConnections::new);
+        let lent = connections.as_deref_mut();
+        let run = async |accessor: &Accessor<HostState>| self.drive(service, accessor, lent, &requests, born).await;
         let ran = {
             let run = std::pin::pin!(warm.sandbox.store.run_concurrent(run));
             holding.unless_revoked(std::pin::pin!(unless_interrupted(interruption, run))).await
@@ -164,7 +173,14 @@ impl DriverRun {
     }
 
     /// Polls the guest and gives it requests until it has nothing to do. Closes the sandbox after its last request.
-    async fn drive(&self, service: &Service, accessor: &Accessor<HostState>, requests: &AtomicU32, born: Instant) -> wasmtime::Result<()> {
+    async fn drive(
+        &self,
+        service: &Service,
+        accessor: &Accessor<HostState>,
+        mut connections: Option<&mut CallConnections>,
+        requests: &AtomicU32,
+        born: Instant,
+    ) -> wasmtime::Result<()> {
         let handle: Func = *service.wasi_http_handler().func_handle().func();
         let pool = &self.program.reuse;
         let shared_sandbox = &self.shared_sandbox;
@@ -183,6 +199,7 @@ impl DriverRun {
                     Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                     Poll::Ready(None) | Poll::Pending => {}
                 }
+                connections.iter_mut().for_each(|connections| connections.poll(shared_sandbox, context));
                 let is_ready = accessor.poll_ready_for_concurrent_call(handle, context).is_ready();
                 if is_ready {
                     shared_sandbox.answer_summons();
@@ -198,15 +215,19 @@ impl DriverRun {
                         .meter
                         .log()
                         .set_request(is_alone.then(|| Arc::clone(&job.pending.request_id)), job.pending.trace.as_ref());
-                    if let Some(request) = self.begin_request(service, accessor, job)? {
-                        if pool.policy.is_expired(requests.fetch_add(1, Relaxed).saturating_add(1), born) {
-                            shared_sandbox.close();
-                        }
-                        running.push(request);
+                    let is_carried = call_connections::carries(&pool.policy, &job.request, job.pending.purpose);
+                    let call = match connections.as_deref_mut().filter(|_| is_carried) {
+                        Some(connections) => self.send_request(service, accessor, job, connections)?.map(Either::Left),
+                        None => self.begin_request(service, accessor, job)?.map(Either::Right),
+                    };
+                    if (is_carried || call.is_some()) && pool.policy.is_expired(requests.fetch_add(1, Relaxed).saturating_add(1), born) {
+                        shared_sandbox.close();
                     }
+                    running.extend(call);
                     continue;
                 }
-                let is_idle = running.is_empty() && accessor.poll_no_interesting_tasks(context).is_ready();
+                let has_calls = !running.is_empty() || connections.as_ref().is_some_and(|connections| !connections.is_finished());
+                let is_idle = !has_calls && accessor.poll_no_interesting_tasks(context).is_ready();
                 if !is_idle || !(may_take || shared_sandbox.is_closed()) {
                     return Poll::Pending;
                 }
@@ -226,7 +247,7 @@ impl DriverRun {
         log.set_request(Some(Arc::clone(&pending.request_id)), None);
         let job = SharedRequest { request: box_body(wake::request()), scheme: Scheme::Http, answer, pending };
         let Some(request) = self.begin_request(service, accessor, job)? else { return Ok(()) };
-        let answered = futures_util::future::try_join(request, async { Ok(answered.await.is_ok()) });
+        let answered = try_join(request, async { Ok(answered.await.is_ok()) });
         let deadline = self.program.own_deadline();
         // `drain` wakes the driver.
         let drained = poll_fn(|_| if self.shared_sandbox.is_draining() { Poll::Ready(()) } else { Poll::Pending });
@@ -249,49 +270,97 @@ impl DriverRun {
         job: SharedRequest,
     ) -> wasmtime::Result<Option<impl Future<Output = wasmtime::Result<()>> + use<'a>>> {
         let SharedRequest { request, scheme, answer, pending } = job;
-        let shared_sandbox = &self.shared_sandbox;
-        // A connection that only receives is progress too.
-        let credited = request.extensions().get::<StreamCall>().map(|_| Arc::clone(&shared_sandbox.meter));
+        // A WebSocket that only receives is progress too.
+        let credited = request.extensions().get::<StreamCall>().map(|_| Arc::clone(&self.shared_sandbox.meter));
         let credit = move |_: &_| credited.iter().for_each(|meter| meter.credit_bytes(0));
-        let request = request.map(|body| metered(body, &shared_sandbox.meter).inspect_frame(credit));
+        let request = request.map(|body| metered(body, &self.shared_sandbox.meter).inspect_frame(credit));
+        let call = match self.start_call(service, accessor, request, scheme, answer)? {
+            Ok(call) => call,
+            Err(error) => {
+                pending.fail(error);
+                return Ok(None);
+            }
+        };
+        self.count_request();
+        self.shared_sandbox.begin(Some(call.task()), &pending);
+        Ok(Some(async move {
+            self.finish_call(service, accessor, call).await?;
+            self.shared_sandbox.end(&pending);
+            Ok(())
+        }))
+    }
+
+    /// Sends a request on one of `connections`. Returns the call of that connection if it is new.
+    fn send_request<'a>(
+        &'a self,
+        service: &'a Service,
+        accessor: &'a Accessor<HostState>,
+        job: SharedRequest,
+        connections: &mut CallConnections,
+    ) -> wasmtime::Result<Option<impl Future<Output = wasmtime::Result<()>> + use<'a>>> {
+        self.count_request();
+        if accessor.with(|mut access| access.data_mut().is_nearly_full()) {
+            self.shared_sandbox.close();
+        }
+        // The only sandbox of an instance gets all queued requests anyway, and reads several of them faster at once.
+        self.guest_waited.fetch_and(self.program.reuse.policy.sandboxes_max == 1, Relaxed);
+        let scheme = job.scheme;
+        let Some(NewConnection { call, output }) = connections.send(job, &self.shared_sandbox) else { return Ok(None) };
+        let (answer, answered) = oneshot::channel();
+        let Ok(call) = self.start_call(service, accessor, call, scheme, answer)? else { return Ok(None) };
+        Ok(Some(async move {
+            let relayed = call_connections::relay(answered, output).map(Ok);
+            try_join(self.finish_call(service, accessor, call), relayed).await.map(drop)
+        }))
+    }
+
+    /// Call it before the sandbox counts the request.
+    fn count_request(&self) {
+        if self.metered.swap(true, Relaxed) {
+            self.shared_sandbox.meter.begin_concurrent_request(self.shared_sandbox.in_flight());
+        }
+        self.received_request.store(true, Relaxed);
+    }
+
+    /// The inner error is that of an invalid request.
+    fn start_call(
+        &self,
+        service: &Service,
+        accessor: &Accessor<HostState>,
+        request: http::Request<impl Body<Data = Bytes, Error = wasmtime_wasi_http::Error> + Send + 'static>,
+        scheme: Scheme,
+        answer: oneshot::Sender<GuestResponse>,
+    ) -> wasmtime::Result<Result<ConcurrentCall, SandboxError>> {
         let (taken, is_nearly_full, is_cleared) = accessor.with(|mut access| {
             let host = access.data_mut();
             (insert_request_03(host, request, scheme), host.is_nearly_full(), host.is_table_cleared())
         });
         if is_nearly_full {
-            shared_sandbox.close();
+            self.shared_sandbox.close();
         }
         let request = match taken {
             Ok(request) => request,
             // The resource table was cleared; the guest fails at its next call.
             Err(error) if is_cleared => return Err(error),
-            Err(error) => {
-                pending.fail(bad_request(&error));
-                return Ok(None);
-            }
+            Err(error) => return Ok(Err(bad_request(&error))),
         };
-        if self.metered.swap(true, Relaxed) {
-            shared_sandbox.meter.begin_concurrent_request(shared_sandbox.in_flight());
-        }
-        let call = ConcurrentCall::start(service, accessor, request, answer)?;
-        let task = call.task();
-        shared_sandbox.begin(Some(task), &pending);
         // Until the guest waits, it may be about to compute.
         self.guest_waited.store(false, Relaxed);
-        self.received_request.store(true, Relaxed);
-        Ok(Some(async move {
-            let read = call.finish(service, accessor).await?;
-            if self.shared_sandbox.is_starting() {
-                self.shared_sandbox.set_starting(false);
-                accessor.with(|mut access| access.data_mut().memory.set_starting(false));
-            }
-            if let Some(claim) = &self.claim {
-                claim.record_response(self.shared_sandbox.meter.total_nanos());
-            }
-            read.await;
-            self.shared_sandbox.end(&pending);
-            Ok(())
-        }))
+        ConcurrentCall::start(service, accessor, request, answer).map(Ok)
+    }
+
+    /// Returns when the response was read or dropped.
+    async fn finish_call(&self, service: &Service, accessor: &Accessor<HostState>, call: ConcurrentCall) -> wasmtime::Result<()> {
+        let read = call.finish(service, accessor).await?;
+        if self.shared_sandbox.is_starting() {
+            self.shared_sandbox.set_starting(false);
+            accessor.with(|mut access| access.data_mut().memory.set_starting(false));
+        }
+        if let Some(claim) = &self.claim {
+            claim.record_response(self.shared_sandbox.meter.total_nanos());
+        }
+        read.await;
+        Ok(())
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) struct SharedSandbox {
     pub(super) meter: Arc<CpuMeter>,
     /// Set for a command with `listen`.
     pub(super) port: Option<Arc<Port>>,
+    /// Its requests arrive on connections of the host, so no guest task belongs to one of them.
+    pub(super) has_connections: bool,
     /// Set with `listen`. Tells WebSockets that it is closed.
     pub(super) closing: Option<CancellationToken>,
     /// Why it failed.
@@ -105,6 +107,7 @@ impl SharedSandbox {
         Arc::new(Self {
             meter,
             port: policy.listen.as_ref().filter(|_| !policy.takes_streams).map(|listen| Port::new(listen.port)),
+            has_connections: policy.listen.is_some() && (!policy.takes_streams || policy.shares_calls()),
             closing: policy.listen.as_ref().map(|_| CancellationToken::new()),
             failure: SetOnce::new(),
             waker: AtomicWaker::new(),
@@ -318,7 +321,7 @@ impl TraceLookup for SharedSandbox {
     }
 
     fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace> {
-        self.port.as_ref()?;
+        self.has_connections.then_some(())?;
         let requests = self.tasks.lock();
         let mut traces = requests.iter().filter_map(|(_, request)| request.trace.as_ref());
         // The deepest call of a loop has the same ids as all others.

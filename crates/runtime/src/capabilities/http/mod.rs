@@ -192,6 +192,7 @@ impl HttpState {
 
     /// Takes the trace of each outgoing request from `trace_lookup` from now on.
     pub(super) fn set_trace_lookup(&mut self, trace_lookup: Arc<dyn TraceLookup>) {
+        self.of_sockets.iter().for_each(|outbound| outbound.lock().trace_lookup = Some(Arc::clone(&trace_lookup)));
         self.outbound.trace_lookup = Some(trace_lookup);
     }
 }

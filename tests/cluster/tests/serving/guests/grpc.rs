@@ -51,6 +51,17 @@ async fn every_kind_of_call_works_between_go_tonic_and_grpcurl() {
     assert_eq!(raw::get(&node.http, "go-client.localhost", "/plain").await.unwrap().body, "HTTP/2.0 0 1\n".repeat(2));
     node.until_says("logs rpc/go", "a call was abandoned").await;
     check_grpcurl(&cluster.nodes[1]);
+    check_crowd(node, &cluster.nodes[1].http).await;
+}
+
+/// The calls of one client share a connection, streams leave room for a unary call, and a crash is logged once.
+async fn check_crowd(node: &Node, gateway: &str) {
+    let answer = raw::get(&node.http, "go-client.localhost", &format!("/crowd?address={gateway}")).await.unwrap();
+    let expected = format!("9 streams on a connection from 127.0.0.1\na call from 0.0.0.0\n{}", "Unavailable ".repeat(9));
+    assert_eq!(answer.body, expected, "{}", node.run("logs rpc").out);
+    node.until_says("logs rpc/go", "code 3").await;
+    let logs = node.run("logs rpc").out;
+    assert!(!logs.contains("response is not valid") && !logs.contains("udp"), "{logs}");
 }
 
 /// It learns the service through reflection, which is itself a stream in both directions.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 	pb "google.golang.org/grpc/test/grpc_testing"
@@ -35,7 +36,10 @@ func (service) UnaryCall(ctx context.Context, request *pb.SimpleRequest) (*pb.Si
 		return nil, fail(ctx, codes.InvalidArgument)
 	}
 	received, _ := metadata.FromIncomingContext(ctx)
-	grpc.SetHeader(ctx, metadata.MD{"seen_user": received.Get("user_id")})
+	if received.Get("crash") != nil {
+		os.Exit(3)
+	}
+	grpc.SetHeader(ctx, metadata.MD{"seen_user": received.Get("user_id"), "peer": {peerOf(ctx)}})
 	grpc.SetTrailer(ctx, metadata.Pairs("cost", "1"))
 	_, hasDeadline := ctx.Deadline()
 	return &pb.SimpleResponse{Payload: request.Payload, Username: fmt.Sprint("deadline=", hasDeadline)}, nil
@@ -62,6 +66,7 @@ func (service) StreamingInputCall(stream pb.TestService_StreamingInputCallServer
 }
 
 func (service) FullDuplexCall(stream pb.TestService_FullDuplexCallServer) error {
+	stream.SetHeader(metadata.Pairs("peer", peerOf(stream.Context())))
 	for {
 		request, err := stream.Recv()
 		if err == io.EOF {
@@ -73,6 +78,11 @@ func (service) FullDuplexCall(stream pb.TestService_FullDuplexCallServer) error 
 	}
 }
 
+func peerOf(ctx context.Context) string {
+	client, _ := peer.FromContext(ctx)
+	return client.Addr.String()
+}
+
 func fail(ctx context.Context, code codes.Code) error {
 	grpc.SetTrailer(ctx, metadata.Pairs("reason-bin", "\x00\xff"))
 	return status.Error(code, "100% übel")
@@ -82,6 +92,7 @@ func main() {
 	if len(os.Args) > 1 {
 		http.HandleFunc("/", report)
 		http.HandleFunc("/plain", callPlainly)
+		http.HandleFunc("/crowd", crowd)
 		log.Fatal(http.ListenAndServe(":8080", nil))
 	}
 	listener, err := net.Listen("tcp", ":50051")
