@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
+from . import owners, sqlite_locks
 from .files.descriptors import open_descriptor
 from .files.temporary import admit_database
 from .files.tree import File, HostFile, disk, failure
@@ -18,7 +19,8 @@ from .patching import after_import
 
 ADVICE = "a sandbox writes databases only in a Volume, or in /tmp/scratch if they are disposable, and reads them from `files`"
 
-# The position of `uri` among the arguments after `database`.
+# The positions of `factory` and `uri` among the arguments after `database`.
+FACTORY_POSITION = 4
 URI_POSITION = 6
 
 STATUS = struct.Struct("<4Q")
@@ -81,11 +83,15 @@ def immutable_uri(database: Any) -> str | None:
 @after_import("sqlite3.dbapi2")
 def adapt_sqlite(api: Any) -> None:
     standard_connect = api.connect
+    if owners.are_tracked:
+        sqlite_locks.adapt(api)
 
     @functools.wraps(standard_connect)
     def connect(database: Any, *arguments: Any, **options: Any) -> Any:
         if len(arguments) <= URI_POSITION and (uri := immutable_uri(database)):
             database, options["uri"] = uri, True
+        if len(arguments) <= FACTORY_POSITION:
+            options.setdefault("factory", api.Connection)
         try:
             return standard_connect(database, *arguments, **options)
         except api.OperationalError as error:

@@ -20,6 +20,8 @@ DEADLOCK = (
 class Thread:
     """Only an identity. `get_ident` stays the same, so that objects which check their thread work everywhere."""
 
+    is_in_async_to_sync = False
+
 
 current = Thread()
 

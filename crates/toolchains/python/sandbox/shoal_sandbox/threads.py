@@ -7,6 +7,7 @@ import contextvars
 import errno
 import functools
 import heapq
+import math
 import os
 import queue
 import subprocess
@@ -14,30 +15,21 @@ import sys
 import threading
 import time
 import types
-import weakref
-from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, NoReturn
 
-from . import thread_pool, thread_state
+from . import owners, thread_pool, thread_state
 from .futures import FinishedFuture, now, pass_until, working
 from .net.channels import deadline_after, sleep
 from .patching import after_import, replace
 from .refusals import UPSTREAM, refused
+from .work import Wait, Work, WorkQueue
 
 # The loops that have been left for a piece of work, the innermost last. None for one that was left in the middle of a callback.
 left_loops: list[Any] = []
 
-# With `listen`, a task may run this many pieces of work in a row. A request of FastAPI needs two for each dependency, and two more.
-WORK_IN_A_ROW_MAX = 16
-
-# With `listen`, other work starts only when `async_to_sync` has waited this long, and the loop has had these rounds or is idle.
-HEAD_START_SECONDS = 0.05
-HEAD_START_ROUNDS = 32
-
-# The pieces of work that each task has handed over.
-work_counts = weakref.WeakKeyDictionary[asyncio.Task[Any], int]()
+standard_round: Callable[[Any], None] = vars(asyncio.BaseEventLoop)["_run_once"]
 
 
 def refuse_thread(*_: object, **__: object) -> NoReturn:
@@ -67,20 +59,22 @@ def waiting_thread(executor: object) -> thread_state.Thread | None:
 
 
 @contextlib.contextmanager
-def another_thread(loop: Any, may_go_on: bool, executor: object = None) -> Iterator[None]:
-    """Work in here finds no running loop and no task, and may start its own."""
+def another_thread(loop: Any, work: Work | None) -> Iterator[None]:
+    """Work in here finds no running loop and no task, and may start its own. Without `work`, the loop is in the middle of a callback."""
+    earlier_owner, owners.working = owners.working, work.owner if work else owners.current()
     if task := asyncio.current_task(loop):
         asyncio._leave_task(loop, task)
     thread, loop._thread_id = loop._thread_id, None
     asyncio._set_running_loop(None)
-    left_loops.append(loop if may_go_on else None)
+    left_loops.append(loop if work else None)
     if not (pool := getattr(loop, "_pool", None)):
         pool = loop._pool = thread_state.Pool()
-    pool.busy.append(waiting_thread(executor) or pool.free_thread())
+    pool.busy.append(waiting_thread(work and work.executor) or pool.free_thread())
     try:
         with thread_state.switched_to(pool.busy[-1]):
             yield
     finally:
+        owners.working = earlier_owner
         pool.busy.pop()
         left_loops.pop()
         asyncio._set_running_loop(loop)
@@ -103,7 +97,7 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
         raise RuntimeError("cannot schedule new futures after shutdown")
     future, begin = FinishedFuture(), now()
     loop = asyncio._get_running_loop()
-    with another_thread(loop, may_go_on=False) if loop else contextlib.nullcontext():
+    with another_thread(loop, None) if loop else contextlib.nullcontext():
         if prepare := vars(pool).pop("_prepare", None):
             prepare()
         with future.in_its_thread():
@@ -116,31 +110,14 @@ def submit(pool: Any, work: Callable[..., Any], /, *arguments: Any, **options: A
 
 def run_in_executor(loop: Any, executor: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
     future: asyncio.Future[Any] = loop.create_future()
-    vars(loop).setdefault("_work", deque()).append((future, functools.partial(work, *arguments), loop.time(), executor))
+    if not hasattr(loop, "_work"):
+        loop._work = WorkQueue(loop)
+    loop._work.add(Work(future, functools.partial(work, *arguments), executor))
     return future
-
-
-def run_in_executor_depth_first(loop: Any, executor: object, work: Callable[..., Any], *arguments: Any) -> asyncio.Future[Any]:
-    """A request finishes before the next begins. Otherwise all waiting requests would hold a connection or a transaction at once."""
-    future = run_in_executor(loop, executor, work, *arguments)
-    if task := asyncio.current_task(loop):
-        count = work_counts.get(task, 0)
-        work_counts[task] = count + 1
-        if count % WORK_IN_A_ROW_MAX:
-            loop._work.rotate()
-    return future
-
-
-class Waiters(deque[Any]):
-    """Of a `Condition`. They all wait on one stack, so only the last can go on, and it must be notified first."""
-
-    def append(self, waiter: Any) -> None:
-        self.appendleft(waiter)
 
 
 def adapt_to_concurrent_requests() -> None:
-    replace(asyncio.SelectorEventLoop, run_in_executor=run_in_executor_depth_first)
-    replace(threading, _deque=Waiters)
+    owners.install()
     thread_state.install()
     after_import("asgiref.current_thread_executor")(adapt_async_to_sync)
 
@@ -149,68 +126,67 @@ def adapt_async_to_sync(module: Any) -> None:
     standard = module.CurrentThreadExecutor.run_until_future
 
     def run_until_future(executor: Any, future: Future[Any]) -> None:
-        executor._waiting_thread = thread_state.current
+        thread = executor._waiting_thread = thread_state.current
+        earlier, thread.is_in_async_to_sync = thread.is_in_async_to_sync, True
         try:
-            if left_loops and left_loops[-1]:
-                give_head_start(left_loops[-1], future)
             standard(executor, future)
         finally:
-            executor._waiting_thread = None
+            executor._waiting_thread, thread.is_in_async_to_sync = None, earlier
 
     replace(module.CurrentThreadExecutor, run_until_future=run_until_future)
 
 
-def give_head_start(loop: Any, future: Future[Any]) -> None:
-    """Most such waits are short. Work that started meanwhile would have to end first, and would find the waiter's transaction open."""
-    thread, deadline, rounds = thread_state.current, time.monotonic() + HEAD_START_SECONDS, 0
-    with resumed(loop, deadline) as step:
-        while not Future.done(future) and (time.monotonic() < deadline or (loop._ready and rounds < HEAD_START_ROUNDS)):
-            rounds += 1
-            if own := next((work for work in loop._work if waiting_thread(work[3]) is thread), None):
-                loop._work.remove(own)
-                loop._work.appendleft(own)
-            step(run_once if own else asyncio.BaseEventLoop._run_once)  # type: ignore[attr-defined]
+def left_loop() -> Any:
+    """The loop that can go on while the caller waits, or None."""
+    return left_loops[-1] if left_loops and not asyncio._get_running_loop() else None
 
 
-@contextlib.contextmanager
-def resumed(loop: Any, deadline: float | None) -> Iterator[Callable[[Callable[[Any], None]], None]]:
-    """Yields a function that runs a round of a loop that has been left. If the loop is told to stop, it does so after the work."""
-    alarm = None if deadline is None else loop.call_at(deadline, lambda: None)
+def run_until(loop: Any, wait: Wait, is_done: Callable[[], bool], deadline: float | None) -> None:
+    """Runs a loop that has been left. If the loop is told to stop, it does so after the work."""
+    wait.is_over = lambda: is_done() or (deadline is not None and time.monotonic() >= deadline)
     stops = False
-
-    def step(run: Callable[[Any], None]) -> None:
-        nonlocal stops
-        stops, loop._stopping = stops or loop._stopping, False
-        run(loop)
-
     loop._thread_id = threading.get_ident()
     asyncio._set_running_loop(loop)
     try:
-        with thread_state.switched_to(loop._pool.threads[0]):
-            yield step
+        with alarm(loop, deadline), loop._work.waiting(wait), thread_state.switched_to(loop._pool.threads[0]):
+            while not wait.is_over():
+                stops, loop._stopping = stops or loop._stopping, False
+                run_once(loop)
     finally:
         asyncio._set_running_loop(None)
         loop._thread_id = None
         loop._stopping |= stops
-        if alarm:
-            alarm.cancel()
+
+
+@contextlib.contextmanager
+def alarm(loop: Any, moment: float | None) -> Iterator[None]:
+    """No round of the loop waits beyond `moment`."""
+    timer = None if moment in (None, math.inf) else loop.call_at(moment, lambda: None)
+    try:
+        yield
+    finally:
+        if timer:
+            timer.cancel()
 
 
 def run_once(loop: Any) -> None:
     """Work runs between the rounds of a loop, so that the loop can go on when the work waits for it."""
-    if not getattr(loop, "_work", None):
-        return asyncio.BaseEventLoop._run_once(loop)  # type: ignore[attr-defined, no-any-return]
-    future, work, queued_at, executor = loop._work.popleft()
-    if future.cancelled():
+    pieces = getattr(loop, "_work", None)
+    if not (pieces and pieces.queued):
+        return standard_round(loop)
+    if not isinstance(work := pieces.take(), Work):
+        with alarm(loop, work):
+            return standard_round(loop)
+    if work.future.cancelled():
         return None
     begin = loop.time()
-    with another_thread(loop, may_go_on=True, executor=executor):
-        deliver = perform(future, work)
+    with another_thread(loop, work):
+        deliver = perform(work.future, work.function)
     # A thread would have started at once. Only the timers that are due before its end come before the outcome.
-    ends_at = queued_at + loop.time() - begin
+    ends_at = work.queued_at + loop.time() - begin
     # No timeout may cancel work that has not had its turn.
-    if loop._work:
-        ends_at = min(ends_at, loop._work[0][2])
+    if pieces.queued:
+        ends_at = min(ends_at, pieces.queued[0].queued_at)
     while loop._scheduled and loop._scheduled[0].when() < ends_at:
         timer = heapq.heappop(loop._scheduled)
         timer._scheduled = False
@@ -237,6 +213,8 @@ class Lock:
     is_held = False
     # The last work that has released it. The program may learn through it that the work is over, and no later wait may contradict that.
     released_by: FinishedFuture | None = None
+    # With `listen`, the owners that may release it.
+    holders: Iterable[owners.Owner | None] = ()
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
         if self.released_by and not working:
@@ -244,11 +222,13 @@ class Lock:
             self.released_by = None
         if self.is_held and blocking:
             deadline = deadline_after(None if timeout < 0 else timeout)
-            if left_loops and left_loops[-1] and not asyncio._get_running_loop():
-                self.run(left_loops[-1], deadline)
+            if loop := left_loop():
+                run_until(loop, Wait(lambda: self.holders), lambda: not self.is_held, deadline)
             while self.is_held and sleep([], deadline):
                 pass
         was_free, self.is_held = not self.is_held, True
+        if was_free and owners.are_tracked:
+            self.holders = (owners.current(),)
         return was_free
 
     __enter__ = acquire
@@ -271,12 +251,6 @@ class Lock:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("cannot pickle '_thread.lock' object")
-
-    def run(self, loop: Any, deadline: float | None) -> None:
-        """Only the loop can end the wait."""
-        with resumed(loop, deadline) as step:
-            while self.is_held and (deadline is None or time.monotonic() < deadline):
-                step(run_once)
 
 
 @after_import("anyio._backends._asyncio")
