@@ -206,6 +206,27 @@ def waits() -> Any:
     return ended, time.monotonic() - start >= 0.1, asyncio.run(hand_over())
 
 
+def log_queue() -> Any:
+    import logging.handlers
+    import queue
+
+    records, written = queue.Queue[logging.LogRecord](), queue.Queue[logging.LogRecord]()
+    output, log, messages = logging.handlers.QueueHandler(written), logging.Logger("queued"), []
+    output.setLevel(logging.ERROR)
+    log.addHandler(logging.handlers.QueueHandler(records))
+    listener = logging.handlers.QueueListener(records, output, respect_handler_level=True)
+    for turn in range(2):
+        log.error("before start %d", turn)
+        messages.append(written.empty())
+        listener.start()
+        log.warning("below the level")
+        log.error("after start")
+        messages += [written.get(timeout=60).getMessage() for _ in range(2)]
+        records.join()
+        listener.stop()
+    return messages
+
+
 def numeric_hosts() -> Any:
     import socket
 

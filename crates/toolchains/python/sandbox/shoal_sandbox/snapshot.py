@@ -44,7 +44,7 @@ def prepare() -> None:
             modules.linked[path.removeprefix(f"{directory}/").removesuffix(NATIVE_SUFFIX).replace("/", ".")] = path
     for part in (descriptors, paths, modules, channels, sockets, patching, clock, locales):
         part.install()
-    for name in ("net.tls", "threads", "futures"):
+    for name in ("net.tls", "threads", "futures", "log_queues"):
         importlib.import_module(f"{__package__}.{name}").install()
     for name in (*(f"{__package__}.{part}" for part in ("http.clients", "libc", "program", "compiler")), *PRELOADED):
         importlib.import_module(name)
