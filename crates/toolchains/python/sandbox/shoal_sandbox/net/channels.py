@@ -82,6 +82,10 @@ class Connection(Channel):
     def send(self, data: memoryview) -> int:
         raise NotImplementedError
 
+    def try_send(self, data: memoryview) -> int:
+        """0 if it would have to wait."""
+        return self.send(data) if self.is_writable() else 0
+
     def shutdown(self, how: int) -> None:
         self.close()
 

@@ -85,6 +85,9 @@ class Socket:
     def recv(self, length: int, flags: int = 0) -> bytes:
         if length < 0:
             raise ValueError("negative buffersize in recv")
+        # A selector has usually read it already.
+        if length and not flags and (connection := self._connection).received:
+            return connection.take(length, keeps=False)
         deadline, data = deadline_after(self._timeout), b""
         while len(data) < length:
             piece = self._wait(False, deadline, flags).take(length - len(data), keeps=bool(flags & _socket.MSG_PEEK))
@@ -107,7 +110,8 @@ class Socket:
         return Socket.send(self, data, *flags_and_address[:-1])
 
     def send(self, data: Buffer, flags: int = 0) -> int:
-        return self._send(memoryview(data).cast("B"), deadline_after(self._timeout), flags)
+        view = memoryview(data).cast("B")
+        return len(view) and (self._connection.try_send(view) or self._send(view, deadline_after(self._timeout), flags))
 
     def sendall(self, data: Buffer, flags: int = 0) -> None:
         rest, deadline = memoryview(data).cast("B"), deadline_after(self._timeout)

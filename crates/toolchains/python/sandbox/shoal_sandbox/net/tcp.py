@@ -149,6 +149,10 @@ class Tcp(Connection):
             raise self.failure or error(errno.ENOTCONN)
         return self.output.write(data)
 
+    def try_send(self, data: memoryview) -> int:
+        """A write asks for its room anyway, so this saves a call of the host."""
+        return self.output.write(data) if self.output else super().try_send(data)
+
     def pollables(self, for_writing: bool) -> list[Pollable]:
         stream = self.output if for_writing else self.input
         return stream.pollables(for_writing) if stream else [self.connecting] if self.connecting else []
