@@ -2,10 +2,14 @@
 
 import asyncio
 import contextlib
+import logging.config
 import os
+import tempfile
 import threading
 from collections.abc import AsyncIterator
+from sqlite3 import connect as open_database  # With the usual spelling, `shoal init` would add a Volume.
 
+import anyio.from_thread
 import sqlalchemy
 from asgiref.sync import async_to_sync, sync_to_async
 from starlette.applications import Starlette
@@ -23,6 +27,11 @@ barrier = asyncio.Barrier(CROWD)
 sockets: set[WebSocket] = set()
 streams: set[asyncio.Queue[str]] = set()
 engine = sqlalchemy.create_engine("sqlite://", poolclass=sqlalchemy.QueuePool, pool_size=2, max_overflow=0, pool_timeout=3600)
+
+# As Litestar configures it.
+outputs = {"console": {"class": "logging.StreamHandler"}, "queue": {"class": "logging.handlers.QueueHandler", "handlers": ["console"]}}
+logging.config.dictConfig({"version": 1, "disable_existing_loggers": False, "handlers": outputs, "root": {"handlers": ["queue"]}})
+logging.getHandlerByName("queue").listener.start()
 
 
 @contextlib.asynccontextmanager
@@ -86,6 +95,61 @@ async def brief(_: Request) -> Response:
     return PlainTextResponse("".join(steps))
 
 
+async def borrowers(_: Request) -> Response:
+    """More pieces of work need the pool than fit on one stack. Its holders await, and return their connection from another task."""
+
+    async def borrow() -> int:
+        await run_in_threadpool(int)
+        await asyncio.sleep(0.001)
+        connection = await run_in_threadpool(engine.connect)
+        await asyncio.sleep(0.001)
+        answer = await run_in_threadpool(connection.scalar, sqlalchemy.text("SELECT 1"))
+        await asyncio.create_task(run_in_threadpool(connection.close))
+        return answer
+
+    return PlainTextResponse(str(sum(await asyncio.gather(*(borrow() for _ in range(100))))))
+
+
+async def writers(_: Request) -> Response:
+    """Each transaction is open across an `await`, and so is the cursor of a reader."""
+
+    async def write(number: int) -> None:
+        with contextlib.closing(open_database(path, timeout=0 if number % 2 else 3600)) as database:
+            if number % 2:
+                database.execute("PRAGMA busy_timeout = 3600000")
+                await run_in_threadpool(database.execute, "INSERT INTO notes VALUES (?)", [number])
+            else:
+                await run_in_threadpool(database.executemany, "INSERT INTO notes VALUES (?)", iter([[number], [0]]))
+            await asyncio.sleep(0.001)
+            await run_in_threadpool(database.commit)
+            assert database.execute("PRAGMA busy_timeout").fetchall() == [(3_600_000,)]
+
+    async def read() -> None:
+        rows = reader.execute("SELECT * FROM notes")
+        await asyncio.sleep(0.01)
+        await run_in_threadpool(rows.fetchall)
+
+    with tempfile.TemporaryDirectory() as directory, contextlib.closing(open_database(path := f"{directory}/notes")) as reader:
+        reader.executescript("CREATE TABLE notes (number); INSERT INTO notes VALUES (0), (0)")
+        await asyncio.gather(read(), *map(write, range(50)))
+        return PlainTextResponse(str(reader.execute("SELECT count(*), sum(number) FROM notes").fetchone()))
+
+
+async def waiters(_: Request) -> Response:
+    """As natively, 40 functions can wait at once, and the others start later. The last of each group needs a thread to end the wait."""
+    group = asyncio.Barrier(CROWD)
+
+    async def meet() -> None:
+        if await group.wait() == CROWD - 1:
+            await asyncio.to_thread(int)
+
+    return PlainTextResponse(str(len(await asyncio.gather(*(run_in_threadpool(anyio.from_thread.run, meet) for _ in range(3 * CROWD))))))
+
+
+async def failure(_: Request) -> Response:
+    raise KeyError("a private detail")
+
+
 async def client(request: Request) -> Response:
     return PlainTextResponse(f"{request.url.scheme} {request.client.host}")
 
@@ -103,7 +167,7 @@ async def events(_: Request) -> Response:
                 yield f"data: {await queue.get()}\n\n"
         finally:
             streams.remove(queue)
-            print("a stream has closed")
+            logging.warning("a stream has closed")
 
     return StreamingResponse(stream(), media_type="text/event-stream")
 
@@ -126,6 +190,6 @@ async def relay(request: Request) -> Response:
         return PlainTextResponse(await socket.recv())
 
 
-handlers = (together, nested, brief, client, echo, events, relay)
+handlers = (together, nested, brief, borrowers, writers, waiters, failure, client, echo, events, relay)
 routes = [Route(f"/{handler.__name__}", handler, methods=["GET", "POST"]) for handler in handlers]
-app = Starlette(routes=[*routes, WebSocketRoute("/chat", chat)], lifespan=lifespan)
+app = Starlette(routes=[*routes, WebSocketRoute("/chat", chat)], lifespan=lifespan, debug=True)

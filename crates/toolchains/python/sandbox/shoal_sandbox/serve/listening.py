@@ -9,13 +9,15 @@ import re
 import selectors
 import socket
 import sys
-from typing import Any, NoReturn
+from http.server import BaseHTTPRequestHandler
+from typing import Any
 
 from .. import signals, threads
 from ..net.listener import Listener
 from ..net.selector import Selector
 from ..patching import after_import, replace
 from . import django_safety
+from .debugging import NO_DEBUG_PAGE, NO_RELOADER, warn_of_ignored
 
 # The peers of all accepted connections. Only the gateway can be behind them.
 GATEWAY_ADDRESSES = "240.0.0.1,100::1"
@@ -28,10 +30,7 @@ NO_UVICORN = (
 # The node allows 10 s after SIGTERM. uvicorn then still has time to log the tasks that it cancels, and to end the lifespan.
 GRACEFUL_SHUTDOWN_SECONDS = 8
 
-NO_RELOADER = "the files of a sandbox do not change; `shoal dev` builds again"
-
-# The program expects to be reachable only from its own machine, but its route may be public.
-NO_DEBUG_PAGE = "it would show the source code to every client; tracebacks are in the log"
+INFORMATIONAL = re.compile(rb"HTTP/\S+ 1")
 
 BELOW_LOCALHOST = re.compile(r"([a-z\d-]+\.)+localhost(:\d+)?", re.ASCII | re.IGNORECASE)
 
@@ -48,10 +47,10 @@ def install() -> None:
     threading_server = importlib.import_module("socketserver").ThreadingMixIn
     # The connections of `ThreadingHTTPServer` and of Flask's server are handled in turn.
     replace(threading_server, process_request=lambda server, *connection: server.process_request_thread(*connection))
+    adapt_http_server()
     after_import("uvicorn.config")(adapt_uvicorn)
     after_import("werkzeug.serving")(adapt_werkzeug)
     after_import("quart.app")(adapt_quart)
-    after_import("quart.asgi")(adapt_quart_errors)
     after_import("tornado.web")(adapt_tornado)
     after_import("aiohttp.web_protocol")(adapt_aiohttp)
     after_import("mcp.server.transport_security")(adapt_mcp)
@@ -81,9 +80,21 @@ class Uvicorn:
             sys.exit(1)
 
 
-@functools.cache
-def warn_of_ignored(option: str, reason: str) -> None:
-    print(f"warning: {option} is ignored, because {reason}", file=sys.stderr)
+def adapt_http_server() -> None:
+    """A connection carries one request.
+
+    Otherwise the only thread would wait for the next request while the client is still busy with the last one, and a body that the handler
+    has not read would become the start of another client's request.
+    """
+    standard = BaseHTTPRequestHandler.end_headers
+
+    def end_headers(handler: Any) -> None:
+        head = getattr(handler, "_headers_buffer", None)
+        if head and not getattr(handler, "close_connection", True) and not INFORMATIONAL.match(head[0]):
+            handler.send_header("Connection", "close")
+        standard(handler)
+
+    replace(BaseHTTPRequestHandler, end_headers=end_headers)
 
 
 def adapt_uvicorn(module: Any) -> None:
@@ -120,7 +131,7 @@ def adapt_werkzeug(serving: Any) -> None:
 
 
 def adapt_quart(module: Any) -> None:
-    standard_run, standard_startup = module.Quart.run, module.Quart.startup
+    standard_run = module.Quart.run
 
     @functools.wraps(standard_run)
     def run(*arguments: Any, **options: Any) -> None:
@@ -130,20 +141,7 @@ def adapt_quart(module: Any) -> None:
         call.arguments["use_reloader"] = False
         standard_run(*call.args, **call.kwargs)
 
-    @functools.wraps(standard_startup)
-    async def startup(app: Any) -> None:
-        if app.debug or app.testing:
-            warn_of_ignored("Quart's debug page", NO_DEBUG_PAGE)
-        await standard_startup(app)
-
-    replace(module.Quart, run=run, startup=startup)
-
-
-def adapt_quart_errors(asgi: Any) -> None:
-    async def leave_to_server(error: Exception) -> NoReturn:
-        raise error
-
-    asgi.traceback_response = leave_to_server
+    replace(module.Quart, run=run)
 
 
 def adapt_tornado(web: Any) -> None:

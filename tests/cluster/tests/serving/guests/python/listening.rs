@@ -84,7 +84,9 @@ async fn one_sandbox_serves_requests_streams_and_sockets_at_once(node: &Node, pr
     release("first");
     assert_eq!(raw::get(&node.http, HOST, "/client").await.unwrap().body, "http 127.0.0.1");
     assert_eq!(raw::get(&node.http, HOST, "/nested").await.unwrap().body, "other: nobody False, inner: alice True, first: alice True");
-    assert_eq!(raw::get(&node.http, HOST, "/brief").await.unwrap().body, "()()()");
+    for (path, answer) in [("/brief", "()()()"), ("/borrowers", "100"), ("/writers", "(77, 1225)"), ("/waiters", "120")] {
+        assert_eq!(raw::get(&node.http, HOST, path).await.unwrap().body, answer, "{path}: {}", node.run("logs api").out);
+    }
     let large = "0123456789".repeat(50_000);
     let upload = Request::post("/echo").header("host", HOST).body(Full::new(large.clone().into())).unwrap();
     assert!(raw::send(&node.http, upload).await.unwrap().body == large);
@@ -110,6 +112,21 @@ async fn an_application_stays_preloaded(node: &Node, project: &Path) {
     Initialized::new(node, project, "--name copies --stateless").apply(&[("sandboxes: 2", "sandboxes: 1")]).expect(0);
     node.until_says("logs copies", "preloaded: the top level ran").await;
     check_crowd(node, "copies").await;
+    check_no_debug_page(node, "copies").await;
+}
+
+async fn check_no_debug_page(node: &Node, app: &str) {
+    let failure = raw::get(&node.http, &format!("{app}.localhost"), "/failure").await.unwrap();
+    assert!(failure.status == 500 && !failure.body.contains("a private detail"), "{}", failure.body);
+}
+
+/// The server has answered without reading the body, whose rest never comes.
+fn answered_upload(node: &Node) -> TcpStream {
+    let mut stream = TcpStream::connect(&node.http).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    write!(stream, "GET / HTTP/1.1\r\nHost: script.localhost\r\nContent-Length: 100\r\n\r\nunread").unwrap();
+    assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
+    stream
 }
 
 async fn a_script_runs_its_main_block_and_gets_sigterm(node: &Node, project: &Path) {
@@ -117,13 +134,13 @@ async fn a_script_runs_its_main_block_and_gets_sigterm(node: &Node, project: &Pa
     let mut previous = None;
     for server in ["threading", "asyncio", "quart", "tornado", "flask"] {
         app.apply(&[("env: {}", &format!("env: {{SERVER: {server}}}"))]).expect(0);
+        let _idle = ["threading", "flask"].contains(&server).then(|| answered_upload(node));
         assert_eq!(raw::get(&node.http, "script.localhost", "/").await.unwrap().body, format!("ready {server}"));
         if let Some(stopped) = previous.replace(server) {
             node.until_says("logs script", &format!("{stopped} has got SIGTERM")).await;
         }
         if !["threading", "asyncio"].contains(&server) {
-            let failure = raw::get(&node.http, "script.localhost", "/failure").await.unwrap();
-            assert!(failure.status == 500 && !failure.body.contains("a private detail"), "{server}: {}", failure.body);
+            check_no_debug_page(node, "script").await;
         }
     }
 
