@@ -4,89 +4,34 @@ use std::time::{Duration, SystemTime};
 
 use volume::{FileError, Handle, OpenOptions, Position};
 use wasmtime::component::{HasData, Resource};
-use wasmtime_wasi::{
-    filesystem::WasiFilesystemCtxView,
-    p2::{
-        FsError, FsResult,
-        bindings::filesystem::{
-            preopens,
-            types::{
-                self, Advice, Descriptor, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, DirectoryEntryStream, ErrorCode,
-                HostDescriptor, HostDirectoryEntryStream, MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
-            },
+use wasmtime_wasi::p2::{
+    FsError, FsResult,
+    bindings::filesystem::{
+        preopens,
+        types::{
+            self, Advice, DescriptorFlags, DescriptorStat, DescriptorType, DirectoryEntry, DirectoryEntryStream, ErrorCode, HostDescriptor,
+            HostDirectoryEntryStream, MetadataHashValue, NewTimestamp, OpenFlags, PathFlags,
         },
     },
 };
 use wasmtime_wasi_io::streams::{DynInputStream, DynOutputStream};
 
 use super::{
-    Layout,
-    mounted::{ErrorLog, MountedVolume, OpenFile, StreamKind, hash_of, stat_of, type_of},
-    overlay::{GuestPath, Listing, marked_as_packaged},
-    packaged::Kind,
+    mounted::{OpenFile, StreamKind, hash_of, stat_of, type_of},
+    overlay::{Listing, marked_as_packaged},
+    packaged::{GuestPath, Kind},
     random_device::{self, RandomDevice, RandomReader},
-    refusals::Refusals,
     streams::{FileReader, FileWriter},
+    view::{Fd, View},
 };
-use crate::logs::SandboxLog;
 
 pub(super) struct Descriptors;
-
-pub(super) struct View<'a> {
-    pub(super) files: WasiFilesystemCtxView<'a>,
-    pub(super) layout: &'a Layout,
-    pub(super) refusals: &'a mut Refusals,
-    pub(super) log: &'a SandboxLog,
-    /// `None` without a Volume, and in a probe sandbox, which sees no mounts.
-    pub(super) mounted: Option<&'a mut MountedVolume>,
-}
-
-pub(super) type Fd = Resource<Descriptor>;
 
 impl HasData for Descriptors {
     type Data<'a> = View<'a>;
 }
 
-impl<'a> View<'a> {
-    /// wasmtime, for a descriptor that is not of a Volume. The random device supports only what its callers have handled before.
-    pub(super) fn files_for(&mut self, fd: &Fd) -> FsResult<&mut WasiFilesystemCtxView<'a>> {
-        if self.device(fd).is_some() { Err(ErrorCode::NotPermitted.into()) } else { Ok(&mut self.files) }
-    }
-
-    fn device(&mut self, fd: &Fd) -> Option<RandomDevice> {
-        self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().copied()
-    }
-
-    /// Whether `path` below `fd` is the random device.
-    fn names_device(&mut self, fd: &Fd, path: &str) -> FsResult<bool> {
-        match self.device(fd) {
-            Some(_) if path != "." => Err(ErrorCode::NotDirectory.into()),
-            device => Ok(device.is_some()),
-        }
-    }
-
-    /// `None` unless the descriptor is of a Volume.
-    fn file(&mut self, fd: &Fd) -> Option<OpenFile> {
-        self.files.table.get_any_mut(fd.rep()).ok()?.downcast_ref().cloned()
-    }
-
-    pub(super) fn mounted(&mut self) -> &mut MountedVolume {
-        self.mounted.as_mut().expect("only a mount leads to a file of a Volume")
-    }
-
-    fn errors(&mut self) -> ErrorLog {
-        self.mounted().errors.clone()
-    }
-
-    pub(super) fn answer<T>(&mut self, result: Result<T, FileError>) -> FsResult<T> {
-        result.map_err(|error| self.mounted().errors.for_call(error))
-    }
-
-    /// Stores `value` under a handle of wasmtime's type `T`.
-    pub(super) fn push<T: 'static>(&mut self, value: impl Send + 'static) -> FsResult<Resource<T>> {
-        Ok(Resource::new_own(self.files.table.push(value)?.rep()))
-    }
-
+impl View<'_> {
     fn push_writer(&mut self, file: OpenFile, position: Position) -> FsResult<Resource<DynOutputStream>> {
         let writer = FileWriter::new(file.opened_for(DescriptorFlags::WRITE)?, position, self.errors());
         let stream = self.files.table.push(Box::new(writer) as DynOutputStream)?;

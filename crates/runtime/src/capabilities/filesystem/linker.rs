@@ -7,10 +7,7 @@ use wasmtime_wasi::{
     p3::bindings::filesystem as wasi03,
 };
 
-use super::{
-    SandboxFiles,
-    descriptors::{Descriptors, View},
-};
+use super::{SandboxFiles, descriptors::Descriptors, view::View};
 use crate::capabilities::host_state::HostState;
 
 pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {

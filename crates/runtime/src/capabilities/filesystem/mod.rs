@@ -8,12 +8,16 @@ mod packaged;
 mod random_device;
 mod refusals;
 mod streams;
+mod view;
 
 use std::{io, sync::Arc};
 
 use wasmtime_wasi::{FsPerms, WasiCtx, filesystem::WasiFilesystemCtx};
 
-use self::{packaged::Packaged, refusals::Refusals};
+use self::{
+    packaged::Packaged,
+    view::{Layout, Refusals},
+};
 use super::{capability::Capability, host_context::HostContext};
 use crate::{error::OpenError, logs::SandboxLog, program_config::ProgramConfig};
 
@@ -24,14 +28,6 @@ pub(super) struct Files {
     /// Opened once per program.
     directories: WasiFilesystemCtx,
     layout: Layout,
-}
-
-#[derive(Clone)]
-struct Layout {
-    /// The paths of the Volume in the guest.
-    mounts: Arc<[String]>,
-    packaged: Arc<Packaged>,
-    has_own_file_system: bool,
 }
 
 pub(super) struct SandboxFiles {

@@ -12,7 +12,7 @@ use wasmtime_wasi::p2::{
 };
 use wasmtime_wasi_io::streams::StreamError;
 
-use super::overlay::GuestPath;
+use super::packaged::GuestPath;
 use crate::{capabilities::denial_log::DenialLog, error::SandboxError, logs::SandboxLog, volumes::turn::Turn};
 
 /// The upper half of every metadata hash. The lower half is the inode number.

@@ -6,7 +6,6 @@
 use std::{ops::Bound, sync::Arc};
 
 use volume::{FileError, Handle, OpenOptions, Position, STAGING};
-use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{
     FsError, FsResult,
     bindings::filesystem::{
@@ -16,23 +15,15 @@ use wasmtime_wasi::p2::{
 };
 
 use super::{
-    descriptors::{Fd, View},
     mounted::{OpenFile, hash_of, stat_of, type_of},
-    packaged::{Entries, Kind, joined},
+    packaged::{Entries, GuestPath, Kind, joined},
+    view::{Fd, View, borrowed},
 };
 use crate::limits;
 
 /// Set in the inode number of everything in `files`, and in no number of a Volume. The JavaScript engine opens every file of a mount for
 /// writing, so its runtime needs this bit to read a packaged file without copying it.
 const PACKAGED_INODE: u64 = 1 << 52;
-
-/// A path at or below a mount that `files` has.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct GuestPath {
-    /// Absolute and normalized.
-    whole: String,
-    mount_bytes: usize,
-}
 
 /// What a path of the guest names.
 pub(super) struct Place {
@@ -50,17 +41,6 @@ pub(super) struct Listing {
     stored: Option<Handle>,
     packaged: Option<Arc<Entries>>,
     last_name: String,
-}
-
-impl GuestPath {
-    pub(super) fn of_mount(path: &str) -> Self {
-        Self { whole: path.to_owned(), mount_bytes: path.len() }
-    }
-
-    /// Empty for the mount itself.
-    fn in_mount(&self) -> &str {
-        self.whole[self.mount_bytes..].trim_start_matches('/')
-    }
 }
 
 impl Place {
@@ -275,8 +255,4 @@ impl View<'_> {
         let mut directories = preopens::Host::get_directories(&mut self.files).map_err(FsError::trap)?;
         Ok(directories.pop().expect("a program with a packaged name has `files`").0)
     }
-}
-
-pub(super) fn borrowed(fd: &Fd) -> Fd {
-    Resource::new_borrow(fd.rep())
 }

@@ -19,6 +19,25 @@ pub(super) enum Kind {
     Directory,
 }
 
+/// A path at or below a mount that `files` has.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct GuestPath {
+    /// Absolute and normalized.
+    pub(super) whole: String,
+    pub(super) mount_bytes: usize,
+}
+
+impl GuestPath {
+    pub(super) fn of_mount(path: &str) -> Self {
+        Self { whole: path.to_owned(), mount_bytes: path.len() }
+    }
+
+    /// Empty for the mount itself.
+    pub(super) fn in_mount(&self) -> &str {
+        self.whole[self.mount_bytes..].trim_start_matches('/')
+    }
+}
+
 impl Packaged {
     /// `root` is the directory of `files`.
     pub(super) fn read(root: &Path, mounts: &[String]) -> io::Result<Self> {

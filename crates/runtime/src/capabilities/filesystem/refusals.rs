@@ -1,6 +1,6 @@
 //! Changes outside the mounts. Each fails as on a read-only disk, and the log names the writes that a Volume would allow.
 
-use std::{collections::HashMap, path::Path};
+use std::path::Path;
 
 use wasmtime_wasi::p2::{
     FsError, FsResult,
@@ -8,21 +8,12 @@ use wasmtime_wasi::p2::{
 };
 
 use super::{
-    descriptors::{Fd, View},
-    overlay::borrowed,
     packaged::joined,
+    view::{Fd, View, borrowed},
 };
 use crate::limits;
 
 const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
-
-/// Of one sandbox.
-#[derive(Default)]
-pub(super) struct Refusals {
-    /// The path of each open directory of `files`, by its index in the resource table. The root is the empty path.
-    pub(super) directories: HashMap<u32, String>,
-    logged: Vec<String>,
-}
 
 impl View<'_> {
     pub(super) async fn open_in_files(
