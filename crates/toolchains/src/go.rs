@@ -76,6 +76,11 @@ pub async fn componentize(entry: &Path, to: &Path, progress: Progress<'_>) -> Re
     Ok(())
 }
 
+/// Fails unless this machine has a Go that can build the module in `directory`.
+pub fn require_installation(directory: &Path) -> Result<(), Error> {
+    Installation::for_package(directory).map(drop)
+}
+
 async fn output_of(command: Command) -> anyhow::Result<Output> {
     tokio::process::Command::from(command).stdin(Stdio::null()).kill_on_drop(true).output().await.context("starting Go")
 }

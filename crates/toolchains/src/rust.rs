@@ -16,6 +16,7 @@ use std::{
 use anyhow::Context as _;
 
 use self::cargo::Cargo;
+pub use self::installation::require_target;
 pub use self::workspace::{Program, Workspace};
 use crate::{cache::replace, engines, error::Error, progress::Progress};
 
@@ -23,7 +24,7 @@ use crate::{cache::replace, engines, error::Error, progress::Progress};
 pub fn componentize(entry: &Path, features: &[String], to: &Path, progress: Progress<'_>) -> Result<(), Error> {
     let workspace = Workspace::around(entry)?;
     let program = workspace.program_at(entry)?;
-    installation::require_target(&program.directory, progress)?;
+    require_target(&program.directory, progress)?;
 
     // In the target directory, so that `cargo clean` removes it, but apart from other builds, whose flags differ.
     let work = workspace.target_directory.join("shoal");

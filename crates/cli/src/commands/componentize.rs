@@ -16,8 +16,10 @@ use toolchains::Language;
 use super::engines::download_progress;
 use crate::{
     failure::{Exit, Failure, Outcome},
+    input::private_files::value_sources_in,
     progress_bar::BUILD_LINE_INTERVAL,
     session::Session,
+    terminal::Terminal,
 };
 
 #[derive(Debug, Args, Serialize)]
@@ -47,9 +49,23 @@ pub struct ComponentizeArgs {
     #[arg(long, value_name = "FEATURES", value_delimiter = ',')]
     #[serde(skip)]
     features: Vec<String>,
+    /// The files that the manifests of the project read values from. A component of Python would contain them.
+    #[arg(skip)]
+    value_sources: Vec<PathBuf>,
 }
 
-pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
+/// Installs what `language` needs on this machine, whatever the project.
+pub(super) async fn prepare(language: Language, terminal: &Terminal) -> Result<(), toolchains::Error> {
+    let (progress, here) = (|line: &str| terminal.hint(line), Path::new("."));
+    match language {
+        Language::Go => toolchains::go::require_installation(here),
+        Language::Javascript => toolchains::javascript::builder(&progress, &download_progress(terminal)).await.map(drop),
+        Language::Python => toolchains::python::builder(&progress, &download_progress(terminal)).await.map(drop),
+        Language::Rust => toolchains::rust::require_target(here, &progress),
+    }
+}
+
+pub async fn run(mut args: ComponentizeArgs, session: &Session) -> Outcome {
     let language = Language::of_entry(Path::new("."), &args.entry);
     if language != Language::Javascript && (args.script.is_some() || !args.locales.is_empty() || !args.include.is_empty()) {
         let message = format!("--run, --locales and --include are for JavaScript, and {} is {language:?}", args.entry.display());
@@ -78,6 +94,7 @@ pub async fn run(args: ComponentizeArgs, session: &Session) -> Outcome {
         Language::Javascript => toolchains::javascript::builder(&progress, &download_progress(&session.terminal)).await?,
         Language::Python => toolchains::python::builder(&progress, &download_progress(&session.terminal)).await?,
     });
+    args.value_sources = value_sources_in(Path::new("."));
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
     let mut process = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).spawn().context("starting the toolchain")?;
     let begin = Instant::now();

@@ -68,6 +68,11 @@ pub(super) struct Runs {
     after: Contents,
 }
 
+/// Where the records are kept.
+pub(super) fn directory() -> Option<PathBuf> {
+    Some(registry::cache_directory()?.join("builds"))
+}
+
 impl Runs {
     pub(super) fn new(product: &Product, records: Option<&Path>) -> Self {
         let known = product.recorded(records).map(|record| record.rewritten).unwrap_or_default();

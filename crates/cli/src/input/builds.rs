@@ -5,7 +5,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     process::Stdio,
-    time::Instant,
+    time::{Instant, SystemTime},
 };
 
 use clap::Args;
@@ -18,8 +18,10 @@ use model::{
 use tokio::process::Command;
 
 use super::{
-    build_record::{Difference, Product, Runs},
+    build_outputs,
+    build_record::{self, Difference, Product, Runs},
     documents::Documents,
+    project_files,
     watch_list::{WatchList, mistake},
 };
 use crate::{
@@ -38,12 +40,14 @@ pub struct BuildCommand {
     pub directory: PathBuf,
     /// None if the component's source is not on this machine.
     product: Option<Product>,
+    /// The directory of the manifest, if `files` has the whole project.
+    project: Option<PathBuf>,
 }
 
 impl BuildCommand {
     /// Whether the last build has seen every write to its sources, its own writes included.
     pub fn is_current(&self) -> bool {
-        self.product.as_ref().zip(records()).is_some_and(|(product, records)| product.is_untouched(&self.command, &records))
+        self.product.as_ref().zip(build_record::directory()).is_some_and(|(product, records)| product.is_untouched(&self.command, &records))
     }
 
     fn is_same_run(&self, other: &Self) -> bool {
@@ -86,7 +90,8 @@ fn build_of(component: &Component, manifest_directory: &Path) -> Option<BuildCom
     let directory = manifest_directory.join(&build.dir);
     let watch = WatchList::new(&build.watch, |entry| resolved(&directory.join(entry)));
     let product = output_of(component, manifest_directory).map(|output| Product { output, watch });
-    Some(BuildCommand { command: build.command.clone(), directory, product })
+    let project = project_files::is_used_by(component).then(|| manifest_directory.to_owned());
+    Some(BuildCommand { command: build.command.clone(), directory, product, project })
 }
 
 fn output_of(component: &Component, manifest_directory: &Path) -> Option<PathBuf> {
@@ -101,17 +106,20 @@ fn resolved(path: &Path) -> PathBuf {
     absolute.ancestors().skip(1).find_map(below_existing).unwrap_or_else(|| absolute.clone())
 }
 
-fn records() -> Option<PathBuf> {
-    Some(registry::cache_directory()?.join("builds"))
-}
-
 /// Runs `builds` in their order; a command that several components share runs once. A build runs again if its sources
 /// have changed meanwhile.
 ///
 /// # Errors
 /// The first command that cannot start or fails. It has printed the reason itself.
 pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal) -> Result<(), Failure> {
-    run_recorded(builds, records().as_deref(), terminal).await
+    let (records, start) = (build_record::directory(), SystemTime::now());
+    run_recorded(builds, records.as_deref(), terminal).await?;
+    for (project, records) in builds.iter().filter_map(|(_, work)| work.project.as_ref().zip(records.as_ref())) {
+        if let Err(error) = build_outputs::record(project, start, records) {
+            terminal.hint(format!("cannot record the outputs of the build in {}, so `watch` names them: {error}", records.display()));
+        }
+    }
+    Ok(())
 }
 
 async fn run_recorded(builds: &[(ComponentId, BuildCommand)], records: Option<&Path>, terminal: &Terminal) -> Result<(), Failure> {
@@ -188,7 +196,7 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
         // What `watch` names is a source, even if it is also an input or contains the output.
         let ignored =
             generated.iter().filter(|path| !product.watch.paths.iter().any(|watched| watched.starts_with(path))).cloned().collect();
-        let change = match product.difference(&commands, &ignored, records().as_deref()) {
+        let change = match product.difference(&commands, &ignored, build_record::directory().as_deref()) {
             None => continue,
             Some(Difference::Changed(path)) => format!("{} has changed since the build of", shown(&path)),
             Some(Difference::Added(path)) => format!("{} was added after the build of", shown(&path)),
@@ -226,7 +234,8 @@ mod tests {
             fs::create_dir(at("src")).and_then(|()| fs::write(at("src/main"), "")).unwrap();
             let product = Product { output: at("out"), watch: WatchList::new(&["src".to_owned()], at) };
             let command = format!("echo >> log; run=$(($(wc -l < log))); cp src/main out; {step}");
-            let work = BuildCommand { command: command.clone(), directory: root.path().into(), product: Some(product.clone()) };
+            let work =
+                BuildCommand { command: command.clone(), directory: root.path().into(), product: Some(product.clone()), project: None };
             let builds = [("shop/web".parse().unwrap(), work)];
             for (runs, is_current) in runs.into_iter().zip([is_current, true]) {
                 assert!(run_recorded(&builds, Some(&records), &Terminal::detect(true)).await.is_ok());
@@ -243,7 +252,7 @@ mod tests {
         let build = |name: &str, command: &str| {
             (
                 format!("shop/{name}").parse().expect("a name"),
-                BuildCommand { command: command.to_owned(), directory: root.path().into(), product: None },
+                BuildCommand { command: command.to_owned(), directory: root.path().into(), product: None, project: None },
             )
         };
         let builds = [build("a", "echo 1 >> log"), build("b", "echo 1 >> log"), build("c", "exit 3"), build("d", "echo 2 >> log")];

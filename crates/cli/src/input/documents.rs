@@ -3,7 +3,7 @@
 
 mod directories;
 mod spin_apps;
-mod var_file;
+pub(crate) mod var_file;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -280,14 +280,14 @@ impl Documents {
         self.skipped.iter().for_each(|why| terminal.eprint(format!("warning: {}", sanitize_line(why))));
     }
 
-    /// The files and directories that values and mounts come from: the name in the manifest, and the path.
+    /// The files and directories that values and mounts come from: the name in the manifest, and the path. Without `from: .`.
     pub fn input_files(&self) -> Vec<(String, PathBuf)> {
         let values = self.objects.iter().flat_map(|object| object.files().map(|file| (file, &object.directory)));
         let mounts = self.apps.iter().flat_map(|loaded| {
             let mounts = loaded.app.spec.components.values().flat_map(|component| &component.files);
             mounts.filter_map(|mount| match &mount.source {
-                Source::File(from) => Some((from.as_str(), &loaded.directory)),
-                Source::Remote(_) | Source::Digest { .. } | Source::Absent => None,
+                Source::File(from) if !super::project_files::is_project(from) => Some((from.as_str(), &loaded.directory)),
+                Source::File(_) | Source::Remote(_) | Source::Digest { .. } | Source::Absent => None,
             })
         });
         let input = |(file, directory): (&str, &PathBuf)| {

@@ -16,19 +16,38 @@ use model::{
     problem::Problem,
 };
 
-use super::artifact::{Artifact, Artifacts};
-use crate::{failure::io_error_text, output::views::bytes};
+use super::{
+    artifact::{Artifact, Artifacts},
+    build_outputs, build_record,
+    file_error::{FileError, unreadable},
+    private_files::PrivateFiles,
+    project_files::{self, ProjectFiles},
+};
+use crate::output::views::bytes;
 
 /// Deeper directories are a mistake or a mount loop.
 const DEPTH_MAX: usize = 32;
 
-/// Replaces the local files and directories of `component` by one entry per file, and adds the contents to `artifacts`.
+/// The contents of the entry for an empty directory. A saved plan needs a path for them.
+const EMPTY_FILE: &str = "/dev/null";
+
+/// Many programs stop if they cannot load this file, although they take its variables from the environment too. They get an empty file.
+const ENV_FILE: &str = ".env";
+
+/// Replaces the local files and directories of `component` by one entry per file, and adds the contents to `artifacts`. With
+/// `private`, `from: .` stands for the [`project_files`], and the result names what they leave out.
 ///
 /// # Errors
 /// E0212 for each entry that cannot be used.
-pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifacts: &mut Artifacts) -> Result<(), Vec<Problem>> {
+pub fn expand(
+    component: &mut Component,
+    name: &Name,
+    directory: &Path,
+    private: Option<&PrivateFiles>,
+    artifacts: &mut Artifacts,
+) -> Result<Vec<String>, Vec<Problem>> {
     if component.files.iter().all(|file| file.source.digest().is_some()) {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let problem_at = |index: usize, message: String, help: &str| {
         let problem = Problem::new(Code::E0212, format!("`files[{index}]` of component `{name}`: {message}"));
@@ -36,9 +55,18 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     };
     let mut reading = FileCollector::default();
     let mut problems = Vec::new();
-    for (index, FileMount { source, to }) in component.files.iter().enumerate() {
+    let private = private.filter(|_| project_files::is_used_by(component));
+    let project_of = |source: &Source| private.filter(|_| source.digest().is_none() && project_files::is_project(source.written()));
+    let mut entries: Vec<_> = component.files.iter().enumerate().collect();
+    // The other entries take precedence over the project.
+    entries.sort_by_key(|(_, file)| project_of(&file.source).is_some());
+    for (index, FileMount { source, to }) in entries {
         let read = match source {
             Source::Digest { .. } => reading.insert(to.clone(), source.clone()),
+            _ if let Some(private) = project_of(source) => {
+                let outputs = build_outputs::of(component, directory, build_record::directory().as_deref());
+                ProjectFiles::list(directory, &outputs, private).and_then(|project| reading.read_project(project, to, directory))
+            }
             _ => reading.read_entry(source.written(), to, directory, component.spin.is_some()),
         };
         if let Err(FileError { message, help }) = read {
@@ -53,7 +81,7 @@ pub fn expand(component: &mut Component, name: &Name, directory: &Path, artifact
     }
     component.files = reading.entries.into_iter().map(|(to, source)| FileMount { source, to }).collect();
     artifacts.extend(reading.artifacts.into_iter().map(|artifact| (artifact.facts.digest, artifact)));
-    Ok(())
+    Ok(reading.omitted)
 }
 
 /// Reads the text file `from` in `directory`, of at most `bytes_max` bytes.
@@ -79,11 +107,6 @@ pub fn read_text(from: &str, directory: &Path, bytes_max: usize) -> Result<Strin
     read().map_err(|FileError { message, help }| (message, help))
 }
 
-pub(super) struct FileError {
-    pub(super) message: String,
-    pub(super) help: &'static str,
-}
-
 /// The files of one component that were read so far.
 #[derive(Default)]
 struct FileCollector {
@@ -91,6 +114,8 @@ struct FileCollector {
     entries: BTreeMap<String, Source>,
     artifacts: Vec<Artifact>,
     total: u64,
+    /// The paths of the project that the user may miss.
+    omitted: Vec<String>,
 }
 
 impl FileCollector {
@@ -112,6 +137,22 @@ impl FileCollector {
             Some(file) if to.ends_with('/') => self.read_file(&path, format!("{to}{file}"), &root),
             _ => self.read_file(&path, to.to_owned(), &root),
         }
+    }
+
+    /// Adds what no earlier entry has taken.
+    fn read_project(&mut self, mut project: ProjectFiles, to: &str, directory: &Path) -> Result<(), FileError> {
+        let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
+        let in_guest = |name: &String| format!("{}/{name}", to.trim_end_matches('/'));
+        let is_free = |name: &String| !self.entries.contains_key(&in_guest(name)) && self.conflict(&in_guest(name)).is_none();
+        project.files.retain(|(name, _)| is_free(name));
+        project.empty_directories.retain(is_free);
+        let settings = Some(ENV_FILE.to_owned()).filter(|name| root.join(name).is_file() && is_free(name));
+        let omitted: Vec<_> = project.private.iter().chain(&project.ignored).filter(|name| is_free(name)).cloned().collect();
+        self.omitted.extend(omitted);
+        project.check_size()?;
+        project.files.iter().try_for_each(|(name, path)| self.read_file(path, in_guest(name), &root))?;
+        let marks = project.empty_directories.iter().map(|name| in_guest(name) + FileMount::EMPTY_DIRECTORY);
+        marks.chain(settings.iter().map(in_guest)).try_for_each(|to| self.add(Path::new(EMPTY_FILE), &[], to))
     }
 
     fn read_directory(&mut self, path: &Path, to: &str, root: &Path, depth: usize) -> Result<(), FileError> {
@@ -150,19 +191,27 @@ impl FileCollector {
         if self.total > FILES_BYTES_MAX.0 {
             return Err(file_error(path, format!("exceeds the limit of {FILES_BYTES_MAX} for all files of a component")));
         }
-        let content = fs::read(path).map_err(|error| unreadable(path, &error))?;
-        let digest = Digest::of(&content);
-        let facts = ArtifactFacts { digest, size: metadata.len(), language: None, imports: Vec::new(), exports: Vec::new() };
+        self.add(path, &fs::read(path).map_err(|error| unreadable(path, &error))?, to)
+    }
+
+    fn add(&mut self, path: &Path, content: &[u8], to: String) -> Result<(), FileError> {
+        let digest = Digest::of(content);
+        let facts = ArtifactFacts { digest, size: content.len() as u64, language: None, imports: Vec::new(), exports: Vec::new() };
         self.insert(to, Source::Digest { digest, from: path.display().to_string() })?;
         self.artifacts.push(Artifact { path: path.to_owned(), facts, packed: None, added: BTreeMap::new() });
         Ok(())
     }
 
-    fn insert(&mut self, to: String, source: Source) -> Result<(), FileError> {
+    /// A file below `to`, or in place of one of its directories.
+    fn conflict(&self, to: &str) -> Option<&String> {
         let below = format!("{to}/");
         let inside = self.entries.range(below.clone()..).next().map(|(path, _)| path).filter(|path| path.starts_with(&below));
         let around = to.match_indices('/').skip(1).find_map(|(end, _)| self.entries.get_key_value(&to[..end])).map(|(path, _)| path);
-        if let Some(other) = inside.or(around) {
+        inside.or(around)
+    }
+
+    fn insert(&mut self, to: String, source: Source) -> Result<(), FileError> {
+        if let Some(other) = self.conflict(&to) {
             return Err(FileError { message: format!("{to} and {other} cannot both be files"), help: "give one of them another `to`" });
         }
         if self.entries.insert(to.clone(), source).is_some() {
@@ -195,12 +244,8 @@ fn shared_root(directory: &Path, from: &str) -> Option<PathBuf> {
     is_visible.then_some(real)
 }
 
-pub(super) fn unreadable(path: &Path, error: &io::Error) -> FileError {
-    FileError { message: format!("cannot read {}: {}", path.display(), io_error_text(error)), help: "the path is relative to the manifest" }
-}
-
 fn file_error(path: &Path, what: String) -> FileError {
-    FileError { message: format!("{} {what}", path.display()), help: "files are for configuration and small assets; leave it out" }
+    FileError { message: format!("{} {what}", path.display()), help: "leave it out; for `from: .`, list it in .dockerignore" }
 }
 
 #[cfg(test)]
@@ -223,6 +268,7 @@ mod tests {
             fs::write(path, text).expect("written");
         };
         write("a.conf", b"a");
+        write(".env", b"KEY=secret");
         write("site/index.html", b"html");
         write("site/css/main.css", b"css");
         write("big/large", &vec![0; usize::try_from(FILE_BYTES_MAX.0).expect("small") + 1]);
@@ -239,8 +285,8 @@ mod tests {
         let Document::App(app) = &mut documents[0] else { panic!("an app was read") };
         let (name, component) = app.spec.components.iter_mut().next().expect("one component");
         let mut artifacts = Artifacts::new();
-        let lines: Vec<String> = match expand(component, name, &root, &mut artifacts) {
-            Ok(()) => component.files.iter().map(|file| format!("{} {}\n", file.to, file.source.digest().expect("read").short())).collect(),
+        let lines: Vec<String> = match expand(component, name, &root, Some(&PrivateFiles::default()), &mut artifacts) {
+            Ok(_) => component.files.iter().map(|file| format!("{} {}\n", file.to, file.source.digest().expect("read").short())).collect(),
             Err(problems) => {
                 assert!(artifacts.is_empty(), "unusable files are not uploaded");
                 problems.iter().map(|problem| format!("{} {}\n  {}\n", problem.code, problem.message, problem.path)).collect()
@@ -267,6 +313,24 @@ mod tests {
             /index.html e5e239560bc1
             /links/inside ca978112ca1b
             /links/own 5b3975651c3c
+        "#]],
+        );
+    }
+
+    #[test]
+    fn other_entries_take_precedence_over_the_project() {
+        check(
+            "[{from: ., to: /app}, {from: a.conf, to: /app/site/index.html}, {from: a.conf, to: /app/big}, {from: site, to: /app/links/own}]",
+            expect![[r#"
+            /app/.env e3b0c44298fc
+            /app/a.conf ca978112ca1b
+            /app/big ca978112ca1b
+            /app/circle/.shoal-directory e3b0c44298fc
+            /app/links/inside ca978112ca1b
+            /app/links/own/css/main.css 36e64f19f57a
+            /app/links/own/index.html e5e239560bc1
+            /app/site/css/main.css 36e64f19f57a
+            /app/site/index.html ca978112ca1b
         "#]],
         );
     }

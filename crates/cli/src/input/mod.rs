@@ -1,15 +1,19 @@
 //! What users give to a command: manifests, the files that they name, object names and answers to prompts.
 
 pub mod artifact;
+mod build_outputs;
 mod build_record;
 pub mod builds;
 pub mod confirm;
 pub mod desired_objects;
 pub mod documents;
+mod file_error;
 mod files;
 mod foreign_settings;
+mod ignore_rules;
 pub mod manifests;
 pub mod private_files;
+mod project_files;
 pub mod prompt_secret;
 mod read_values;
 pub mod remote;

@@ -44,6 +44,16 @@ impl PrivateFiles {
         Self { inputs: inputs.into_iter().filter_map(|path| identity(path)).collect() }
     }
 
+    /// Adds the files to which the output of this command is redirected, which change while it runs.
+    pub fn with_own_output(mut self) -> Self {
+        self.inputs.extend(["/dev/stdout", "/dev/stderr"].into_iter().filter_map(|path| identity(Path::new(path))));
+        self
+    }
+
+    pub fn is_input(&self, path: &Path) -> bool {
+        identity(path).is_some_and(|file| self.inputs.contains(&file))
+    }
+
     /// Removes the private files from `files`, each a name and a local path, and returns their names. Manifests that the command has not
     /// read are private too, and so are the sources of their values.
     pub fn remove_from(&self, files: &mut Vec<(String, PathBuf)>) -> Vec<String> {

@@ -6,7 +6,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::files::{FileError, check_inside, unreadable};
+use super::{
+    file_error::{FileError, unreadable},
+    files::check_inside,
+};
 
 /// The only hidden directory that web sites publish (RFC 8615).
 const WELL_KNOWN: &str = ".well-known";

@@ -1,10 +1,11 @@
 //! Reads, hashes and inspects component files, and uploads those that the server lacks.
 
-use std::path::PathBuf;
+use std::{cmp::Reverse, collections::BTreeSet, path::PathBuf};
 
 use ::inspect::{Inspection, host_interfaces};
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
 use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use model::{
     Code,
     app::Source,
@@ -19,6 +20,7 @@ use super::{
     documents::Documents,
     files,
     private_files::PrivateFiles,
+    project_files::{self, ProjectFiles},
     remote::Downloads,
     static_site,
 };
@@ -30,6 +32,12 @@ use crate::{
 };
 
 const OMITTED_SHOWN_MAX: usize = 10;
+const SITE_REMEDY: &str = "manifests, their inputs and private keys are published only if `files` names them";
+const PROJECT_REMEDY: &str = "private files, and what Git or Docker ignores, need an entry of their own in `files`";
+
+/// The largest uploads get a progress bar and a line each. The others are usually the small files of a project.
+const UPLOADS_SHOWN_MAX: usize = 5;
+const CONCURRENT_UPLOADS_MAX: usize = 4;
 
 /// Reads all sources and files, replaces them by their digests and checks the imports. A remote source that is not among `downloads`
 /// stays as it is.
@@ -39,7 +47,7 @@ const OMITTED_SHOWN_MAX: usize = 10;
 pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
-    let private = PrivateFiles::new(&documents.inputs);
+    let private = PrivateFiles::new(&documents.inputs).with_own_output();
     for index in 0..documents.apps.len() {
         let number = documents.objects.len() + index;
         let loaded = &mut documents.apps[index];
@@ -47,8 +55,9 @@ pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artif
         for (name, component) in &mut loaded.app.spec.components {
             let expanded = match static_site::directory_of(component, &loaded.directory) {
                 Some(_) => static_site::expand(component, name, &loaded.directory, &private, &mut artifacts)
-                    .map(|omitted| documents.notes.extend(omission_note(name, &omitted))),
-                None => files::expand(component, name, &loaded.directory, &mut artifacts),
+                    .map(|omitted| documents.notes.extend(omission_note("site", name, &omitted, SITE_REMEDY))),
+                None => files::expand(component, name, &loaded.directory, Some(&private), &mut artifacts)
+                    .map(|omitted| documents.notes.extend(omission_note("project", name, &omitted, PROJECT_REMEDY))),
             };
             problems.extend(expanded.err().into_iter().flatten().map(|problem| (number, problem)));
             let (file, read) = match &component.source {
@@ -83,12 +92,19 @@ pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artif
     if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
 }
 
-fn omission_note(component: &Name, omitted: &[String]) -> Option<String> {
+fn omission_note(whole: &str, component: &Name, omitted: &[String], remedy: &str) -> Option<String> {
     let (shown, others) = omitted.split_at(omitted.len().min(OMITTED_SHOWN_MAX));
     let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     let files = sanitize_line(&shown.join(", "));
-    let remedy = "manifests, their inputs and private keys are published only if `files` names them";
-    (!omitted.is_empty()).then(|| format!("the site of component `{component}` leaves out {files}{others}: {remedy}"))
+    (!omitted.is_empty()).then(|| format!("the {whole} of component `{component}` leaves out {files}{others}: {remedy}"))
+}
+
+/// The files that `from: .` stands for, without the outputs of builds: their names, and their paths.
+pub fn project_inputs(documents: &Documents) -> Vec<(String, PathBuf)> {
+    let private = PrivateFiles::new(&documents.inputs).with_own_output();
+    let projects = documents.apps.iter().filter(|loaded| loaded.app.spec.components.values().any(project_files::is_used_by));
+    let listed = projects.filter_map(|loaded| ProjectFiles::list(&loaded.directory, &BTreeSet::new(), &private).ok());
+    listed.flat_map(|project| project.files).collect()
 }
 
 /// Warnings about the resolved sources of `documents`.
@@ -105,20 +121,31 @@ pub fn warnings(documents: &Documents, artifacts: &Artifacts) -> Vec<(AppId, Pro
 /// Uploads missing artifacts. Returns the number of bytes sent.
 pub async fn upload(artifacts: &Artifacts, session: &Session) -> Result<u64, Failure> {
     let client = session.client().await?;
-    let mut sent_total = 0;
-    for artifact in artifacts.values() {
-        if client.has_artifact(&artifact.facts.digest).await? {
-            continue;
-        }
-        let name = artifact.path.display();
-        let total = artifact.facts.size;
+    let mut missing: Vec<&Artifact> = stream::iter(artifacts.values())
+        .map(async |artifact| Ok::<_, Failure>((!client.has_artifact(&artifact.facts.digest).await?).then_some(artifact)))
+        .buffered(CONCURRENT_UPLOADS_MAX)
+        .try_filter_map(async |artifact| Ok(artifact))
+        .try_collect()
+        .await?;
+    missing.sort_by_key(|artifact| Reverse(artifact.facts.size));
+    let (shown, others) = missing.split_at(missing.len().min(UPLOADS_SHOWN_MAX));
+    for artifact in shown {
+        let name = sanitize_line(&artifact.path.to_string_lossy());
         let bar = ProgressBar::new(&session.terminal, &format!("uploading {name}"));
         let progress = move |sent, all| bar.set(sent, Some(all));
         client.put_artifact(&artifact.facts.digest, &static_site::readable(artifact)?, progress).await?;
-        session.terminal.hint(format!("uploaded {name} ({}, {})", views::file_size(total), artifact.facts.digest.short()));
-        sent_total += total;
+        session.terminal.hint(format!("uploaded {name} ({}, {})", views::file_size(artifact.facts.size), artifact.facts.digest.short()));
     }
-    Ok(sent_total)
+    let size_of = |artifacts: &[&Artifact]| artifacts.iter().map(|artifact| artifact.facts.size).sum();
+    if !others.is_empty() {
+        session.terminal.live(&format!("uploading {} more files", others.len()));
+        let put = async |artifact: &Artifact| {
+            Ok::<_, Failure>(client.put_artifact(&artifact.facts.digest, &static_site::readable(artifact)?, |_, _| {}).await?)
+        };
+        stream::iter(others.iter().copied().map(Ok)).try_for_each_concurrent(CONCURRENT_UPLOADS_MAX, &put).await?;
+        session.terminal.hint(format!("uploaded {} more ({})", others.len(), views::file_size(size_of(others))));
+    }
+    Ok(size_of(&missing))
 }
 
 pub fn facts(artifacts: &Artifacts) -> Vec<ArtifactFacts> {

@@ -24,8 +24,8 @@ use model::{
 use super::{
     artifact::{AddedFiles, Artifact, Artifacts},
     documents::Documents,
-    files::{self, FileError, unreadable},
-    foreign_settings,
+    file_error::{FileError, unreadable},
+    files, foreign_settings,
     private_files::PrivateFiles,
     site_directory, temporary_app,
 };
@@ -94,7 +94,7 @@ fn take_local_files(component: &mut Component, name: &Name, directory: &Path) ->
     let named: BTreeSet<PathBuf> = local.map(|file| directory.join(file.source.written()).components().collect()).collect();
     let stored: BTreeSet<String> =
         component.files.iter().filter(|file| file.source.digest().is_some()).map(|file| file.to.clone()).collect();
-    files::expand(component, name, directory, &mut Artifacts::new())?;
+    files::expand(component, name, directory, None, &mut Artifacts::new())?;
     let (mut added, mut of_directories) = (AddedFiles::new(), AddedFiles::new());
     for file in component.files.extract_if(.., |file| !stored.contains(&file.to)) {
         let (Some(path), Source::Digest { from, .. }) = (file.to.strip_prefix(WEB_ROOT), &file.source) else { continue };

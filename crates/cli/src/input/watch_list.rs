@@ -94,7 +94,7 @@ impl WatchList {
 }
 
 /// The files at or below the paths in `open`, through the entries for which `is_followed` holds.
-fn walk(mut open: Vec<PathBuf>, is_followed: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Metadata> {
+pub(super) fn walk(mut open: Vec<PathBuf>, is_followed: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Metadata> {
     let (mut found, mut visited) = (BTreeMap::new(), BTreeSet::new());
     for _ in 0..ENTRIES_MAX {
         let Some(path) = open.pop() else { break };
@@ -165,7 +165,7 @@ impl NamePattern {
 }
 
 /// False for hidden files, and for what tools write. Cargo marks its output, so a module named `target` is a source.
-fn may_be_source(path: &Path) -> bool {
+pub(super) fn may_be_source(path: &Path) -> bool {
     let is_own = |name: &str| !name.starts_with('.') && !name.ends_with('~') && !GENERATED.contains(&name);
     let is_output = || {
         ["CACHEDIR.TAG", "pyvenv.cfg"].iter().any(|mark| path.join(mark).exists())

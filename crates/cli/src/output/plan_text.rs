@@ -7,7 +7,7 @@ use api::v1::{
     PlannedPlacement, PlannedValue,
 };
 use inspect::estimate;
-use model::{id::AppId, problem::Problem, rollout::RolloutSpec};
+use model::{app::FileMount, id::AppId, problem::Problem, rollout::RolloutSpec};
 
 use super::{
     release,
@@ -155,7 +155,7 @@ fn compile(need: &CompileNeed) -> String {
     format!("{first} {} ({}{size})", need.component, need.digest.short())
 }
 
-/// One line per component, because it may have thousands of files.
+/// One line per component, because it may have hundreds of files. A new app has no changes that name them, so they follow that line.
 fn files(object: &PlannedObject) -> Vec<String> {
     let mut components: BTreeMap<&str, Vec<&PlannedFile>> = BTreeMap::new();
     for file in &object.files {
@@ -164,12 +164,17 @@ fn files(object: &PlannedObject) -> Vec<String> {
     let line = |(component, files): (&str, Vec<&PlannedFile>)| {
         let size: u64 = files.iter().filter_map(|file| file.size).sum();
         let upload = files.iter().filter(|file| !file.stored).count();
-        let first = files.first().map(|file| file.to.as_str()).unwrap_or_default();
+        let first = files.first().map(|file| FileMount::shown_path(&file.to)).unwrap_or_default();
         let names = if files.len() == 1 { first.to_owned() } else { format!("{first} and {} more", files.len() - 1) };
         let upload = if upload == 0 { String::new() } else { format!(", {upload} to upload") };
-        format!("files of {component}: {} ({}{upload})", shorten(&sanitize_line(&names), VALUE_CHARS_MAX), bytes(size))
+        let head = format!("files of {component}: {} ({}{upload})", shorten(&sanitize_line(&names), VALUE_CHARS_MAX), bytes(size));
+        let is_listed = object.outcome == Outcome::Created && files.len() > 1;
+        let listed = files.into_iter().filter(move |_| is_listed);
+        std::iter::once(head)
+            .chain(listed.map(|file| format!("  + {}", sanitize_line(FileMount::shown_path(&file.to)))))
+            .collect::<Vec<_>>()
     };
-    components.into_iter().map(line).collect()
+    components.into_iter().flat_map(line).collect()
 }
 
 fn placements(object: &PlannedObject, rollout: Option<&RolloutSpec>) -> Vec<String> {

@@ -12,7 +12,7 @@ use cli::{
         desired_objects::DesiredObjects,
         documents::{Documents, FileArgs},
         manifests::{self, DEFAULT_MANIFEST},
-        static_site, temporary_app,
+        sources, static_site, temporary_app,
         watch_list::WatchList,
     },
     session::Session,
@@ -96,7 +96,8 @@ impl Project {
             watched.push((WatchedPath::Manifest, self.file.clone()));
             watched.extend(self.args.reloadable_files().map(|path| (WatchedPath::Other(path.display().to_string()), path.clone())));
         }
-        watched.extend(self.documents.input_files().into_iter().map(|(name, path)| (WatchedPath::Other(name), path)));
+        let inputs = self.documents.input_files().into_iter().chain(sources::project_inputs(&self.documents));
+        watched.extend(inputs.map(|(name, path)| (WatchedPath::Other(name), path)));
         for loaded in &self.documents.apps {
             for (name, component) in &loaded.app.spec.components {
                 let id = loaded.app.id().component(name.clone());
