@@ -7,6 +7,7 @@ use model::id::{AppId, Timestamp};
 
 use crate::{
     failure::Outcome,
+    needs::{self, Need, NeedReader},
     output::{age, log_lines},
     session::Session,
 };
@@ -35,6 +36,7 @@ impl AccessFilter {
 /// # Errors
 /// No server was found. A broken connection is no error.
 pub async fn show(app: &AppId, requests: AccessFilter, mut since: Timestamp, session: &Session) -> Outcome {
+    let mut needs = NeedReader::default();
     loop {
         let query = LogQuery { app: Some(app.clone()), follow: true, access: true, since: Some(since.into()), ..LogQuery::default() };
         if let Ok(mut entries) = session.client().await?.logs(&query).await {
@@ -44,6 +46,13 @@ pub async fn show(app: &AppId, requests: AccessFilter, mut since: Timestamp, ses
                     && let Err(exit) = session.terminal.try_print(log_lines::text(&entry, shape))
                 {
                     return Ok(exit);
+                }
+                if let LogEntry::Line(line) = &entry {
+                    // The line of a refused connection has its setting already.
+                    let new = needs.read(&line.text).into_iter().filter(|need| !matches!(need, Need::Connection(_))).collect();
+                    for advice in needs::advice(&new, &app.name) {
+                        session.terminal.hint(format!("{}; {}", advice.finding, advice.help()));
+                    }
                 }
             }
         }

@@ -14,6 +14,7 @@ pub mod input;
 pub mod interrupt;
 #[cfg(test)]
 mod mock_server;
+mod needs;
 pub mod node_autoscaler;
 mod oidc;
 pub mod output;

@@ -50,8 +50,20 @@ pub fn next_command(ended: &RolloutEnd, session: &Session) -> Option<String> {
 
 /// Prints the last log lines of a revision that failed.
 pub async fn print_last_log_lines(app: &AppId, revision: RevisionNumber, session: &Session) {
-    let query = LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_SEARCHED), ..LogQuery::default() };
-    print_log(&last_of_revision(read_log(&query, session).await, revision), session);
+    print_log(&last_of_revision(read_log(&recent_lines(app), session).await, revision), session);
+}
+
+/// The texts of the recent log lines of a revision.
+pub async fn recent_log(app: &AppId, revision: RevisionNumber, session: &Session) -> String {
+    let text_of = |entry| match entry {
+        LogEntry::Line(line) if line.revision == revision => Some(line.text + "\n"),
+        _ => None,
+    };
+    read_log(&recent_lines(app), session).await.into_iter().filter_map(text_of).collect()
+}
+
+fn recent_lines(app: &AppId) -> LogQuery {
+    LogQuery { app: Some(app.clone()), tail: Some(LOG_LINES_SEARCHED), ..LogQuery::default() }
 }
 
 /// Prints the last lines that `query` selects.
@@ -68,7 +80,7 @@ async fn print_gate_failure(app: &AppView, verdict: &Verdict, session: &Session)
     };
     let Some(release) = app.status.release.as_ref().filter(|_| is_condemned) else { return };
     tokio::time::sleep(LOG_DELAY).await;
-    let all = LogQuery { app: Some(app.id()), tail: Some(LOG_LINES_SEARCHED), ..LogQuery::default() };
+    let all = recent_lines(&app.id());
     let mut lines = Vec::new();
     if let Some(failure) = &release.failure {
         let text = format!("{} {}: {}", app.id(), release.revision, release::failed_request(failure));

@@ -49,7 +49,7 @@ enum Command {
     Dev(dev::DevArgs),
     /// Create a small project: a component, its manifest and a test.
     New(new::NewArgs),
-    /// Write the manifest for the project in this directory.
+    /// Write the manifest for the project in this directory, and try it.
     Init(init::InitArgs),
     /// Run the build commands of the components.
     Build(build::BuildArgs),
@@ -315,7 +315,10 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Dev(args) => dev::run(args, session).await,
         Command::New(args) => new::run(&args, session),
         Command::Build(args) => build::run(args, session).await,
-        Command::Init(args) => init::run(&args, session),
+        #[cfg(feature = "node")]
+        Command::Init(args) => dev::trial::init(&args, session).await,
+        #[cfg(not(feature = "node"))]
+        Command::Init(args) => init::write(&args, false, &session.terminal).map(|_| cli::failure::Exit::Done),
         Command::Componentize(args) => componentize::run(args, session).await,
         Command::Engines(args) => engines::run(args, session).await,
         Command::Wit(args) => wit::run(&args, session),

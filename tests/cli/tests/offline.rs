@@ -59,7 +59,7 @@ fn init_offers_an_upstream_to_a_project_that_cannot_run() {
     directory.write("package.json", r#"{"scripts": {"start": "next start"}, "dependencies": {"next": "16"}}"#);
     let refused = directory.shoal(&["init", "--name", "shop"]);
     assert!(
-        refused.code == 64 && refused.err.contains("cannot run in a sandbox: next has") && refused.err.contains("--upstream"),
+        refused.code == 8 && refused.err.contains("cannot run in a sandbox: next has") && refused.err.contains("--upstream"),
         "{refused:?}"
     );
     assert_eq!(directory.shoal(&["init", "--name", "shop", "--upstream", "127.0.0.1"]).code, 64);
@@ -82,6 +82,8 @@ fn init_writes_one_process_unless_the_program_is_declared_stateless() {
         output.err.contains("gives up scaling") && manifest.contains("keepRunning: true}") && !manifest.contains("rollout:"),
         "{manifest}"
     );
+    assert!(output.err.contains("nothing was checked") && manifest.contains("files: [{from: ., to: /app}]"), "{output:?}");
+    assert!(init("", &["--volume"]).1.contains(r#""project": "/app""#));
     let (output, manifest) = init("", &["--stateless"]);
     assert!(output.err.contains("several sandboxes") && manifest.contains("sandboxes: 2") && manifest.contains("--preload"), "{manifest}");
 

@@ -141,7 +141,7 @@ fn request(args: &HttpArgs, method: Method, url: &Url) -> Result<Request<Full<By
     request.body(Full::new(body)).map_err(|error| Failure::usage(format!("invalid request: {error}"), ""))
 }
 
-async fn send(request: Request<Full<Bytes>>, host: &str, port: u16) -> Result<Response<Incoming>, Failure> {
+pub(super) async fn send(request: Request<Full<Bytes>>, host: &str, port: u16) -> Result<Response<Incoming>, Failure> {
     let address = format!("{host}:{port}");
     let unreachable = |what: String| {
         let help = "`shoal get nodes` shows whether the worker runs; is the gateway on another machine?";

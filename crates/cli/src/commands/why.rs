@@ -1,19 +1,26 @@
 //! `shoal why`: prints the steps from a URL, an app or a request id to the problem, as the server found them.
 
-use api::v1::{WhyAnswer, WhyQuery, WhyState};
+use std::time::Duration;
+
+use api::v1::{AppView, WhyAnswer, WhyQuery, WhyState, WhyStep};
 use clap::Args;
 use model::{id::Name, links::LINK_DOMAIN};
 
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
+    needs::{self, NeedReader},
     output::{
         sanitize::{sanitize, sanitize_colors},
         style::{Style, paint},
         urls::Url,
     },
+    rollout_report,
     session::Session,
 };
+
+/// A worker that does not answer must not hold up the diagnosis.
+const LOG_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct WhyArgs {
@@ -34,28 +41,52 @@ pub struct WhyArgs {
 /// Exit code 0 when the request would succeed, otherwise 1.
 pub async fn run(args: WhyArgs, session: &Session) -> Outcome {
     let mut query = WhyQuery { method: args.method.map(|method| method.to_uppercase()), request: args.request, ..WhyQuery::default() };
+    let mut named = None;
     match args.subject {
         Some(url) if url.contains("://") => {
             // Links are namespaced; hosts of routes are not.
             query.namespace = url.contains(&format!(".{LINK_DOMAIN}")).then(|| session.namespace());
             query.url = Some(url);
         }
-        Some(text) => query.app = Some(subject(&parse_target(&text, &session.namespace())?)),
+        Some(text) => {
+            let target = parse_target(&text, &session.namespace())?;
+            query.app = Some(subject(&target));
+            named = Some(target.app);
+        }
         None => {}
     }
-    let answer = session.client().await?.why(&query).await?;
+    let mut answer = session.client().await?.why(&query).await?;
+    let app = match answer.component.as_ref().map(|component| &component.app).or(named.as_ref()) {
+        Some(app) => session.client().await?.app(app).await.ok(),
+        None => None,
+    };
+    if let Some(app) = &app {
+        answer.steps.extend(tokio::time::timeout(LOG_TIMEOUT, need_steps(app, session)).await.unwrap_or_default());
+    }
     let terminal = &session.terminal;
     match args.output {
         Some(_) => terminal.print(serde_json::to_string_pretty(&answer).expect("an answer has string keys only")),
         None => terminal.print(text(&answer, terminal.out_color)),
     }
-    if let (Some(url), Some(component)) = (&query.url, &answer.component)
-        && let Ok(app) = session.client().await?.app(&component.app).await
+    if let (Some(url), Some(app)) = (&query.url, &app)
         && let Some(hint) = port_hint(url, &app.status.urls)
     {
         terminal.hint(hint);
     }
     Ok(if answer.works { Exit::Done } else { Exit::Error })
+}
+
+/// What the newest revision lacks, according to its recent log.
+async fn need_steps(app: &AppView, session: &Session) -> Vec<WhyStep> {
+    let found = NeedReader::default().read(&rollout_report::recent_log(&app.id(), app.status.wanted, session).await);
+    let step = |advice: needs::Advice| WhyStep {
+        name: "log".to_owned(),
+        state: WhyState::Warns,
+        code: advice.code.map(|code| code.to_string()),
+        help: Some(advice.help()),
+        text: advice.finding,
+    };
+    needs::advice(&found, &app.id().name).into_iter().map(step).collect()
 }
 
 /// A hint when `url` has another port than `known`, the URLs of its app. A URL without a port may go through a proxy.

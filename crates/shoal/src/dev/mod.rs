@@ -2,9 +2,11 @@
 
 mod data;
 mod file_watch;
+mod node;
 mod object_watch;
 mod ports;
 mod project;
+pub mod trial;
 
 use std::{
     net::SocketAddr,
@@ -34,7 +36,7 @@ use model::id::{ComponentId, Index};
 
 use self::{file_watch::Changes, object_watch::ObjectWatch, ports::Ports, project::Project};
 use crate::server;
-use supervisor::{LogFormat, LogOptions, NodeAttributes, NodeKind, Profile, ReadyInfo, RetentionOptions, RunningNode, ServerOptions};
+use supervisor::{ReadyInfo, RunningNode, ServerOptions};
 
 /// Excludes warnings about a multi-server group, which this node never has, and about other files in the log directory.
 const DEFAULT_LOG_FILTER: &str = "warn,server::raft::startup_probe=error,chunked_wal::wal=error";
@@ -265,32 +267,16 @@ fn server_options(args: &DevArgs, data_directory: PathBuf, ports: &mut Ports, te
         address
     };
     let log = args.log.clone().or_else(|| std::env::var("SHOAL_LOG").ok()).unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned());
+    let local = node::local_options(data_directory, free("--api", args.api, ports::API), free("--http", args.http, ports::HTTP), log);
     ServerOptions {
-        kind: NodeKind::Both,
-        is_development: true,
         public_localhost: args.public_localhost,
-        join: None,
-        form: None,
-        peer: None,
-        mesh: None,
-        attributes: NodeAttributes::default(),
-        profile: Profile::default(),
-        data_directory,
-        name: session::host_name(),
-        api: free("--api", args.api, ports::API),
-        http: Some(free("--http", args.http, ports::HTTP)),
         https: (args.https.is_some() || args.cert_dir.is_some()).then(|| free("--https", args.https, ports::HTTPS)),
-        advertise_https: None,
         certificate_directory: args.cert_dir.clone(),
-        token: None,
-        token_file: None,
         metrics: args.metrics,
         ready_file: args.ready_file.clone(),
-        trusted_proxies: Vec::new(),
         guest_log: args.guest_log.rate(),
         otlp: args.otlp.clone().settings(),
-        retention: RetentionOptions::default(),
-        log: LogOptions { format: LogFormat::Text, filter: Some(log) },
+        ..local
     }
 }
 

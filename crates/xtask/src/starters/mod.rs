@@ -129,7 +129,6 @@ impl Trial<'_> {
     /// Runs the two commands, and the imports of data that `init` suggests.
     fn deploy(&self, project: &Path) -> Result<()> {
         let said = self.shoal(&["init"], project)?;
-        ensure!(!said.contains("cannot run"), "`shoal init` predicts a failure:\n{said}");
         self.shoal(&["apply", "--build", "--accept-permissions", "--timeout", "20m"], project)?;
         for arguments in said.lines().filter_map(|line| Some(line.split_once("   shoal volume cp ")?.1)) {
             self.shoal(&["volume", "cp"].into_iter().chain(arguments.split(' ')).collect::<Vec<_>>(), project)?;

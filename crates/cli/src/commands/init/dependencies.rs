@@ -22,27 +22,29 @@ const OTHER_PYTHON_LISTS: [(&str, &str); 5] = [
     ("setup.cfg", "install_requires"),
 ];
 
-/// A package that depends on one of these loads or builds a native addon.
-const ADDON_TOOLS: [&str; 6] = ["node-gyp-build", "node-addon-api", "nan", "bindings", "prebuild-install", "@mapbox/node-pre-gyp"];
+/// The name of a client of a database server has one of these words.
+const DATABASE_CLIENTS: [&str; 19] = [
+    "pg", "pgx", "pq", "pg8000", "asyncpg", "postgres", "psycopg", "psycopg2", "mysql", "mysql2", "pymysql", "mariadb", "mongo", "mongodb",
+    "mongoose", "pymongo", "motor", "redis", "ioredis",
+];
 
-/// Native addons that the engine replaces with its own code.
-const REPLACED_ADDONS: [&str; 5] = ["bcrypt", "argon2", "@node-rs/bcrypt", "@node-rs/argon2", "better-sqlite3"];
-
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Dependency {
-    /// Only if the project pins it.
-    pub version: Option<String>,
-    pub is_native_addon: bool,
-}
+/// The versions by the names of the packages. A version is known only if a project in Python pins it.
+pub type Dependencies = BTreeMap<String, Option<String>>;
 
 /// For JavaScript and Rust, only the direct dependencies of a production install. Python's names are normalized.
-pub fn of(project: &Path, language: Language) -> BTreeMap<String, Dependency> {
+pub fn of(project: &Path, language: Language) -> Dependencies {
     match language {
         Language::Go => of_go(&read(project, "go.mod")),
         Language::Javascript => of_javascript(project),
         Language::Python => of_python(project),
         Language::Rust => of_rust(project),
     }
+}
+
+/// A crate such as sqlx selects its server by a feature, so the words of Cargo.toml count too.
+pub fn has_database_client(project: &Path, language: Language) -> bool {
+    let texts: Vec<_> = of(project, language).into_keys().chain([read(project, "Cargo.toml")]).collect();
+    texts.iter().flat_map(|text| text.split(|letter: char| !letter.is_ascii_alphanumeric())).any(|word| DATABASE_CLIENTS.contains(&word))
 }
 
 /// Whether a project in Python has any file that lists its packages.
@@ -64,32 +66,24 @@ fn read(project: &Path, name: impl AsRef<Path>) -> String {
     read_text(project.join(name)).unwrap_or_default()
 }
 
-fn of_go(module: &str) -> BTreeMap<String, Dependency> {
+fn of_go(module: &str) -> Dependencies {
     let requirements = module.lines().filter_map(|line| line.trim().trim_start_matches("require ").split_once(" v"));
     let without_major = |path: &str| match path.rsplit_once("/v") {
         Some((base, major)) if major.parse::<u32>().is_ok() => base.to_owned(),
         _ => path.to_owned(),
     };
-    requirements.map(|(path, _)| (without_major(path), Dependency::default())).collect()
+    requirements.map(|(path, _)| (without_major(path), None)).collect()
 }
 
 /// The build checks the indirect dependencies.
-fn of_rust(project: &Path) -> BTreeMap<String, Dependency> {
+fn of_rust(project: &Path) -> Dependencies {
     let programs = Workspace::around(project).map(|workspace| workspace.programs).unwrap_or_default();
-    programs.into_iter().flat_map(|program| program.dependencies).map(|name| (name, Dependency::default())).collect()
+    programs.into_iter().flat_map(|program| program.dependencies).map(|name| (name, None)).collect()
 }
 
-fn of_javascript(project: &Path) -> BTreeMap<String, Dependency> {
-    let json = |name: &str| serde_json::from_str::<Value>(&read(project, name)).unwrap_or_default();
-    let (package, lock) = (json("package.json"), json("package-lock.json"));
-    let locked = |name: &str| &lock["packages"][format!("node_modules/{name}")];
-    let is_addon = |name: &str| {
-        let has_tool = ADDON_TOOLS.iter().any(|tool| locked(name)["dependencies"][tool].is_string());
-        let has_binaries = keys(&locked(name)["optionalDependencies"]).any(|other| locked(other)["cpu"].is_array());
-        has_tool || has_binaries || project.join("node_modules").join(name).join("binding.gyp").is_file()
-    };
-    let dependency = |name: &str| Dependency { version: None, is_native_addon: is_addon(name) && !REPLACED_ADDONS.contains(&name) };
-    keys(&package["dependencies"]).map(|name| (name.to_owned(), dependency(name))).collect()
+fn of_javascript(project: &Path) -> Dependencies {
+    let package: Value = serde_json::from_str(&read(project, "package.json")).unwrap_or_default();
+    keys(&package["dependencies"]).map(|name| (name.to_owned(), None)).collect()
 }
 
 fn keys(object: &Value) -> impl Iterator<Item = &str> {
@@ -97,7 +91,7 @@ fn keys(object: &Value) -> impl Iterator<Item = &str> {
 }
 
 /// Like the build, this omits groups and extras.
-fn of_python(project: &Path) -> BTreeMap<String, Dependency> {
+fn of_python(project: &Path) -> Dependencies {
     let toml = |name: &str| toml::from_str::<Value>(&read(project, name)).unwrap_or_default();
     let (description, pipfile) = (toml("pyproject.toml"), toml("Pipfile"));
     let pipenv: Value = serde_json::from_str(&read(project, "Pipfile.lock")).unwrap_or_default();
@@ -107,13 +101,13 @@ fn of_python(project: &Path) -> BTreeMap<String, Dependency> {
     pending.extend(keys(&pipenv["default"]).map(pinned));
     let locks = PYTHON_LOCK_FILES.map(toml);
     let mut locked: Vec<&Value> = locks.iter().filter_map(|lock| lock["package"].as_array()).flatten().collect();
-    let mut found: BTreeMap<String, Dependency> = BTreeMap::new();
+    let mut found = Dependencies::new();
     while let Some(line) = pending.pop() {
         let Some((name, pin)) = requirement(&line).map(|(name, pin)| (normalized(name), pin)) else { continue };
         let entries: Vec<_> =
             locked.extract_if(.., |entry| entry["name"].as_str().is_some_and(|other| normalized(other) == name)).collect();
         pending.extend(entries.iter().flat_map(|entry| requirements_in(&entry["dependencies"])));
-        let known = &mut found.entry(name).or_default().version;
+        let known = found.entry(name).or_default();
         // Of several versions, the newest version is for the newest Python.
         let versions = entries.iter().filter_map(|entry| entry["version"].as_str()).chain(pin).chain(known.as_deref());
         *known = versions.max_by_key(|version| version_numbers(version)).map(str::to_owned);

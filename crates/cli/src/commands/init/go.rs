@@ -13,9 +13,6 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// What programs read while they run, unless they embed it.
-const USUAL_FILES: [&str; 5] = ["public", "static", "views", "templates", "migrations"];
-
 /// What builds write.
 const OUTPUTS: [&str; 3] = ["bin", "dist", "tmp"];
 
@@ -30,7 +27,6 @@ const BEFORE_PORT: [&[&str]; 2] = [&["\":", "\"0.0.0.0:", "\"port\","], &["\"loc
 
 pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure> {
     let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
-    let files = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir());
     let sources = project::sources(directory, Language::Go);
     let mut env = dockerfile::environment(directory).values;
     // A program that does not read it would listen on another port than the node expects.
@@ -46,7 +42,6 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
         hint,
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(directory),
-        directories: Some(files.map(str::to_owned).collect()),
         env,
         ..Server::default()
     })

@@ -16,17 +16,13 @@ use super::{
     form::Form,
     frameworks::{self, Framework},
     manifest::{Resources, Server},
+    npm_scripts::{self, EXTENSIONS, is_script, start_scripts, started_by},
     port::{self, USUAL_PORT},
     project::{self, mentions, read_text, shell_word},
 };
 use crate::failure::Failure;
 
-const EXTENSIONS: [&str; 6] = ["ts", "js", "mts", "mjs", "cjs", "tsx"];
 const USUAL_ENTRIES: [&str; 9] = ["src/server", "src/main", "src/index", "src/app", "server", "index", "app", "main", "bin/www"];
-const START_SCRIPTS: [&str; 2] = ["start:prod", "start"];
-
-/// What programs read while they run.
-const USUAL_FILES: [&str; 6] = ["public", "static", "views", "templates", "migrations", "drizzle"];
 
 /// What builds and tests write.
 const OUTPUTS: [&str; 4] = ["build", "dist", "out", "coverage"];
@@ -58,23 +54,14 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
     let entry = entry.ok_or_else(|| Failure::usage("cannot tell which file starts the server", "name it: shoal init src/server.js"))?;
     // A server of the project's own can still serve the files of its framework.
     let starter = framework.filter(|framework| framework.entry == entry.trim_start_matches("./"));
-    let outputs = outputs_named_by(&read_text(directory.join(&entry)).unwrap_or_default(), &package);
-    let is_beside_source = entry.strip_suffix(".js").is_some_and(|stem| directory.join(format!("{stem}.ts")).is_file());
-    let needs_build = framework.is_some() || is_compiled(&entry, directory, &package) || is_beside_source || !outputs.is_empty();
-    let script = Framework::build_script(&package).filter(|_| needs_build);
+    let script = Framework::build_script(&package);
     let build = script.map(|script| format!(" --run {}", shell_word(script))).unwrap_or_default();
-    let args = starter.map(|starter| starter.args(&package)).unwrap_or_default();
+    let args = starter.map_or_else(|| npm_scripts::arguments_of(&entry, &package), |starter| starter.args(&package));
     let named = args.iter().map(String::as_str).filter(|word| word.contains('.') && word.ends_with("js"));
     let included =
         starter.filter(|starter| !starter.include.is_empty()).map_or_else(|| named.collect(), |starter| starter.include.to_vec());
     let include: String = included.iter().map(|path| format!(" --include {}", shell_word(path))).collect();
     let command = format!("shoal componentize {}{build}{include}{}", shell_word(&entry), form.preload_flag());
-    let usual_files = || USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir()).chain(outputs.iter().copied()).collect();
-    // The build of a framework copies the other usual directories.
-    let with_migrations = |framework: &Framework| {
-        framework.files.iter().copied().chain(["migrations", "drizzle"].into_iter().filter(|name| directory.join(name).is_dir())).collect()
-    };
-    let files: Vec<&str> = framework.filter(|framework| !framework.files.is_empty()).map_or_else(usual_files, with_migrations);
     let defaults = [("NODE_ENV", "production")].iter().chain(framework.iter().flat_map(|framework| framework.env));
     let defaults = defaults.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let mut env: BTreeMap<_, _> = defaults.chain(dockerfile::environment(directory).values).collect();
@@ -87,14 +74,14 @@ pub fn server(directory: &Path, entry: Option<String>, form: &Form) -> Result<Se
         listen,
         has_event_streams: MCP_TRANSPORTS.iter().any(|name| mentions(&sources, name)),
         host,
-        hint: hint.or_else(|| host.map(|_| MCP_HOST_HINT.to_owned())),
+        hint: hint.or_else(|| host.map(|_| MCP_HOST_HINT.to_owned())).or_else(|| frameworks::astro_hint(directory)),
         command,
         watch: project::watch_list(directory, &SOURCES, &unwatched(directory, &package, script.is_some())),
         resources: Some(Resources {
             comment: "These limits also apply to the start of the program. Argon2 alone can take 64Mi.",
             limits: "memory: 192Mi, cpuTime: 20s, queue: {wait: 20s}".to_owned(),
         }),
-        directories: Some(files.into_iter().map(str::to_owned).collect()),
+        outputs: framework.map(|framework| framework.files).unwrap_or_default(),
         env,
         args,
     })
@@ -133,22 +120,10 @@ fn compiler_outputs(directory: &Path, package: &Value) -> BTreeSet<String> {
     paths.filter(|path| !["", "."].contains(path) && !path.starts_with("..") && !path.starts_with(['/', '$'])).map(str::to_owned).collect()
 }
 
-/// The directories of the build for browsers that a server reads, as the servers of Vite's templates do.
-fn outputs_named_by(server: &str, package: &Value) -> Vec<&'static str> {
-    let is_named = |name: &&str| {
-        server.split(['"', '\'', '`']).any(|text| text.strip_prefix("./") == Some(name) || (text == *name && name.starts_with("dist")))
-    };
-    ["dist", "dist/client", "build", "build/client"]
-        .into_iter()
-        .filter(is_named)
-        .filter(|_| package["scripts"]["build"].is_string())
-        .take(1)
-        .collect()
-}
-
 /// A server that the project has written around its framework may add authentication, so it takes precedence.
 fn framework_entry(framework: &Framework, directory: &Path, package: &Value) -> String {
-    let started = START_SCRIPTS.iter().filter(|_| framework.command.is_empty()).flat_map(|script| started_by(script, directory, package));
+    let started = start_scripts(package).into_iter().filter(|_| framework.command.is_empty());
+    let started = started.flat_map(|script| started_by(script, directory, package));
     let is_own = |file: &String| is_script(file) && !is_built(file, package) && directory.join(file).is_file();
     let mut files = started.flat_map(|path| ["", ".js", "/index.js"].map(|end| format!("{}{end}", path.trim_start_matches("./"))));
     files.find(is_own).unwrap_or_else(|| framework.entry.to_owned())
@@ -163,15 +138,21 @@ fn find_entry(directory: &Path, package: &Value) -> Option<String> {
         let mut files = [path.to_owned()].into_iter().chain(with_extension).filter(|file| is_script(file));
         files.find(|file| is_compiled(file, directory, package) || directory.join(file).is_file())
     };
-    if let Some(started) = START_SCRIPTS.iter().flat_map(|script| started_by(script, directory, package)).find_map(|path| resolve(&path)) {
+    let run_by =
+        |scripts: Vec<&str>| scripts.into_iter().flat_map(|script| started_by(script, directory, package)).find_map(|path| resolve(&path));
+    if let Some(started) = run_by(start_scripts(package)) {
         return Some(started);
     }
-    let usual: Vec<String> = package["main"].as_str().into_iter().chain(USUAL_ENTRIES).filter_map(resolve).collect();
+    let usual: Vec<String> =
+        package["main"].as_str().into_iter().chain(USUAL_ENTRIES).chain(npm_scripts::commands(package)).filter_map(resolve).collect();
     let listens = |text: &str| [".listen(", " serve(", "\nserve("].iter().any(|call| text.contains(call));
     let is_server =
         |file: &&String| is_compiled(file, directory, package) || read_text(directory.join(file)).is_ok_and(|text| listens(&text));
     if let Some(server) = usual.iter().find(is_server) {
         return Some(server.clone());
+    }
+    if let Some(started) = run_by(npm_scripts::other_scripts(package)) {
+        return Some(started);
     }
     let mut servers = project::sources(directory, Language::Javascript);
     servers.retain(|source| listens(&source.text));
@@ -181,46 +162,6 @@ fn find_entry(directory: &Path, package: &Value) -> Option<String> {
         // The usual entry may import the file that listens, or be imported by it.
         _ => None,
     }
-}
-
-/// The words of an npm script that may name its entry, the most likely first.
-fn started_by(script: &str, directory: &Path, package: &Value) -> Vec<String> {
-    let command_of = |script: &str| package["scripts"][script].as_str().unwrap_or_default();
-    let command = command_of(script);
-    let command = command.rsplit("&&").next().unwrap_or_default().trim();
-    let command = ["npm run ", "pnpm run ", "yarn run ", "pnpm ", "yarn "]
-        .iter()
-        .find_map(|run| command.strip_prefix(run))
-        .map(command_of)
-        .filter(|named| !named.is_empty())
-        .unwrap_or(command);
-    if command.ends_with(" .") {
-        return vec![package["main"].as_str().unwrap_or("index").to_owned()];
-    }
-    if command.contains("nest start") {
-        return vec!["dist/main".to_owned()];
-    }
-    let words = command
-        .split_whitespace()
-        .rev()
-        .map(|word| word.trim_matches(['"', '\'']))
-        .filter(|word| !word.starts_with(['-', '/']) && !["", "."].contains(word));
-    let entry_of = |word: &str| {
-        let is_process_file = command.contains("pm2") && (word.contains(".config.") || !is_script(word));
-        if is_process_file { pm2_script(&read_text(directory.join(word)).ok()?) } else { Some(word.to_owned()) }
-    };
-    words.filter_map(entry_of).collect()
-}
-
-/// The first `script` of a pm2 process file in JSON, YAML or JavaScript.
-fn pm2_script(text: &str) -> Option<String> {
-    let words = text.split(|letter: char| letter.is_whitespace() || "\"':,{}".contains(letter)).filter(|word| !word.is_empty());
-    words.skip_while(|word| *word != "script").nth(1).map(str::to_owned)
-}
-
-fn is_script(file: &str) -> bool {
-    let name = file.rsplit('/').next().unwrap_or_default();
-    name.rsplit_once('.').is_none_or(|(_, extension)| extension == "jsx" || EXTENSIONS.contains(&extension))
 }
 
 fn is_built(entry: &str, package: &Value) -> bool {
@@ -252,7 +193,6 @@ mod tests {
                 "ecosystem.config.js" => "module.exports = {apps: [{name: 'a', script: './lib/run.js'}]}",
                 "tsconfig.json" => "{\n// \"outDir\": \"src\",\n\"compilerOptions\": {\"outDir\": \"./lib/\"}}",
                 "www" | "http.js" => "app.listen(3000)",
-                "ssr.js" => "app.use(sirv('./dist/client')).listen(3000)",
                 _ => "",
             };
             fs::write(path, text).unwrap();
@@ -324,7 +264,7 @@ mod tests {
             (r#"{"main": "my app;.js"}"#, &["my app;.js"], Some("'my app;.js'")),
             ("{}", &[], None),
             (r#"{"scripts": {"start": "node lib/a.js", "build": "tsc"}}"#, &["tsconfig.json"], Some("lib/a.js --run build")),
-            (r#"{"scripts": {"start": "node src/a.js", "build": "tsc"}}"#, &["tsconfig.json", "src/a.js"], Some("src/a.js")),
+            (r#"{"scripts": {"start": "node src/a.js", "build": "tsc"}}"#, &["tsconfig.json", "src/a.js"], Some("src/a.js --run build")),
             (r#"{"scripts": {"start": "node es/a.js", "build": "babel src --out-dir es"}}"#, &[], Some("es/a.js --run build")),
             (r#"{"scripts": {"start": "node a.js", "build": "tsc"}}"#, &["a.js", "a.ts"], Some("a.js --run build")),
             (r#"{"scripts": {"build": "nuxt build"}, "dependencies": {"nuxt": "4"}}"#, &[], Some(".output/server/index.mjs --run build")),
@@ -353,8 +293,10 @@ mod tests {
             (r#"{"main": "app.js"}"#, &["app.js", "bin/www"], Some("bin/www")),
             ("{}", &["lib/http.js", "test/http.js"], Some("lib/http.js")),
             ("{}", &["lib/http.js", "app.js"], None),
-            (r#"{"scripts": {"build": "vite build"}}"#, &["ssr.js"], Some("ssr.js --run build")),
-            (r#"{"scripts": {"build": "vite build"}}"#, &["http.js"], Some("http.js")),
+            (r#"{"scripts": {"build": "vite build"}}"#, &["http.js"], Some("http.js --run build")),
+            (r#"{"scripts": {"start": "node stdio.js", "start:http": "node web.js"}}"#, &["stdio.js", "web.js"], Some("web.js")),
+            (r#"{"scripts": {"dev": "tsx watch api/run.ts"}}"#, &["api/run.ts"], Some("api/run.ts")),
+            (r#"{"bin": {"shop": "dist/cli.js"}, "scripts": {"build": "tsc"}}"#, &[], Some("dist/cli.js --run build")),
         ] {
             assert_eq!(command(package, files).as_deref(), expected, "{package}");
         }

@@ -1,12 +1,13 @@
 //! What `init` has found out about a project, and the commented app.yaml that says it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use model::{id::Name, listen::Listen, upstream::Protocol};
 use serde_json::{Value, json};
 use toolchains::Language;
 
 use super::form::Form;
+use crate::needs::{Advice, mount_for};
 
 /// How a language builds and runs the server of a project.
 #[derive(Debug, Default)]
@@ -21,8 +22,8 @@ pub struct Server {
     /// The only host that the program accepts.
     pub host: Option<&'static str>,
     pub resources: Option<Resources>,
-    /// The directories of the project that the program reads at run time. None if the build packs them.
-    pub directories: Option<Vec<String>>,
+    /// The outputs of the build that the program reads at run time, and that `files` must name.
+    pub outputs: &'static [&'static str],
     pub env: BTreeMap<String, String>,
     pub args: Vec<String>,
     /// What the user must check, because it is a guess.
@@ -43,8 +44,22 @@ pub struct Storage {
     pub databases: Vec<String>,
     /// `volume.paths`. Without any, there is no Volume.
     pub mounts: BTreeMap<Name, String>,
+    /// The absolute paths that the program writes. A directory may end with a slash.
+    pub written: Vec<String>,
     /// The flags of `shoal componentize` for Django's migration Job, if the project needs that Job.
     pub migration_flags: Option<String>,
+}
+
+impl Storage {
+    /// Makes the absolute `path` writable. Returns whether that took another mount.
+    pub fn add(&mut self, path: &str) -> bool {
+        self.written.push(path.to_owned());
+        let is_covered = self.mounts.values().any(|mount| Path::new(path).starts_with(mount));
+        let Some((key, directory)) = mount_for(path).filter(|_| !is_covered) else { return false };
+        self.mounts.retain(|_, inner| !Path::new(inner).starts_with(&directory));
+        self.mounts.insert(key, directory);
+        true
+    }
 }
 
 pub struct Manifest<'a> {
@@ -53,6 +68,7 @@ pub struct Manifest<'a> {
     pub form: &'a Form,
     pub server: &'a Server,
     pub storage: &'a Storage,
+    pub advice: &'a [Advice],
 }
 
 impl Manifest<'_> {
@@ -99,13 +115,7 @@ impl Manifest<'_> {
         let limits: Vec<_> = server.resources.iter().map(|resources| resources.limits.as_str()).chain(in_flight).collect();
         lines.extend(server.resources.iter().map(|resources| format!("# {}", resources.comment)));
         lines.extend((!limits.is_empty()).then(|| format!("resources: {{{}}}", limits.join(", "))));
-        if server.directories.is_some() || !self.storage.databases.is_empty() {
-            let database = |file: &String| format!("{{from: {}, to: {}}}", json!(format!("./{file}")), json!(format!("/app/{file}")));
-            let directories = server.directories.iter().flatten().map(|name| format!("{{from: ./{name}, to: /app/{name}}}"));
-            let entries: Vec<_> = self.storage.databases.iter().map(database).chain(directories).collect();
-            lines.push("# The files that the program reads at run time. Its working directory is /app.".to_owned());
-            lines.push(format!("files: [{}]", entries.join(", ")));
-        }
+        lines.extend(self.files());
         lines.push(format!("env: {}", json!(server.env)));
         if !server.args.is_empty() {
             lines.push(format!("args: {}", json!(server.args)));
@@ -113,7 +123,21 @@ impl Manifest<'_> {
         if let Some(volume) = self.volume() {
             lines.extend(["# What the program writes to these paths is kept.".to_owned(), volume]);
         }
+        for Advice { finding, remedy, setting, .. } in self.advice {
+            lines.extend([format!("# To do: {finding}; {remedy}:"), format!("# {setting}")]);
+        }
         lines
+    }
+
+    /// The `files` line, with its comment. The build of a Python project packs its files.
+    fn files(&self) -> Vec<String> {
+        let has_project = self.language != Language::Python;
+        let named = self.server.outputs.iter().copied().chain(self.storage.databases.iter().map(String::as_str));
+        let named = named.map(|path| format!("{{from: {}, to: {}}}", json!(format!("./{path}")), json!(format!("/app/{path}"))));
+        let entries: Vec<_> = has_project.then(|| "{from: ., to: /app}".to_owned()).into_iter().chain(named).collect();
+        let comment =
+            has_project.then(|| "# The project, without its hidden, private and ignored files. The program runs in /app.".to_owned());
+        comment.into_iter().chain((!entries.is_empty()).then(|| format!("files: [{}]", entries.join(", ")))).collect()
     }
 
     /// The `volume` line of the component and of the Job.
@@ -125,12 +149,13 @@ impl Manifest<'_> {
 
 /// The components of the manifest of `server`, which must be valid.
 #[cfg(test)]
-pub fn load(directory: &std::path::Path, language: Language, server: &Server, storage: &Storage) -> Vec<model::app::Component> {
+pub fn load(directory: &Path, language: Language, server: &Server, storage: &Storage) -> Vec<model::app::Component> {
     use crate::input::documents::{Documents, FileArgs};
 
     let form = if storage.mounts.is_empty() { Form::OneProcess } else { Form::WithVolume(String::new()) };
     let path = directory.join("app.yaml");
-    std::fs::write(&path, Manifest { name: &"shop".parse().unwrap(), language, form: &form, server, storage }.render()).unwrap();
+    std::fs::write(&path, Manifest { name: &"shop".parse().unwrap(), language, form: &form, server, storage, advice: &[] }.render())
+        .unwrap();
     let documents = Documents::load(&FileArgs::single(path), None).expect("a valid manifest");
     documents.apps.iter().flat_map(|document| document.app.spec.components.values().cloned()).collect()
 }

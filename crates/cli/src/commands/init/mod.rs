@@ -1,41 +1,49 @@
-//! `shoal init`: writes the app.yaml for the project of Node.js, Python, Go or Rust in this directory. Never overwrites a file.
+//! `shoal init`: writes the app.yaml for the project of Node.js, Python, Go or Rust in this directory, and then tries it.
+//!
+//! [`draft`] guesses the manifest from the sources, [`trial`] runs the program and corrects the guess, and [`verdict`] judges the result.
 
 mod dependencies;
 mod django;
 mod dockerfile;
+mod draft;
 mod form;
 mod frameworks;
 mod go;
 mod javascript;
 mod manifest;
+mod manifest_file;
+mod npm_scripts;
+mod packages;
 mod port;
 mod project;
 mod python;
 mod python_server;
 mod rust;
 mod stored_files;
+mod trial;
+mod variables;
 mod verdict;
 
-use std::{fs, io::Write as _, path::Path};
+use std::path::Path;
 
 use anyhow::Context as _;
 use clap::Args;
 use model::{id::Name, upstream::UpstreamTarget};
 use toolchains::Language;
 
+pub use self::trial::Trial;
 use self::{
-    form::Form,
-    manifest::Manifest,
-    stored_files::{Scope, StoredFiles},
-    verdict::Verdict,
+    draft::Draft,
+    manifest_file::{MANIFEST, ManifestFile},
+    packages::Findings,
+    verdict::UPSTREAM_OFFER,
 };
-use super::schema;
 use crate::{
-    failure::{Exit, Failure, Outcome},
-    session::Session,
+    failure::{Exit, Failure},
+    terminal::Terminal,
 };
 
-const MANIFEST: &str = "app.yaml";
+const QUESTION: &str = "Build the project and try it on a temporary node? The build runs the project's scripts on this machine.";
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
@@ -45,69 +53,60 @@ pub struct InitArgs {
     /// The app, and its host NAME.localhost; by default the name of the directory.
     #[arg(long, value_name = "NAME")]
     name: Option<Name>,
-    /// Keep the SQLite database and the uploads in a Volume, even if the project can also use a database server or S3.
+    /// Keep what the program writes in a Volume, even if its sources name no such file, or also a database server or S3.
     #[arg(long)]
     volume: bool,
     /// The program keeps no state in memory and runs no timers, so it gets several sandboxes and scales. By default it is one long-lived process.
     #[arg(long, conflicts_with = "volume")]
     stateless: bool,
+    /// Build the project and try it on a temporary node, without asking. The build runs the project's scripts on this machine.
+    #[arg(long)]
+    check: bool,
+    /// Only write the manifest. This is the default without a terminal.
+    #[arg(long, conflicts_with = "check")]
+    no_check: bool,
     /// Write the manifest for a server that you run yourself at this URL, such as `http://127.0.0.1:3000`. Shoal proxies requests to it.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["entry", "volume", "stateless"])]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["entry", "volume", "stateless", "check"])]
     upstream: Option<UpstreamTarget>,
 }
 
-pub fn run(args: &InitArgs, session: &Session) -> Outcome {
+/// Writes the manifest. Returns its trial, if the user wants it. `has_node` is whether this binary can start the node for a trial.
+pub fn write(args: &InitArgs, has_node: bool, terminal: &Terminal) -> Result<Option<Trial>, Failure> {
     let directory = std::env::current_dir().context("reading the working directory")?;
     if Path::new(MANIFEST).symlink_metadata().is_ok() {
-        return Err(Failure::new(
-            Exit::Error,
-            format!("{MANIFEST} exists, so nothing was written"),
-            "rename or remove it, and run `shoal init` again",
+        let help = "rename or remove it, and run `shoal init` again";
+        return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), help));
+    }
+    if args.check && !has_node {
+        return Err(Failure::usage(
+            "this binary is only a client, and cannot start a node",
+            "leave out --check, or install the full binary",
         ));
     }
     if let Some(target) = &args.upstream {
         let (name, target) = (name_of(&directory, args)?, serde_json::json!(target.to_string()));
-        write(&format!(include_str!("../../../templates/upstream.yaml"), name = name, target = target))?;
-        session.terminal.hint(format!("wrote {MANIFEST}; next: start your server, and run:   shoal apply"));
-        return Ok(Exit::Done);
+        ManifestFile::create(&format!(include_str!("../../../templates/upstream.yaml"), name = name, target = target))?;
+        terminal.hint(format!("wrote {MANIFEST}; next: start your server, and run:   shoal apply"));
+        return Ok(None);
     }
     let language = language_of(&directory, args)?;
-    let verdict = Verdict::of_project(&directory, language);
-    let offer = "run the program yourself, with Shoal as its gateway:   shoal init --upstream http://127.0.0.1:PORT";
-    let warn = || verdict.blockers.iter().chain(&verdict.limits).for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
-    let text = manifest(&directory, language, args, session).map_err(|failure| {
-        // Such a framework has no entry to find.
-        if let Some(blocker) = verdict.blockers.first().filter(|_| verdict.is_server_unsupported) {
-            return Failure::usage(format!("this project cannot run in a sandbox: {blocker}"), offer);
-        }
-        warn();
-        failure
-    })?;
-    write(&text)?;
-    session
-        .terminal
-        .hint(format!("wrote {MANIFEST}; add the settings of the app as `env` and `secrets`, and the hosts that it calls as `egress`"));
-    warn();
-    django::development_settings(&directory).iter().for_each(|finding| session.terminal.eprint(format!("warning: {finding}")));
-    if verdict.blockers.is_empty() {
-        session.terminal.hint("no dependency is known to prevent this project from running in a sandbox");
-        session.terminal.hint("next: shoal dev");
-    } else {
-        session.terminal.eprint(format!("warning: this project cannot run in a sandbox as it is; remove {MANIFEST}, and {offer}"));
+    let packages = Findings::of_project(&directory, language);
+    // A server of the project's own may do without such a framework.
+    if let Some(server) = packages.unsupported_server.as_ref().filter(|_| args.entry.is_none()) {
+        return Err(Failure::new(Exit::Failed, format!("this project cannot run in a sandbox: {server}"), UPSTREAM_OFFER));
     }
-    Ok(Exit::Done)
-}
-
-fn write(manifest: &str) -> anyhow::Result<()> {
-    create(MANIFEST, &schema::with_editor_comment(manifest))?;
-    if Path::new(schema::PROJECT_FILE).symlink_metadata().is_err() {
-        create(schema::PROJECT_FILE, &schema::text())?;
+    let warn = |finding: &String| terminal.eprint(format!("warning: {finding}"));
+    packages.limits.iter().chain(&django::development_settings(&directory)).for_each(warn);
+    let draft = Draft::of_project(&directory, language, name_of(&directory, args)?, args, terminal)?;
+    let file = ManifestFile::create(&draft.render())?;
+    terminal.hint(format!("wrote {MANIFEST}"));
+    if args.check || has_node && !args.no_check && terminal.interactive && terminal.confirm(QUESTION) {
+        return Ok(Some(Trial::new(draft, file, packages.blocker)));
     }
-    Ok(())
-}
-
-fn create(path: &str, text: &str) -> anyhow::Result<()> {
-    fs::File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())).with_context(|| format!("writing {path}"))
+    draft.summary().iter().for_each(|line| terminal.hint(line));
+    terminal.eprint("nothing was checked: the project was neither built nor started; `shoal init --check` does both");
+    terminal.hint("next: shoal dev");
+    Ok(None)
 }
 
 fn language_of(directory: &Path, args: &InitArgs) -> Result<Language, Failure> {
@@ -126,51 +125,4 @@ fn name_of(directory: &Path, args: &InitArgs) -> Result<Name, Failure> {
     let own_name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase().replace(['_', '.', ' '], "-");
     let name = args.name.clone().or_else(|| own_name.parse().ok());
     name.ok_or_else(|| Failure::usage(format!("`{own_name}` is not a valid app name"), "choose a name with --name"))
-}
-
-fn manifest(directory: &Path, language: Language, args: &InitArgs, session: &Session) -> Result<String, Failure> {
-    let name = name_of(directory, args)?;
-    let scope = if args.volume { Scope::All } else { Scope::WithoutFallbacks };
-    stored_files::refuse_temporary_database(directory, language, scope)?;
-    let stored = StoredFiles::find(directory, language, scope);
-    match StoredFiles::find(directory, language, Scope::All) {
-        None if args.volume => {
-            let help = "leave out --volume, and add the Volume to the manifest; `shoal explain volume` shows its fields";
-            return Err(Failure::usage("the sources name neither a SQLite database nor an upload directory", help));
-        }
-        Some(all) if Some(&all) != stored.as_ref() => session.terminal.hint(format!(
-            "{}, but the project can also use a database server or S3; to keep all its files, remove {MANIFEST} and run:   shoal init --volume",
-            all.evidence
-        )),
-        _ => {}
-    }
-    let form = match &stored {
-        Some(stored) if args.stateless => {
-            let help = "leave out --stateless, so that the files get a Volume; or first move them to a database server or S3";
-            return Err(Failure::usage(format!("{}, which several sandboxes cannot share", stored.evidence), help));
-        }
-        Some(stored) => Form::WithVolume(stored.evidence.clone()),
-        None if args.stateless => Form::Stateless("it is declared stateless".to_owned()),
-        None => Form::of_project(directory, language),
-    };
-    let server = match language {
-        Language::Go => go::server(directory, args.entry.clone()),
-        Language::Javascript => javascript::server(directory, args.entry.clone(), &form),
-        Language::Python => python::server(directory, args.entry.clone(), &form),
-        Language::Rust => rust::server(directory, args.entry.clone()),
-    }?;
-    server.hint.iter().for_each(|hint| session.terminal.hint(hint));
-    session.terminal.hint(form.summary(language, server.listen.is_some()));
-    let omitted = dockerfile::environment(directory).omitted.join(", ");
-    if !omitted.is_empty() {
-        session.terminal.hint(format!(
-            "the Dockerfile has secrets, paths or computed values in {omitted}; add what the app needs as `secrets` or `env`"
-        ));
-    }
-    let (storage, hints) = match stored {
-        Some(stored) => stored.storage(&server, directory, &name),
-        None => stored_files::read_only_databases(&server, directory, language),
-    };
-    hints.iter().for_each(|hint| session.terminal.hint(hint));
-    Ok(Manifest { name: &name, language, form: &form, server: &server, storage: &storage }.render())
 }

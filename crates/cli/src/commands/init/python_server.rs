@@ -99,7 +99,7 @@ pub fn mcp_server(text: &str) -> Option<&str> {
     assignments(text).find(|(_, value)| MCP_SERVERS.iter().any(|class| value.starts_with(class))).map(|(name, _)| name)
 }
 
-pub fn has_asgi(entry: &str, sources: &[Source]) -> bool {
+fn has_asgi(entry: &str, sources: &[Source]) -> bool {
     let uses = |modules: &[&str]| {
         let mut lines = sources.iter().flat_map(|source| code_lines(&source.text));
         lines.any(|(line, _)| modules.iter().any(|module| imports(line, module, Language::Python)))

@@ -16,12 +16,6 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// What programs read while they run, unless they embed it.
-const USUAL_FILES: [&str; 6] = ["public", "static", "assets", "templates", "migrations", "config"];
-
-/// These texts show that the compiler embeds a directory.
-const EMBEDDED: [(&str, &str); 3] = [("migrations", "migrate!"), ("migrations", "embed_migrations!"), ("templates", "askama")];
-
 /// A package with one of these dependencies is a server.
 const SERVER_CRATES: [&str; 8] = ["axum", "tonic", "hyper", "warp", "poem", "salvo", "actix-web", "rocket"];
 
@@ -44,14 +38,11 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
     let mentions = |text: &str| project::mentions(&sources, text);
     let protocol = if mentions(".add_service(") { Protocol::Http2 } else { Protocol::Http1 };
     let (listen, hint) = port::listen(protocol, &mut env, port_in(&sources).or_else(|| mentions("\"PORT\"").then_some(USUAL_PORT)));
-    let is_embedded = |name: &str| EMBEDDED.iter().any(|(embedded, sign)| name == *embedded && mentions(sign));
-    let directories = USUAL_FILES.into_iter().filter(|name| directory.join(name).is_dir() && !is_embedded(name));
     Ok(Server {
         command: format!("shoal componentize {}", shell_word(&entry)),
         watch: watched(&root, &workspace, program),
         listen,
         resources: Some(Resources { comment: "All requests of a sandbox share its memory.", limits: "memory: 256Mi".to_owned() }),
-        directories: Some(directories.map(str::to_owned).collect()),
         env,
         hint,
         ..Server::default()

@@ -1,9 +1,6 @@
 //! Recognizes programs that keep a SQLite database or uploads in files, and writes their Volume.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::{collections::BTreeSet, path::Path};
 
 use model::{
     Code,
@@ -14,13 +11,17 @@ use model::{
 use toolchains::Language;
 
 use super::{
-    manifest::{Server, Storage},
+    frameworks,
+    manifest::Storage,
     project::{self, Source, code_lines, names_in, shell_word},
 };
-use crate::failure::Failure;
+use crate::{failure::Failure, needs::PROJECT};
 
 const DJANGO_SQLITE: &str = "django.db.backends.sqlite3";
 const READ_ONLY_SIGNS: [&str; 4] = ["mode=ro", "immutable=1", "readonly:true", "open_readonly"];
+/// Calls that open a database, whatever its path.
+const OPENING_CALLS: [&str; 7] =
+    ["sqlite3.connect(", "sqlite3.Database(", "new Database(", "DatabaseSync(", "sqlite.Open(", "Open(\"sqlite", "Connection::open("];
 const UPLOAD_SIGNS: [&str; 7] = ["UPLOAD_FOLDER", "UPLOAD_DIR", "MEDIA_ROOT", "multer(", "diskStorage(", "uploadDir", "SaveUploadedFile("];
 
 /// Calls that return `/tmp`.
@@ -38,7 +39,7 @@ const OBJECT_STORES: [&str; 4] = ["boto3", "storages.backends", "aws-sdk", "mini
 pub struct StoredFiles {
     /// Why the project seems to need a Volume, as `FILE:LINE FINDING`.
     pub evidence: String,
-    /// The paths that the sources name, as they are written. A directory ends with a slash.
+    /// The absolute paths that the sources name. A directory ends with a slash.
     paths: Vec<String>,
     has_django_database: bool,
 }
@@ -52,8 +53,19 @@ pub enum Scope {
 }
 
 impl StoredFiles {
+    /// For `--volume` in a project whose sources name no file.
+    pub fn declared() -> Self {
+        Self::in_project("it is declared to keep files".to_owned())
+    }
+
+    fn in_project(evidence: String) -> Self {
+        Self { evidence, paths: Vec::new(), has_django_database: false }
+    }
+
     pub fn find(directory: &Path, language: Language, scope: Scope) -> Option<Self> {
-        Self::of_sources(&sources(directory, language), scope)
+        let sources = sources(directory, language);
+        let of_framework = || frameworks::stored_sessions(directory).map(Self::in_project);
+        Self::of_sources(&sources, scope).or_else(|| Self::of_opening_call(&sources, scope)).or_else(of_framework)
     }
 
     fn of_sources(sources: &[Source], scope: Scope) -> Option<Self> {
@@ -72,8 +84,9 @@ impl StoredFiles {
                     continue;
                 }
                 has_django_database |= is_django;
-                let upload = literals().last().filter(|_| is_upload).map(|directory| format!("{}/", directory.trim_end_matches('/')));
-                paths.extend(database.map(str::to_owned).or(upload));
+                let upload = literals().last().filter(|_| is_upload);
+                let named = database.map(|name| whole_path(line, name));
+                paths.extend(named.or(upload.map(|name| format!("{}/", whole_path(line, name).trim_end_matches('/')))));
                 if is_read_only(line) {
                     continue;
                 }
@@ -84,62 +97,69 @@ impl StoredFiles {
         Some(Self { evidence: evidence?, paths, has_django_database })
     }
 
-    /// The Volume, and Django's migration Job. Also returns hints for the user.
-    pub fn storage(&self, server: &Server, directory: &Path, name: &Name) -> (Storage, Vec<String>) {
-        let packaged: Vec<_> = server.directories.iter().flatten().map(String::as_str).collect();
-        let mounts = self.mounts(&packaged);
-        let hints = self.hints(directory, name, &mounts);
+    /// For a database whose path is computed.
+    fn of_opening_call(sources: &[Source], scope: Scope) -> Option<Self> {
+        let lines = || sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
+        let has_known_place = lines().any(|(.., line)| line.contains(":memory:") || is_read_only(line) || paths_in(line).any(is_database));
+        let opens = |line: &str| OPENING_CALLS.iter().any(|call| line.split_once(call).is_some_and(|(_, rest)| !rest.starts_with(')')));
+        let (file, number, _) = lines().find(|(.., line)| opens(line)).filter(|_| !has_known_place && has_sqlite(sources, scope))?;
+        Some(Self::in_project(format!("{}:{number} keeps a SQLite database in a file", file.escape_debug())))
+    }
+
+    /// The Volume, and Django's migration Job.
+    pub fn storage(&self, directory: &Path) -> Storage {
         let migrates = self.has_django_database && directory.join("manage.py").is_file();
-        (Storage { mounts, migration_flags: migrates.then(|| super::python::unlisted_packages(directory)), ..Storage::default() }, hints)
-    }
-
-    /// The keys and values of `volume.paths`. A mount must not contain `packaged`, the names in `/app` that `files` provides.
-    fn mounts(&self, packaged: &[&str]) -> BTreeMap<Name, String> {
-        let mut mounts = BTreeMap::new();
-        if packaged.is_empty() {
-            mounts.insert("project".parse().expect("it is a name"), "/app".to_owned());
-        }
+        let mut storage = Storage { migration_flags: migrates.then(|| super::python::unlisted_packages(directory)), ..Storage::default() };
         for path in &self.paths {
-            let (parent, rest) = match path.strip_prefix("/app/").or(path.strip_prefix('/').is_none().then_some(path.as_str())) {
-                Some(_) if packaged.is_empty() => continue,
-                Some(relative) => ("/app", relative.trim_start_matches("./")),
-                None => ("", &path[1..]),
-            };
-            let top = rest.split_once('/').map(|(top, _)| top).filter(|top| parent.is_empty() || !packaged.contains(top));
-            let key = top.and_then(|top| top.to_lowercase().replace('_', "-").parse().ok());
-            mounts.extend(key.zip(top.map(|top| format!("{parent}/{top}"))));
+            storage.add(path);
         }
-        mounts
+        if storage.mounts.is_empty() {
+            storage.add(PROJECT);
+        }
+        storage
     }
+}
 
-    /// What the user must do about databases that exist, and about files that no mount covers.
-    fn hints(&self, directory: &Path, name: &Name, mounts: &BTreeMap<Name, String>) -> Vec<String> {
-        let in_volume = |path: &str| {
-            let absolute = if path.starts_with('/') { path.to_owned() } else { format!("/app/{}", path.trim_start_matches("./")) };
-            mounts.iter().find_map(|(key, mount)| Some(format!("{name}:/{key}/{}", absolute.strip_prefix(&format!("{mount}/"))?)))
+/// The commands that bring the databases and uploads of the project into the Volume of the app `name`.
+pub fn import_hints(directory: &Path, name: &Name, storage: &Storage) -> BTreeSet<String> {
+    let import = |existing: String| {
+        let (key, _) = storage.mounts.iter().find(|(_, mount)| *mount == PROJECT)?;
+        let source = if existing.ends_with('/') { format!("{existing}.") } else { existing.clone() };
+        let command = format!("shoal volume cp {} {} --replace", shell_word(&source), shell_word(&format!("{name}:/{key}/{existing}")));
+        Some(format!("the Volume starts without {}; to import it after the first apply:   {command}", existing.escape_debug()))
+    };
+    let data = storage.written.iter().filter(|path| is_database(path) || path.ends_with('/')).filter_map(|path| path.strip_prefix("/app/"));
+    data.flat_map(|path| existing_data(directory, path)).filter_map(import).collect()
+}
+
+/// The absolute path that `line` builds, whose last literal is `last`. A computed start, such as `__dirname`, stands for the project.
+fn whole_path(line: &str, last: &str) -> String {
+    // Code and literals alternate.
+    let parts: Vec<&str> = line.split(['"', '\'', '`']).collect();
+    let mut index = (1..parts.len()).step_by(2).rfind(|index| path_of_literal(parts[*index]) == last).unwrap_or(1);
+    let is_join = ["join(", "Join(", "resolve("].iter().any(|call| line.contains(call));
+    let mut path = last.to_owned();
+    while index > 2 {
+        let separator = match parts[index - 1].trim() {
+            "+" => "",
+            "/" | ").join(" => "/",
+            "," if is_join => "/",
+            _ => break,
         };
-        let import = |existing: String| {
-            let source = if existing.ends_with('/') { format!("{existing}.") } else { existing.clone() };
-            let command = format!("shoal volume cp {} {} --replace", shell_word(&source), shell_word(&in_volume(&existing)?));
-            Some(format!("the Volume starts without {}; to import it after the first apply:   {command}", existing.escape_debug()))
-        };
-        let mut hints = Vec::new();
-        for path in &self.paths {
-            if in_volume(path).is_none() {
-                let shown = path.escape_debug();
-                hints
-                    .push(format!("the program cannot write `{shown}`; move it to a directory of its own, and add that to `volume.paths`"));
-            }
-            hints.extend(existing_data(directory, path).into_iter().filter_map(import));
-        }
-        hints.dedup();
-        hints
+        index -= 2;
+        path = format!("{}{separator}{path}", path_of_literal(parts[index]));
     }
+    let before = parts[index - 1].trim_end();
+    let is_computed = path.contains('}') || before.ends_with('+') || is_join && before.ends_with(',');
+    let path = path.rsplit('}').next().unwrap_or_default();
+    let names = path.split('/').filter(|name| !["", ".", ".."].contains(name));
+    let start = if path.starts_with('/') && !is_computed { "" } else { PROJECT };
+    names.fold(start.to_owned(), |whole, name| format!("{whole}/{name}"))
 }
 
 /// The databases that a program without a Volume only reads. They belong in `files`, because no build contains a database.
 /// Also returns hints for the user.
-pub fn read_only_databases(server: &Server, directory: &Path, language: Language) -> (Storage, Vec<String>) {
+pub fn read_only_databases(directory: &Path, language: Language) -> (Storage, Vec<String>) {
     let sources = sources(directory, language);
     let lines = sources.iter().flat_map(|source| code_lines(&source.text)).filter(|(line, _)| is_read_only(line));
     let named: BTreeSet<&str> = lines.flat_map(|(line, _)| paths_in(line)).filter(|path| is_database(path)).collect();
@@ -149,8 +169,7 @@ pub fn read_only_databases(server: &Server, directory: &Path, language: Language
         if found.is_empty() {
             hints.push(format!("the program reads the database `{}`; add it to `files`", path.escape_debug()));
         }
-        let is_packaged = |top: &str| server.directories.iter().flatten().any(|name| name == top);
-        entries.extend(found.into_iter().filter(|file| file.split_once('/').is_none_or(|(top, _)| !is_packaged(top))));
+        entries.extend(found);
     }
     (Storage { databases: Vec::from_iter(entries), ..Storage::default() }, hints)
 }
@@ -234,7 +253,7 @@ fn path_of_literal(literal: &str) -> &str {
 fn is_database(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or_default();
     let stem = DATABASE_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix));
-    stem.is_some_and(|stem| !stem.is_empty() && !stem.starts_with("django") && !path.contains([' ', '{']))
+    stem.is_some_and(|stem| !stem.is_empty() && !stem.starts_with("django") && !path.contains(' '))
 }
 
 #[cfg(test)]
@@ -242,7 +261,11 @@ mod tests {
     use std::fs;
 
     use super::{
-        super::{Form, manifest::load, python},
+        super::{
+            form::Form,
+            manifest::{Server, load},
+            python,
+        },
         *,
     };
 
@@ -255,7 +278,8 @@ mod tests {
         }
         let stored = StoredFiles::find(project.path(), Language::Python, Scope::WithoutFallbacks).unwrap();
         let server = python::server(project.path(), None, &Form::OneProcess).ok().unwrap();
-        let (storage, hints) = stored.storage(&server, project.path(), &name);
+        let storage = stored.storage(project.path());
+        let hints = Vec::from_iter(import_hints(project.path(), &name, &storage));
         let components = load(project.path(), Language::Python, &server, &storage);
         assert_eq!(components.iter().filter(|component| component.volume.is_some()).count(), 2);
         assert!(
@@ -273,8 +297,8 @@ mod tests {
             fs::write(project.path().join(file), text).unwrap();
         }
         let commands = |scope| {
-            let (_, hints) =
-                StoredFiles::find(project.path(), Language::Python, scope).unwrap().storage(&Server::default(), project.path(), &name);
+            let storage = StoredFiles::find(project.path(), Language::Python, scope).unwrap().storage(project.path());
+            let hints = import_hints(project.path(), &name, &storage);
             hints.iter().filter_map(|hint| Some(hint.split_once("shoal volume cp ")?.1)).collect::<Vec<_>>().join(", ")
         };
         assert_eq!(commands(Scope::WithoutFallbacks), "media/. shop:/project/media/ --replace");
@@ -284,7 +308,7 @@ mod tests {
     #[test]
     fn a_url_of_sqlx_has_a_relative_or_an_absolute_path() {
         for (url, expected) in
-            [("sqlite:a.db", "a.db"), ("sqlite://data/a.db?mode=rwc", "data/a.db"), ("sqlite:///data/a.db", "/data/a.db")]
+            [("sqlite:a.db", "/app/a.db"), ("sqlite://data/a.db?mode=rwc", "/app/data/a.db"), ("sqlite:///data/a.db", "/data/a.db")]
         {
             let project = tempfile::tempdir().unwrap();
             fs::write(project.path().join("main.rs"), format!("Pool::connect(\"{url}\")")).unwrap();
@@ -298,7 +322,7 @@ mod tests {
         fs::write(project.path().join("app.py"), "connect('file:places.db?mode=ro')\nconnect('file:gone.db?immutable=1')").unwrap();
         fs::write(project.path().join("places.db"), "").unwrap();
         let server = Server { command: "true".to_owned(), watch: ["app.py"].into(), ..Server::default() };
-        let (storage, hints) = read_only_databases(&server, project.path(), Language::Python);
+        let (storage, hints) = read_only_databases(project.path(), Language::Python);
         assert_eq!(storage.databases, ["places.db"]);
         assert_eq!(hints, ["the program reads the database `gone.db`; add it to `files`"]);
         assert_eq!(load(project.path(), Language::Python, &server, &storage)[0].files.len(), 1);
@@ -338,32 +362,38 @@ mod tests {
     }
 
     #[test]
-    fn databases_and_uploads_get_mounts_that_leave_packaged_files_alone() {
-        for (text, packaged, expected) in [
-            ("'ENGINE': 'django.db.backends.sqlite3',\n'NAME': BASE_DIR / 'db.sqlite3',", &[][..], Some("project=/app")),
-            ("DATABASE=os.path.join(app.instance_path, 'flaskr.sqlite')", &[], Some("project=/app")),
-            ("create_engine('sqlite:////var_data/app.db')", &[], Some("project=/app var-data=/var_data")),
-            (
-                "require('better-sqlite3')('./data/app.db')\nmulter({dest: 'uploads'})",
-                &["public"],
-                Some("data=/app/data uploads=/app/uploads"),
-            ),
-            ("sql.Open(\"sqlite\", \"file:app.db?_pragma=busy_timeout(5)\")", &["templates"], Some("")),
-            ("multer({dest: 'public/uploads/'})", &["public"], Some("")),
-            ("sqlite3.connect('/tmp/cache.db')", &[], None),
-            ("sqlite3.connect('file:places.db?mode=ro', uri=True)", &[], None),
-            ("require('better-sqlite3')('places.db', { readonly: true })", &[], None),
-            ("sqlite3.connect('file:a.db?mode=ro', uri=True)\nsqlite3.connect('a.db')", &[], Some("project=/app")),
-            ("sqlite3.connect(':memory:')", &[], None),
-            ("# sqlite3.connect('old.db')", &[], None),
-            ("# Use PostgreSQL one day.\nsqlite3.connect('app.db')", &[], Some("project=/app")),
-            ("dj_database_url.config(default='sqlite:///dev.db')", &[], None),
-            ("import boto3\nMEDIA_ROOT = 'media'", &[], None),
-            ("const upload = multer();", &[], None),
+    fn databases_and_uploads_get_the_mounts_for_their_paths() {
+        for (text, expected) in [
+            ("'ENGINE': 'django.db.backends.sqlite3',\n'NAME': BASE_DIR / 'db.sqlite3',", Some("project=/app /app/db.sqlite3")),
+            ("DATABASE=os.path.join(app.instance_path, 'flaskr.sqlite')", Some("project=/app /app/flaskr.sqlite")),
+            ("create_engine('sqlite:////var_data/app.db')", Some("var-data=/var_data /var_data/app.db")),
+            ("sqlite3.connect('/srv/shop/db/app.db3')", Some("srv-shop-db=/srv/shop/db /srv/shop/db/app.db3")),
+            ("require('better-sqlite3')('./data/a.db')\nmulter({dest: 'uploads'})", Some("project=/app /app/data/a.db /app/uploads/")),
+            ("require('better-sqlite3')(__dirname + '/data/a.db')", Some("project=/app /app/data/a.db")),
+            ("require('better-sqlite3')(path.join(__dirname, 'data', 'a.db'))", Some("project=/app /app/data/a.db")),
+            ("require('better-sqlite3')(path.join('/data', 'a.db'))", Some("data=/data /data/a.db")),
+            ("require('better-sqlite3')(`${__dirname}/a.db`)", Some("project=/app /app/a.db")),
+            ("sqlite3.connect(f\"{os.getcwd()}/a.db\")", Some("project=/app /app/a.db")),
+            ("sqlite3.connect(settings.database)", Some("project=/app /app")),
+            ("sql.Open(\"sqlite\", \"file:a.db?_pragma=busy_timeout(5)\")", Some("project=/app /app/a.db")),
+            ("sqlite3.connect('/tmp/cache.db')", None),
+            ("sqlite3.connect('file:places.db?mode=ro', uri=True)", None),
+            ("require('better-sqlite3')('places.db', { readonly: true })", None),
+            ("sqlite3.connect('file:a.db?mode=ro', uri=True)\nsqlite3.connect('a.db')", Some("project=/app /app/a.db /app/a.db")),
+            ("PLACE = ':memory:'\nsqlite3.connect(PLACE)", None),
+            ("# sqlite3.connect('old.db')", None),
+            ("# Use PostgreSQL one day.\nsqlite3.connect('a.db')", Some("project=/app /app/a.db")),
+            ("dj_database_url.config(default='sqlite:///dev.db')", None),
+            ("import boto3\nMEDIA_ROOT = 'media'", None),
+            ("const upload = multer();", None),
         ] {
-            let found = StoredFiles::of_sources(&[Source { path: "app".to_owned(), text: text.to_owned() }], Scope::WithoutFallbacks);
-            let mounts = found.map(|found| found.mounts(packaged).iter().map(|(key, path)| format!("{key}={path}")).collect::<Vec<_>>());
-            assert_eq!(mounts.map(|mounts| mounts.join(" ")).as_deref(), expected, "{text}");
+            let project = tempfile::tempdir().unwrap();
+            fs::write(project.path().join("app.py"), text).unwrap();
+            let found = StoredFiles::find(project.path(), Language::Python, Scope::WithoutFallbacks).map(|found| {
+                let Storage { mounts, written, .. } = found.storage(project.path());
+                mounts.iter().map(|(key, path)| format!("{key}={path}")).chain(written).collect::<Vec<_>>().join(" ")
+            });
+            assert_eq!(found.as_deref(), expected, "{text}");
         }
     }
 }

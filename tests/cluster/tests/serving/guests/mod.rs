@@ -5,6 +5,7 @@ mod disconnects;
 pub(crate) mod engines;
 pub(crate) mod go;
 mod grpc;
+mod init_trial;
 pub(crate) mod javascript;
 pub(crate) mod languages;
 pub(crate) mod lifecycle;

@@ -1,0 +1,183 @@
+//! One attempt of a trial: deploys the manifest, requests `/`, and reads the log.
+
+use std::{collections::BTreeSet, path::Path, time::Duration};
+
+use api::v1::{ApplyAnswer, ObjectAnswer};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::{Request, StatusCode, header};
+use model::{
+    Code,
+    id::{AppId, RevisionNumber},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    commands::{apply, http, job, steer},
+    failure::{Exit, Failure, FailureMessage},
+    input::{desired_objects::DesiredObjects, documents::Documents},
+    needs::{self, Need, NeedReader},
+    output::urls::Url,
+    rollout_report::{self, LOG_DELAY},
+    rollout_watch::{self, Deadline, ExpectedRollout, Goal},
+    session::Session,
+    terminal::Terminal,
+    verdict::Verdict,
+};
+
+/// Includes the compilation of a large program on a slow machine.
+const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// How often a start that goes on is checked for a refused connection, which a program may retry for ever.
+const LOG_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The first page often leads to a login page.
+const REDIRECTS_MAX: usize = 3;
+
+/// An event stream never ends, and only the start of a page is needed.
+const BODY_TIMEOUT: Duration = Duration::from_secs(5);
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+pub struct Attempt<'a> {
+    pub node: &'a Session,
+    /// Such a server has no page, and its start check is a call already.
+    pub is_grpc: bool,
+}
+
+#[derive(Default)]
+pub struct Observation {
+    /// The program has started, and has answered without a server error.
+    pub has_answered: bool,
+    /// What has happened, as a clause.
+    pub result: String,
+    pub needs: BTreeSet<Need>,
+    /// The port of the program, if it differs from `listen.port`.
+    pub port: Option<u16>,
+    /// The project exceeds the limits of `files`.
+    pub is_too_large: bool,
+    /// Whose log shows the cause of a failure.
+    failed: Option<(AppId, RevisionNumber)>,
+    /// For the user: what the project leaves out, or why the node has refused it.
+    notes: Vec<String>,
+}
+
+impl Observation {
+    pub fn failed(result: String) -> Self {
+        Self { result, ..Self::default() }
+    }
+
+    pub async fn print_details(&self, node: &Session, terminal: &Terminal) {
+        self.notes.iter().for_each(|note| terminal.eprint(note));
+        if let Some((app, revision)) = &self.failed {
+            rollout_report::print_last_log_lines(app, *revision, node).await;
+        }
+    }
+}
+
+impl Attempt<'_> {
+    pub async fn run(&self, documents: Documents) -> Result<Observation, Failure> {
+        let (answer, notes) = match self.deploy(documents).await {
+            Ok(deployed) => deployed,
+            Err(failure) => return refused(failure, self.node),
+        };
+        let mut objects: Vec<_> = answer.objects.iter().collect();
+        // The app waits for its migration.
+        objects.sort_by_key(|object| !object.is_job);
+        let (mut reader, mut seen) = (NeedReader::default(), Observation { notes, ..Observation::default() });
+        for object in objects {
+            let ended = if object.is_job { self.run_job(object, &answer).await? } else { self.serve(object, &answer).await? };
+            sleep(LOG_DELAY).await;
+            let log = rollout_report::recent_log(&object.app, object.revision, self.node).await;
+            reader.read(&log);
+            reader.found.extend(needs::missing_files(&log, Path::new(".")));
+            seen.has_answered = ended.is_ok();
+            seen.result = ended.unwrap_or_else(|failure| failure);
+            if !seen.has_answered {
+                seen.port = other_port(&seen.result);
+                seen.failed = Some((object.app.clone(), object.revision));
+                break;
+            }
+        }
+        Ok(Observation { needs: reader.found, ..seen })
+    }
+
+    async fn deploy(&self, documents: Documents) -> Result<(ApplyAnswer, Vec<String>), Failure> {
+        let desired = DesiredObjects { accept_permissions: true, ..DesiredObjects::resolve(documents, self.node).await? };
+        let mut answer = apply::write(&desired, self.node).await?;
+        steer::skip_gates(&mut answer, self.node).await?;
+        job::applied::start_runs(&answer, self.node).await?;
+        Ok((answer, desired.documents.notes.iter().map(|note| format!("note: {note}")).collect()))
+    }
+
+    async fn run_job(&self, object: &ObjectAnswer, answer: &ApplyAnswer) -> Result<Result<String, String>, Failure> {
+        let exit = job::applied::wait(object, answer, Some(START_TIMEOUT), self.node).await?;
+        Ok(if exit == Exit::Done { Ok(String::new()) } else { Err(format!("the Job {} fails", object.app)) })
+    }
+
+    /// The inner result describes the answer of the program, or its failure.
+    async fn serve(&self, object: &ObjectAnswer, answer: &ApplyAnswer) -> Result<Result<String, String>, Failure> {
+        let expected = ExpectedRollout::new(object.app.clone(), object.revision, answer.index, Goal::Switch);
+        let end = Instant::now() + START_TIMEOUT;
+        let app = loop {
+            let ended = rollout_watch::until_verdict(self.node, &expected, &Deadline::after(Some(LOG_INTERVAL))).await?;
+            match ended.verdict {
+                Verdict::Done { .. } => break ended.app,
+                Verdict::TimedOut { .. } if Instant::now() < end && !self.is_refused_a_connection(object).await => {}
+                Verdict::TimedOut { missing: reason } | Verdict::Failed { reason, .. } => {
+                    return Ok(Err(format!("it does not start: {reason}")));
+                }
+                other => return Ok(Err(other.sentence(&object.app, object.revision, ended.took))),
+            }
+        };
+        match app.and_then(|app| Url::parse(app.status.urls.first()?)).filter(|_| !self.is_grpc) {
+            Some(url) => first_page(&url).await,
+            None => Ok(Ok("it starts, and answers a call".to_owned())),
+        }
+    }
+
+    async fn is_refused_a_connection(&self, object: &ObjectAnswer) -> bool {
+        let log = rollout_report::recent_log(&object.app, object.revision, self.node).await;
+        NeedReader::default().read(&log).iter().any(|need| matches!(need, Need::Connection(_)))
+    }
+}
+
+/// A problem with a code is one of the project. Any other failure says nothing about it.
+fn refused(failure: Failure, node: &Session) -> Result<Observation, Failure> {
+    let (FailureMessage::Problems(problems, _), Exit::Error) = (&failure.message, failure.exit) else { return Err(failure) };
+    Ok(Observation {
+        is_too_large: problems.iter().all(|problem| problem.code == Code::E0212),
+        notes: vec![failure.render(node.terminal.err_color)],
+        ..Observation::failed("it cannot be deployed, for the reason above".to_owned())
+    })
+}
+
+/// Follows redirects only within the app.
+async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
+    let (mut path, mut redirects) = ("/".to_owned(), 0);
+    loop {
+        let request = Request::get(&path).header(header::HOST, url.authority()).header(header::ACCEPT, "text/html, */*");
+        let request = request.header(header::USER_AGENT, "shoal-init").body(Full::default()).map_err(anyhow::Error::from)?;
+        let (head, body) = http::send(request, "127.0.0.1", url.port).await?.into_parts();
+        let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok()).filter(|_| head.status.is_redirection());
+        let location = location.map(|target| target.trim_start_matches(&format!("http://{}", url.authority())));
+        let is_own = |target: &&str| target.starts_with('/') && !target.starts_with("//") && target.parse::<hyper::Uri>().is_ok();
+        if let Some(target) = location.filter(is_own).filter(|_| redirects < REDIRECTS_MAX) {
+            (path, redirects) = (target.to_owned(), redirects + 1);
+            continue;
+        }
+        let answered = format!("GET {path} answers {}", head.status);
+        let body = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
+        let is_broken = body.is_ok_and(|body| body.is_err_and(|error| error.is::<hyper::Error>()));
+        return Ok(match head.status {
+            // A server that only takes other methods may answer so.
+            status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => Err(answered),
+            _ if is_broken => Err(format!("{answered}, and breaks off")),
+            _ => Ok(answered),
+        });
+    }
+}
+
+/// The port in the message of E0319.
+fn other_port(reason: &str) -> Option<u16> {
+    let (before, _) = reason.split_once(", and `listen.port` is")?;
+    before.split_once("listens on port ")?.1.split(' ').next()?.parse().ok()
+}
