@@ -51,6 +51,7 @@ mod state;
 pub mod table;
 mod target;
 mod telemetry;
+mod tunnel_request;
 mod unattended;
 mod websocket;
 pub mod why;
@@ -80,7 +81,7 @@ pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use policy::{Policy, auth::Credentials, header_names::keep_for_target, issuer_keys::IssuerKeys};
-pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelInput, TunnelRequest, TunnelTarget};
+pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelInput, TunnelTarget};
 pub use route_limits::take_timeout;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};
 pub use target::{EndpointLocation, Target};
@@ -91,6 +92,7 @@ pub use telemetry::{
     request_id::RequestId,
     trace::{RequestTrace, Sampling, TraceContext},
 };
+pub use tunnel_request::TunnelRequest;
 pub use unattended::Attendance;
 pub use websocket::{
     channels::{Broadcast, encode_broadcasts, is_channel},

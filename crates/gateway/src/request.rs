@@ -204,13 +204,7 @@ pub(crate) enum SocketPhase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SocketDraw(pub(crate) u8);
 
-/// Marks a request as the WebSocket handshake for an upstream or a program with `listen`. An extension of the request. The backend service
-/// adds `Upgrade` and `Connection`. For an upstream, it returns a 101 with the extensions `hyper::upgrade::OnUpgrade` and [`TunnelTarget`],
-/// and all other extensions of that response are kept until the tunnel ends. For a program, it returns a 101 with a [`TunnelInput`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TunnelRequest;
-
-/// The target that has accepted a [`TunnelRequest`], as in [`crate::RouteRule::targets`]. An extension of the response.
+/// The target that has accepted a [`crate::TunnelRequest`], as in [`crate::RouteRule::targets`]. An extension of the response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TunnelTarget(pub String);
 

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, header};
 use crate::{
     limits::{STREAM_PATHS_MAX, STREAM_SHARE_PERCENT},
     release::stall::PathKeys,
-    request::TunnelRequest,
+    tunnel_request::TunnelRequest,
 };
 
 const EVENT_STREAM: &[u8] = b"text/event-stream";

@@ -11,9 +11,10 @@ use tower::BoxError;
 
 use crate::{
     error::CallError,
-    request::{TunnelRequest, TunnelTarget},
+    request::TunnelTarget,
     response_body::GuestBody,
     state::GatewayState,
+    tunnel_request::TunnelRequest,
     websocket::{
         relay::{self, TargetSocket},
         tunnel_counts::TunnelSlot,

@@ -29,9 +29,10 @@ use crate::{
     },
     privacy,
     refusal::{BadRequest, Refusal, Unauthorized},
-    request::{Destination, Link, RoutedRequest, TunnelRequest},
+    request::{Destination, Link, RoutedRequest},
     route,
     table::{Route, RoutingTable},
+    tunnel_request::TunnelRequest,
 };
 
 #[derive(Debug, Clone)]

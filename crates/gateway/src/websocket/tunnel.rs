@@ -38,10 +38,11 @@ use crate::{
     random,
     refusal::{Refusal, SocketRefusal},
     release::{counts::Counter, stall::PathKeys},
-    request::{HostAndPath, RoutedRequest, TunnelRequest},
+    request::{HostAndPath, RoutedRequest},
     response_body::GuestBody,
     route,
     table::Route,
+    tunnel_request::TunnelRequest,
 };
 
 #[derive(Debug, Clone)]
