@@ -223,10 +223,11 @@ async fn websockets_pass_the_guards_on_every_node_and_a_release_closes_them_with
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn idle_websockets_are_load_for_the_autoscaler() {
+async fn a_burst_of_websockets_waits_for_the_autoscaler() {
     let node = Node::start().await;
-    node.apply_with_permissions(&simple("scale: {min: 1, max: 2, target: {concurrency: 2}}")).expect(0);
-    let opened = futures_util::future::join_all([(); 6].map(|()| handshake(&node, "/", "A: b"))).await;
+    let limits = "resources: {maxInFlight: 10, queue: {wait: 25s}}, scale: {min: 1, max: 2}";
+    node.apply_with_permissions(&simple(limits)).expect(0);
+    let opened = futures_util::future::join_all([(); 18].map(|()| handshake(&node, "/", "A: b"))).await;
     assert!(opened.iter().all(|(head, _)| head.starts_with("HTTP/1.1 101")));
-    node.until_says("get instances", "web/web.2").await;
+    assert_eq!(send(&node, "GET", "/", "").await.status, 200);
 }
