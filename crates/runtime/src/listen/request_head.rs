@@ -39,6 +39,9 @@ pub(crate) fn prepare<B: Body>(request: &mut Request<B>, protocol: Protocol, is_
     }
     if is_websocket {
         headers.extend([(CONNECTION, HeaderValue::from_static("Upgrade")), (UPGRADE, HeaderValue::from_static("websocket"))]);
+    } else if !is_empty && protocol == Protocol::Http1 {
+        // A simple server reads a body that its handler has ignored as the next request, which no policy has seen.
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     (*request.uri_mut(), *request.version_mut()) = match protocol {
         Protocol::Http1 => {
@@ -59,9 +62,18 @@ pub(crate) fn prepare<B: Body>(request: &mut Request<B>, protocol: Protocol, is_
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use http_body_util::Empty;
+    use http_body_util::{Empty, Full};
 
     use super::*;
+
+    #[test]
+    fn nothing_follows_a_body_on_its_connection() {
+        for (body, protocol, closes) in [("a", Protocol::Http1, true), ("", Protocol::Http1, false), ("a", Protocol::Http2, false)] {
+            let mut request = Request::post("http://shop.test/").body(Full::new(Bytes::from(body))).unwrap();
+            prepare(&mut request, protocol, false).unwrap();
+            assert_eq!(request.headers().get(CONNECTION).is_some_and(|value| value == "close"), closes, "{body} {protocol:?}");
+        }
+    }
 
     #[test]
     fn the_host_goes_where_the_protocol_has_it() {
