@@ -100,7 +100,9 @@ impl StoredFiles {
     /// For a database whose path is computed.
     fn of_opening_call(sources: &[Source], scope: Scope) -> Option<Self> {
         let lines = || sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
-        let has_known_place = lines().any(|(.., line)| line.contains(":memory:") || is_read_only(line) || paths_in(line).any(is_database));
+        let is_disposable =
+            |line: &str| [":memory:", "TemporaryDirectory(", "TemporaryFile(", "mkdtemp"].iter().any(|sign| line.contains(sign));
+        let has_known_place = lines().any(|(.., line)| is_disposable(line) || is_read_only(line) || paths_in(line).any(is_database));
         let opens = |line: &str| OPENING_CALLS.iter().any(|call| line.split_once(call).is_some_and(|(_, rest)| !rest.starts_with(')')));
         let (file, number, _) = lines().find(|(.., line)| opens(line)).filter(|_| !has_known_place && has_sqlite(sources, scope))?;
         Some(Self::in_project(format!("{}:{number} keeps a SQLite database in a file", file.escape_debug())))
