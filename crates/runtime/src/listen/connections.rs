@@ -8,7 +8,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll},
 };
@@ -20,8 +20,9 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use hyper::{
-    body::Incoming,
+    body::{Bytes, Incoming},
     client::conn::{http1, http2},
 };
 use hyper_util::rt::TokioIo;
@@ -30,7 +31,7 @@ use tokio::time::Instant;
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
-    limits::{CONNECTION_REUSE_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
+    limits::{CONNECTION_REUSE_MAX, SHARED_UPLOAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
     pipe::{HostEnd, Pipe},
     port::Port,
     uploads::Uploads,
@@ -79,6 +80,8 @@ struct Connection {
     to_guest: Pipe,
     /// Each [`Stream`] has a reference.
     is_spoiled: Arc<AtomicBool>,
+    /// Of all requests of HTTP/2.
+    uploaded_bytes: Arc<AtomicUsize>,
     last_use: Instant,
 }
 
@@ -110,7 +113,8 @@ impl Connections {
             (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
             (Sender::Http2(sender, task), Protocol::Http2) => {
                 let streams_max = task.upgrade().map_or(0, |task| task.lock().current_max_send_streams());
-                !sender.is_closed() && connection.requests() < streams_max.min(STREAMS_OF_CONNECTION_MAX)
+                let has_window = connection.uploaded_bytes.load(Relaxed) <= SHARED_UPLOAD_BYTES_MAX;
+                !sender.is_closed() && has_window && connection.requests() < streams_max.min(STREAMS_OF_CONNECTION_MAX)
             }
             _ => false,
         };
@@ -144,7 +148,7 @@ impl Connections {
         connection.last_use = now;
         let response = match &mut connection.sender {
             Sender::Http1(sender) => Either::Left(sender.send_request(request)),
-            Sender::Http2(sender, _) => Either::Right(sender.send_request(request)),
+            Sender::Http2(sender, _) => Either::Right(sender.send_request(request.map(|body| counted(body, &connection.uploaded_bytes)))),
         };
         let receipt = Receipt { to_guest: connection.to_guest.clone(), read_bytes: connection.to_guest.read_bytes() };
         (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled) }, receipt)
@@ -178,7 +182,7 @@ impl Connections {
                 sender
             }
         };
-        self.open.push(Connection { sender, peer, to_guest, is_spoiled, last_use: now });
+        self.open.push(Connection { sender, peer, to_guest, is_spoiled, uploaded_bytes: Arc::default(), last_use: now });
         self.open.len() - 1
     }
 
@@ -230,6 +234,11 @@ impl Connections {
         })
         .await;
     }
+}
+
+fn counted(body: WasiBody, bytes: &Arc<AtomicUsize>) -> WasiBody {
+    let bytes = Arc::clone(bytes);
+    body.inspect_frame(move |frame| _ = bytes.fetch_add(frame.data_ref().map_or(0, Bytes::len), Relaxed)).boxed_unsync()
 }
 
 impl Connection {

@@ -20,6 +20,10 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an upload waits for a guest that has completed its response. Some servers answer first and read afterwards.
 pub(crate) const ANSWERED_UPLOAD_STALL_MAX: Duration = Duration::from_secs(5);
 
+/// An HTTP/2 connection gets no new request once it has uploaded this much. What a handler has not read yet fills the window of the whole
+/// connection, which is 1 MiB in Go and in hyper, and would stall the requests of other clients.
+pub(crate) const SHARED_UPLOAD_BYTES_MAX: usize = 512 << 10;
+
 /// Requests on one HTTP/2 connection. RFC 9113 recommends that servers accept at least this many.
 pub(crate) const STREAMS_OF_CONNECTION_MAX: usize = 100;
 

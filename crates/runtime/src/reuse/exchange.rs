@@ -103,7 +103,8 @@ impl Exchange {
                     place.report(SandboxError::BadResponse { reason: fault.to_owned() });
                 }
                 Ok(response) => {
-                    if is_head || framing::may_precede_stray_body(&response) {
+                    // After an unhandled exception, uvicorn closes the connection without announcing it.
+                    if is_head || response.status().is_server_error() || framing::may_precede_stray_body(&response) {
                         place.spoil_connection();
                     }
                     let _ = answer.send(Ok(response.map(|body| place.hold_during(body))));

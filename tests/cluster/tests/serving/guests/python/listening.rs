@@ -116,8 +116,11 @@ async fn an_application_stays_preloaded(node: &Node, project: &Path) {
 }
 
 async fn check_no_debug_page(node: &Node, app: &str) {
-    let failure = raw::get(&node.http, &format!("{app}.localhost"), "/failure").await.unwrap();
-    assert!(failure.status == 500 && !failure.body.contains("a private detail"), "{}", failure.body);
+    // uvicorn closes the connection after each failure, which must not fail the next request.
+    for _ in 0..5 {
+        let failure = raw::get(&node.http, &format!("{app}.localhost"), "/failure").await.unwrap();
+        assert_eq!((failure.status, failure.body.as_str()), (500, "Internal Server Error"));
+    }
 }
 
 /// The server has answered without reading the body, whose rest never comes.
