@@ -157,9 +157,10 @@ impl ComponentState {
         )
     }
 
-    /// The same at the endpoint that `pick` chooses.
+    /// The same at the endpoint that `pick` chooses. The queue would forget that choice, so a short request passes waiting streams here.
     pub(crate) fn try_admit_at(self: &Arc<Self>, kind: RequestKind, pick: impl FnOnce() -> Option<Arc<EndpointState>>) -> Option<Permit> {
-        if self.waiting() > 0 { None } else { self.permit_at(kind, pick()) }
+        let passes = || kind == RequestKind::Short && self.lock().waiters.iter().all(|waiter| waiter.kind != RequestKind::Short);
+        if self.waiting() == 0 || passes() { self.permit_at(kind, pick()) } else { None }
     }
 
     /// The permit for an endpoint that was picked without the queue.

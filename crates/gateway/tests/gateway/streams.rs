@@ -1,15 +1,16 @@
 //! Long connections leave room for short requests. In virtual time.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::{BoxFuture, FutureExt as _, join_all};
-use gateway::Endpoint;
+use gateway::{Credentials, Endpoint};
 use http::Response;
 use hyper::{body::Incoming, client::conn::http2::SendRequest};
 
 use crate::{
     forwarding::connect,
     memory::{MemoryBench, after, patient},
+    policies::policy,
     protocols::{Body, empty, h2_over, request},
     queue_wait::{WAIT, announce, table, without_instance},
     retries::FakeNode,
@@ -52,6 +53,24 @@ async fn a_stream_beyond_the_share_waits_for_a_new_instance_and_delays_no_short_
         bench.handle.publish(table((1..=2).map(|ordinal| Endpoint { ordinal, capacity: 10 }).collect()));
         assert_eq!(after(Duration::ZERO, waiting).await.status(), 200);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_stream_leaves_short_requests_their_instance() {
+    let endpoints: Vec<_> = (1..=2).map(|ordinal| Endpoint { ordinal, capacity: 10 }).collect();
+    let hashed = policy(serde_json::json!({"hashBy": "cookie:cart"}), Credentials::Missing);
+    let bench =
+        MemoryBench::with(BenchOptions { table: support::table(&endpoints, |rule| rule.policy = hashed.clone()), ..patient(|_| {}) });
+    let mut client = h2_over(bench.connect().stream).await;
+    let _open = join_all((0..18).map(|_| send(&mut client, "GET", "/script", &[("accept", "text/event-stream")]))).await;
+    let _waiting = send(&mut client, "GET", "/script", &[("accept", "text/event-stream")]);
+    until_waiting(&bench, 1).await;
+    let (mut connection, mut instances) = (bench.connect(), BTreeSet::new());
+    for _ in 0..20 {
+        connection.send("GET /who HTTP/1.1\r\nHost: hello.localhost\r\nCookie: cart=1\r\n\r\n").await;
+        instances.insert(connection.reply().await.body);
+    }
+    assert_eq!(instances.len(), 1, "{instances:?}");
 }
 
 #[tokio::test(start_paused = true)]
