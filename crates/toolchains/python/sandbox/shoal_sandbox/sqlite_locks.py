@@ -4,6 +4,7 @@ SQLite's own busy handler cannot wait: it is called in the middle of a statement
 """
 
 import contextlib
+import re
 import sys
 import time
 import weakref
@@ -18,6 +19,8 @@ compiled: Any = None
 
 # A cursor that is exhausted or collected releases its lock without a statement.
 RETRY_SECONDS = 0.1
+
+RETURNING = re.compile(r"\s*(insert|replace|update|delete)\b.*\breturning\b", re.IGNORECASE | re.DOTALL)
 
 # The last owner that has used each connection.
 users = weakref.WeakKeyDictionary[Any, Owner | None]()
@@ -70,6 +73,14 @@ def patiently(connection: Any, call: Callable[..., Any], *arguments: Any) -> Any
         finally:
             # Its traceback refers to this frame, and so to the connection.
             del failure
+
+
+def wait_before_returning(connection: Any, sql: str) -> None:
+    """Outside of a transaction, a change with `RETURNING` commits when its rows are fetched, and a fetch cannot be repeated."""
+    if isinstance(sql, str) and RETURNING.match(sql) and not connection.in_transaction and holders(connection):
+        cursor = compiled.Cursor(connection)
+        patiently(connection, cursor.execute, "BEGIN EXCLUSIVE")
+        cursor.execute("COMMIT").close()
 
 
 def take_timeout(connection: Any) -> None:
@@ -129,6 +140,7 @@ def adapt(api: Any) -> None:
 def cursor_class() -> type:
     class Cursor(compiled.Cursor):  # type: ignore[misc]
         def execute(self, sql: str, parameters: Any = (), /) -> Any:
+            wait_before_returning(self.connection, sql)
             patiently(self.connection, with_timeout_visible, self.connection, super().execute, sql, parameters)
             if self.description:
                 readers[self] = owners.current()
