@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::id::Name;
+use model::{id::Name, listen::PORT_VARIABLE};
 use toolchains::Language;
 
 use super::{
@@ -75,9 +75,19 @@ impl Draft {
         if !matches!(self.form, Form::WithVolume(_)) {
             self.form = Form::WithVolume(format!("it writes {path}"));
             let server = server_of(&self.directory, self.language, self.entry.clone(), &self.form)?;
-            self.server = Server { listen: self.server.listen.take().or(server.listen), ..server };
+            // The trial may have corrected the port.
+            self.server =
+                Server { listen: self.server.listen.take().or(server.listen), env: std::mem::take(&mut self.server.env), ..server };
         }
         Ok(true)
+    }
+
+    /// Sends the requests to `port`. Returns whether the manifest has changed.
+    pub fn set_port(&mut self, port: u16) -> bool {
+        match &mut self.server.listen {
+            Some(listen) => std::mem::replace(&mut listen.port, port) != port,
+            None => self.server.env.insert(PORT_VARIABLE.to_owned(), port.to_string()) != Some(port.to_string()),
+        }
     }
 
     pub fn render(&self) -> String {

@@ -26,8 +26,10 @@ const WEBSOCKET_SERVERS: [&str; 4] = ["websocket.Upgrader", "websocket.Accept(",
 const BEFORE_PORT: [&[&str]; 2] = [&["\":", "\"0.0.0.0:", "\"port\","], &["\"localhost:", "\"127.0.0.1:"]];
 
 pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure> {
-    let entry = entry.map_or_else(|| find_entry(directory), Ok)?;
-    let sources = project::sources(directory, Language::Go);
+    let entry = entry.map_or_else(|| find_entry(directory), |entry| Ok(whole_package(directory, entry)))?;
+    // The program comes first, and may be in a directory that the search skips, such as `examples`.
+    let own = (entry != ".").then(|| project::sources(&directory.join(package_of(&entry)), Language::Go));
+    let sources: Vec<_> = own.into_iter().flatten().chain(project::sources(directory, Language::Go)).collect();
     let mut env = dockerfile::environment(directory).values;
     // A program that does not read it would listen on another port than the node expects.
     if ["Getenv", "LookupEnv"].iter().any(|call| mentions(&sources, &format!("{call}(\"PORT\")"))) {
@@ -45,6 +47,21 @@ pub fn server(directory: &Path, entry: Option<String>) -> Result<Server, Failure
         env,
         ..Server::default()
     })
+}
+
+fn package_of(entry: &str) -> &str {
+    if entry.ends_with(".go") { entry.rsplit_once('/').map_or(".", |(package, _)| package) } else { entry }
+}
+
+/// Go builds only a named file, which is right only beside other programs.
+fn whole_package(directory: &Path, entry: String) -> String {
+    let package = directory.join(package_of(&entry));
+    let has_main = |name: &String| name.ends_with(".go") && read_text(package.join(name)).is_ok_and(|text| text.contains("func main()"));
+    if names_in(&package).iter().filter(|name| has_main(name)).count() == 1 && is_main_package(&package) {
+        package_of(&entry).to_owned()
+    } else {
+        entry
+    }
 }
 
 /// None if the program serves only plain requests, which need no `listen`.
@@ -141,6 +158,17 @@ mod tests {
             assert_eq!(server.listen, expected.map(|(port, protocol)| Listen { port, protocol }), "{text}");
             assert!(server.env.is_empty(), "{text}");
         }
+    }
+
+    #[test]
+    fn a_named_file_stands_for_its_package_also_among_examples() {
+        let project = tempfile::tempdir().unwrap();
+        fs::create_dir_all(project.path().join("examples/chat")).unwrap();
+        for (name, text) in [("main.go", "func main() {}"), ("hub.go", "websocket.Upgrader{}")] {
+            fs::write(project.path().join("examples/chat").join(name), format!("package main\n{text}")).unwrap();
+        }
+        let server = server(project.path(), Some("examples/chat/main.go".to_owned())).unwrap();
+        assert_eq!((server.command.as_str(), server.listen.is_some()), ("shoal componentize examples/chat", true));
     }
 
     #[test]

@@ -115,7 +115,11 @@ fn language_of(directory: &Path, args: &InitArgs) -> Result<Language, Failure> {
         None => Language::of_project(directory),
     };
     if language == Language::Javascript && !directory.join("package.json").exists() {
-        let help = "run this command in a Node.js, Python, Go or Rust project, or create a project with `shoal new`";
+        let module = directory.ancestors().find(|above| above.join("go.mod").is_file());
+        let help = match module.and_then(|module| Some((module, directory.strip_prefix(module).ok()?))) {
+            Some((module, package)) => format!("in {}, run:   shoal init ./{}", module.display(), package.display()),
+            None => "run this command in a Node.js, Python, Go or Rust project, or create a project with `shoal new`".to_owned(),
+        };
         return Err(Failure::usage("this directory has no package.json, requirements.txt, pyproject.toml, go.mod or Cargo.toml", help));
     }
     Ok(language)

@@ -8,7 +8,7 @@ use std::{
 };
 
 use api::client::Server;
-use model::upstream::Protocol;
+use model::{listen::PORT_VARIABLE, upstream::Protocol};
 
 use self::attempt::{Attempt, Observation};
 use super::{
@@ -86,13 +86,12 @@ impl Trial {
             component.env.extend(self.stand_ins.clone());
         }
         let is_grpc = self.draft.server.listen.as_ref().is_some_and(|listen| listen.protocol == Protocol::Http2);
-        Attempt { node, is_grpc }.run(documents).await
+        Attempt { node, terminal, is_grpc }.run(documents).await
     }
 
     /// Removes the most likely cause of a failure, and says what it was. None if no known cause is left.
     fn correct(&mut self, seen: &Observation) -> Result<Option<String>, Failure> {
-        if let Some((listen, port)) = self.draft.server.listen.as_mut().zip(seen.port).filter(|(listen, port)| listen.port != *port) {
-            listen.port = port;
+        if let Some(port) = seen.port.filter(|port| self.draft.set_port(*port)) {
             return Ok(Some(format!("the program listens on port {port}")));
         }
         let named = seen.needs.iter().filter_map(|need| if let Need::Variable(name) = need { Some(name.clone()) } else { None });
@@ -117,7 +116,7 @@ impl Trial {
     /// Returns the names that had no value.
     fn add_stand_ins(&mut self, names: BTreeSet<String>) -> Vec<String> {
         let Draft { directory, server, .. } = &self.draft;
-        let is_set = |name: &String| self.stand_ins.contains_key(name) || server.env.contains_key(name) || name == "PORT";
+        let is_set = |name: &String| self.stand_ins.contains_key(name) || server.env.contains_key(name) || name == PORT_VARIABLE;
         let new: Vec<_> = names.into_iter().filter(|name| !is_set(name)).collect();
         self.stand_ins.extend(new.iter().map(|name| (name.clone(), variables::stand_in(directory, name))));
         new

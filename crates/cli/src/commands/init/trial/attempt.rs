@@ -16,7 +16,7 @@ use crate::{
     failure::{Exit, Failure, FailureMessage},
     input::{desired_objects::DesiredObjects, documents::Documents},
     needs::{self, Need, NeedReader},
-    output::urls::Url,
+    output::{sanitize::sanitize_line, urls::Url},
     rollout_report::{self, LOG_DELAY},
     rollout_watch::{self, Deadline, ExpectedRollout, Goal},
     session::Session,
@@ -25,9 +25,12 @@ use crate::{
 };
 
 /// Includes the compilation of a large program on a slow machine.
-const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const JOB_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// How often a start that goes on is checked for a refused connection, which a program may retry for ever.
+/// Counts from the end of the compilation. A node repeats a start that times out, and never gives up by itself.
+const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+
+/// How often a start that goes on is reported, and checked for a cause that no waiting removes.
 const LOG_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The first page often leads to a login page.
@@ -39,6 +42,7 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 
 pub struct Attempt<'a> {
     pub node: &'a Session,
+    pub terminal: &'a Terminal,
     /// Such a server has no page, and its start check is a call already.
     pub is_grpc: bool,
 }
@@ -50,7 +54,7 @@ pub struct Observation {
     /// What has happened, as a clause.
     pub result: String,
     pub needs: BTreeSet<Need>,
-    /// The port of the program, if it differs from `listen.port`.
+    /// The port of the program, if it gets no requests there.
     pub port: Option<u16>,
     /// The project exceeds the limits of `files`.
     pub is_too_large: bool,
@@ -92,7 +96,7 @@ impl Attempt<'_> {
             seen.has_answered = ended.is_ok();
             seen.result = ended.unwrap_or_else(|failure| failure);
             if !seen.has_answered {
-                seen.port = other_port(&seen.result);
+                seen.port = other_port(&seen.result).or_else(|| other_port(&log));
                 seen.failed = Some((object.app.clone(), object.revision));
                 break;
             }
@@ -109,19 +113,24 @@ impl Attempt<'_> {
     }
 
     async fn run_job(&self, object: &ObjectAnswer, answer: &ApplyAnswer) -> Result<Result<String, String>, Failure> {
-        let exit = job::applied::wait(object, answer, Some(START_TIMEOUT), self.node).await?;
+        let exit = job::applied::wait(object, answer, Some(JOB_TIMEOUT), self.node).await?;
         Ok(if exit == Exit::Done { Ok(String::new()) } else { Err(format!("the Job {} fails", object.app)) })
     }
 
     /// The inner result describes the answer of the program, or its failure.
     async fn serve(&self, object: &ObjectAnswer, answer: &ApplyAnswer) -> Result<Result<String, String>, Failure> {
         let expected = ExpectedRollout::new(object.app.clone(), object.revision, answer.index, Goal::Switch);
-        let end = Instant::now() + START_TIMEOUT;
+        let mut end = Instant::now() + START_TIMEOUT;
         let app = loop {
             let ended = rollout_watch::until_verdict(self.node, &expected, &Deadline::after(Some(LOG_INTERVAL))).await?;
+            if ended.app.iter().flat_map(|app| &app.status.instances).any(|instance| instance.compiling.is_some()) {
+                end = Instant::now() + START_TIMEOUT;
+            }
             match ended.verdict {
                 Verdict::Done { .. } => break ended.app,
-                Verdict::TimedOut { .. } if Instant::now() < end && !self.is_refused_a_connection(object).await => {}
+                Verdict::TimedOut { missing } if Instant::now() < end && !self.waits_in_vain(object).await => {
+                    self.terminal.hint(format!("still starting: {}", sanitize_line(&missing)));
+                }
                 Verdict::TimedOut { missing: reason } | Verdict::Failed { reason, .. } => {
                     return Ok(Err(format!("it does not start: {reason}")));
                 }
@@ -134,9 +143,9 @@ impl Attempt<'_> {
         }
     }
 
-    async fn is_refused_a_connection(&self, object: &ObjectAnswer) -> bool {
+    async fn waits_in_vain(&self, object: &ObjectAnswer) -> bool {
         let log = rollout_report::recent_log(&object.app, object.revision, self.node).await;
-        NeedReader::default().read(&log).iter().any(|need| matches!(need, Need::Connection(_)))
+        other_port(&log).is_some() || NeedReader::default().read(&log).iter().any(|need| matches!(need, Need::Connection(_)))
     }
 }
 
@@ -176,8 +185,25 @@ async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
     }
 }
 
-/// The port in the message of E0319.
-fn other_port(reason: &str) -> Option<u16> {
-    let (before, _) = reason.split_once(", and `listen.port` is")?;
-    before.split_once("listens on port ")?.1.split(' ').next()?.parse().ok()
+/// The port in the message of E0319, or in Go's message about a listener on loopback.
+fn other_port(text: &str) -> Option<u16> {
+    let of_command = || text.split_once(", and `listen.port` is")?.0.rsplit_once("listens on port ")?.1.split(' ').next();
+    let of_go = || text.split_once(", which is private: ")?.0.rsplit(':').next();
+    of_command().or_else(of_go)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_names_the_port_of_the_program() {
+        for (text, port) in [
+            ("the program listens on port 3000 and 3001, and `listen.port` is 8080", Some(3000)),
+            ("since the program listens only on 127.0.0.1:8081, which is private: if that is for requests, set PORT", Some(8081)),
+            ("the program listens on port 3000, but does not answer", None),
+        ] {
+            assert_eq!(other_port(text), port, "{text}");
+        }
+    }
 }
