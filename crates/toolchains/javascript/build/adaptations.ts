@@ -8,6 +8,8 @@ const ADAPTATIONS: [file: RegExp, text: RegExp, replacement: string][] = [
   [/\/react-dom[^/]*\/cjs\//, /"Maximum call stack size exceeded" ===\s+[\w$]+\.message/g, "(false && $&)"],
   // Early releases of UglifyJS 2 evaluate their sources with `node:vm`. Jade, the default of Express, loads such a release for a filter.
   [/\/uglify-js\/tools\/node\.js$/, /^.*vm\.createContext\(.*/s, 'exports.minify = exports.parse = () => require("vm").createContext();'],
+  // Socket.IO offers its client script in Brotli without checking that `node:zlib` has it, so one request could end the server.
+  [/\/socket\.io\/dist\/index\.js$/, /(\.encodings\(\[)"br", /, "$1"],
   // A new project of NestJS has this module. It bounds the data that it keeps for its thread.
   [/\/@nestjs\/observe\/.*\.worker\.js$/, /^ {4}onModuleInit\(\) \{$/m, `$& return __host.warn("${NO_TELEMETRY}");`],
 ];

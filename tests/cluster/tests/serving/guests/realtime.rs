@@ -69,6 +69,8 @@ async fn ws_and_socket_io_work_as_servers_and_as_clients() {
     Socket::open(&node.http, "realtime.localhost", "/terminated").unwrap().wait_for("bye object").unwrap();
     let _never_read = Socket::open(&node.http, "realtime.localhost", "/chat").unwrap();
     assert_eq!(raw::get(&node.http, "realtime.localhost", "/flood").await.unwrap().body, "closed");
+    let script = http::Request::get("/socket.io/socket.io.js").header("host", "realtime.localhost").header("accept-encoding", "br");
+    assert!(raw::send(&node.http, script.body("".into()).unwrap()).await.unwrap().body.contains("Socket.IO"));
     let log = node.run("logs realtime").out;
     assert!(!log.contains("not valid"), "{log}");
     check_browser(&node).await;
