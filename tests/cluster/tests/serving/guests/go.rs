@@ -185,7 +185,7 @@ fn check_start_errors(node: &Node, project: &Path) {
     let written = fs::read_to_string(&manifest).unwrap();
     for (mistake, error) in [
         ("return", "cannot start: usage: ticker serve; hint: main has returned; a server may need `args`"),
-        ("directory", "0 files: <nil> <nil> (exit code 1)"),
+        ("directory", "2 files: <nil> <nil> (exit code 1)"),
         ("disk", "; hint: only /tmp is writable"),
         ("ports", ": set PORT in `env` to the port that gets requests (exit code 1)"),
     ] {

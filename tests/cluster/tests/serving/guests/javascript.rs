@@ -267,7 +267,7 @@ fn a_module_that_cannot_load_fails_the_build_unless_it_is_optional() {
     let addon = ["node_modules/sqlite3/package.json", "node_modules/sqlite3/index.js", "node_modules/sqlite3/binding.gyp"];
     let Some(project) = project_with(&addon.map(|file| (file, "{}"))) else { return };
     for (source, code, said) in [
-        ("import sqlite from 'sqlite3'", 1, "'sqlite3' is a native addon, which no sandbox can load: use better-sqlite3"),
+        ("import sqlite from 'sqlite3'", 1, "'sqlite3' is a native addon, which no sandbox can load: use a version from 5"),
         ("const gone = require('gone')", 1, "app.js: 'gone' is not installed"),
         ("try { require('sqlite3') } catch {}; import('gone').catch(() => {})", 0, ""),
         ("\n/(/.test('')", 1, "app.js:2"),
