@@ -49,8 +49,9 @@ const ONE_NODE: [&str; 23] = [
 ];
 
 /// Pages whose commands need more than a node, and what that is.
-const OTHER_PAGES: [(&str, &str); 21] = [
+const OTHER_PAGES: [(&str, &str); 22] = [
     ("docs/benchmarks.md", "a quiet machine"),
+    ("docs/init.md", "a project of the reader"),
     ("docs/languages/engines.md", "the archive of a release"),
     ("docs/languages/go.md", "a project of the reader"),
     ("docs/languages/javascript.md", "a project of the reader"),

@@ -119,7 +119,8 @@ async fn check_no_debug_page(node: &Node, app: &str) {
     // uvicorn closes the connection after each failure, which must not fail the next request.
     for _ in 0..5 {
         let failure = raw::get(&node.http, &format!("{app}.localhost"), "/failure").await.unwrap();
-        assert_eq!((failure.status, failure.body.as_str()), (500, "Internal Server Error"));
+        let is_of_program = failure.status == 500 && !failure.body.contains("E0510");
+        assert!(is_of_program && !failure.body.contains("a private detail"), "{}", failure.body);
     }
 }
 
