@@ -14,7 +14,7 @@ from .steps import Argument, Workshop, wrong_checksum
 from .zig import Zig
 
 TARGET = "wasm32-wasip2"
-MINIMUM_VERSION = (1, 95)
+MINIMUM_VERSION = (1, 100)
 TARGET_MEGABYTES = 25
 
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|py)$)", re.IGNORECASE)
