@@ -14,7 +14,7 @@ use std::{
 const CRATE: &str = "wasmtime-wasi-http";
 
 /// The version in the workspace's Cargo.lock; a test compares them. Watching that file would rebuild the CLI after every change to it.
-const VERSION: &str = "48.0.12";
+const VERSION: &str = "52.0.1";
 
 /// Names the crate's unpacked sources, for builds in which a second Cargo process cannot find them.
 const SOURCES_VARIABLE: &str = "SHOAL_WASI_HTTP_SOURCES";

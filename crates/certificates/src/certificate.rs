@@ -216,6 +216,7 @@ impl Certificate {
 fn load_key(chain: Vec<CertificateDer<'static>>, key: &PrivateKeyPem) -> Result<CertifiedKey, CertificateError> {
     let is_locked = key.0.contains("ENCRYPTED");
     let parsed = pem::private_key(&key.0).ok_or(if is_locked { CertificateError::EncryptedKey } else { CertificateError::NoKey })?;
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
     let signing =
         rustls::crypto::ring::default_provider().key_provider.load_private_key(parsed).map_err(|_| CertificateError::UnsupportedKey)?;
     let key = CertifiedKey::new(chain, signing);

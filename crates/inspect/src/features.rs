@@ -20,7 +20,7 @@ pub(crate) fn check_instructions(body: &FunctionBody<'_>) -> Result<(), InspectE
     let Ok(mut reader) = body.get_operators_reader() else { return Ok(()) };
     while let Ok((operator, offset)) = reader.read_with_offset() {
         if let Some(feature) = missing_feature(&operator) {
-            return Err(InspectError::unsupported(feature, offset as u64));
+            return Err(InspectError::unsupported(feature, offset));
         }
     }
     Ok(())

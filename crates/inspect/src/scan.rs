@@ -111,7 +111,8 @@ impl Scanner {
             Payload::End(_) => self.depth = self.depth.saturating_sub(1),
             Payload::CustomSection(section) if section.name() == "producers" => self.read_producers(section),
             Payload::ComponentTypeSection(section) => {
-                let nested = count_nested_types(bytes.get(section.range()).unwrap_or_default());
+                let nested =
+                    count_nested_types(bytes.get(section.range().start as usize..section.range().end as usize).unwrap_or_default());
                 self.nested_types_max = self.nested_types_max.max(nested);
                 // Types that are nested too deeply to read here get the engine that supports everything.
                 if nested > NESTED_TYPES_MAX {
@@ -251,7 +252,7 @@ fn kind_of_export(kind: ComponentExternalKind) -> ExternKind {
 
 impl From<wasmparser::Error> for InspectError {
     fn from(error: wasmparser::Error) -> Self {
-        let offset = u64::try_from(error.offset()).expect("an offset fits into 64 bits");
+        let offset = error.offset();
         let flagged = error.missing_wasm_feature().and_then(|features| features.iter_names().next()).map(|(name, _)| name);
         // The reader of import names reports its feature only as text.
         let named = error.message().strip_prefix("the `").and_then(|rest| rest.strip_suffix("` feature is not active"));

@@ -238,7 +238,7 @@ mod tests {
     /// The error of a GET of `url` with a proxy that refuses it, and the head that the proxy has received.
     async fn get_with_proxy(client: Client, url: &str) -> (String, String) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let proxies = Matcher::builder().https(format!("http://a:b@{}", listener.local_addr().expect("bound"))).build();
+        let proxies = Matcher::builder().https(format!("http://a:b@{}", listener.local_addr().expect("bound"))).build_lossy();
         let proxy = proxies.intercept(&url.parse().expect("a URI"));
         let (mut client, mut head) = (client.keep_alive(), String::new());
         let serve = async {

@@ -123,6 +123,7 @@ impl TrustStore {
 impl Verification {
     /// The settings of a client, without ALPN protocols.
     pub fn client_config(self) -> ClientConfig {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
         let provider = Arc::new(ring::default_provider());
         let verifier = Verifier { verification: self, algorithms: provider.signature_verification_algorithms };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("ring supports them");
@@ -248,6 +249,7 @@ mod tests {
     /// Connects to `db.example` in `year`.
     #[track_caller]
     fn check(verification: Verification, certificate: &CertificateDer<'_>, year: u64, expected: &str) {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
         let verifier = Verifier { verification, algorithms: ring::default_provider().signature_verification_algorithms };
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
         let outcome = match verifier.verify_server_cert(certificate, &[], &"db.example".try_into().unwrap(), &[], now) {

@@ -336,7 +336,7 @@ impl PoolTask {
             RUNNING => Some(WOKEN),
             _ => None,
         };
-        self.phase.fetch_update(SeqCst, SeqCst, next).unwrap_or_else(|phase| phase)
+        self.phase.try_update(SeqCst, SeqCst, next).unwrap_or_else(|phase| phase)
     }
 
     fn enqueue(self: &Arc<Self>) {

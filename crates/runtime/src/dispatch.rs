@@ -63,7 +63,7 @@ impl Program {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn Error + Send + Sync>>,
     {
-        let room = Some(&shared.client_room).filter(|_| self.reuse.policy.mode != SandboxMode::Concurrent);
+        let room = (self.reuse.policy.mode != SandboxMode::Concurrent).then_some(&shared.client_room);
         let instance = self.memory_budget.instances.instance(context.ordinal, self.memory_budget.bytes);
         let request = client_buffers::receive(request, room, Absence::new(Arc::clone(&instance))).await;
         let absence = Arc::new(Absence::new(instance));

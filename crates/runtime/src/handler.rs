@@ -17,7 +17,7 @@ use http_body_util::{BodyExt, Empty};
 use tokio::sync::oneshot;
 use wasmtime::{
     Engine, Store,
-    component::{Accessor, GuestTaskId, Instance, InstancePre, Resource, TypedFuncCallConcurrent},
+    component::{Accessor, Instance, InstancePre, Resource, TaskGroupId, TypedFuncCallConcurrent},
 };
 use wasmtime_wasi::{p2::bindings as cli02, p3::bindings as cli03};
 use wasmtime_wasi_http::{
@@ -324,9 +324,9 @@ impl ConcurrentCall {
         Ok(Self { call, answer })
     }
 
-    /// The guest task of the call.
-    pub(crate) fn task(&self) -> GuestTaskId {
-        self.call.task()
+    /// The guest task of the call, with its subtasks.
+    pub(crate) fn task(&self) -> TaskGroupId {
+        self.call.group()
     }
 
     /// Sends the response when it starts. The guest may continue, for the response body or after it. The returned

@@ -189,7 +189,7 @@ impl InstanceMemory {
     /// Takes `units`, for so many new `reservations`.
     fn try_subtract(&self, units: u64, reservations: u64) -> bool {
         let subtract = |state: u64| (state % RESERVATION >= units).then(|| state - units + reservations * RESERVATION);
-        self.state.fetch_update(SeqCst, Relaxed, subtract).is_ok()
+        self.state.try_update(SeqCst, Relaxed, subtract).is_ok()
     }
 
     /// Returns `units`, and ends so many `reservations`.
@@ -269,7 +269,7 @@ impl UnusedReservation {
 
     /// Takes up to `wanted` units for the sandbox.
     fn take_units(&self, wanted: u64) -> u64 {
-        let before = self.units.fetch_update(SeqCst, SeqCst, |units| Some(units.saturating_sub(wanted)));
+        let before = self.units.try_update(SeqCst, SeqCst, |units| Some(units.saturating_sub(wanted)));
         before.unwrap_or_default().min(wanted)
     }
 }

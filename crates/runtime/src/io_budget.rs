@@ -29,7 +29,7 @@ impl IoBudget {
     /// Takes `price_nanos`, unless less has accrued.
     pub(crate) fn try_take(&self, price_nanos: u64, now_nanos: u64) -> bool {
         let spend = |since_nanos| spend(since_nanos, now_nanos, price_nanos, self.processors);
-        self.since_nanos.fetch_update(Relaxed, Relaxed, spend).is_ok()
+        self.since_nanos.try_update(Relaxed, Relaxed, spend).is_ok()
     }
 
     /// Returns a part of what was taken.

@@ -8,7 +8,6 @@ use std::{
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use wasmtime::component::GuestTaskId;
 
 use crate::component_metrics::RequestUsage;
 
@@ -166,8 +165,8 @@ pub enum Scheme {
 
 /// Finds the request that a guest task works for, when a sandbox handles several at once.
 pub(crate) trait TraceLookup: Send + Sync {
-    /// The trace of the request that started `task`.
-    fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace>;
+    /// The trace of the request whose task is running.
+    fn trace_of_running_task(&self) -> Option<Trace>;
 
     /// For a listening program, which has no task per request: the trace that the `headers` of its call belong to.
     fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace>;

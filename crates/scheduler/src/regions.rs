@@ -181,7 +181,7 @@ impl<'a> RegionShares<'a> {
         let mode = Some(RegionMode::of(app, &workload)).filter(|mode| *mode != RegionMode::Any)?;
         let region_of = |placement: &Placement| state.node(placement.node).map(|node| node.locality.region.as_str());
         let serves = |one: &&Placement| one.should_run() && Some(one.revision) == app.serving && workload.is(&one.instance.component);
-        let redundant_size = Some(size).filter(|_| least_instances(app, &workload) >= 2);
+        let redundant_size = (least_instances(app, &workload) >= 2).then_some(size);
         let is_lonely = |region: &&str| open_nodes(state, observed, workload, region).take(2).count() == 1;
         Some(Self {
             state,

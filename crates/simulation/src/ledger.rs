@@ -66,7 +66,7 @@ impl StateMachine for Ledger {
             sums.iter_mut().for_each(|sum| *sum = (*sum ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));
         }
         let mut hash = [0; 32];
-        hash.chunks_exact_mut(8).zip(sums).for_each(|(place, sum)| place.copy_from_slice(&sum.to_be_bytes()));
+        hash.as_chunks_mut().0.iter_mut().zip(sums).for_each(|(place, sum)| *place = sum.to_be_bytes());
         hash
     }
 }

@@ -82,7 +82,7 @@ impl StateMachine for Replica {
 
     fn restore(records: &mut dyn Iterator<Item = io::Result<Vec<u8>>>) -> Result<Self, RestoreError> {
         let own = records.next().transpose()?.unwrap_or_default();
-        let mut numbers = own.chunks_exact(8).map(|bytes| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default());
+        let mut numbers = own.as_chunks().0.iter().copied().map(u64::from_be_bytes);
         let answers = numbers.next().ok_or_else(|| RestoreError::Record { number: 0, reason: "it is empty".to_owned() })?;
         let applied = Arc::new(numbers.collect());
         let state = State::restore(records).map_err(|error| RestoreError::State { reason: error.to_string() })?;

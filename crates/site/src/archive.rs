@@ -197,7 +197,7 @@ fn check_index(bytes: &[u8]) -> Result<usize, SiteError> {
         bytes.strip_prefix(MAGIC).filter(|rest| rest.len() >= 4).map(number).filter(|files| *files <= FILES_MAX).ok_or(SiteError::Index)?;
     let index = bytes[HEADER_BYTES..].get(..files * ENTRY_BYTES).ok_or(SiteError::Index)?;
     let mut before: &[u8] = &[];
-    for (at, fields) in index.chunks_exact(ENTRY_BYTES).enumerate() {
+    for (at, fields) in index.as_chunks::<ENTRY_BYTES>().0.iter().enumerate() {
         let is_inside = (0..4).all(|field| bytes.get(range(fields, field)).is_some());
         // With a longer path a small artifact could make this loop read gigabytes.
         let path = bytes.get(range(fields, 0)).filter(|path| is_inside && path.len() <= PATH_BYTES_MAX && *path > before);

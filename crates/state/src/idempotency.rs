@@ -68,7 +68,7 @@ impl IdempotencyCache {
         let oldest = &self.by_index.first()?.entry;
         let age = age(oldest, now);
         let spare = age >= IDEMPOTENCY_MIN_TTL_MILLIS && self.by_index.size() >= IDEMPOTENCY_KEYS_SOFT_MAX;
-        Some(oldest).filter(|_| age >= IDEMPOTENCY_TTL_MILLIS || spare)
+        (age >= IDEMPOTENCY_TTL_MILLIS || spare).then_some(oldest)
     }
 
     fn remove(&mut self, index: Index) {

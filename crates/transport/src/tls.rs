@@ -53,6 +53,7 @@ impl Protocol {
     }
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {

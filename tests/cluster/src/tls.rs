@@ -58,7 +58,7 @@ impl Authority {
     pub fn client(&self, protocols: &[&str]) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).expect("a CA certificate");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider();
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
         let mut config = builder.with_root_certificates(roots).with_no_client_auth();
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
@@ -91,4 +91,10 @@ pub async fn send_h2(stream: TlsStream<TcpStream>, mut request: Request<Full<Byt
     let answer = raw::read(sender.send_request(request).await?).await;
     driver.abort();
     answer
+}
+
+/// The cryptography that the nodes use.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

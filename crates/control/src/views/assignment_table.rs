@@ -283,7 +283,7 @@ impl AssignmentTable {
         entry.shared_changed = if is_shared { state.index() } else { before.shared_changed };
         self.numbered += u64::from(before.number == 0);
         entry.number = if before.number == 0 { self.numbered } else { before.number };
-        entry.own_changed = entry.changes_by_node(Some(&*before).filter(|_| !is_new_to_all));
+        entry.own_changed = entry.changes_by_node((!is_new_to_all).then_some(&*before));
         let entry = Arc::new(entry);
         if !is_same {
             self.snapshot.entries.remove(position);

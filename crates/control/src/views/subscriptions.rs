@@ -91,7 +91,7 @@ pub fn leaving_consumers(state: &State, queue: &model::id::ObjectId, parsed: Par
 /// rollback.
 pub(crate) fn consuming_revisions(app: &AppRecord) -> [Option<RevisionNumber>; 3] {
     let is_abandoned = matches!(app.rollout, Rollout::Failed { .. }) && app.serving.is_some();
-    [Some(app.wanted).filter(|_| !is_abandoned), app.serving, app.standby()]
+    [(!is_abandoned).then_some(app.wanted), app.serving, app.standby()]
 }
 
 /// The revision that consumes once the rollout has ended.

@@ -18,7 +18,7 @@ impl InFlight {
         let enter = |value: u64| (value & COUNT_MASK < limit).then(|| value.wrapping_sub(now << COUNT_BITS).wrapping_add(1));
         // SeqCst pairs with the number of waiters in the queue: a waiter and a request that ends at the same time
         // cannot miss each other.
-        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, enter).is_ok()
+        self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, enter).is_ok()
     }
 
     /// Counts the end of a request at `now`. Returns whether it was the last one.

@@ -115,7 +115,7 @@ impl RemoteLoad {
     /// Whether the caller should send a request to refresh the figures. True at most once in [`LOAD_REFRESH_AFTER`].
     pub(crate) fn claim_refresh(&self, now: u64) -> bool {
         let claim = |last: u64| (Duration::from_micros(now.saturating_sub(last)) > LOAD_REFRESH_AFTER).then_some(now);
-        self.is_older_than(LOAD_REFRESH_AFTER, now) && self.refreshed_at.fetch_update(Relaxed, Relaxed, claim).is_ok()
+        self.is_older_than(LOAD_REFRESH_AFTER, now) && self.refreshed_at.try_update(Relaxed, Relaxed, claim).is_ok()
     }
 
     fn is_older_than(&self, age: Duration, now: u64) -> bool {

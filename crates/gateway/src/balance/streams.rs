@@ -69,7 +69,7 @@ impl RequestKind {
         Self::PossibleStream(BuildHasherDefault::<DefaultHasher>::default().hash_one(name))
     }
 
-    /// Whether a request may have one of `slots`, of which streams and possible streams have `all`, and those of its kind `alike`.
+    /// Whether a request may have one of `slots`, of which streams and possible streams have `all`, and the requests of its kind `alike`.
     ///
     /// No head tells a unary call from a stream. Beyond the share of streams, a group therefore gets only half of the slots that are left.
     /// A method with streams stays at that limit, whereas a unary method returns its slots.

@@ -123,6 +123,7 @@ pub(crate) struct TlsAcceptor {
 
 impl TlsAcceptor {
     pub(crate) fn new(certificates: watch::Receiver<Arc<CertificateSet>>, limits: &Limits) -> Result<Self, rustls::Error> {
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let resolver = Arc::new(CurrentCertificates { certificates: certificates.clone() });
         let mut config = ServerConfig::builder_with_provider(provider)

@@ -149,7 +149,7 @@ impl Filter<'_> {
 fn report_removed_metadata(name: &HeaderName) {
     static NEXT_MICROS: AtomicU64 = AtomicU64::new(0);
     let now = clock::now();
-    if NEXT_MICROS.fetch_update(Relaxed, Relaxed, |next| (now >= next).then_some(now + 60_000_000)).is_ok() {
+    if NEXT_MICROS.try_update(Relaxed, Relaxed, |next| (now >= next).then_some(now + 60_000_000)).is_ok() {
         tracing::warn!(header = %name, "gRPC metadata was removed; list it in `allowHeaders` of the route, or rename it");
     }
 }

@@ -43,6 +43,7 @@ impl Authority {
     pub fn client(&self, versions: &[&'static rustls::SupportedProtocolVersion], protocols: &[&str]) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).expect("an authority");
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions).expect("versions");
         let mut config = builder.with_root_certificates(roots).with_no_client_auth();

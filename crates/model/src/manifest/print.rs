@@ -152,7 +152,7 @@ fn component(component: &Component, limits: &Limits) -> Json {
         }
         "files" => {
             let file = |file: &FileMount| json!({"from": source(&file.source), "to": file.to});
-            Some(component.files.iter().map(file).collect()).filter(|_| !component.files.is_empty())
+            (!component.files.is_empty()).then(|| component.files.iter().map(file).collect())
         }
         "config" if component.config_from.is_some() => Some(json!({"config": component.config_from})),
         "scale" => scale(&component.scale),

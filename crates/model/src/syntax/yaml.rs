@@ -113,8 +113,8 @@ impl<'a> Reader<'a> {
         let mut documents = 0;
         while let Some(next) = self.parser.next_event() {
             let outcome = match next {
-                Ok((Event::StreamEnd, _)) => return,
-                Ok((Event::DocumentStart(..), _)) => {
+                Ok((Event::StreamEnd { .. }, _)) => return,
+                Ok((Event::DocumentStart { .. }, _)) => {
                     documents += 1;
                     if documents > limits::MANIFEST_DOCUMENTS_MAX {
                         let message = format!("{} holds more than {} documents", self.file, limits::MANIFEST_DOCUMENTS_MAX);
@@ -172,22 +172,22 @@ impl<'a> Reader<'a> {
     fn event(&mut self, event: Event<'a>, span: ParserSpan) -> Result<(), Stop> {
         let place = self.place(&span);
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.refuse_tag(tag.is_some(), &span)?;
-                let style = if style == ScalarStyle::Plain { Style::Plain } else { Style::Quoted };
+                let style = if matches!(style, ScalarStyle::Plain { .. }) { Style::Plain } else { Style::Quoted };
                 let cost = Cost { nodes: 1, bytes: text.len(), depth: 0 };
                 self.spend(cost, &place)?;
                 let node = Node { value: Value::Scalar(Scalar { text: text.into_owned(), style }), place };
                 self.remember(anchor, &node, cost);
                 self.add(node, cost)
             }
-            Event::SequenceStart(_, anchor, tag) => self.begin(Content::List(Vec::new()), anchor, tag.is_some(), &span),
-            Event::MappingStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => self.begin(Content::List(Vec::new()), anchor, tag.is_some(), &span),
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 let content = Content::Map { entries: Vec::new(), seen: HashMap::new(), key: None, skip: false };
                 self.begin(content, anchor, tag.is_some(), &span)
             }
-            Event::SequenceEnd | Event::MappingEnd => self.end(&span),
-            Event::Alias(id) => match self.anchors.get(&id) {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(&span),
+            Event::Alias { anchor_id, .. } => match self.anchors.get(&anchor_id) {
                 Some((node, cost)) => {
                     let (node, cost) = (node.clone(), *cost);
                     self.spend(cost, &place)?;
@@ -196,10 +196,10 @@ impl<'a> Reader<'a> {
                 None => self.stop(Problem::new(Code::E0101, "an alias is used inside its own anchor"), &place),
             },
             // The name may be an unquoted password.
-            Event::UnresolvedAlias(_) => {
+            Event::UnresolvedAlias { .. } => {
                 self.stop(Problem::new(Code::E0101, "an alias has no preceding anchor").help("quote a value that starts with `*`"), &place)
             }
-            Event::DocumentEnd => {
+            Event::DocumentEnd { .. } => {
                 self.anchors.clear();
                 self.documents.extend(self.root.take().filter(|root| !root.is_null()));
                 Ok(())

@@ -60,9 +60,9 @@ impl RetainedMemory {
         let mut resources = 0;
         let mut maps = 0;
         let mut bytes = 0;
-        for resource in table.iter_mut() {
+        for (_, resource) in table.iter_mut() {
             resources += 1;
-            bytes += retained_bytes(resource, |fields| {
+            bytes += retained_bytes(resource.into_entry_mut(), |fields| {
                 maps += 1;
                 if maps > limits::HEADER_MAPS_PLANNED {
                     shrink_to_fit(fields, hooks);

@@ -207,7 +207,7 @@ impl Lease {
 
     fn try_grow_after(&self, bytes: u64, waited: Duration) -> u64 {
         let Holding { node, account, used, spare, .. } = &*self.holding;
-        let advanced = spare.fetch_update(SeqCst, SeqCst, |spare| Some(spare.saturating_sub(bytes))).unwrap_or_default().min(bytes);
+        let advanced = spare.try_update(SeqCst, SeqCst, |spare| Some(spare.saturating_sub(bytes))).unwrap_or_default().min(bytes);
         let rest = bytes - advanced;
         let rest = if rest == 0 || node.try_take(account, rest, self.urgency(rest, waited)) { 0 } else { rest };
         // The next ones should wait before they start.

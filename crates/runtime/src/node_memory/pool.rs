@@ -132,7 +132,7 @@ impl NodeMemory {
             _ => 0,
         };
         let limit = self.limit(urgency).saturating_add(beyond);
-        let is_taken = self.held.fetch_update(SeqCst, Relaxed, |held| Some(held + bytes).filter(|after| *after <= limit)).is_ok();
+        let is_taken = self.held.try_update(SeqCst, Relaxed, |held| Some(held + bytes).filter(|after| *after <= limit)).is_ok();
         if is_taken {
             account.held.fetch_add(bytes, Relaxed);
         }

@@ -190,7 +190,7 @@ impl Process {
         if std::mem::take(&mut self.is_spare) {
             report(&self.program, |machine, now| machine.failed(self.id, Refusal::Start(error.clone()), now));
         }
-        let failed_request = self.shared.find_failed_request(std::iter::empty());
+        let failed_request = self.shared.running_request();
         let _ = self.shared.failure.set(SandboxFailure { failed_request, error, reason });
     }
 }

@@ -24,10 +24,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, Sleep},
 };
-use wasmtime::{
-    AsContextMut,
-    component::{Accessor, Func},
-};
+use wasmtime::component::{Accessor, Func};
 use wasmtime_wasi_http::{WasiBody, p3::bindings::Service};
 
 use super::{
@@ -37,7 +34,7 @@ use super::{
     machine::{Phase, Refusal, SandboxId},
     pool::{Reusable, SharedRequest},
     report,
-    shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox},
+    shared_sandbox::{PendingRequest, SandboxFailure, SharedSandbox, TaskSwitches},
     start_gate::CpuClaim,
 };
 use crate::{
@@ -129,6 +126,7 @@ impl DriverRun {
             return GuestExit { result: Err(error), sandbox: Some(warm.sandbox), on_exit: None };
         }
         let Some(HandlerInstance::Wasi03(service)) = &warm.instance else { unreachable!("handlers of WASI 0.2 never share a sandbox") };
+        warm.sandbox.store.task_group_hook(TaskSwitches(Arc::clone(shared_sandbox)));
         let host = warm.sandbox.store.data_mut();
         host.memory.clear_denial();
         let (holding, interruption) = (host.memory.holding(), host.interruption());
@@ -152,10 +150,7 @@ impl DriverRun {
             };
             return GuestExit { result: Ok(()), sandbox: None, on_exit: Some(Box::new(on_exit)) };
         };
-        let failed_request = match warm.sandbox.store.as_context_mut().async_call_stack() {
-            Ok(tasks) => shared_sandbox.find_failed_request(tasks),
-            Err(_) => shared_sandbox.find_failed_request(std::iter::empty()),
-        };
+        let failed_request = shared_sandbox.running_request();
         if let Some(failed_request) = &failed_request {
             warm.meter.log().set_request(Some(Arc::clone(&failed_request.request_id)), failed_request.trace.as_ref());
         }
@@ -322,7 +317,7 @@ impl DriverRun {
         self.received_request.store(true, Relaxed);
     }
 
-    /// The inner error is that of an invalid request.
+    /// The inner error means that the request is invalid.
     fn start_call(
         &self,
         service: &Service,
@@ -484,7 +479,7 @@ impl Drop for GuestDriver {
     fn drop(&mut self) {
         let DriverRun { shared_sandbox, is_spare, .. } = &*self.driver_run;
         if !self.finished {
-            let failed_request = shared_sandbox.find_failed_request(std::iter::empty());
+            let failed_request = shared_sandbox.running_request();
             let (error, reason) = shared_sandbox.cause_of_drop();
             if is_spare.load(Relaxed) {
                 self.driver_run.report_failed_start(&error);

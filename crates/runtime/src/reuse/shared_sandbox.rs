@@ -13,7 +13,7 @@ use http::HeaderMap;
 use http_body::Frame;
 use tokio::{sync::SetOnce, time::Instant};
 use tokio_util::sync::CancellationToken;
-use wasmtime::component::GuestTaskId;
+use wasmtime::component::{TaskGroupHook, TaskGroupId};
 
 use super::{machine::Room, policy::ReusePolicy};
 use crate::{
@@ -67,8 +67,13 @@ pub(super) struct SharedSandbox {
     /// It is new, and has not responded to any request yet.
     is_starting: AtomicBool,
     /// The requests, each with its guest task unless the program listens.
-    tasks: Mutex<Vec<(Option<GuestTaskId>, Arc<PendingRequest>)>>,
+    tasks: Mutex<Vec<(Option<TaskGroupId>, Arc<PendingRequest>)>>,
+    /// After a trap, the task that has trapped.
+    running_task: Mutex<Option<TaskGroupId>>,
 }
+
+/// Tells a sandbox which of its guest tasks runs.
+pub(super) struct TaskSwitches(pub(super) Arc<SharedSandbox>);
 
 /// When a sandbox with `reuse.keepRunning` was last seen in each state.
 #[derive(Default)]
@@ -126,6 +131,7 @@ impl SharedSandbox {
             started: AtomicBool::new(false),
             is_starting: AtomicBool::new(false),
             tasks: Mutex::default(),
+            running_task: Mutex::default(),
         })
     }
 
@@ -188,7 +194,7 @@ impl SharedSandbox {
     }
 
     /// The guest starts a request.
-    pub(super) fn begin(&self, task: Option<GuestTaskId>, request: &Arc<PendingRequest>) {
+    pub(super) fn begin(&self, task: Option<TaskGroupId>, request: &Arc<PendingRequest>) {
         self.in_flight.fetch_add(1, SeqCst);
         self.tasks.lock().push((task, Arc::clone(request)));
         if self.last_use.is_some() && request.purpose != Purpose::Wake {
@@ -215,7 +221,7 @@ impl SharedSandbox {
 
     /// Gives the next log lines the id of the only request. The lines of a listening program belong to no known task.
     pub(super) fn name_only_request(&self) {
-        let only = self.find_failed_request(std::iter::empty());
+        let only = self.running_request();
         let id = only.as_ref().map(|request| Arc::clone(&request.request_id));
         self.meter.log().set_request(id, only.as_ref().and_then(|request| request.trace.as_ref()));
     }
@@ -229,11 +235,14 @@ impl SharedSandbox {
         }
     }
 
-    /// The request that one of `tasks` belongs to; otherwise the only active one.
-    pub(super) fn find_failed_request(&self, tasks: impl Iterator<Item = GuestTaskId>) -> Option<Arc<PendingRequest>> {
-        let known = self.tasks.lock();
-        let found = tasks.into_iter().find_map(|task| known.iter().find(|(other, _)| *other == Some(task)));
-        found.or_else(|| if known.len() == 1 { known.first() } else { None }).map(|(_, request)| Arc::clone(request))
+    /// The request of the running task; otherwise the only active one.
+    pub(super) fn running_request(&self) -> Option<Arc<PendingRequest>> {
+        self.request_of_running_task().or_else(|| if let [(_, only)] = &self.tasks.lock()[..] { Some(Arc::clone(only)) } else { None })
+    }
+
+    fn request_of_running_task(&self) -> Option<Arc<PendingRequest>> {
+        let running = (*self.running_task.lock())?;
+        self.tasks.lock().iter().find(|(task, _)| *task == Some(running)).map(|(_, request)| Arc::clone(request))
     }
 
     pub(super) fn add_waiter(&self) {
@@ -315,9 +324,31 @@ impl SharedSandbox {
     }
 }
 
+impl TaskGroupHook for TaskSwitches {
+    fn handle_start(&mut self, _: TaskGroupId) -> wasmtime::Result<()> {
+        Ok(())
+    }
+
+    fn handle_enter(&mut self, task: TaskGroupId) -> wasmtime::Result<()> {
+        *self.0.running_task.lock() = Some(task);
+        Ok(())
+    }
+
+    fn handle_exit(&mut self, _: TaskGroupId) -> wasmtime::Result<()> {
+        *self.0.running_task.lock() = None;
+        Ok(())
+    }
+
+    /// wasmtime reuses the id, and the request lasts until its response is read.
+    fn handle_finish(&mut self, task: TaskGroupId) -> wasmtime::Result<()> {
+        self.0.tasks.lock().iter_mut().filter(|(other, _)| *other == Some(task)).for_each(|(other, _)| *other = None);
+        Ok(())
+    }
+}
+
 impl TraceLookup for SharedSandbox {
-    fn trace_of_task(&self, task: GuestTaskId) -> Option<Trace> {
-        self.tasks.lock().iter().find(|(other, _)| *other == Some(task)).and_then(|(_, request)| request.trace.clone())
+    fn trace_of_running_task(&self) -> Option<Trace> {
+        self.request_of_running_task()?.trace.clone()
     }
 
     fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace> {

@@ -18,8 +18,8 @@ fn component_of(worlds: Worlds, world: &str) -> Vec<u8> {
     }
     let package = resolve.push_str("shoal.wit", worlds.shoal).unwrap();
     let world = resolve.select_world(&[package], Some(world)).unwrap();
-    let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32);
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8).unwrap();
+    let mut module = dummy_module(&resolve, world, ManglingAndAbi::Standard32, wit_component::IndexType::I32);
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false).unwrap();
     ComponentEncoder::default().module(&module).unwrap().validate(true).encode().unwrap()
 }
 

@@ -148,7 +148,7 @@ fn restore_refuses_incomplete_or_reordered_records() {
     let errors = [
         with(&|_| ()),
         with(&|all| drop(all.pop())),
-        with(&|all| all.truncate(0)),
+        with(&|all| all.clear()),
         with(&|all| drop(all.remove(0))),
         with(&|all| drop(all.remove(3))),
         with(&|all| all.swap(1, 2)),

@@ -14,9 +14,10 @@ pub fn encode(mut module: Vec<u8>) -> anyhow::Result<Vec<u8>> {
     }
     let package = resolve.push_str("world.wit", WORLD)?;
     let world = resolve.select_world(&[package], None)?;
-    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8)?;
+    embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8, false)?;
     // The node validates it.
-    let encoder = ComponentEncoder::default().validate(false).module(&module);
-    let encoder = encoder.and_then(|encoder| encoder.adapter(WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER));
-    encoder.and_then(|mut encoder| encoder.encode()).context("converting the Go compiler's output to a component")
+    let mut encoder = ComponentEncoder::default();
+    let adapted = encoder.validate(false).module(&module);
+    let adapted = adapted.and_then(|encoder| encoder.adapter(WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME, WASI_SNAPSHOT_PREVIEW1_REACTOR_ADAPTER));
+    adapted.and_then(|encoder| encoder.encode()).context("converting the Go compiler's output to a component")
 }

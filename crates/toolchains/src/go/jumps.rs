@@ -35,15 +35,15 @@ struct Dispatch {
     /// The segment of each entry. The last is the default, and the last segment.
     table: Vec<u32>,
     /// The bytes of `local.get` and `br_table`.
-    bytes: Range<usize>,
-    loop_bytes: Option<Range<usize>>,
+    bytes: Range<u64>,
+    loop_bytes: Option<Range<u64>>,
 }
 
 /// What the segments of a function do.
 #[derive(Default)]
 struct Flow {
     /// The bytes of each forward jump's `br`, and the label that reaches its segment directly.
-    forward: Vec<(Range<usize>, u32)>,
+    forward: Vec<(Range<u64>, u32)>,
     /// The segments that a backward jump enters.
     repeated: BTreeSet<u32>,
     /// The segments in which a goroutine can resume.
@@ -65,7 +65,7 @@ pub fn with_direct_jumps(module: &[u8]) -> anyhow::Result<Vec<u8>> {
         if id == u8::from(SectionId::Code) {
             result.section(&code);
         } else {
-            result.section(&RawSection { id, data: &module[range] });
+            result.section(&RawSection { id, data: &module[range.start as usize..range.end as usize] });
         }
     }
     Ok(result.finish())
@@ -79,10 +79,10 @@ fn rewritten(body: &FunctionBody<'_>, runtime: &Runtime) -> Option<Vec<u8>> {
 
     let (start, old) = (body.range().start, body.as_bytes());
     let (mut new, mut copied) = (Vec::with_capacity(old.len() + 16), 0);
-    let mut replace = |bytes: &Range<usize>, write: &dyn Fn(&mut InstructionSink<'_>)| {
-        new.extend_from_slice(&old[copied..bytes.start - start]);
+    let mut replace = |bytes: &Range<u64>, write: &dyn Fn(&mut InstructionSink<'_>)| {
+        new.extend_from_slice(&old[copied..(bytes.start - start) as usize]);
         write(&mut InstructionSink::new(&mut new));
-        copied = bytes.end - start;
+        copied = (bytes.end - start) as usize;
     };
     // The head of a loop checks for an interruption. Without backward jumps, the check at the start of the function is enough.
     if let Some(bytes) = dispatch.loop_bytes.as_ref().filter(|_| flow.repeated.is_empty()) {

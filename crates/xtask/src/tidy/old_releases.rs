@@ -51,7 +51,7 @@ fn offence(line: &str, oldest: u32) -> Option<&'static str> {
 /// The name and the value in `const NAME_SCHEMA: u32 = 7;`.
 fn schema_constant(line: &str) -> Option<(&str, u32)> {
     let (name, value) = line.split_once("const ")?.1.split_once(": u32 = ")?;
-    Some((name, value.strip_suffix(';')?.parse().ok()?)).filter(|_| name.ends_with("_SCHEMA"))
+    name.ends_with("_SCHEMA").then_some((name, value.strip_suffix(';')?.parse().ok()?))
 }
 
 #[cfg(test)]

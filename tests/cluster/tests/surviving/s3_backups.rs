@@ -248,7 +248,7 @@ fn check_instance_role(operator: &Operator<'_>) {
 async fn check_https(operator: &Operator<'_>) {
     let certified = cluster_tests::tls::self_signed("127.0.0.1");
     let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).expect("a key");
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(cluster_tests::tls::provider());
     let builder = builder.with_safe_default_protocol_versions().expect("ring supports them").with_no_client_auth();
     let acceptor = TlsAcceptor::from(Arc::new(builder.with_single_cert(vec![certified.cert.der().clone()], key).expect("its key")));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -88,6 +88,6 @@ impl Printer<'_> {
             return Ok(());
         }
         let text = String::from_utf8_lossy(lines.strip_suffix(b"\n").unwrap_or(&lines));
-        log::print(&text, chunk.stream, Some(chunk.attempt.as_str()).filter(|_| self.names_task), self.terminal)
+        log::print(&text, chunk.stream, self.names_task.then_some(chunk.attempt.as_str()), self.terminal)
     }
 }

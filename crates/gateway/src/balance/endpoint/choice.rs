@@ -14,7 +14,7 @@ pub(super) fn by_region(endpoints: &[Arc<EndpointState>]) -> impl Iterator<Item 
 
 const PREFERENCES: [Preference; 3] = [Preference::Normal, Preference::Refused, Preference::Last];
 
-/// The nodes of this region, and those of the other regions.
+/// The nodes of this region, and the nodes of the other regions.
 pub(super) fn near_and_far(remotes: &[Arc<EndpointState>]) -> (&[Arc<EndpointState>], &[Arc<EndpointState>]) {
     remotes.split_at(remotes.partition_point(|endpoint| endpoint.region.is_none()))
 }

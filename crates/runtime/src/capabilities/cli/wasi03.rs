@@ -121,7 +121,7 @@ impl<D> StreamConsumer<D> for OutputConsumer {
             self.pause = None;
         };
         let mut source = source.as_direct(store);
-        let bytes = source.remaining();
+        let bytes = source.remaining()?;
         let taken = bytes.len().min(room);
         self.output.write_bytes(&bytes[..taken]);
         source.mark_read(taken);

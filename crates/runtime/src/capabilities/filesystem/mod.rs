@@ -57,7 +57,7 @@ impl Capability for Filesystem {
 }
 
 impl Files {
-    /// The language runtimes of Shoal log their refused writes themselves. Those of 0.5 would take the random device for a mount.
+    /// The language runtimes of Shoal log their refused writes themselves. The runtimes of 0.5 would take the random device for a mount.
     pub(super) fn expect_own_file_system(&mut self) {
         self.layout.has_own_file_system = true;
     }

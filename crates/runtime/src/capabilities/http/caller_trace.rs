@@ -1,8 +1,8 @@
-//! Finds the request on whose behalf a guest sends another one, when it handles several at once. wasmtime knows the
-//! calling task, the driver of the sandbox knows the task's request. Also gives a host to requests of Spin apps that have none.
+//! Finds the request on whose behalf a guest sends another one, when it handles several at once. The driver of the sandbox
+//! knows the running task and its request. Also gives a host to requests of Spin apps that have none.
 
 use wasmtime::{
-    AsContextMut, StoreContextMut,
+    StoreContextMut,
     component::{Accessor, HasData, Linker, Resource},
 };
 use wasmtime_wasi::TrappableError;
@@ -44,7 +44,7 @@ impl client::HostWithStore<HostState> for Http {
     ) -> Result<Resource<p3::Response>, TrappableError<ErrorCode>> {
         // The next call passes the request on before its first await, so no other task can send in between.
         store.with(|mut store| {
-            set_caller_trace(store.as_context_mut());
+            set_caller_trace(store.data_mut());
             if let Some(request) = to_complete(store.data_mut(), &request) {
                 request.authority.get_or_insert(http::uri::Authority::from_static(SELF_HOST));
             }
@@ -57,7 +57,7 @@ type HandleParams02 = (Resource<HostOutgoingRequest>, Option<Resource<wasi02::Re
 type HandleResult02 = (Result<Resource<HostFutureIncomingResponse>, wasi02::ErrorCode>,);
 
 fn handle(mut store: StoreContextMut<'_, HostState>, (request, options): HandleParams02) -> wasmtime::Result<HandleResult02> {
-    set_caller_trace(store.as_context_mut());
+    set_caller_trace(store.data_mut());
     if let Some(request) = to_complete(store.data_mut(), &request) {
         request.authority = request.authority.take().filter(|host| !host.is_empty()).or_else(|| Some(SELF_HOST.to_owned()));
     }
@@ -75,10 +75,11 @@ fn handle(mut store: StoreContextMut<'_, HostState>, (request, options): HandleP
 }
 
 /// Sets the trace of the request that the calling task belongs to; none when that request has ended.
-fn set_caller_trace(mut store: StoreContextMut<'_, HostState>) {
-    let Some(trace_lookup) = store.data().http.outbound.trace_lookup.clone() else { return };
-    let trace = store.async_call_stack().ok().and_then(|mut tasks| tasks.find_map(|task| trace_lookup.trace_of_task(task)));
-    store.data_mut().http.outbound.trace = trace;
+fn set_caller_trace(host: &mut HostState) {
+    let outbound = &mut host.http.outbound;
+    if let Some(trace_lookup) = &outbound.trace_lookup {
+        outbound.trace = trace_lookup.trace_of_running_task();
+    }
 }
 
 /// The request, if the guest may leave out its host. wasmtime refuses such a request before it asks where to send it.

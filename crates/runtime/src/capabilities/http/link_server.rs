@@ -26,7 +26,7 @@ use tokio_util::{
 };
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpHooks as _};
 
-use super::{EgressGrant, FORBIDDEN_HEADERS, HttpState, OutboundHttp};
+use super::{EgressGrant, HttpState, OutboundHttp};
 use crate::{
     limits::{HEADER_BYTES_MAX, LINK_STREAMS_MAX},
     listen::{limits::STREAM_WINDOW_BYTES, pipe::HostEnd},
@@ -125,7 +125,7 @@ impl LinkServer {
         head.uri = Uri::builder().scheme("http").authority(&*self.host).path_and_query(path).build().expect("a link name is a host");
         head.version = Version::HTTP_11;
         head.extensions.clear();
-        FORBIDDEN_HEADERS.iter().for_each(|name| drop(head.headers.remove(name)));
+        wasmtime_wasi_http::DEFAULT_FORBIDDEN_HEADERS.iter().for_each(|name| drop(head.headers.remove(name)));
         let body = body.map_err(|error| Error::InternalError(Some(error.to_string()))).boxed_unsync();
         let mut outbound = self.outbound.lock();
         if outbound.trace_lookup.is_some() {

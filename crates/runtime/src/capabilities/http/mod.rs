@@ -33,9 +33,7 @@ use model::{
     links::LINK_DOMAIN,
 };
 use wasmtime::component::ResourceTable;
-use wasmtime_wasi_http::{
-    DEFAULT_FORBIDDEN_HEADERS, Error, ForbiddenHeaderFilter, RequestOptions, WasiBody, WasiHttpCtx, WasiHttpCtxView, WasiHttpHooks,
-};
+use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpCtx, WasiHttpCtxView, WasiHttpHooks};
 
 use self::{
     bodies::RequestBody,
@@ -229,19 +227,7 @@ fn note_failure(
     }))
 }
 
-/// Headers that guests must not set. wasmtime's default filter creates the names again for every header of every
-/// request.
-static FORBIDDEN_HEADERS: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
-
 impl WasiHttpHooks for OutboundHttp {
-    fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {
-        FORBIDDEN_HEADERS.contains(name)
-    }
-
-    fn forbidden_header_filter(&mut self) -> ForbiddenHeaderFilter {
-        Arc::new(|name| FORBIDDEN_HEADERS.contains(name))
-    }
-
     fn send_request(&mut self, request: Request<WasiBody>, options: Option<RequestOptions>, _: SendCompletion) -> OutboundResponse {
         if self.trace.is_none() {
             self.trace = self.trace_lookup.as_ref().and_then(|lookup| lookup.trace_of_call(request.headers()));

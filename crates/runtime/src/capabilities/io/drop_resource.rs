@@ -47,15 +47,11 @@ pub(crate) fn replace_pollables<T: 'static, P: Pollable>(
 
 fn pollables_of<T: 'static>(table: &ResourceTable, resource: &Resource<T>) -> Result<Vec<u32>, ResourceTableError> {
     let held: HashSet<*const DynPollable> =
-        table.iter_children(resource)?.filter_map(|child| child.downcast_ref::<DynPollable>().map(ptr::from_ref)).collect();
-    if held.is_empty() {
-        return Ok(Vec::new());
-    }
+        table.iter_children(resource)?.filter_map(|child| child.entry().downcast_ref::<DynPollable>().map(ptr::from_ref)).collect();
     // `ResourceTable` lists the children of a resource but not their indices.
-    let indices = 0..u32::try_from(table.max_capacity()).unwrap_or(u32::MAX);
-    let pollable = |index: u32| table.get(&Resource::<DynPollable>::new_own(index)).map(ptr::from_ref);
-    let is_held = |index: &u32| pollable(*index).is_ok_and(|pollable| held.contains(&pollable));
-    Ok(indices.filter(is_held).take(held.len()).collect())
+    let is_held = |pollable: &DynPollable| held.contains(&ptr::from_ref(pollable));
+    let found = table.iter().filter(|(_, entry)| entry.entry().downcast_ref().is_some_and(is_held));
+    Ok(found.map(|(index, _)| index).take(held.len()).collect())
 }
 
 #[cfg(test)]

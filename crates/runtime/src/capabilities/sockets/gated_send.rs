@@ -64,7 +64,7 @@ impl StreamConsumer<HostState> for Gate {
         let mut source = source.as_direct(store);
         loop {
             this.write = match &mut this.write {
-                None if source.remaining().is_empty() => return Poll::Ready(Ok(StreamResult::Completed)),
+                None if source.remaining()?.is_empty() => return Poll::Ready(Ok(StreamResult::Completed)),
                 None => Some(PendingWrite::AtGate(this.volume.pass(this.volume.ticket(Output::Message).map_err(SandboxError::from)?))),
                 Some(PendingWrite::AtGate(_)) if is_cancelled => {
                     this.write = None;
@@ -72,7 +72,7 @@ impl StreamConsumer<HostState> for Gate {
                 }
                 Some(PendingWrite::AtGate(passage)) => {
                     ready!(passage.as_mut().poll(context)).map_err(SandboxError::from)?;
-                    let data = source.remaining();
+                    let data = source.remaining()?;
                     let data = Bytes::copy_from_slice(&data[..data.len().min(limits::BODY_PIECE_BYTES_MAX)]);
                     let (bytes, chunks) = (data.len(), this.chunks.clone());
                     let (sender, taken) = oneshot::channel();

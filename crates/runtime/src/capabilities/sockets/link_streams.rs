@@ -121,7 +121,7 @@ impl StreamConsumer<HostState> for Half<Writer> {
     ) -> Poll<wasmtime::Result<StreamResult>> {
         let mut source = source.as_direct(store);
         let Some(pipe) = &mut self.pipe else { return Poll::Ready(Ok(StreamResult::Dropped)) };
-        Poll::Ready(Ok(match Pin::new(pipe).poll_write(context, source.remaining()) {
+        Poll::Ready(Ok(match Pin::new(pipe).poll_write(context, source.remaining()?) {
             Poll::Ready(written) => {
                 source.mark_read(written?);
                 StreamResult::Completed

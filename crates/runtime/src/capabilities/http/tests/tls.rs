@@ -18,6 +18,7 @@ async fn server(name: &str, protocol: &'static [u8]) -> (SocketAddr, Arc<AtomicU
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec![name.to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
     let roots = TrustStore::from_pem(authority.pem().as_bytes());
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but needs no large C library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();

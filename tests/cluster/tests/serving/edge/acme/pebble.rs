@@ -222,7 +222,7 @@ async fn get(address: &str, path: &str, client: &Arc<ClientConfig>) -> Option<St
 fn trusting(root: &str) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(cluster_tests::tls::provider());
     let mut config = builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     config.resumption = Resumption::disabled();
     Arc::new(config)

@@ -86,7 +86,7 @@ impl Target {
 /// A server with a self-signed certificate for `name`, and that certificate as PEM.
 pub fn tls(name: &str) -> (Kind, String) {
     let rcgen::CertifiedKey { cert: certificate, signing_key: key } = cluster_tests::tls::self_signed(name);
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(cluster_tests::tls::provider());
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let mut config =
         builder.with_single_cert(vec![certificate.der().clone()], PrivateKeyDer::try_from(key.serialize_der()).unwrap()).unwrap();
