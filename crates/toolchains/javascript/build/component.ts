@@ -6,9 +6,11 @@ type Section = [id: number, content: Uint8Array];
 type Part = Uint8Array | number[];
 
 const MODULE_HEADER = [0, 0x61, 0x73, 0x6d, 1, 0, 0, 0];
-const CORE = { import: 2, memory: 5, export: 7, data: 11, dataCount: 12 };
+const CORE = { import: 2, memory: 5, export: 7, code: 10, data: 11, dataCount: 12 };
 const COMPONENT = { custom: 0, module: 1, instance: 2, alias: 6, export: 11 };
+const FUNCTION_KIND = 0;
 const MEMORY_KIND = 2;
+const OPCODE = { nop: 0x01, end: 0x0b };
 const INSTANCE_SORT = 0x12;
 export const PAGE_BYTES = 1 << 16;
 
@@ -63,14 +65,14 @@ export function mainModule(component: Uint8Array): Uint8Array {
 }
 
 /** The component of the engine, which starts with `memory`. */
-export function withImage(component: Uint8Array, memory: Uint8Array, preload: boolean): Buffer {
+export function withImage(component: Uint8Array, memory: Uint8Array, importedFunctions: number, preload: boolean): Buffer {
   const sections = read(component).filter(([id]) => id !== COMPONENT.custom);
   const main = sections.findIndex(([id]) => id === COMPONENT.module);
   const shifted = sections.map(([id, content], at): Section => {
     const cursor = new Cursor(content);
     if (id === COMPONENT.instance) return [id, cursor.vector(() => shiftedInstance(cursor))];
     if (id === COMPONENT.alias) return [id, cursor.vector(() => shiftedAlias(cursor))];
-    return [id, at === main ? importingMemory(content) : content];
+    return [id, at === main ? importingMemory(withoutInitializer(content, importedFunctions)) : content];
   });
   const firstModuleAlone = join([1, 0, 0, 0]);
   const producers = join(name("producers"), [1], name("language"), [1], name("JavaScript"), name(""));
@@ -101,6 +103,19 @@ function image(memory: Uint8Array, preload: boolean): Buffer {
     [CORE.export, join([names.length], ...names.map((text) => join(name(text), [MEMORY_KIND, 0])))],
     [CORE.data, join([1], atZero, number(memory.length), memory)],
   ]);
+}
+
+/** Each sandbox calls `_initialize` of the C library, which traps if it has already run in its memory. It has run in every image. */
+function withoutInitializer(module: Uint8Array, importedFunctions: number): Buffer {
+  const copy = Buffer.from(module);
+  const sections = new Map(read(copy));
+  const [exports, known] = [join(sections.get(CORE.export) ?? []), join(name("_initialize"), [FUNCTION_KIND])];
+  const index = new Cursor(exports.subarray(exports.indexOf(known) + known.length)).number() - importedFunctions;
+  const code = new Cursor(sections.get(CORE.code) as Uint8Array);
+  const body = Array.from({ length: code.number() }, () => code.take())[index];
+  // The body has no locals, and keeps its length, so that the offsets in a backtrace are those of the engine.
+  body.set([0, ...Array(body.length - 2).fill(OPCODE.nop), OPCODE.end]);
+  return copy;
 }
 
 function importingMemory(module: Uint8Array): Buffer {

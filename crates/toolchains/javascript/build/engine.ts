@@ -14,6 +14,7 @@ export const BASE_IMAGE = join(TOOLS, "dist/runtime.image");
 
 interface Exports {
   memory: WebAssembly.Memory;
+  _initialize(): void;
   cabi_realloc(old: number, oldLength: number, alignment: number, length: number): number;
   shoal_argument(length: number): number;
   shoal_compile(): number;
@@ -22,6 +23,7 @@ interface Exports {
 
 const component = gunzipSync(readFileSync(join(TOOLS, "engine.wasm.gz")));
 const module = new WebAssembly.Module(new Uint8Array(mainModule(component)));
+const importedFunctions = WebAssembly.Module.imports(module).filter(({ kind }) => kind === "function").length;
 
 /** The script that `Engine.run` compiles. */
 export const scriptOf = (body: string): string => `(__host, __data) => {${body}\n}`;
@@ -43,6 +45,8 @@ export class Engine {
     if (image) {
       this.#exports.memory.grow((image.length - this.memory.length) / PAGE_BYTES);
       this.memory.set(image);
+    } else {
+      this.#exports._initialize();
     }
     this.#call(this.#exports.shoal_compile, "", "");
     this.#hasStarted = true;
@@ -67,7 +71,7 @@ export class Engine {
   }
 
   component(preload: boolean): Buffer {
-    return withImage(component, this.memory, preload);
+    return withImage(component, this.memory, importedFunctions, preload);
   }
 
   #call(exported: () => number, ...values: (Uint8Array | string)[]): Buffer {
