@@ -22,6 +22,8 @@ const provider = new Provider(issuer, {
     },
   ],
   features: { deviceFlow: { enabled: true } },
+  // The ID tokens have no `at_hash`, so Shoal cannot use UserInfo.
+  conformIdTokenClaims: false,
   claims: { email: ["email", "email_verified"], groups: ["groups"] },
   findAccount: (_context: unknown, sub: string) => ({
     accountId: sub,

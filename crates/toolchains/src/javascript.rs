@@ -11,10 +11,9 @@ use crate::{
     progress::{Download, Progress},
 };
 
-pub const ADVICE: &str =
-    "Node.js 20 or later with npm is needed: `brew install node`, `sudo apt install nodejs npm`, or see https://nodejs.org";
+pub const ADVICE: &str = "Node.js 26 or later with npm is needed: `brew install node`, `nvm install 26`, or see https://nodejs.org";
 
-const NODE_VERSION_MIN: u32 = 20;
+const NODE_VERSION_MIN: u32 = 26;
 
 const SOURCES: &[Carried] = include!(concat!(env!("OUT_DIR"), "/javascript.rs"));
 const ENGINE_FILE: &str = "engine.wasm.gz";

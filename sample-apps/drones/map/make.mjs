@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { gzipSync } from "node:zlib";
+import { project } from "../web/assets/map.js";
 
 const VERSION = "2.0.2";
 const INTEGRITY = "sha512-IXfV0qwlKXpckz1FhwXVwKRjiIhOnWttOskm5CtxMsjgE/MXAYRHWJqgXOpM8IkcPBoXnyTU5lFHcYa5ChG0LQ==";
@@ -13,9 +14,6 @@ const DOWNLOAD_TIMEOUT_MS = 20_000;
 // Half the width and height in km, beyond what the page shows; and the size of one unit of the path.
 const EXTENT = [4200, 3000];
 const UNIT_KM = 3;
-
-// Node.js 18 would load a .js file as CommonJS.
-const { project } = await import(`data:text/javascript;base64,${readFileSync(new URL("../web/assets/map.js", import.meta.url), "base64")}`);
 
 process.chdir(process.argv[2]);
 const { arcs, objects, transform } = downloadCountries();

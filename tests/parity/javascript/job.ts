@@ -49,6 +49,8 @@ const TASKS: Record<string, () => unknown> = {
     const expected = ["aa", "ää", "layout", "same", "failure", "Worker", "Plain"];
     assert.deepStrictEqual([forBrowser("a"), new Function(`return (${forBrowser})("a")`)()], [expected, expected]);
     assert.ok(/^a-b::c$/v.test("a-b::c") && fs.statSync(process.cwd()).isDirectory());
+    // Node.js 25 has removed this alias.
+    assert.strictEqual(Object(fs).W_OK, fs.constants.W_OK);
     console.log("as in Node.js");
   },
   async fill() {

@@ -23,11 +23,13 @@ import * as node from "./probes/node.ts";
 import * as ownPort from "./probes/own-port.ts";
 import * as passwords from "./probes/passwords.ts";
 import { deepComponents, nestedComponents } from "./probes/react.ts";
+import * as recent from "./probes/recent.ts";
+import { messageSignals, signals } from "./probes/signals.ts";
 import * as tls from "./probes/tls.ts";
 import * as web from "./probes/web.ts";
 
 const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...http, ...node, ...tls, ...web, nestedComponents };
-Object.assign(probes, engine, files, modules, monitoring, ownPort, passwords);
+Object.assign(probes, engine, files, modules, monitoring, ownPort, passwords, recent, { messageSignals });
 const atTopLevel = { stage: process.env.NODE_ENV, secret: process.env.SECRET ?? "dev" };
 const users = new AsyncLocalStorage<unknown>();
 const sum = (bytes: Uint8Array): string => createHash("md5").update(bytes).digest("hex");
@@ -63,6 +65,11 @@ app.get("/broken", (_, response) => response.write("half", () => response.destro
 app.get("/headers", (request, response) => response.json(request.headers));
 app.get("/body", async (request, response) => response.send(await text(request)));
 app.get("/bye", (request, response) => response.end("bye", () => request.socket.pause().end()));
+app.get("/signal", (request, response) => {
+  signals.push(request.signal);
+  response.writeInformation(103);
+  request.query.whole ? response.end("whole") : response.write("half");
+});
 app.get("/hang-up", (request) => request.socket.destroySoon());
 app.post("/limit", async (request, response) => {
   for await (const _ of request) break;

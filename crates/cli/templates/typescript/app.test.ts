@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import app from "./app.js";
+import app from "./app.ts";
 
 test("greets by name", async () => {
   process.env.GREETING = "Moin";

@@ -65,6 +65,8 @@ const { outputFiles } = await build({
   define: { "process.env.NODE_ENV": "process.env.NODE_ENV" },
   plugins: [packages],
   write: false,
+  // A user cannot act on warnings about these packages.
+  logLevel: "error",
 });
 const engine = new Engine();
 engine.run("node:internal", `"use strict";${outputFiles[0].text}`);

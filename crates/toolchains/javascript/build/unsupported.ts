@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import KNOWN from "./unsupported.json" with { type: "json" };
 
-const NODE_VERSION = 24;
+const NODE_VERSION = 26;
 
 /** Whether each alternative of a range, such as `^22.12 || >=24`, starts above the version that the runtime implements. */
 const needsNewerNode = (range: string): boolean =>

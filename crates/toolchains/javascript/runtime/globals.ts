@@ -10,6 +10,7 @@ import { timers } from "./node/timers.ts";
 import { structuredClone } from "./web/clone.ts";
 import { CheckedDate } from "./web/date.ts";
 import { TextDecoder, TextEncoder } from "./web/encoding.ts";
+import { QuotaExceededError } from "./web/errors.ts";
 import * as events from "./web/events.ts";
 import { fetch } from "./web/fetch.ts";
 import { Blob, File, FormData } from "./web/forms.ts";
@@ -26,6 +27,7 @@ const classes = {
   File,
   FormData,
   Headers,
+  QuotaExceededError,
   Request,
   Response,
   TextDecoder,

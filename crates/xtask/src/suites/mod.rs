@@ -24,7 +24,7 @@ const HELP: &str = "usage: cargo xtask suites SUITE [DIR] [MODULE…] [--binary 
   python DIR    the directory `Lib/test` of CPython: runs the tests of the modules that Shoal replaces or patches
   modules       compares the resolution of generated packages, and the members of the built-in modules, with Node.js
 
-A test counts only if it passes natively, so `node` must be Node.js 24, and `python3.14` must be in PATH.
+A test counts only if it passes natively, so `node` must be Node.js 26, and `python3.14` must be in PATH.
 
   --binary PROGRAM  use this program instead of the debug build
   --failures FILE   list each failure with its kind and its first error [target/suite-failures.txt]

@@ -95,5 +95,5 @@ export async function environmentFile() {
   process.loadEnvFile(file);
   fs.unlinkSync(file);
   const values = ["SECRET", "FROM_FILE", "LINES", "EMPTY", "PAIR"].map((name) => process.env[name]);
-  return [values, parseEnv("A='1'"), await failure(() => process.loadEnvFile(file)), Object(fs).W_OK];
+  return [values, parseEnv("A='1'"), await failure(() => process.loadEnvFile(file))];
 }

@@ -1,4 +1,4 @@
-/** The expected values are those of Node.js 24, and of better-sqlite3 with its own addon. */
+/** The expected values are those of Node.js 26, and of better-sqlite3 with its own addon. */
 import { deepStrictEqual as expect, rejects, throws } from "node:assert";
 import fs from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
@@ -29,7 +29,12 @@ async function builtIn(): Promise<void> {
   throws(() => insert.run(1.5), { code: "ERR_SQLITE_ERROR", errcode: 2067, message: "UNIQUE constraint failed: items.value" });
   throws(() => insert.run({ parent: 99 }, 2), { errcode: 787, errstr: "constraint failed" });
   throws(() => insert.run({ other: 1 }), { code: "ERR_INVALID_STATE" });
-  throws(() => insert.run(true as never), { code: "ERR_INVALID_ARG_TYPE" });
+  throws(() => insert.run(Symbol() as never), { code: "ERR_INVALID_ARG_TYPE" });
+  const types = database.prepare("SELECT typeof(?) || ' ' || typeof(?) || ' ' || typeof(?) AS names");
+  expect(types.get(...([new ArrayBuffer(1), true, undefined] as never[]))?.names, "blob integer null");
+  Object(types).close();
+  throws(() => types.get(), { code: "ERR_INVALID_STATE" });
+  expect(new TextDecoder().decode(database.serialize().subarray(0, 6)), "SQLite");
   const select = database.prepare("SELECT value FROM items WHERE id BETWEEN ? AND ?");
   expect(
     plain(select.all(1, 6)),

@@ -27,7 +27,7 @@ export class Codec {
       this.#format = input[0] === GZIP_MAGIC ? "gzip" : (input[0] & 0x0f) === 8 ? "deflate" : "deflate-raw";
     }
     // A file of gzip may have several members.
-    for (let rest = input; !this.#hasEnded || (this.#format === "gzip" && rest[0] === GZIP_MAGIC); ) {
+    for (let rest = input; !this.#hasEnded || (this.#format === "gzip" && rest[0] === GZIP_MAGIC);) {
       this.#handle ??= host.codec(this.#format, this.#level);
       const [output, taken, hasEnded] = host.codecStep(this.#handle, rest, flush);
       rest = rest.subarray(taken);

@@ -28,7 +28,14 @@ class AsyncResource {
 }
 
 class AsyncLocalStorage {
+  readonly name: string;
   #key = {};
+  #defaultValue: unknown;
+
+  constructor(options?: { name?: string; defaultValue?: unknown }) {
+    this.name = `${options?.name ?? ""}`;
+    this.#defaultValue = options?.defaultValue;
+  }
 
   static bind(work: AnyFunction): AnyFunction {
     return AsyncResource.bind(work);
@@ -38,7 +45,8 @@ class AsyncLocalStorage {
   }
 
   getStore(): unknown {
-    return host.scope()?.stores?.get(this.#key);
+    const stores = host.scope()?.stores;
+    return stores?.has(this.#key) ? stores.get(this.#key) : this.#defaultValue;
   }
   run(store: unknown, work: AnyFunction, ...values: unknown[]): unknown {
     return within(this.#with(store), () => work(...values));
@@ -48,6 +56,16 @@ class AsyncLocalStorage {
   }
   enterWith(store: unknown): void {
     host.swapScope(this.#with(store));
+  }
+  withScope(store: unknown): Disposable & { dispose(): void } {
+    const previous = this.getStore();
+    let isDisposed = false;
+    const dispose = (): void => {
+      if (!isDisposed) this.enterWith(previous);
+      isDisposed = true;
+    };
+    this.enterWith(store);
+    return { dispose, [Symbol.dispose]: dispose };
   }
   disable(): void {
     this.#key = {};

@@ -120,5 +120,9 @@ export const buffer = {
   kStringMaxLength: 2 ** 30 - 1,
   constants: { MAX_LENGTH: 2 ** 31 - 1, MAX_STRING_LENGTH: 2 ** 30 - 1 },
   isAscii: (bytes: unknown) => view(bytes).every((byte) => byte < 0x80),
+  isLatin1(text: string): boolean {
+    if (typeof text !== "string") throw coded("ERR_INVALID_ARG_TYPE", 'The "input" argument must be of type string', TypeError);
+    return !/[\u0100-\uffff]/.test(text);
+  },
   isUtf8: (bytes: unknown) => host.compare(host.encode(host.decode(view(bytes), "utf8"), "utf8"), view(bytes)) === 0,
 };

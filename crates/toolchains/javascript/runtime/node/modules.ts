@@ -149,17 +149,23 @@ const MODULES: Record<string, object> = {
 const OMITTED: [module: string, names: string, remedy: string][] = [
   ["assert", "Assert CallTracker partialDeepStrictEqual", "use assert.deepStrictEqual"],
   ["buffer", "resolveObjectURL transcode", "use TextDecoder or iconv-lite"],
+  ["crypto", "argon2 argon2Sync", "use the package argon2"],
+  ["crypto", "createMac decapsulate encapsulate getMacs parsePKCS12", "use a package of pure JavaScript"],
   ["events", "EventEmitterAsyncResource", "use AsyncResource"],
   // fs-extra reads `glob` and `statfs` while it loads, so only their other forms warn.
   ["fs", "globSync", "use the package tinyglobby"],
   ["fs", "statfsSync", "the metrics of the node have the usage of Volumes"],
+  ["fs", "mkstemp mkstempSync", "use mkdtemp"],
   ["fs/promises", "statfs", "the metrics of the node have the usage of Volumes"],
   ["fs/promises", "glob", "use the package tinyglobby"],
+  ["http", "setGlobalProxyFromEnv", "the node makes all HTTP connections"],
   ["module", "findPackageJSON register registerHooks stripTypeScriptTypes", "the build has already loaded all modules"],
   ["path", "matchesGlob", "use the package picomatch"],
   ["process", "availableMemory constrainedMemory resourceUsage", "use process.memoryUsage, or the metrics of the node"],
   ["tls", "getCACertificates setDefaultCACertificates", "set NODE_EXTRA_CA_CERTS"],
   ["util", "MIMEParams MIMEType diff getSystemErrorMap getSystemErrorMessage", "use a package of pure JavaScript"],
+  ["util", "convertProcessSignalToExitCode debounce isPartialDeepStrictEqual throttle", "use a package of pure JavaScript"],
+  ["zlib", "ZipBuffer ZipEntry ZipFile createZipArchive createZipArchiveSync zipFiles", "use the package fflate"],
 ];
 for (const [module, names, remedy] of OMITTED) omit(MODULES[module], module, names, remedy);
 

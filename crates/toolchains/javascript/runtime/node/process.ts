@@ -4,7 +4,7 @@ import { host } from "../core/host.ts";
 import { nextTick } from "../core/loop.ts";
 import { PROJECT, refusing, unsupported, warnOnce } from "../core/support.ts";
 
-const VERSION = "24.16.0";
+const VERSION = "26.15.1";
 const NOBODY = 65_534;
 const variables: Record<string, string> = {};
 let startedAt = 0;
@@ -42,7 +42,7 @@ export const process = Object.assign(new EventEmitter(), refusing("process", "ab
   arch: "wasm32",
   version: `v${VERSION}`,
   versions: { node: VERSION },
-  release: { name: "node", lts: "Krypton" },
+  release: { name: "node", lts: "Lithium" },
   features: { require_module: true },
   config: { variables: {}, target_defaults: {} },
   exitCode: undefined as number | undefined,

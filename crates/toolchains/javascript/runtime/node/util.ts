@@ -7,7 +7,7 @@ import { format, formatWithOptions, inspect, stripVTControlCharacters } from "no
 import { printBytes } from "../core/output.ts";
 import { getCallSites } from "../core/stacks.ts";
 import { type AnyFunction, refuseOptions, refusing } from "../core/support.ts";
-import { invalidValue, requireType } from "./arguments.ts";
+import { invalidType, invalidValue, requireType } from "./arguments.ts";
 import { KeyObject } from "./crypto/keys.ts";
 import { CryptoKey } from "./crypto/web-keys.ts";
 import { parseEnv } from "./env-file.ts";
@@ -46,6 +46,10 @@ export const util = {
   inspect,
   stripVTControlCharacters,
   isDeepStrictEqual,
+  markPromiseAsHandled(promise: unknown): void {
+    if (!(promise instanceof Promise)) throw invalidType("promise", "an instance of Promise", promise);
+    promise.catch(() => {});
+  },
   parseArgs(settings?: object): object {
     refuseOptions("util.parseArgs", settings, ["allowNegative"], "declare the option `no-NAME`");
     return parseArgs(settings);

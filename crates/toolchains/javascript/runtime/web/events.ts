@@ -37,6 +37,20 @@ export class CloseEvent extends Event {
   }
 }
 
+export class ErrorEvent extends Event {
+  readonly message: string;
+  readonly filename: string;
+  readonly lineno: number;
+  readonly colno: number;
+  readonly error: unknown;
+
+  constructor(type: string, options?: ErrorEventInit) {
+    super(type, options);
+    [this.message, this.error] = [options?.message ?? "", options?.error];
+    [this.filename, this.lineno, this.colno] = [options?.filename ?? "", options?.lineno ?? 0, options?.colno ?? 0];
+  }
+}
+
 export class AbortSignal extends EventTarget {
   aborted = false;
   reason: unknown;

@@ -6,7 +6,7 @@ import { randomBytes } from "../node/crypto/random.ts";
 import type { IncomingMessage } from "../node/http/incoming.ts";
 import { UpgradeRequest } from "../node/http/upgrade.ts";
 import type { Socket } from "../node/net.ts";
-import { CloseEvent, Event, EventTarget, MessageEvent } from "./events.ts";
+import { CloseEvent, ErrorEvent, Event, EventTarget, MessageEvent } from "./events.ts";
 import { Blob, CONTENT, holding } from "./forms.ts";
 import { frameOf, type Message, MessageReader, OPCODES, ProtocolError } from "./websocket-frames.ts";
 
@@ -166,7 +166,7 @@ export class WebSocket extends EventTarget {
     clearTimeout(this.#closeTimer);
     if (this.#socket && (code !== ABNORMAL || error instanceof ProtocolError)) this.#socket.end(() => this.#request.destroy());
     else this.#request.destroy();
-    if (error) this.dispatchEvent(Object.assign(new Event("error"), { error, message: error.message }));
+    if (error) this.dispatchEvent(new ErrorEvent("error", { error, message: error.message }));
     this.dispatchEvent(new CloseEvent("close", { code, reason, wasClean: code !== ABNORMAL }));
   }
 }

@@ -43,7 +43,7 @@ pub const NESTJS: Program = Program {
     files: &[
         ("server.ts", include_str!("sources/nestjs.ts")),
         ("tsconfig.json", r#"{"compilerOptions": {"experimentalDecorators": true}}"#),
-        ("package.json", r#"{"dependencies": {"@nestjs/common": "11", "@nestjs/core": "11", "@nestjs/platform-express": "11"}}"#),
+        ("package.json", r#"{"dependencies": {"@nestjs/common": "12", "@nestjs/core": "12", "@nestjs/platform-express": "12"}}"#),
     ],
 };
 
@@ -53,7 +53,7 @@ pub const HONO: Program = Program {
     files: &[
         ("server.ts", include_str!("../orders.ts")),
         ("native.js", include_str!("../orders.ts")),
-        ("package.json", r#"{"type": "module", "dependencies": {"hono": "4", "@hono/node-server": "*"}}"#),
+        ("package.json", r#"{"type": "module", "dependencies": {"hono": "5", "@hono/node-server": "*"}}"#),
     ],
 };
 

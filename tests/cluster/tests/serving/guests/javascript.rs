@@ -40,7 +40,7 @@ fn project_with(files: &[(&str, &str)]) -> Option<tempfile::TempDir> {
     let project = parity::directory_with(&[files, &[("empty.js", "")]].concat());
     let built = shoal(project.path(), "componentize empty.js");
     if built.err.contains(" is needed: ") || built.err.contains("`npm ci") {
-        test_support::skip("needs Node.js 20 and the registry of npm");
+        test_support::skip("needs Node.js 26 and the registry of npm");
         return None;
     }
     built.expect(0);
@@ -66,7 +66,7 @@ async fn the_same_sources_answer_alike_on_node_js_and_on_shoal() {
 
     let script = |file: &str| {
         let mut command = Command::new("node");
-        command.args(["--import", "tsx", file]).current_dir(&project).env("TZ", "UTC");
+        command.arg(file).current_dir(&project).env("TZ", "UTC");
         command
     };
     let settings = [
@@ -339,7 +339,7 @@ async fn each_module_keeps_its_mode_and_javascript_loads_no_typescript_by_a_shor
 #[test]
 fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
     let files = [
-        ("package.json", r#"{"engines": {"node": "^26 || >=28"}, "dependencies": {"library": "1"}, "devDependencies": {"tool": "1"}}"#),
+        ("package.json", r#"{"engines": {"node": "^28 || >=30"}, "dependencies": {"library": "1"}, "devDependencies": {"tool": "1"}}"#),
         (".npmrc", "offline=true"),
         ("app.js", "require('library')"),
         ("node_modules/library/package.json", r#"{"name": "library", "version": "1.0.0"}"#),
@@ -349,7 +349,7 @@ fn a_build_leaves_out_undeclared_tools_and_warns_of_a_newer_node() {
     ];
     let Some(project) = project_with(&files) else { return };
     let built = shoal(project.path(), "componentize app.js").expect(0);
-    assert!(built.err.contains("package.json asks for Node.js ^26 || >=28"), "{built:?}");
+    assert!(built.err.contains("package.json asks for Node.js ^28 || >=30"), "{built:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

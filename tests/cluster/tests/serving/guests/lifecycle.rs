@@ -148,7 +148,7 @@ fn the_build_warns_of_packages_that_are_known_not_to_work() {
     let project = parity::directory_with(&[("package.json", package), ("local/package.json", "{}"), ("app.js", "")]);
     let said = shoal(project.path(), "componentize app.js").err;
     if said.contains(" is needed: ") || said.contains("`npm ci") {
-        return test_support::skip("needs Node.js 20 and the registry of npm");
+        return test_support::skip("needs Node.js 26 and the registry of npm");
     }
     assert_eq!(["next", "@prisma/client", "sharp"].map(|name| said.contains(&format!("warning: {name} "))), [true, true, false], "{said}");
 }

@@ -22,7 +22,7 @@ async fn sessions_and_notifications_work_with_the_manifest_of_init() {
     let node = parity::node_with_code("realtime").await;
     let applied = run(node.command(&["apply", "--build"]).current_dir(&project));
     if applied.err.contains(" is needed: ") {
-        return test_support::skip("needs Node.js 20 and the registry of npm");
+        return test_support::skip("needs Node.js 26 and the registry of npm");
     }
     applied.expect(0);
     parity::keep_code(&node, "realtime");

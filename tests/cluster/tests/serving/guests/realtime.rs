@@ -46,7 +46,7 @@ async fn ws_and_socket_io_work_as_servers_and_as_clients() {
     let (project, _turn) = parity::copy_of("tests/parity/realtime");
     let built = shoal(&project, "componentize server.ts");
     if built.err.contains(" is needed: ") {
-        return test_support::skip("needs Node.js 20 and the registry of npm");
+        return test_support::skip("needs Node.js 26 and the registry of npm");
     }
     built.expect(0);
     let node = parity::node_with_code("realtime").await;

@@ -15,7 +15,7 @@ async fn check(language: &str, files: &[(&str, &str)], marked: usize) {
     let project = parity::directory_with(&[files, &[("app.yaml", MANIFEST)]].concat());
     let built = shoal(project.path(), &format!("componentize {}", files[0].0));
     if built.err.contains(" is needed: ") || built.err.contains("`npm ci") {
-        return test_support::skip(if language == "go" { "needs Go 1.24 or later" } else { "needs Node.js 20 and the registry of npm" });
+        return test_support::skip(if language == "go" { "needs Go 1.24 or later" } else { "needs Node.js 26 and the registry of npm" });
     }
     built.expect(0);
     let node = parity::node_with_code(language).await;

@@ -138,7 +138,7 @@ async fn check(install: &str, serve: &str, routers: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_spelling_passes_a_guard_in_express_fastify_hono_or_url() {
-    check("npm install --silent --ignore-scripts --no-audit --no-fund", "exec node --import tsx servers.ts", 5).await;
+    check("npm install --silent --ignore-scripts --no-audit --no-fund", "exec node servers.ts", 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

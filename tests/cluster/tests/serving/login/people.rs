@@ -41,18 +41,18 @@ fn start_provider() -> Option<Child> {
     fs::create_dir_all(&directory).unwrap();
     let lock = fs::File::create(directory.join("lock")).unwrap();
     lock.lock().unwrap();
-    let npm =
-        |words: &str| Command::new("npm").args(words.split(' ')).current_dir(&directory).status().is_ok_and(|status| status.success());
-    if !directory.join("provider.js").exists() {
+    let installed = directory.join("installed");
+    if !installed.exists() {
         files.iter().zip(&contents).for_each(|(name, content)| fs::write(directory.join(name), content).unwrap());
-        if !npm("ci --silent --ignore-scripts --no-audit --no-fund") {
-            test_support::skip("needs Node.js 20 and the npm registry");
+        let words = ["ci", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"];
+        if !Command::new("npm").args(words).current_dir(&directory).status().is_ok_and(|status| status.success()) {
+            test_support::skip("needs Node.js 26 and the npm registry");
             return None;
         }
-        assert!(npm("run --silent build"));
+        fs::write(installed, "").unwrap();
     }
     let mut command = Command::new("node");
-    command.arg(directory.join("provider.js")).stdout(Stdio::piped());
+    command.arg(directory.join("provider.ts")).stdout(Stdio::piped());
     Some(spawn(command))
 }
 

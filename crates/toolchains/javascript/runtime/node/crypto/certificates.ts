@@ -232,13 +232,14 @@ export class X509Certificate {
 
   toLegacyObject(): PeerCertificate {
     const access = this.#access();
+    const { asn1Curve, nistCurve, ...key } = keyFields(keyOfCertificate(this.raw));
     const fields = {
       subject: attributesOf(this.#fields.subject),
       issuer: attributesOf(this.#fields.issuer),
       subjectaltname: this.subjectAltName,
       infoAccess: access && grouped(access),
       ca: this.ca,
-      ...keyFields(keyOfCertificate(this.raw)),
+      ...key,
       valid_from: this.validFrom,
       valid_to: this.validTo,
       fingerprint: this.fingerprint,
@@ -247,6 +248,8 @@ export class X509Certificate {
       ext_key_usage: this.keyUsage,
       serialNumber: this.serialNumber,
       raw: this.raw,
+      asn1Curve,
+      nistCurve,
     };
     return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
   }
@@ -287,12 +290,12 @@ export class X509Certificate {
 
 Object.assign(X509Certificate.prototype, refusing("X509Certificate", "checkEmail checkHost checkIP", "use `tls.checkServerIdentity`"));
 
-function keyFields(spki: Uint8Array): object {
+function keyFields(spki: Uint8Array): Record<string, unknown> {
   const { type, curve } = describeKey(spki) ?? {};
   const key = childrenOf(readElement(spki))[1].content.subarray(1);
-  if (type === "ec") return { bits: curve?.bits, pubkey: Buffer.from(key), asn1Curve: curve?.name, nistCurve: curve?.nistName };
+  if (type === "ec") return { pubkey: Buffer.from(key), bits: curve?.bits, asn1Curve: curve?.name, nistCurve: curve?.nistName };
   if (type !== "rsa") return {};
   const [modulus, exponent] = childrenOf(readElement(key)).map(({ content }) => hex(content).replace(/^0+/, ""));
   const bits = 4 * modulus.length + 28 - Math.clz32(Number.parseInt(modulus[0], 16));
-  return { modulus, bits, exponent: `0x${exponent}`, pubkey: Buffer.from(spki) };
+  return { modulus, exponent: `0x${exponent}`, pubkey: Buffer.from(spki), bits };
 }

@@ -10,7 +10,7 @@ import { X509Certificate } from "./certificates.ts";
 import { CIPHERS, Cipheriv, Decipheriv } from "./ciphers.ts";
 import { dataOf, digest, encodedResult, HASHES, Hash, Hmac, hkdfSync, pbkdf2Sync, scryptSync, timingSafeEqual } from "./hashes.ts";
 import * as keys from "./keys.ts";
-import { getRandomValues, randomBytes, randomFillSync, randomInt, randomUUID } from "./random.ts";
+import { getRandomValues, randomBytes, randomFillSync, randomInt, randomUUID, randomUUIDv7 } from "./random.ts";
 import { constants, crypt, Sign, sign, Verify, verify } from "./signatures.ts";
 import { subtle } from "./subtle.ts";
 import { CryptoKey } from "./web-keys.ts";
@@ -81,6 +81,7 @@ export const crypto = {
   hkdfSync,
   pbkdf2Sync,
   randomFillSync,
+  randomUUIDv7,
   scryptSync,
   timingSafeEqual,
   createHash: (name: string, options?: object) => new Hash(name, options),

@@ -2,6 +2,7 @@
 import { host } from "../../core/host.ts";
 import { secureBytes } from "../../core/preload.ts";
 import { isBinary, view } from "../../core/support.ts";
+import { QuotaExceededError } from "../../web/errors.ts";
 import { INT32_MAX, invalidType, outOfRange, requireOptionTypes, requireType } from "../arguments.ts";
 import { asBuffer } from "../buffer.ts";
 
@@ -31,20 +32,24 @@ export function randomFillSync<Target>(target: Target, offset = 0, size?: number
 export function getRandomValues<Target>(target: Target): Target {
   if (!ArrayBuffer.isView(target) || target instanceof DataView || target instanceof Float32Array || target instanceof Float64Array)
     throw new DOMException("The data argument must be an integer-type TypedArray", "TypeMismatchError");
-  if (target.byteLength > WEB_BYTES_MAX) throw new DOMException("The requested length exceeds 65,536 bytes", "QuotaExceededError");
+  if (target.byteLength > WEB_BYTES_MAX) throw new QuotaExceededError("The requested length exceeds 65,536 bytes");
   return randomFillSync(target);
 }
 
-export function randomUUID(options?: object): string {
+function uuid(version: 4 | 7, options: object | undefined): string {
   if (options !== undefined) {
     requireType("options", options, "object");
     requireOptionTypes(options, ["disableEntropyCache"], "boolean");
   }
   const bytes = secureBytes(16);
-  bytes[6] = (bytes[6] & 0x0f) | 0x40;
+  if (version === 7) asBuffer(bytes).writeUIntBE(Date.now(), 0, 6);
+  bytes[6] = (bytes[6] & 0x0f) | (version << 4);
   bytes[8] = (bytes[8] & 0x3f) | 0x80;
   return host.decode(bytes, "hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
+
+export const randomUUID = (options?: object): string => uuid(4, options);
+export const randomUUIDv7 = (options?: object): string => uuid(7, options);
 
 export function randomInt(first: number, second?: number): number {
   const [min, max] = second === undefined ? [0, first] : [first, second];

@@ -26,6 +26,9 @@ function existsSync(name: unknown): boolean {
   }
 }
 
+const openAsBlobSync = (name: unknown, options?: BlobPropertyBag): Blob => new Blob([Object(fs).readFileSync(name)], options);
+
+// Node.js 25 has removed these aliases, but older programs use them.
 const { F_OK, R_OK, W_OK, X_OK } = constants;
 
 export const fs: Record<string, unknown> = {
@@ -38,7 +41,8 @@ export const fs: Record<string, unknown> = {
   Dirent,
   Stats,
   existsSync,
-  openAsBlob: async (name: unknown, options?: BlobPropertyBag) => new Blob([Object(fs).readFileSync(name)], options),
+  openAsBlob: async (name: unknown, options?: BlobPropertyBag) => openAsBlobSync(name, options),
+  openAsBlobSync,
   exists: Object.assign((name: unknown, done: AnyFunction) => process.nextTick(done, existsSync(name)), {
     [PROMISIFIED]: async (name: unknown) => existsSync(name),
   }),

@@ -119,7 +119,7 @@ export class MemoryFile extends MemoryInode implements WritableInode {
 
   read(start: number, length: number): Bytes {
     const bytes = new Uint8Array(Math.max(0, Math.min(length, this.size - start)));
-    for (let done = 0; done < bytes.length; ) {
+    for (let done = 0; done < bytes.length;) {
       const [index, offset] = [Math.floor((start + done) / CHUNK_BYTES), (start + done) % CHUNK_BYTES];
       const count = Math.min(CHUNK_BYTES - offset, bytes.length - done);
       bytes.set(this.#chunks.get(index)?.subarray(offset, offset + count) ?? [], done);
@@ -131,7 +131,7 @@ export class MemoryFile extends MemoryInode implements WritableInode {
   write(start: number, bytes: Uint8Array): void {
     if (!Number.isSafeInteger(start + bytes.length)) throw failure("EFBIG");
     this.modifiedMs = Date.now();
-    for (let done = 0; done < bytes.length; ) {
+    for (let done = 0; done < bytes.length;) {
       const [index, offset] = [Math.floor((start + done) / CHUNK_BYTES), (start + done) % CHUNK_BYTES];
       const part = bytes.subarray(done, done + CHUNK_BYTES - offset);
       this.#chunk(index, offset + part.length).set(part, offset);

@@ -142,7 +142,10 @@ export class ClientRequest extends OutgoingMessage {
     }
     this.socket = this.timeout === undefined ? socket : socket.setTimeout(this.timeout);
     socket.once(ClientConnection.ABORTED, (error) => this.#close(error));
-    socket.on("timeout", () => [this, this.res].map((one) => one?.emit("timeout")));
+    socket.on("timeout", () => {
+      this.emit("timeout");
+      this.res?.emit("timeout");
+    });
     process.nextTick(() => this.#announce(socket));
   }
 

@@ -16,6 +16,11 @@ const SINGLE = new Set(
 /** Gives a message its headers and its body. The constructor cannot, because that of a subclass passes on only the socket. */
 export const RECEIVE = Symbol("receive");
 
+/** Aborts the `signal` of a message. */
+export const INTERRUPT = Symbol("interrupt");
+
+const CONTROLLER = Symbol("controller");
+
 /** The size that `maxHeaderSize` limits. */
 export function headerBytes(pairs: Pairs): number {
   return pairs.reduce((sum, [name, value]) => sum + name.length + value.length, 0);
@@ -34,6 +39,7 @@ export class IncomingMessage extends Readable {
   trailers = {};
   /** Null once a stream function has destroyed a request: its response can still be sent. */
   socket: Connection | null;
+  declare [CONTROLLER]: AbortController | undefined;
   #body: Source | undefined;
 
   constructor(socket: Connection, options?: { highWaterMark?: number }) {
@@ -60,6 +66,20 @@ export class IncomingMessage extends Readable {
     const [all, raw] = [Object.create(null) as Record<string, string[]>, this.rawHeaders];
     for (let at = 0; at < raw.length; at += 2) all[raw[at]] = [...(all[raw[at]] ?? []), raw[at + 1]];
     return all;
+  }
+
+  get signal(): AbortSignal {
+    this[CONTROLLER] ??= new AbortController();
+    return this[CONTROLLER].signal;
+  }
+  /** Middleware that is older than Node.js 26 adds its own signal. */
+  set signal(value: AbortSignal) {
+    Object.defineProperty(this, "signal", { value, writable: true, enumerable: true, configurable: true });
+  }
+
+  [INTERRUPT](): void {
+    this[CONTROLLER] ??= new AbortController();
+    this[CONTROLLER].abort();
   }
 
   get connection(): Connection | null {
@@ -90,6 +110,7 @@ export class IncomingMessage extends Readable {
     if (!this.readableEnded) {
       this.aborted = true;
       this.emit("aborted");
+      this[INTERRUPT]();
       this.#body?.close();
       this.socket?.destroy();
     }

@@ -5,7 +5,7 @@ import { callable, integer } from "../arguments.ts";
 import { Agent, SecureAgent } from "./agent.ts";
 import { ClientRequest, defaults, optionsOf } from "./client.ts";
 import { IncomingMessage } from "./incoming.ts";
-import { OutgoingMessage, validateHeaderName, validateHeaderValue } from "./outgoing.ts";
+import { isValidHeaderName, isValidHeaderValue, OutgoingMessage, validateHeaderName, validateHeaderValue } from "./outgoing.ts";
 import { HEADER_BYTES_MAX, Server, ServerResponse } from "./server.ts";
 import { UpgradeRequest, wantsUpgrade } from "./upgrade.ts";
 
@@ -28,6 +28,8 @@ export const http = Object.assign(withClient(false, defaults), {
   OutgoingMessage,
   Server: callable(Server),
   ServerResponse,
+  isValidHeaderName,
+  isValidHeaderValue,
   validateHeaderName,
   validateHeaderValue,
   maxHeaderSize: HEADER_BYTES_MAX,

@@ -39,6 +39,13 @@ export function validateHeaderValue(name: string, value: unknown): void {
   if (!host.isHeaderValue(`${value}`)) throw coded("ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`, TypeError);
 }
 
+export const isValidHeaderName = (name: unknown): boolean => typeof name === "string" && !!fieldName(name);
+
+export function isValidHeaderValue(value: unknown, options?: { httpValidation?: string }): boolean {
+  if (options?.httpValidation === "relaxed") throw unsupported("relaxed validation of headers", "the node sends only valid headers");
+  return value !== undefined && typeof value !== "symbol" && host.isHeaderValue(`${value}`);
+}
+
 export function requireUnsent(message: OutgoingMessage, verb: string): void {
   if (message._header) throw coded("ERR_HTTP_HEADERS_SENT", `Cannot ${verb} headers after they are sent to the client`);
 }

@@ -10,7 +10,7 @@ import { ignoreOptions, integer, requireOptionTypes, requireType } from "../argu
 import { asBuffer } from "../buffer.ts";
 import { type Address, addressOf, Socket } from "../net.ts";
 import { Connection, clientAddress } from "./connection.ts";
-import { headerBytes, IncomingMessage, RECEIVE } from "./incoming.ts";
+import { headerBytes, INTERRUPT, IncomingMessage, RECEIVE } from "./incoming.ts";
 import { OutgoingMessage, requireUnsent, type Sink, setAll, setUnique, TRANSMIT } from "./outgoing.ts";
 
 /** The limit of the gateway. */
@@ -78,6 +78,13 @@ export class ServerResponse extends OutgoingMessage {
 
   /** The host sends no interim response, and no client may depend on hints. */
   writeEarlyHints(_hints: object, done?: Callback): void {
+    if (done) process.nextTick(done);
+  }
+
+  writeInformation(status: number, _headers?: object, done?: Callback): void {
+    requireUnsent(this, "write");
+    if (integer("statusCode", status, 100, 199) === 101)
+      throw coded("ERR_HTTP_INVALID_STATUS_CODE", "Invalid status code: 101", RangeError);
     if (done) process.nextTick(done);
   }
 
@@ -320,6 +327,7 @@ function emitRequest(server: Server, exchange: Exchange, body: Source | undefine
   };
   exchange.onClose = (error) => {
     if (error) {
+      request[INTERRUPT]();
       request.destroy(coded("ECONNRESET", "aborted"));
       socket.destroy();
     } else if (request.readableFlowing === null && request.eventNames().length > 0) {

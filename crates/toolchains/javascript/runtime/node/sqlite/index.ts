@@ -1,7 +1,7 @@
-/** `node:sqlite`, as in Node.js 24. */
+/** `node:sqlite`, as in Node.js 26. */
 import { fileURLToPath } from "node:url";
 import { type Handle, host, type SqliteValue } from "../../core/host.ts";
-import { type AnyFunction, coded, define, refuseOptions, refusing, view } from "../../core/support.ts";
+import { type AnyFunction, coded, define, isBinary, refuseOptions, refusing, view } from "../../core/support.ts";
 import * as core from "./core.ts";
 
 type StatementOptions = {
@@ -23,8 +23,8 @@ type BackupOptions = { source?: string; target?: string };
 
 const SQLITE_ERROR = "ERR_SQLITE_ERROR";
 
-/** Reads the private connection of a `DatabaseSync`. */
-let connectionOf: (database: DatabaseSync) => core.Database;
+/** Reads the private connection of a `Database`. */
+let connectionOf: (database: Database) => core.Database;
 
 const invalidState = (message: string): Error => coded("ERR_INVALID_STATE", message);
 
@@ -50,8 +50,9 @@ function pathOf(given: unknown): string {
 
 /** Undefined if SQLite has no such type. */
 function storable(value: unknown): SqliteValue | undefined {
-  if (typeof value === "number" || typeof value === "string" || value === null) return value;
-  if (typeof value !== "bigint") return ArrayBuffer.isView(value) ? view(value) : undefined;
+  if (typeof value === "number" || typeof value === "string") return value;
+  if (value === null || value === undefined) return null;
+  if (typeof value !== "bigint") return isBinary(value) ? view(value) : undefined;
   if (!core.fitsInteger(value)) throw coded("ERR_INVALID_ARG_VALUE", "BigInt value is too large to bind.", TypeError);
   return value;
 }
@@ -63,7 +64,7 @@ function exact(value: SqliteValue): SqliteValue {
 
 function conversionOf({ useBigIntArguments = false }: FunctionOptions): core.Conversion {
   const returned = (value: unknown): SqliteValue => {
-    const result = storable(value ?? null);
+    const result = storable(value);
     if (result !== undefined) return result;
     const reason = value instanceof Promise ? "Asynchronous user-defined functions are not supported" : undefined;
     throw coded(SQLITE_ERROR, reason ?? "Returned JavaScript value cannot be converted to a SQLite value");
@@ -71,10 +72,10 @@ function conversionOf({ useBigIntArguments = false }: FunctionOptions): core.Con
   return { wantsBigint: useBigIntArguments, received: useBigIntArguments ? (value) => value : exact, returned };
 }
 
-class StatementSync {
+class Statement {
   readonly sourceSQL: string;
   #database: core.Database;
-  #statement: Handle<"statement">;
+  #handle: Handle<"statement"> | undefined;
   #parameters: (string | undefined)[];
   #options: StatementOptions;
   /** Counts the executions, so that an iterator notices a later one. */
@@ -84,9 +85,14 @@ class StatementSync {
     if (!options) throw coded("ERR_ILLEGAL_CONSTRUCTOR", "Illegal constructor");
     this.sourceSQL = sql;
     this.#database = database;
-    this.#statement = statement;
+    this.#handle = statement;
     this.#parameters = host.sqliteParameters(statement);
     this.#options = options;
+  }
+
+  get #statement(): Handle<"statement"> {
+    if (!this.#handle) throw invalidState("statement has been finalized");
+    return this.#handle;
   }
 
   get expandedSQL(): string | undefined {
@@ -133,6 +139,20 @@ class StatementSync {
     return this.#rows(this.#executions);
   }
 
+  close(): void {
+    checked(() => host.sqliteReset(this.#statement));
+    this.#handle = undefined;
+  }
+
+  /** Closing the database has already finalized its statements. */
+  [Symbol.dispose](): void {
+    try {
+      this.close();
+    } catch (error) {
+      if (Object(error).code !== "ERR_INVALID_STATE") throw error;
+    }
+  }
+
   setReadBigInts(isOn: boolean): void {
     this.#set("readBigInts", isOn);
   }
@@ -166,7 +186,7 @@ class StatementSync {
       }
       throw invalidState("iterator was invalidated");
     } finally {
-      if (execution === this.#executions) checked(() => host.sqliteReset(this.#statement));
+      if (this.#handle && execution === this.#executions) checked(() => host.sqliteReset(this.#statement));
     }
   }
 
@@ -181,12 +201,12 @@ class StatementSync {
   #bind(given: unknown[]): void {
     const values = this.#parameters.map((): SqliteValue => null);
     const put = (at: number, value: unknown): void => {
-      const stored = storable(value);
+      const stored = typeof value === "boolean" ? BigInt(value) : storable(value);
       if (stored === undefined)
         throw coded("ERR_INVALID_ARG_TYPE", `Provided value cannot be bound to SQLite parameter ${at + 1}.`, TypeError);
       values[at] = stored;
     };
-    const hasNamed = typeof given[0] === "object" && given[0] !== null && !ArrayBuffer.isView(given[0]);
+    const hasNamed = typeof given[0] === "object" && given[0] !== null && !isBinary(given[0]);
     for (const [name, value] of hasNamed ? Object.entries(given[0] as object) : []) {
       const at = this.#indexOf(name);
       if (at >= 0) put(at, value);
@@ -210,7 +230,7 @@ class StatementSync {
   }
 }
 
-class DatabaseSync {
+class Database {
   #path: string;
   #options: DatabaseOptions;
   #database: core.Database | undefined;
@@ -220,7 +240,7 @@ class DatabaseSync {
   }
 
   constructor(path: unknown, options: DatabaseOptions = {}) {
-    refuseOptions("DatabaseSync", options, ["allowExtension"], "FTS5, R*Tree, JSON and the math functions are built in");
+    refuseOptions("Database", options, ["allowExtension"], "FTS5, R*Tree, JSON and the math functions are built in");
     this.#path = pathOf(path);
     this.#options = { ...options };
     if (options.open !== false) this.open();
@@ -262,16 +282,21 @@ class DatabaseSync {
     checked(() => host.sqliteExecute(database, sql));
   }
 
-  prepare(sql: string, options?: StatementOptions): StatementSync {
+  prepare(sql: string, options?: StatementOptions): Statement {
     const database = this.#connection();
     requireType(sql, "string", "sql");
     const [statement, rest] = checked(() => host.sqlitePrepare(database, sql));
     if (!statement) throw coded("ERR_INVALID_ARG_VALUE", "The SQL query contains no statements.", TypeError);
-    return new StatementSync(database, statement, sql.slice(0, sql.length - rest.length), { ...this.#options, ...options });
+    return new Statement(database, statement, sql.slice(0, sql.length - rest.length), { ...this.#options, ...options });
   }
 
   location(schema = "main"): string | null {
     return host.sqliteLocation(this.#connection(), schema) || null;
+  }
+
+  serialize(schema = "main"): Uint8Array {
+    requireType(schema, "string", "dbName");
+    return checked(() => host.sqliteSerialize(this.#connection(), schema));
   }
 
   enableDefensive(isOn: boolean): void {
@@ -300,11 +325,12 @@ class DatabaseSync {
   }
 }
 
-const MISSING = "applyChangeset createSession createTagStore enableLoadExtension loadExtension setAuthorizer";
-define(DatabaseSync.prototype, refusing("DatabaseSync", MISSING));
+const MISSING = "applyChangeset createModule createSession createTagStore deserialize enableLoadExtension loadExtension setAuthorizer";
+define(Database.prototype, refusing("Database", MISSING));
+define(Statement.prototype, refusing("Statement", "resetStats stat"));
 
-async function backup(source: DatabaseSync, path: unknown, options: BackupOptions = {}): Promise<number> {
+async function backup(source: Database, path: unknown, options: BackupOptions = {}): Promise<number> {
   return checked(() => core.backUp(connectionOf(source), options.source ?? "main", pathOf(path), options.target ?? "main"));
 }
 
-export const sqlite = { DatabaseSync, StatementSync, backup, constants: {} };
+export const sqlite = { Database, Statement, DatabaseSync: Database, StatementSync: Statement, backup, constants: {} };

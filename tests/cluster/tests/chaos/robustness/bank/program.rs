@@ -31,7 +31,7 @@ impl Program {
         let directory = parity::directory_with(&[("bank.js", include_str!("bank.js"))]);
         let built = parity::shoal(directory.path(), "componentize bank.js");
         if built.err.contains(" is needed: ") {
-            test_support::skip("needs Node.js 20");
+            test_support::skip("needs Node.js 26");
             return None;
         }
         built.expect(0);
