@@ -1,10 +1,7 @@
 //! `cargo xtask guests`: builds the sample apps as WebAssembly components. Must never change the system outside the user's own directories.
 
-mod apt_sources;
-mod debian;
 mod languages;
 mod target;
-mod toolchain;
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +14,6 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::process;
 use target::TARGET;
-use toolchain::{Origin, Toolchain};
 
 /// Variables for builds for this machine: compiler flags, target, compiler wrapper.
 const HOST_ONLY: [&str; 5] =
@@ -29,18 +25,17 @@ const SOURCES: [&str; 9] = ["rs", "toml", "lock", "html", "css", "js", "mjs", "j
 /// Guests that no test uses, which are built only by name.
 const NAMED_ONLY: [&str; 1] = ["calls"];
 
-const USAGE: &str = "usage: cargo xtask guests [--toolchain rustup|debian | --languages] [NAME…]
+const USAGE: &str = "usage: cargo xtask guests [--languages] [NAME…]
   builds sample-apps/ for wasm32-wasip2 and prints the paths of the components
   NAME          a directory of sample-apps/, like `hello` or `drones`, or one component of an app, like `drones-api`; default: all but `calls`
-  --languages   build the JavaScript and Python guests instead, with tools from npm and PyPI in the user's cache; skips guests whose tools are unavailable
-  --toolchain   use this compiler and build even when nothing changed; without it rustup's is tried first";
+  --languages   build the JavaScript and Python guests instead, with tools from npm and PyPI in the user's cache; skips guests whose tools are unavailable";
 
 /// `cargo xtask guests …`: builds the selected guests and prints one path per line.
 pub fn command(root: &Path, arguments: &[String]) -> Result<()> {
     let (selection, names) = parse(arguments)?;
     let built = match selection {
         Selection::Languages => languages::build(root, &names)?,
-        Selection::Rust(origin) => build(root, &names, origin)?,
+        Selection::Rust => build(root, &names)?,
     };
     for path in built {
         println!("{}", path.display());
@@ -53,7 +48,7 @@ pub fn command(root: &Path, arguments: &[String]) -> Result<()> {
 /// # Errors
 /// There is no compiler for the target, or a guest does not compile.
 pub fn run(root: &Path) -> Result<Vec<PathBuf>> {
-    build(root, &[], None)
+    build(root, &[])
 }
 
 /// Builds the outdated guests of `names`.
@@ -61,7 +56,7 @@ pub fn run(root: &Path) -> Result<Vec<PathBuf>> {
 /// # Errors
 /// As [`run`].
 pub fn build_named(root: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
-    build(root, &names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>(), None)
+    build(root, &names.iter().map(|&name| name.to_owned()).collect::<Vec<_>>())
 }
 
 /// Builds the guest `name` in JavaScript or Python if it is outdated.
@@ -80,23 +75,17 @@ pub fn try_build_language(root: &Path, name: &str) -> Result<Option<PathBuf>> {
     Ok(languages::build(root, &[name.to_owned()])?.pop())
 }
 
-/// The selected kind of guests, and the compiler for those in Rust.
+/// The selected kind of guests.
 enum Selection {
-    Rust(Option<Origin>),
+    Rust,
     Languages,
 }
 
 fn parse(arguments: &[String]) -> Result<(Selection, Vec<String>)> {
-    let mut selection = Selection::Rust(None);
+    let mut selection = Selection::Rust;
     let mut names = Vec::new();
-    let mut rest = arguments.iter();
-    while let Some(argument) = rest.next() {
+    for argument in arguments {
         match argument.as_str() {
-            "--toolchain" => match rest.next().map(String::as_str) {
-                Some("rustup") => selection = Selection::Rust(Some(Origin::Rustup)),
-                Some("debian") => selection = Selection::Rust(Some(Origin::Debian)),
-                _ => bail!(USAGE),
-            },
             "--languages" => selection = Selection::Languages,
             flag if flag.starts_with('-') => bail!(USAGE),
             name => names.push(name.to_owned()),
@@ -105,18 +94,18 @@ fn parse(arguments: &[String]) -> Result<(Selection, Vec<String>)> {
     Ok((selection, names))
 }
 
-fn build(root: &Path, names: &[String], origin: Option<Origin>) -> Result<Vec<PathBuf>> {
+fn build(root: &Path, names: &[String]) -> Result<Vec<PathBuf>> {
     let apps = root.join("sample-apps");
     let guests = select(&apps, names)?;
     let outputs: Vec<PathBuf> = guests.iter().map(|(name, directory)| output(&apps, name, directory)).collect();
     // Cargo would compile a current guest again if the other selected packages enable more features of its dependencies.
     let sources_changed = newest_source(&apps)?;
-    let is_outdated = |output: &Path| origin.is_some() || !is_fresh(output, sources_changed);
+    let is_outdated = |output: &Path| !is_fresh(output, sources_changed);
     let outdated: Vec<_> = guests.into_iter().map(|(name, _)| name).zip(&outputs).filter(|(_, output)| is_outdated(output)).collect();
     if !outdated.is_empty() {
-        let toolchain = Toolchain::find(origin)?;
+        target::require()?;
         let start = SystemTime::now();
-        compile(&apps, &outdated.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>(), &toolchain)?;
+        compile(&apps, &outdated.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>())?;
         for (_, output) in outdated {
             ensure!(output.is_file(), "the build went through, but {} is missing", output.display());
             // A source that changes during the build is newer than this time.
@@ -182,8 +171,8 @@ fn subdirectories(directory: &Path) -> Result<Vec<(String, PathBuf)>> {
 }
 
 /// Runs cargo in `apps`, without the [`HOST_ONLY`] variables.
-fn compile(apps: &Path, guests: &[String], toolchain: &Toolchain) -> Result<()> {
-    eprintln!("guests: building {} with {}", guests.join(", "), toolchain.name());
+fn compile(apps: &Path, guests: &[String]) -> Result<()> {
+    eprintln!("guests: building {}", guests.join(", "));
     let mut command = process::cargo();
     command.current_dir(apps).args(["build", "--release", "--locked", "--target", TARGET]);
     command.arg("--target-dir").arg(apps.join("target"));
@@ -193,7 +182,6 @@ fn compile(apps: &Path, guests: &[String], toolchain: &Toolchain) -> Result<()> 
     for host_only in HOST_ONLY {
         command.env_remove(host_only);
     }
-    toolchain.apply(&mut command);
     process::run(&mut command)
 }
 

@@ -26,7 +26,7 @@ use self::{
 use crate::{engines, guests, process};
 
 /// Minimum version of the compiler, as `rust-version` in Cargo.toml.
-const RUST_MIN: (u32, u32) = (1, 95);
+const RUST_MIN: (u32, u32) = (1, 100);
 
 /// As `nextest-version` in .config/nextest.toml.
 const NEXTEST_MIN: [u32; 3] = [0, 9, 116];
@@ -186,8 +186,8 @@ mod tests {
 
     #[test]
     fn parses_compiler_versions() {
-        assert!(parse_version("rustc 1.95.0 (59807616e 2026-04-14)") >= Some(RUST_MIN));
-        assert!(parse_version("rustc 1.94.1 (…)") < Some(RUST_MIN));
+        assert!(parse_version("rustc 1.100.1 (20ddd0171 2026-11-25)") >= Some(RUST_MIN));
+        assert!(parse_version("rustc 1.99.1 (…)") < Some(RUST_MIN));
         assert!(parse_version("cc 12") < Some(RUST_MIN));
     }
 }

@@ -26,7 +26,6 @@ const BUILT: &str = "built";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rust_project_serves() {
-    // Debian's compiler, with which the samples may be built, is not one that a project finds.
     let libraries = shell(Path::new("."), "test -d \"$(rustc --print target-libdir --target wasm32-wasip2)\"");
     if libraries.code != 0 {
         return test_support::skip("the target is missing: `rustup target add wasm32-wasip2`");
