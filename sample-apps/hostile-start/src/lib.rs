@@ -6,10 +6,13 @@ use wasip2::random::random::get_random_u64;
 
 struct Start;
 
-/// Runs at instantiation: the WASI tools call a function of this name.
-#[unsafe(no_mangle)]
-extern "C" fn _initialize() {
-    if get_random_u64() % 4 == 0 {
+/// Runs at instantiation: the WASI tools call `_initialize` of the C library, which calls the constructors.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static CONSTRUCTOR: extern "C" fn() = sometimes_hang;
+
+extern "C" fn sometimes_hang() {
+    if get_random_u64().is_multiple_of(4) {
         loop {
             std::hint::black_box(());
         }

@@ -10,7 +10,7 @@ async fn main(request: Request<Body>) -> Result<Response<Body>, Error> {
     let version = std::env::var("VERSION").unwrap_or_default();
     let fails = match std::env::var("FAULT").unwrap_or_default().as_str() {
         "always" => true,
-        "one-in-five" => RandomState::new().hash_one(0) % 5 == 0,
+        "one-in-five" => RandomState::new().hash_one(0).is_multiple_of(5),
         "hang" => {
             wstd::task::sleep(Duration::from_secs(3_600)).await;
             true
