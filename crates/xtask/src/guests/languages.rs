@@ -13,12 +13,10 @@ use anyhow::{Context, Result, bail};
 
 use crate::process;
 
-/// The JavaScript tools. jco 1.35.0 as published resolves to a newer `preview2-shim` that cannot open directories, so that every `--wit` fails,
-/// and to a `componentize-qjs` that cannot import async functions.
+/// The JavaScript tools.
 const PACKAGE_JSON: &str = r#"{
   "private": true,
-  "dependencies": { "@bytecodealliance/jco": "1.35.0", "@bytecodealliance/componentize-js": "0.23.0" },
-  "overrides": { "@bytecodealliance/preview2-shim": "0.26.0", "componentize-qjs": "0.5.0" }
+  "dependencies": { "@bytecodealliance/jco": "1.43.0", "@bytecodealliance/componentize-js": "0.23.0" }
 }
 "#;
 
@@ -109,10 +107,10 @@ fn tool(engine: Engine) -> Result<PathBuf> {
 fn javascript(home: &Path) -> Result<PathBuf> {
     let tool = home.join("node_modules/.bin/jco");
     if !tool.is_file() || fs::read_to_string(home.join("package.json")).unwrap_or_default() != PACKAGE_JSON {
-        process::output(Command::new("npm").arg("--version")).context("npm is needed: install Node.js 20 or later")?;
+        process::output(Command::new("npm").arg("--version")).context("npm is needed: install Node.js 26 or later")?;
         fs::create_dir_all(home)?;
         fs::write(home.join("package.json"), PACKAGE_JSON)?;
-        eprintln!("guests: installing jco (385 MB) into {}", home.display());
+        eprintln!("guests: installing jco (365 MB) into {}", home.display());
         let installed = process::output(Command::new("npm").args(["install", "--no-audit", "--no-fund"]).current_dir(home));
         if let Err(error) = installed {
             let _ = fs::remove_file(home.join("package.json"));
