@@ -26,7 +26,7 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup
       - uses: actions/setup-node@v6
-        with: {node-version: 20, package-manager-cache: false}
+        with: {node-version: 26, package-manager-cache: false}
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - name: Cache nextest, cargo-deny and the servers of the tests
