@@ -53,7 +53,7 @@ impl TestDirectory {
 
     /// Runs `shoal` without a terminal and without configuration from the environment.
     pub fn shoal(&self, arguments: &[&str]) -> CommandOutput {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(test_support::shoal_binary());
         command.args(arguments).current_dir(self.directory.path()).stdin(Stdio::null());
         command.env("XDG_CONFIG_HOME", self.directory.path().join(".config"));
         for (name, _) in std::env::vars_os() {
@@ -123,18 +123,6 @@ fn copy(from: &Path, to: &Path) {
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-}
-
-/// The `shoal` binary next to this test's own executable; panics with the command that builds it.
-fn binary() -> PathBuf {
-    let mut path = std::env::current_exe().expect("a test knows its own path");
-    path.pop();
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path.push("shoal");
-    assert!(path.is_file(), "{} is missing: run the test through `cargo xtask test --test PROGRAM`", path.display());
-    path
 }
 
 #[cfg(test)]

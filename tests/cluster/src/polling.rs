@@ -7,8 +7,6 @@ use std::{
 
 pub use harness::wait::DEADLINE;
 
-use crate::programs::test_build_directory;
-
 /// Longest pause after a probe that ran a command. A state that lasts for a second is still seen.
 const COMMAND_PAUSE_MAX: Duration = Duration::from_millis(300);
 
@@ -34,7 +32,7 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(what: &str, mut probe:
         }
         assert!(start.elapsed() < DEADLINE, "timed out after {DEADLINE:?} waiting for: {what}");
         // A command takes longer than the interval, so without a pause the wait would occupy a core. Benchmarks measure their waits.
-        if COMMANDS.get() != commands && test_build_directory().is_some() {
+        if COMMANDS.get() != commands && test_support::build_directory().is_some() {
             interval.reset_after((start.elapsed() / 2).min(COMMAND_PAUSE_MAX));
         }
     }

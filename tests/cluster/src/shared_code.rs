@@ -15,7 +15,7 @@ use std::{
 
 use model::id::Digest;
 
-use crate::programs::{binary, test_build_directory};
+use crate::programs::binary;
 
 thread_local! {
     /// Each test has its own thread. Guests and nodes of its other threads are not known here.
@@ -59,7 +59,7 @@ impl SharedCode {
         if TEST.with_borrow(|test| test.is_disabled) || data.exists() {
             return None;
         }
-        let cache = open_cache(&test_build_directory()?.join("shared-code"), &binary()).ok()?;
+        let cache = open_cache(&test_support::build_directory()?.join("shared-code"), &binary()).ok()?;
         let node = Arc::new(Self { cache, code: data.join("code") });
         TEST.with_borrow_mut(|test| test.nodes.push(Arc::downgrade(&node)));
         Some(node)

@@ -9,7 +9,7 @@ use std::{
     fmt::Display,
     fs,
     io::{self, Write as _},
-    path::Path,
+    path::{Path, PathBuf},
     thread,
 };
 
@@ -23,6 +23,20 @@ pub fn skip(reason: impl Display) {
         None => write!(io::stderr(), "SKIPPED {line}"),
     };
     written.expect("a skip must not pass for a success");
+}
+
+/// The directory of the build, such as `target/debug`. None if this program is not a test, which Cargo puts at `build/PACKAGE/HASH/out`.
+pub fn build_directory() -> Option<PathBuf> {
+    let program = env::current_exe().ok()?;
+    Some(program.ancestors().nth(4).filter(|directory| directory.ends_with("build"))?.parent()?.to_owned())
+}
+
+/// The `shoal` binary of the build that this test or benchmark belongs to. Panics with the command that builds it.
+pub fn shoal_binary() -> PathBuf {
+    let beside = || env::current_exe().expect("a program knows its own path").with_file_name("");
+    let path = build_directory().unwrap_or_else(beside).join("shoal");
+    assert!(path.is_file(), "{} is missing: run the test through `cargo xtask test --test PROGRAM`", path.display());
+    path
 }
 
 /// Compares the section `heading` of `page`, a path below docs/, with the text that was generated for it. `UPDATE_EXPECT=1` rewrites it.
