@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_signature_admits_only_the_layers_that_it_leads_to() {
-        let [key, other] = [(); 2].map(|()| KeyPair::generate().expect("a key"));
+        let [key, other] = [(); 2].map(|()| KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"));
         let manifest = |layer: &[u8]| json!({"layers": [{"digest": Digest::of(layer).to_string()}]}).to_string();
         let index = json!({"manifests": [{"digest": Digest::of(manifest(b"web").as_bytes()).to_string()}]}).to_string();
         let sign = |signed: &str, predicate: Option<&str>, manifests: &[&String]| {

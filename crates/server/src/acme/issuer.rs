@@ -140,7 +140,9 @@ impl Issuer {
             return Err(challenge_error(&mut order).await.unwrap_or_else(general));
         }
         let unmade = |error: rcgen::Error| OrderError::other(format!("cannot make a key: {error}"));
-        let (key, mut params) = (KeyPair::generate().map_err(unmade)?, CertificateParams::new([host.to_owned()]).map_err(unmade)?);
+        // The default is P-384, whose handshakes cost several times as much.
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(unmade)?;
+        let mut params = CertificateParams::new([host.to_owned()]).map_err(unmade)?;
         params.distinguished_name = DistinguishedName::new();
         if let Err(error) = order.finalize_csr(params.serialize_request(&key).map_err(unmade)?.der()).await {
             // The issuer refuses a repetition if only the answer to the first try was lost.

@@ -237,7 +237,7 @@ fn demand(key: &rcgen::KeyPair, namespaces: &[&str]) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn warns_of_signatures_for_an_unused_namespace() {
     let user = User::with_logins(Path::new("none")).await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     user.node.write("app.yaml", &demand(&key, &["defualt"]));
     for (command, exit) in [("plan", 2), ("apply", 0)] {
         let output = user.run(command).expect(exit);
@@ -256,7 +256,7 @@ async fn cached_signatures_outlast_the_registry() {
     let payload = json!({"critical": {"image": {"docker-manifest-digest": digest.to_string()}}}).to_string();
     let (is_down, unanswered) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let user = User::with_logins(Path::new("none")).await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut signed = layer("application/json", payload.as_bytes());
     let signature = data_encoding::BASE64.encode(&rcgen::SigningKey::sign(&key, payload.as_bytes()).expect("signed"));
     signed["annotations"] = json!({"dev.cosignproject.cosign/signature": signature});

@@ -116,7 +116,7 @@ async fn a_target_is_a_permission() {
     let object =
         |kind, name, spec| json!({"apiVersion": "shoal.dev/v1", "kind": kind, "metadata": {"name": name}, "spec": spec}).to_string();
     let ceiling = |allowed: &[&String]| object("Namespace", "default", json!({"egress": {"allowed": allowed}}));
-    let key = rcgen::KeyPair::generate().unwrap().public_key_pem();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().public_key_pem();
     node.apply(&object("Cluster", "cluster", json!({"signatures": [{"key": key}]}))).expect(0);
     node.apply(&shop(&first.upstream())).expect(0);
     says(&node.apply_with_permissions(&shop(&second.upstream())).err, "E0440");
