@@ -17,8 +17,8 @@ pub const NAME_BYTES_MAX: usize = 512;
 /// could overflow the stack. Deeper nesting is left to the compiler, which runs in its own process.
 pub const NESTED_TYPES_MAX: usize = 256;
 
-/// Most core modules, and most direct inner components, of one component: the compiler's limit.
-pub const MODULES_MAX: usize = 1_000;
+/// Most core modules, and most direct inner components, of one component. The compiler's limit of 1,000 includes the outer component.
+pub const MODULES_MAX: usize = 999;
 
 /// Core modules per sandbox. Each composed part needs three to fourteen; they cost no reserved memory.
 pub const CORE_INSTANCES_MAX: u32 = 200;

@@ -103,5 +103,5 @@ fn rejects_too_many_modules() {
     let modules = |count: usize| wat::parse_str(format!("(component {})", "(core module)".repeat(count))).unwrap();
     assert!(inspect(&modules(limits::MODULES_MAX)).is_ok());
     let error = inspect(&modules(limits::MODULES_MAX + 1)).unwrap_err();
-    assert!(error.to_string().contains("more than 1000 core modules"), "{error}");
+    assert!(error.to_string().contains("more than 999 core modules"), "{error}");
 }

@@ -69,11 +69,11 @@ fn yaml_syntax_error_has_line() {
     check(
         "apiVersion: shoal.dev/v1\nkind: \"App\nmetadata: {}\n",
         expect![[r#"
-        error[E0101]: app.yaml is not YAML: invalid indentation in multiline quoted scalar
-         --> app.yaml:3:1
+        error[E0101]: app.yaml is not YAML: unclosed quote
+         --> app.yaml:2:7
           |
-        3 | metadata: {}
-          | ^ reading stopped here
+        2 | kind: "App
+          |       ^ reading stopped here
           = help: fix the indentation, quotes or brackets near this position
     "#]],
     );
