@@ -75,7 +75,7 @@ fn prepare<B>(request: &mut Request<B>, route: &Route, exchange: &Exchange) {
     if let Some(path) = route.rewritten(request.uri().path()) {
         // `/docs` and `/docs/` both become `/`, and a site must redirect the first, or its relative links lead out of it.
         if path.ends_with('/') && !route.rule.exact && !request.uri().path().ends_with('/') {
-            let name = request.uri().path().rsplit('/').next().and_then(|name| HeaderValue::from_str(name).ok());
+            let name = request.uri().path().rsplit('/').next().and_then(|name| HeaderValue::from_bytes(name.as_bytes()).ok());
             request.headers_mut().extend(name.map(|name| (DIRECTORY_HEADER, name)));
         }
         *request.uri_mut() = with_path(request.uri(), &path);

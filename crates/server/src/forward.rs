@@ -163,7 +163,7 @@ fn new_leader_deadline(begin: Instant, now: Instant) -> Instant {
 async fn serve_stale(context: &ServerContext, request: Request, next: Handler) -> Response {
     let mut response = next.run(request).await;
     let silence = quorum_contact::silence(context);
-    if let Ok(node) = HeaderValue::from_str(&context.settings.node) {
+    if let Ok(node) = HeaderValue::from_bytes(context.settings.node.as_bytes()) {
         response.headers_mut().insert(STALE_HEADER, node);
     }
     let millis = u64::try_from(silence.as_millis()).unwrap_or(u64::MAX);

@@ -51,7 +51,7 @@ impl Substitute {
     /// Makes the site answer the request with these `headers` as if it did not have the page, provided that it has files at the path `scope`.
     /// So an open route `/assets` is for its files only, while `/login` of a single-page app can only be meant for this page.
     pub fn withhold(self, scope: &str, headers: &mut HeaderMap) {
-        headers.append(self.header(), HeaderValue::from_str(scope).unwrap_or(HeaderValue::from_static("/")));
+        headers.append(self.header(), HeaderValue::from_bytes(scope.as_bytes()).unwrap_or(HeaderValue::from_static("/")));
     }
 
     fn is_allowed(self, site: &Site, headers: &HeaderMap) -> bool {
@@ -115,7 +115,7 @@ impl Server {
             Found::Fallback(file) => by_accept(conditional(file, request)),
             Found::Redirect(status, path) => {
                 let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-                let location = HeaderValue::try_from(path + &query).unwrap_or(HeaderValue::from_static("./"));
+                let location = HeaderValue::try_from((path + &query).into_bytes()).unwrap_or(HeaderValue::from_static("./"));
                 with(text(status, ""), header::LOCATION, location)
             }
             Found::Nothing => match self.site.find(NOT_FOUND_PAGE).filter(|_| Substitute::NotFound.is_allowed(&self.site, request.headers))

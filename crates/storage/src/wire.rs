@@ -90,7 +90,9 @@ fn check_message(message: &NewMessage) -> Result<(), StoreError> {
         return Err(StoreError::Invalid("`delay` is at most 365d".to_owned()));
     }
     let is_valid = |(name, value): &&(String, String)| {
-        NewMessage::keeps_header(name) && HeaderName::from_lowercase(name.as_bytes()).is_ok() && HeaderValue::from_str(value).is_ok()
+        NewMessage::keeps_header(name)
+            && HeaderName::from_lowercase(name.as_bytes()).is_ok()
+            && HeaderValue::from_bytes(value.as_bytes()).is_ok()
     };
     match message.headers.iter().find(|header| !is_valid(header)) {
         Some((name, _)) => Err(StoreError::Invalid(format!("a message cannot carry this header `{}`", name.escape_debug()))),

@@ -61,7 +61,7 @@ impl Client {
     /// Sends `name` for the audit log on calls without a token. Ignores a name that is not a valid header.
     #[must_use]
     pub fn with_name(mut self, name: &str) -> Self {
-        self.servers.name = HeaderValue::from_str(name).ok();
+        self.servers.name = HeaderValue::from_bytes(name.as_bytes()).ok();
         self
     }
 

@@ -133,7 +133,7 @@ fn request(args: &HttpArgs, method: Method, url: &Url) -> Result<Request<Full<By
             .split_once(':')
             .ok_or_else(|| Failure::usage(format!("`{header}` is not a header"), "write it like -H 'Accept: text/html'"))?;
         has_agent |= name.eq_ignore_ascii_case("user-agent");
-        request = request.header(name.trim(), value.trim());
+        request = request.header(name.trim(), value.trim().as_bytes());
     }
     if !has_agent {
         request = request.header("user-agent", agent);

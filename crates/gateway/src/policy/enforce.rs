@@ -160,7 +160,8 @@ fn answer_without_component(routed: &RoutedRequest, policy: &Arc<Policy>, has_gz
         return Err(Refusal::answer(StatusCode::NO_CONTENT, cors.preflight_headers(headers), ""));
     }
     let Some(target) = &policy.spec.redirect else { return Ok(()) };
-    let location = HeaderValue::try_from(routed.route.redirected(target, routed.request.uri())).map_err(|_| BadRequest::Target)?;
+    let location =
+        HeaderValue::try_from(routed.route.redirected(target, routed.request.uri()).into_bytes()).map_err(|_| BadRequest::Target)?;
     Err(Refusal::answer(StatusCode::PERMANENT_REDIRECT, HeaderMap::from_iter([(header::LOCATION, location)]), ""))
 }
 

@@ -56,7 +56,7 @@ impl Policy {
     /// `None` if `spec` does nothing. `route` tells the route from all others, is the same on all nodes and outlives revisions. The
     /// model has checked `spec`; `auth` without its credentials admits nobody.
     pub fn new(spec: &RoutePolicy, route: &str, credentials: Credentials) -> Option<Arc<Self>> {
-        let header = |(name, value): (&String, &String)| Some((name.parse().ok()?, HeaderValue::from_str(value.trim()).ok()?));
+        let header = |(name, value): (&String, &String)| Some((name.parse().ok()?, HeaderValue::from_bytes(value.trim().as_bytes()).ok()?));
         let policy = || Self {
             spec: spec.clone(),
             auth: spec.auth.as_ref().map(|auth| Auth::new(auth, credentials)),

@@ -75,7 +75,11 @@ mod tests {
     use super::*;
 
     fn request(target: &str, headers: &[(&str, &str)]) -> Request<()> {
-        headers.iter().fold(Request::get(target), |request, (name, value)| request.header(*name, *value)).body(()).expect("a request")
+        headers
+            .iter()
+            .fold(Request::get(target), |request, (name, value)| request.header(*name, value.as_bytes()))
+            .body(())
+            .expect("a request")
     }
 
     #[test]

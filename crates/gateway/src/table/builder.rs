@@ -70,7 +70,10 @@ impl TableBuilder {
         }
         let header = |(name, value): &(String, String)| {
             let wrong = || TableError::Header { component: component(), header: name.clone() };
-            Ok((HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?, HeaderValue::from_str(value).map_err(|_| wrong())?))
+            Ok((
+                HeaderName::from_bytes(name.as_bytes()).map_err(|_| wrong())?,
+                HeaderValue::from_bytes(value.as_bytes()).map_err(|_| wrong())?,
+            ))
         };
         let headers = rule.headers.iter().map(header).collect::<Result<Vec<_>, _>>()?;
         rule.host.make_ascii_lowercase();

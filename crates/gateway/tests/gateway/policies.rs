@@ -182,7 +182,7 @@ async fn rate_limit_counts_each_client_and_obeys_the_other_gateways() {
 #[tokio::test]
 async fn cors_and_response_headers_are_on_every_response() {
     let cors = json!({"origins": ["https://shop.example"], "credentials": true, "maxAge": 600_000});
-    let policy = with_keys(json!({"cors": cors, "responseHeaders": {"x-frame-options": "DENY", "server": ""}}), &["ada"]);
+    let policy = with_keys(json!({"cors": cors, "responseHeaders": {"x-frame-options": "DENY", "x-author": "Zoë", "server": ""}}), &["ada"]);
     let change = |rule: &mut RouteRule| (rule.policy, rule.methods) = (policy, vec!["GET".to_owned(), "PUT".to_owned()]);
     let bench = Bench::with(BenchOptions { table: table(&one_endpoint(1), change), ..BenchOptions::default() });
     let check = async |head: &str, status: u16, origin: Option<&str>| {
@@ -190,6 +190,7 @@ async fn cors_and_response_headers_are_on_every_response() {
         let credentials = reply.header("access-control-allow-credentials").is_some();
         assert_eq!((reply.status, reply.header("access-control-allow-origin"), credentials), (status, origin, origin.is_some()), "{head}");
         assert_eq!((reply.header("x-frame-options"), reply.header("server")), (Some("DENY"), None), "{head}");
+        assert_eq!(reply.header("x-author"), Some("Zoë"), "{head}");
         assert!(reply.headers.contains(&("vary".to_owned(), "origin".to_owned())), "{reply:?}");
         reply
     };

@@ -55,7 +55,7 @@ pub fn request(trigger: &MessageTrigger, host: &str, delivery: &Delivery, time: 
         .header("ce-specversion", "1.0")
         .header(header::CONTENT_LENGTH, message.body.len());
     for (name, value) in message.published_headers() {
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     if let Some(origin) = &message.dead_letter {
         request = request

@@ -307,6 +307,15 @@ proptest! {
 }
 
 #[test]
+fn a_stored_header_is_delivered_also_if_it_is_not_ascii() {
+    let trigger = serde_json::from_str(r#"{"from": "shop", "topic": "orders", "path": "/", "maxInFlight": 1, "retries": 1}"#).unwrap();
+    let headers = vec![("ce-subject".to_owned(), "Zoë".to_owned())];
+    let message = Message { at: Timestamp(1), due: None, headers, body: Default::default(), dead_letter: None };
+    let request = delivery::request(&trigger, "mailer.internal", &Delivery { id: 1, attempt: 1, message }, "now").unwrap();
+    assert_eq!(request.headers()["ce-subject"].as_bytes(), "Zoë".as_bytes());
+}
+
+#[test]
 fn event_ids_differ_between_topics_of_one_name() {
     let trigger: MessageTrigger =
         serde_json::from_str(r#"{"from": "shop", "topic": "orders", "path": "/", "maxInFlight": 1, "retries": 1}"#).unwrap();

@@ -38,7 +38,7 @@ pub(crate) fn add_headers<B>(routes: &[String], request: &mut Request<B>, scheme
     }
     let parameters = found.parameters.iter().map(|(name, value)| (format!("path-match-{}", name.replace('_', "-")), (*value).to_owned()));
     for (name, value) in fixed.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(parameters) {
-        if let (Ok(name), Ok(value)) = (HeaderName::try_from(format!("spin-{name}")), HeaderValue::try_from(value)) {
+        if let (Ok(name), Ok(value)) = (HeaderName::try_from(format!("spin-{name}")), HeaderValue::try_from(value.into_bytes())) {
             headers.insert(name, value);
         }
     }

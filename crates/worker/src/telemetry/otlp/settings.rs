@@ -124,7 +124,7 @@ impl fmt::Display for Collector {
 
 impl CollectorHeaders {
     pub(super) fn to_map(&self) -> HeaderMap {
-        let parse = |(name, value): &(String, String)| name.parse::<HeaderName>().ok().zip(value.parse::<HeaderValue>().ok());
+        let parse = |(name, value): &(String, String)| name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         self.0.iter().map(|header| parse(header).expect("the headers were validated")).collect()
     }
 }
@@ -139,7 +139,7 @@ impl FromStr for CollectorHeaders {
         let mut headers = Vec::new();
         for (index, line) in text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
             let (name, value) = line.split_once(':').unwrap_or_default();
-            if name.parse::<HeaderName>().is_err() || value.is_empty() || value.parse::<HeaderValue>().is_err() {
+            if name.parse::<HeaderName>().is_err() || value.is_empty() || HeaderValue::from_bytes(value.as_bytes()).is_err() {
                 return Err(InvalidCollector::Header(index + 1));
             }
             if RESERVED_HEADERS.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
