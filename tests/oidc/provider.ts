@@ -24,10 +24,17 @@ const provider = new Provider(issuer, {
   features: { deviceFlow: { enabled: true } },
   // The ID tokens have no `at_hash`, so Shoal cannot use UserInfo.
   conformIdTokenClaims: false,
-  claims: { email: ["email", "email_verified"], groups: ["groups"] },
+  claims: { openid: ["sub", "jti"], email: ["email", "email_verified"], groups: ["groups"] },
   findAccount: (_context: unknown, sub: string) => ({
     accountId: sub,
-    claims: () => ({ sub, email: `${sub}@acme.example`, email_verified: true, groups: ["everyone", "developers"] }),
+    // Without `jti`, two ID tokens of the same second are equal, and Shoal accepts each token only once.
+    claims: () => ({
+      sub,
+      jti: crypto.randomUUID(),
+      email: `${sub}@acme.example`,
+      email_verified: true,
+      groups: ["everyone", "developers"],
+    }),
   }),
 });
 
