@@ -15,7 +15,7 @@ use crate::{
 pub const TARGET: &str = "wasm32-wasip2";
 
 /// The patches are tested with its wasi-libc.
-const RUST_VERSION_MIN: [u64; 2] = [1, 95];
+const RUST_VERSION_MIN: [u64; 2] = [1, 100];
 
 /// Checks the toolchain that rustup selects in `directory`, and adds the target to it.
 pub fn require_target(directory: &Path, progress: Progress<'_>) -> Result<(), Error> {
@@ -26,7 +26,8 @@ pub fn require_target(directory: &Path, progress: Progress<'_>) -> Result<(), Er
     };
     let version = ask(&["--version"])?;
     if numbers(version.split(' ').nth(1).unwrap_or_default())[..] < RUST_VERSION_MIN[..] {
-        let help = "Rust 1.95 or later is needed: run `rustup update`, and raise the version in rust-toolchain.toml if the project has one";
+        let help =
+            "Rust 1.100 or later is needed: run `rustup update`, and raise the version in rust-toolchain.toml if the project has one";
         return Err(Error::new(format!("{version} is too old"), help));
     }
     if Path::new(&ask(&["--print=target-libdir", "--target", TARGET])?).is_dir() {
@@ -40,5 +41,5 @@ pub fn require_target(directory: &Path, progress: Progress<'_>) -> Result<(), Er
 }
 
 pub fn missing_rust() -> Error {
-    Error::new("Rust programs cannot be built on this machine", "Rust 1.95 or later is needed: see https://rustup.rs")
+    Error::new("Rust programs cannot be built on this machine", "Rust 1.100 or later is needed: see https://rustup.rs")
 }
