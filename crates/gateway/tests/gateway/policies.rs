@@ -182,7 +182,8 @@ async fn rate_limit_counts_each_client_and_obeys_the_other_gateways() {
 #[tokio::test]
 async fn cors_and_response_headers_are_on_every_response() {
     let cors = json!({"origins": ["https://shop.example"], "credentials": true, "maxAge": 600_000});
-    let policy = with_keys(json!({"cors": cors, "responseHeaders": {"x-frame-options": "DENY", "x-author": "Zoë", "server": ""}}), &["ada"]);
+    let policy =
+        with_keys(json!({"cors": cors, "responseHeaders": {"x-frame-options": "DENY", "x-author": "Zoë", "server": ""}}), &["ada"]);
     let change = |rule: &mut RouteRule| (rule.policy, rule.methods) = (policy, vec!["GET".to_owned(), "PUT".to_owned()]);
     let bench = Bench::with(BenchOptions { table: table(&one_endpoint(1), change), ..BenchOptions::default() });
     let check = async |head: &str, status: u16, origin: Option<&str>| {

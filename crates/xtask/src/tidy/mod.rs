@@ -29,7 +29,9 @@ use crate::process;
 /// There is at least one offence, or the tree cannot be read.
 pub fn run(root: &Path) -> Result<()> {
     let files = read_tree(root)?;
-    let metadata = process::output(process::cargo().args(["metadata", "--format-version", "1"]).current_dir(root))?;
+    // Crates for browsers, which are never built, depend on Tokio.
+    let arguments = ["metadata", "--format-version", "1", "--filter-platform", "x86_64-unknown-linux-gnu"];
+    let metadata = process::output(process::cargo().args(arguments).current_dir(root))?;
     let metadata = serde_json::from_str(&metadata).context("reading what `cargo metadata` prints")?;
     let mut offences = layers::check(&layers::Graph::read(&metadata)?);
     offences.extend(code::check(&files));
