@@ -62,13 +62,7 @@ fn handle(mut store: StoreContextMut<'_, HostState>, (request, options): HandleP
         request.authority = request.authority.take().filter(|host| !host.is_empty()).or_else(|| Some(SELF_HOST.to_owned()));
     }
     let mut view = store.data_mut().http_for_guest();
-    let borrowed = options.as_ref().map(|options| Resource::new_borrow(options.rep()));
-    let sent = outgoing_handler::Host::handle(&mut view, request, borrowed);
-    // The guest has given up the options, but wasmtime leaves them in the table.
-    if let Some(options) = options {
-        view.table.delete(options)?;
-    }
-    match sent {
+    match outgoing_handler::Host::handle(&mut view, request, options) {
         Ok(response) => Ok((Ok(response),)),
         Err(error) => Ok((Err(wasi02::Host::convert_error_code(&mut view, error)?),)),
     }
