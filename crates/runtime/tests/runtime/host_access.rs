@@ -288,3 +288,10 @@ async fn dropping_resource_before_pollables_does_not_trap() {
     let error = fetch(&bench.program_from_wat(include_str!("dropped_first.wat")), "/").await.unwrap_err();
     assert_eq!(error, SandboxError::NoResponse, "it returns without a trap and without a response");
 }
+
+#[tokio::test]
+async fn headers_outlive_their_request_and_a_status_has_any_three_digits() {
+    let bench = TestRuntime::new();
+    let error = fetch(&bench.program_from_wat(include_str!("lenient.wat")), "/").await.unwrap_err();
+    assert_eq!(error, SandboxError::NoResponse, "it returns without a trap and without a response");
+}

@@ -11,7 +11,7 @@ use wasmtime_wasi_http::{
     p3::bindings::http as wasi03,
 };
 
-use super::{Http, caller_trace, progress_hooks};
+use super::{Http, caller_trace, leniency, progress_hooks};
 use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
 
 /// The WASI 0.2 interface name that wasmtime links. A test verifies it.
@@ -30,6 +30,7 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
         delete_resource::<HostFutureIncomingResponse>(store.data_mut().table(), dropped).map(drop)
     })?;
     progress_hooks::link_wasi_02(&mut instance)?;
+    leniency::link_wasi_02(&mut instance)?;
     linker.allow_shadowing(false);
     Ok(())
 }

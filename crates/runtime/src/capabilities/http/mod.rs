@@ -11,6 +11,7 @@ mod data_links;
 pub(super) mod destination;
 mod errors;
 pub(crate) mod http_context;
+mod leniency;
 mod link_server;
 pub(super) mod linker;
 mod links;
