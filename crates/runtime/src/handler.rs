@@ -348,7 +348,9 @@ impl ConcurrentCall {
             Ok(response) => {
                 let response = accessor.with(|mut store| {
                     release_unused_memory(store.get().memory.unused_reservation());
-                    let response = store.get().http().table.delete(response)?;
+                    let mut response = store.get().http().table.delete(response)?;
+                    // The guest may pass on the response of a link, whose extensions describe that call.
+                    response.extensions.clear();
                     is_bodiless = store.get().response.is_bodiless || matches!(response.status.as_u16(), 204 | 304);
                     let sent = async { sent.await.map_or(Ok(()), Err) };
                     response.into_http_with_getter(&mut store, sent, HostState::http)
