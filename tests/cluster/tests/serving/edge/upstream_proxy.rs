@@ -50,6 +50,7 @@ const FAULTS: [(&str, &str, usize); 14] = [
     ("GET /spaces", "200 ok", 1),
     ("GET /old", "200 ok", 1),
     ("GET /hints", "200 ok", 1),
+    ("GET /two-lengths", "200 ok", 1),
     ("GET /error", "503 busy", 1),
     ("GET /close", "502 E0523", 2),
     ("OPTIONS /close", "502 E0523", 2),
@@ -59,7 +60,6 @@ const FAULTS: [(&str, &str, usize); 14] = [
     ("GET /garbage", "502 E0523", 1),
     ("GET /endless", "502 E0523", 1),
     ("GET /interim", "502 E0523", 1),
-    ("GET /two-lengths", "502 E0523", 1),
     ("GET /upgrade", "502 E0523", 1),
 ];
 

@@ -192,7 +192,9 @@ async fn misbehave(mut stream: TcpStream, state: &State) -> io::Result<()> {
         "/close" | "/hang" | "/interim" => "",
         "/half-head" | "/endless" => "HTTP/1.1 200 OK\r\nX-Long: ",
         "/garbage" => "SSH-2.0\r\n\r\n",
-        "/two-lengths" => "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+        "/two-lengths" => {
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n"
+        }
         "/upgrade" => "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n",
         "/half-body" => "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n",
         "/error" => "HTTP/1.1 503 Busy\r\nConnection: close\r\nContent-Length: 4\r\n\r\nbusy",
