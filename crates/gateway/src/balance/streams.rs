@@ -72,13 +72,14 @@ impl RequestKind {
     /// Whether a request may have one of `slots`, of which streams and possible streams have `all`, and the requests of its kind `alike`.
     ///
     /// No head tells a unary call from a stream. Beyond the share of streams, a group therefore gets only half of the slots that are left.
-    /// A method with streams stays at that limit, whereas a unary method returns its slots.
+    /// A method with streams stays at that limit, whereas a unary method returns its slots. All groups together leave half to short requests.
     pub(crate) fn fits(self, slots: usize, all: usize, alike: usize) -> bool {
-        let is_within_share = all < (slots.saturating_mul(STREAM_SHARE_PERCENT) / 100).max(1);
+        let share = (slots.saturating_mul(STREAM_SHARE_PERCENT) / 100).max(1);
+        let (is_within_share, reserved) = (all < share, slots.saturating_sub(share) / 2);
         match self {
             Self::Short => true,
             Self::Stream => is_within_share,
-            Self::PossibleStream(_) => is_within_share || alike < slots.saturating_sub(all),
+            Self::PossibleStream(_) => is_within_share || alike < slots.saturating_sub(all + reserved),
         }
     }
 }
@@ -154,8 +155,8 @@ mod tests {
     fn streams_leave_slots_to_other_kinds() {
         let [watch, follow, unary] = [1, 2, 3].map(PossibleStream);
         for (slots, bursts) in [
-            (100, &[(Stream, 90), (Stream, 0), (unary, 5)][..]),
-            (100, &[(watch, 90), (Stream, 0), (follow, 5), (watch, 0), (unary, 3)]),
+            (100, &[(Stream, 90), (Stream, 0), (unary, 3)][..]),
+            (100, &[(watch, 90), (Stream, 0), (follow, 3), (watch, 0), (unary, 1), (PossibleStream(4), 1), (PossibleStream(5), 0)]),
             (4, &[(Stream, 3), (unary, 1)]),
             (1, &[(Stream, 1)]),
         ] {
