@@ -39,7 +39,7 @@ CHECK = "Py_EnterRecursiveCall"
 RESERVED_BYTES = 384
 
 # The unchecked functions have small frames.
-UNCHECKED_BYTES = 96
+UNCHECKED_BYTES = 128
 
 IMPORT = 2
 I32_ADD, I32_SUB = b"\x6a", b"\x6b"
