@@ -113,7 +113,7 @@ function withoutInitializer(module: Uint8Array, importedFunctions: number): Buff
   const index = new Cursor(exports.subarray(exports.indexOf(known) + known.length)).number() - importedFunctions;
   const code = new Cursor(sections.get(CORE.code) as Uint8Array);
   const body = Array.from({ length: code.number() }, () => code.take())[index];
-  // The body has no locals, and keeps its length, so that the offsets in a backtrace are those of the engine.
+  // The body has no locals, and keeps its length, so that the offsets in a backtrace match the offsets in the engine.
   body.set([0, ...Array(body.length - 2).fill(OPCODE.nop), OPCODE.end]);
   return copy;
 }

@@ -66,7 +66,7 @@ impl Cargo<'_> {
         if let Some(tools) = c_tools {
             cargo.env("CC_wasm32_wasip2", tools.join("clang")).env("AR_wasm32_wasip2", tools.join("ar"));
         }
-        // With `-pthread`, which aws-lc passes, `errno` is thread-local. That of wasi-libc is not, and the linker computes a wrong address.
+        // With `-pthread`, which aws-lc passes, `errno` is thread-local. In wasi-libc it is not, and the linker computes a wrong address.
         cargo.env("CFLAGS_wasm32_wasip2", format!("{} -no-pthread", std::env::var("CFLAGS_wasm32_wasip2").unwrap_or_default()));
         // SQLite sorts in memory, because it has a directory for temporary files only with a Volume.
         cargo.env("LIBSQLITE3_FLAGS", format!("-DSQLITE_TEMP_STORE=3 {}", std::env::var("LIBSQLITE3_FLAGS").unwrap_or_default()));

@@ -1,4 +1,4 @@
-/** The expected values are those of Node.js 26, and of better-sqlite3 with its own addon. */
+/** The expected values come from Node.js 26, and from better-sqlite3 with its own addon. */
 import { deepStrictEqual as expect, rejects, throws } from "node:assert";
 import fs from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";

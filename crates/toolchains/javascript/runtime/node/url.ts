@@ -16,7 +16,7 @@ type FormatOptions = { auth?: boolean; fragment?: boolean; search?: boolean; uni
 
 const Url: new () => LegacyUrl = Object(base).Url;
 
-/** That of unenv logs a deprecation even for a call in a package, which Node.js does not. */
+/** The function in unenv logs a deprecation even for a call in a package, which Node.js does not. */
 function parse(text: string | LegacyUrl, parsesQuery?: boolean, slashesDenoteHost?: boolean): LegacyUrl {
   if (text instanceof Url) return text;
   requireType("url", text, "string");
