@@ -7,9 +7,10 @@ use anyhow::{Context, Result};
 /// `USER_HZ` is 100 on Linux.
 pub const MICROS_PER_TICK: f64 = 10_000.0;
 
-/// False for a zombie.
+/// False for a zombie. A process has its files until its last thread exits, even if the first thread is a zombie already.
 pub fn is_running(pid: u32) -> bool {
-    stat(pid).is_some_and(|fields| !fields.starts_with('Z'))
+    // `state` and `num_threads` in proc(5).
+    stat(pid).is_some_and(|fields| !fields.starts_with('Z') || fields.split(' ').nth(17) != Some("1"))
 }
 
 /// The command line, with a NUL after each argument.

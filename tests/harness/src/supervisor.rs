@@ -84,12 +84,14 @@ impl Supervisor {
         stopped.map_err(|error| self.with_log(&error))
     }
 
-    /// Kills all processes of the node, like a power loss.
+    /// Kills all processes of the node, like a power loss, and waits until they have released their ports.
     pub fn kill(&mut self) {
         // After the exit, the process id may belong to another process.
         if self.exit_status().is_none() {
-            processes::descendants(self.id()).into_iter().for_each(signals::kill);
+            let killed = processes::descendants(self.id());
+            killed.iter().copied().for_each(signals::kill);
             let _ = self.child.wait();
+            let _ = wait::wait_for("the exit of the node", || (!killed.iter().copied().any(processes::is_running)).then_some(()));
         }
     }
 
@@ -135,7 +137,7 @@ mod tests {
         let grandchild = u32::try_from(node.wait_until_ready().unwrap().as_u64().unwrap()).unwrap();
         assert!(processes::is_running(grandchild));
         drop(node);
-        wait::wait_for("the exit of the grandchild", || (!processes::is_running(grandchild)).then_some(())).unwrap();
+        assert!(!processes::is_running(grandchild));
 
         let error = spawn(directory.path(), "echo disk full >&2; exit 3").wait_until_ready().unwrap_err().to_string();
         assert!(error.contains("exit status: 3") && error.ends_with("disk full"), "{error}");
