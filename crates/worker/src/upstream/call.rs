@@ -17,7 +17,7 @@ use super::{
     connection::{Connection, Delivery, SendError},
     headers,
     health::Availability,
-    reuse::{Reuse, ReusePolicy},
+    reuse::{Reuse, ReusePolicy, offers_handshake},
     servers::Server,
     spelling::Spelling,
     upload::{Progress, Upload},
@@ -121,6 +121,9 @@ impl Call {
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request, self.spelling.clone()).await?;
         headers::check_response(&response, self.is_tunnel).map_err(|error| SendError { error, delivery: Delivery::Invalid })?;
+        if offers_handshake(&response) {
+            server.target.context.offers_connection_auth.store(true, Relaxed);
+        }
         connection.reuse = self.reuse.after(&connection.reuse, &response);
         if self.protocol == Protocol::Http1 && runtime::framing::may_precede_stray_body(&response) {
             connection.expire();

@@ -176,6 +176,7 @@ mod tests {
             connector: runtime.target_connector(egress, Default::default()),
             logs: Arc::new(LogStore::start(LogConfig::new(directory.to_owned(), "node".to_owned(), LogRate::standard())).unwrap()),
             changed: Arc::default(),
+            offers_connection_auth: false.into(),
         };
         Monitor::new(Arc::new(Target::new(url.parse().unwrap(), Arc::new(context))), Arc::default())
     }

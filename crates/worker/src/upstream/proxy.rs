@@ -1,7 +1,10 @@
 //! Sends a request to a server. It is sent again only if the server cannot have processed it, or if it is a GET, HEAD or OPTIONS
 //! without a body that lost its connection before the response.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::future::select_all;
 use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, LocalRequest, ReplayBody, Retry, TunnelRequest, take_timeout};
@@ -112,6 +115,10 @@ impl Proxy {
                 let _ = tokio::time::timeout(SMALL_BODY_WAIT, request.body_mut().peek(length.max(1))).await;
             }
             call.is_repeatable = is_read(request.method()) && request.body().is_end_stream();
+            // Any client can claim to start a handshake, and so keep the connection open behind a body.
+            if !request.body().is_end_stream() && !self.context.offers_connection_auth.load(Relaxed) {
+                call.reuse.refuse_handshake();
+            }
             if call.is_single_use() {
                 headers::ask_to_close(&mut request);
             }

@@ -74,6 +74,7 @@ impl Upstreams {
             connector: runtime.target_connector(assigned.egress.clone(), upstream.tls.clone()),
             logs: self.logs.clone(),
             changed: self.changed.clone(),
+            offers_connection_auth: false.into(),
         };
         let proxy = Arc::new(Proxy::start(upstream, assigned.resources.timeout.duration(), Arc::new(context)));
         self.proxies.lock().insert((assigned.component.clone(), assigned.revision), Arc::downgrade(&proxy));

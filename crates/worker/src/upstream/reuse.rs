@@ -46,11 +46,18 @@ impl ReusePolicy {
         Self { claim: reservation(NTLM_AUTHENTICATE), unreserved: reservation(NTLM_NEGOTIATE).unwrap_or(Reuse::Never) }
     }
 
+    /// Ends the connection after the response, if it would be reserved for a handshake.
+    pub fn refuse_handshake(&mut self) {
+        if self.unreserved != Reuse::Shared {
+            self.unreserved = Reuse::Never;
+        }
+    }
+
     /// Who may use a connection that was available to `before`, and has now carried the request and `response`.
     pub fn after<B>(&self, before: &Reuse, response: &Response<B>) -> Reuse {
         let continues = match &self.unreserved {
             Reuse::Shared => return Reuse::Shared,
-            Reuse::Client(_) => response.headers().get_all(WWW_AUTHENTICATE).iter().any(continues_handshake),
+            Reuse::Client(_) => handshake_tokens(response).any(|token| !token.is_empty()),
             Reuse::Handshake(_) => *before == Reuse::Shared && has_message(response.headers(), WWW_AUTHENTICATE, NTLM_CHALLENGE),
             Reuse::Never => false,
         };
@@ -58,10 +65,16 @@ impl ReusePolicy {
     }
 }
 
-/// Whether `challenge` has a token for the client. A scheme without a token starts a new handshake.
-fn continues_handshake(challenge: &HeaderValue) -> bool {
-    let mut schemes = challenge.to_str().unwrap_or_default().split(',').filter_map(|one| one.trim().split_once(' '));
-    schemes.any(|(scheme, _)| ["NTLM", "Negotiate", "Nego2"].iter().any(|name| scheme.eq_ignore_ascii_case(name)))
+/// Whether `response` asks for a scheme with a handshake.
+pub fn offers_handshake<B>(response: &Response<B>) -> bool {
+    response.status() == StatusCode::UNAUTHORIZED && handshake_tokens(response).next().is_some()
+}
+
+/// The token of each challenge whose scheme has a handshake. A scheme without a token starts a new handshake.
+fn handshake_tokens<B>(response: &Response<B>) -> impl Iterator<Item = &str> {
+    let challenges = response.headers().get_all(WWW_AUTHENTICATE).iter().flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    let parts = challenges.map(|one| one.trim().split_once(' ').unwrap_or((one.trim(), "")));
+    parts.filter(|(scheme, _)| ["NTLM", "Negotiate", "Nego2"].iter().any(|name| scheme.eq_ignore_ascii_case(name))).map(|(_, token)| token)
 }
 
 fn has_message(headers: &HeaderMap, name: HeaderName, message: &[u8]) -> bool {

@@ -6,7 +6,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -57,6 +57,8 @@ pub struct UpstreamContext {
     pub logs: Arc<LogStore>,
     /// Notified when the error of a target changes.
     pub changed: Arc<Notify>,
+    /// A server has asked for NTLM or Negotiate.
+    pub offers_connection_auth: AtomicBool,
 }
 
 pub struct Target {
