@@ -15,6 +15,9 @@ use crate::{
 /// Identifies one request in headers, logs and traces.
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
+/// Tells the proxy of an upstream that a request has a body, and that `auth` guards some handlers of its targets.
+pub const GUARDED_HEADER: HeaderName = HeaderName::from_static("x-shoal-guarded");
+
 /// RFC 9209.
 pub(crate) const PROXY_STATUS: HeaderName = HeaderName::from_static("proxy-status");
 

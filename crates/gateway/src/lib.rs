@@ -76,6 +76,7 @@ pub use connection_auth::{CLIENT_CONNECTION_HEADER, authenticates_connection};
 pub use error::{BoxError, CallError, CallErrorKind, Retry};
 pub use error_response::ErrorCode;
 pub use forward::DIRECTORY_HEADER;
+pub use headers::GUARDED_HEADER;
 pub use ipnet::IpNet as Cidr;
 pub use limits::Limits;
 pub use links::LinkService;

@@ -191,6 +191,8 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
     if route.rule.is_upstream && request.method().as_str().eq_ignore_ascii_case("POST") {
         guard_form(table, route, access, request, exchange, &mut required)?;
     }
+    let is_upload_beside_guards =
+        route.rule.is_upstream && !http_body::Body::is_end_stream(request.body()) && guard::has_guards(table, route, access);
     let other = choice.as_mut().and_then(|choice| {
         // The other revision gets the request only if it needs no other check, and would serve it at all.
         let is_alike = |other: &Route| {
@@ -208,6 +210,9 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
         withheld.extend(Substitute::ALL.into_iter().filter_map(|page| Some((page, scope(page)?))));
     }
     withheld.into_iter().for_each(|(page, scope)| page.withhold(scope, request.headers_mut()));
+    if is_upload_beside_guards {
+        request.headers_mut().insert(crate::headers::GUARDED_HEADER, http::HeaderValue::from_static("1"));
+    }
     Ok(required)
 }
 

@@ -90,6 +90,11 @@ pub(crate) fn required<'a>(table: &'a RoutingTable, route: &'a Route, access: Ac
     Ok(found.transpose()?.or(route.guard()))
 }
 
+/// Whether the program behind `route` has any handler with a guard.
+pub(crate) fn has_guards(table: &RoutingTable, route: &Route, access: Access<'_>) -> bool {
+    contests(table, route, access).next().is_some()
+}
+
 /// The guard in the revision of `route` alone.
 pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
     check_dot_elements(route, access)?;

@@ -13,7 +13,11 @@ use http_body::Body as _;
 use model::{Code, upstream::Protocol};
 use runtime::{TargetError, framing};
 
-use super::{limits::PASSES_MAX, servers::Target, upload::Upload};
+use super::{
+    limits::{CLOSING_BODY_BYTES_MAX, PASSES_MAX},
+    servers::Target,
+    upload::Upload,
+};
 
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
@@ -72,10 +76,16 @@ pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::R
     Ok(request)
 }
 
-/// Asks the server to close the connection after its response. A simple server would otherwise read a body that its handler has
-/// ignored as the next request, which no policy has seen.
-pub fn ask_to_close(request: &mut Request<Upload>) {
-    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+/// Asks the server to close the connection after its response, if the whole body is sent with the head. Otherwise a server that responds
+/// early would close without reading the rest.
+///
+/// If the server `has_guards`, that is the lesser harm: a simple server would read a body that its handler has ignored as the next
+/// request, which has passed no `auth`.
+pub fn ask_to_close(request: &mut Request<Upload>, has_guards: bool) {
+    let peeked = request.body().peeked_bytes();
+    if has_guards || request.body().is_end_stream() || (peeked <= CLOSING_BODY_BYTES_MAX && content_length(request) == Some(peeked)) {
+        request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
 }
 
 pub fn content_length(request: &Request<Upload>) -> Option<usize> {

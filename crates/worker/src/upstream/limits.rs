@@ -40,8 +40,7 @@ pub fn http1_lifetime(connect_time: Duration) -> Duration {
 /// For an HTTP/2 request that cannot be repeated: well below the shortest keep-alive timeouts of servers, 1 to 2 s.
 pub const IDLE_TIMEOUT_WITHOUT_RETRY: Duration = Duration::from_millis(500);
 
-/// How long a request waits for a small body, which usually arrives together with the head. A server that responds early and closes
-/// the connection then has the whole body.
+/// How long a request waits for a small body, which usually arrives together with the head.
 pub const SMALL_BODY_WAIT: Duration = Duration::from_millis(10);
 
 /// The largest body of unknown length that is buffered to find its length: the default of `client_max_body_size` in nginx.
@@ -101,3 +100,6 @@ pub const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limits the reports that a flapping target causes.
 pub const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
+/// The largest body of a request that asks its server to close the connection. With its head, it fits into TCP's initial window.
+pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::select_all;
-use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, LocalRequest, ReplayBody, Retry, TunnelRequest, take_timeout};
+use gateway::{ALTERNATIVE_HEADER, CallError, CallErrorKind, GUARDED_HEADER, LocalRequest, ReplayBody, Retry, TunnelRequest, take_timeout};
 use http::{
     Method, Request, Response,
     header::{CONTENT_LENGTH, EXPECT, HOST, TRAILER},
@@ -86,6 +86,7 @@ impl Proxy {
         let transfer = request.body().transfer();
         let mut request = request.map(Upload::new);
         let has_alternative = request.headers_mut().remove(ALTERNATIVE_HEADER).is_some();
+        let has_guards = request.headers_mut().remove(GUARDED_HEADER).is_some();
         let mut call = Call {
             id: request_id.text().clone(),
             transfer,
@@ -116,11 +117,11 @@ impl Proxy {
             }
             call.is_repeatable = is_read(request.method()) && request.body().is_end_stream();
             // Any client can claim to start a handshake, and so keep the connection open behind a body.
-            if !request.body().is_end_stream() && !self.context.offers_connection_auth.load(Relaxed) {
+            if has_guards && !self.context.offers_connection_auth.load(Relaxed) {
                 call.reuse.refuse_handshake();
             }
             if call.is_single_use() {
-                headers::ask_to_close(&mut request);
+                headers::ask_to_close(&mut request, has_guards);
             }
             let answered = self.send_with_retries(request, &call).await;
             call.replay.inspect(ReplayBody::discard_buffer);

@@ -83,6 +83,11 @@ impl Upload {
         *source.progress.state.lock() = UploadState::AwaitsServer(Instant::now());
         Ok(buffered.is_complete.then_some(source.peeked_bytes))
     }
+
+    /// The bytes that were read ahead.
+    pub fn peeked_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |source| source.peeked_bytes)
+    }
 }
 
 impl Drop for Source {
