@@ -16,7 +16,7 @@ use toolchains::Language;
 use super::engines::download_progress;
 use crate::{
     failure::{Exit, Failure, Outcome},
-    input::private_files::value_sources_in,
+    input::project_files::private_files_in,
     progress_bar::BUILD_LINE_INTERVAL,
     session::Session,
     terminal::Terminal,
@@ -51,7 +51,7 @@ pub struct ComponentizeArgs {
     features: Vec<String>,
     /// The files that the manifests of the project read values from. A component of Python would contain them.
     #[arg(skip)]
-    value_sources: Vec<PathBuf>,
+    private_files: Vec<PathBuf>,
 }
 
 /// Installs what `language` needs on this machine, whatever the project.
@@ -94,7 +94,9 @@ pub async fn run(mut args: ComponentizeArgs, session: &Session) -> Outcome {
         Language::Javascript => toolchains::javascript::builder(&progress, &download_progress(&session.terminal)).await?,
         Language::Python => toolchains::python::builder(&progress, &download_progress(&session.terminal)).await?,
     });
-    args.value_sources = value_sources_in(Path::new("."));
+    if language == Language::Python {
+        args.private_files = private_files_in(Path::new("."));
+    }
     builder.arg(serde_json::to_string(&args).context("reading the arguments")?);
     let mut process = builder.stdin(Stdio::null()).stdout(io::stderr()).kill_on_drop(true).spawn().context("starting the toolchain")?;
     let begin = Instant::now();

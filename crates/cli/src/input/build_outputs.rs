@@ -1,4 +1,4 @@
-//! Remembers which of a project's ignored paths its builds have produced, such as `dist`. They belong to the project's `files`.
+//! Remembers which of a project's ignored files its builds have produced. They belong to the project's `files`.
 
 use std::{
     collections::BTreeSet,
@@ -19,26 +19,58 @@ use super::{
 /// The clock of file times lags by up to one tick of the kernel.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
 
-/// The outputs of the project in `directory`, relative to it. `records` is the directory of the build records.
-pub(super) fn of(component: &Component, directory: &Path, records: Option<&Path>) -> BTreeSet<String> {
-    // A build on another machine leaves no record here. `watch` excludes what builds write.
-    let declared = || component.build.iter().flat_map(|build| &build.watch).filter_map(|entry| entry.strip_prefix('!')).map(str::to_owned);
-    records.and_then(|records| recorded(directory, records)).unwrap_or_else(|| declared().collect())
+/// Such a directory has only outputs, and an incremental build does not write all of them. Any other ignored directory may also have
+/// data or secrets.
+const OUTPUT_DIRECTORIES: [&str; 4] = ["dist", "build", "out", "_site"];
+
+#[derive(Debug)]
+pub(super) enum Outputs {
+    /// Files and directories, relative to the project.
+    Recorded(BTreeSet<String>),
+    /// A build on another machine leaves no record here.
+    Conventional,
+}
+
+impl Outputs {
+    pub(super) const NONE: Self = Self::Recorded(BTreeSet::new());
+
+    /// `records` is the directory of the build records.
+    pub(super) fn of(component: &Component, directory: &Path, records: Option<&Path>) -> Self {
+        let unrecorded = if component.build.is_some() { Self::Conventional } else { Self::NONE };
+        records.and_then(|records| recorded(directory, records)).map_or(unrecorded, Self::Recorded)
+    }
+
+    pub(super) fn contains(&self, name: &str, is_directory: bool) -> bool {
+        match self {
+            Self::Recorded(names) => names.contains(name),
+            Self::Conventional => is_directory && is_output_directory(Path::new(name)),
+        }
+    }
+
+    pub(super) fn has_any_below(&self, directory: &str) -> bool {
+        let prefix = format!("{directory}/");
+        matches!(self, Self::Recorded(names) if names.range(prefix.clone()..).next().is_some_and(|name| name.starts_with(&prefix)))
+    }
 }
 
 /// Call it after a build that began at `start`. Earlier outputs remain, because an incremental build may not touch them.
 pub(super) fn record(directory: &Path, start: SystemTime, records: &Path) -> io::Result<()> {
-    let listed = ProjectFiles::list(directory, &BTreeSet::new(), &PrivateFiles::default());
-    let (mut outputs, earlier) = (listed.map(|found| found.ignored).unwrap_or_default(), recorded(directory, records).unwrap_or_default());
-    outputs.retain(|name| earlier.contains(name) || is_written_since(&directory.join(name), start - CLOCK_TICK));
+    let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();
+    let mut outputs = recorded(directory, records).unwrap_or_default();
+    outputs.retain(|name| directory.join(name).exists());
+    for (path, file) in watch_list::walk(ignored.iter().map(|name| directory.join(name)).collect(), may_be_read) {
+        // A copy may keep the modification time of its original, so this asks for the time of the last change of the inode.
+        let changed = UNIX_EPOCH + Duration::new(file.ctime().unsigned_abs(), file.ctime_nsec().unsigned_abs() as u32);
+        let name = path.strip_prefix(directory).ok().filter(|_| changed >= start - CLOCK_TICK);
+        let output = name.map(|name| name.ancestors().skip(1).find(|above| is_output_directory(above)).unwrap_or(name));
+        outputs.extend(output.and_then(Path::to_str).map(str::to_owned));
+    }
     fs::create_dir_all(records)?;
     atomic_file::write(&record_path(directory, records)?, &serde_json::to_vec(&outputs)?)
 }
 
-/// A copy may keep the modification time of its original, so this asks for the time of the last change of the inode.
-fn is_written_since(path: &Path, start: SystemTime) -> bool {
-    let changed = |file: &fs::Metadata| UNIX_EPOCH + Duration::new(file.ctime().unsigned_abs(), file.ctime_nsec().unsigned_abs() as u32);
-    watch_list::walk(vec![path.to_owned()], may_be_read).values().any(|file| changed(file) >= start)
+fn is_output_directory(path: &Path) -> bool {
+    OUTPUT_DIRECTORIES.iter().any(|name| path.ends_with(name))
 }
 
 fn recorded(directory: &Path, records: &Path) -> Option<BTreeSet<String>> {
@@ -65,10 +97,10 @@ mod tests {
             Vec::from_iter(recorded(project.path(), records.path()).unwrap()).join(" ")
         };
         let (past, future) = (SystemTime::now() - Duration::from_secs(3600), SystemTime::now() + Duration::from_secs(3600));
-        [".gitignore", "dist/assets/a.js", "public/a.css", "public/a.html", "data/app.db"].into_iter().for_each(write);
+        [".gitignore", "dist/assets/a.js", "public/a.css", "public/a.html", "data/app.db", "data/index.json"].into_iter().for_each(write);
         assert_eq!(outputs_since(future), "");
-        assert_eq!(outputs_since(past), "dist public/a.css");
-        write("uploads/a.png");
-        assert_eq!(outputs_since(future), "dist public/a.css");
+        assert_eq!(outputs_since(past), "data/index.json dist public/a.css");
+        ["uploads/a.png", "data/customers.csv"].into_iter().for_each(write);
+        assert_eq!(outputs_since(future), "data/index.json dist public/a.css");
     }
 }

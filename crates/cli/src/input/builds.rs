@@ -116,7 +116,10 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
     run_recorded(builds, records.as_deref(), terminal).await?;
     for (project, records) in builds.iter().filter_map(|(_, work)| work.project.as_ref().zip(records.as_ref())) {
         if let Err(error) = build_outputs::record(project, start, records) {
-            terminal.hint(format!("cannot record the outputs of the build in {}, so `watch` names them: {error}", records.display()));
+            terminal.hint(format!(
+                "cannot record the outputs of the build in {}, so only `dist` and the like count: {error}",
+                records.display()
+            ));
         }
     }
     Ok(())

@@ -18,7 +18,8 @@ use model::{
 
 use super::{
     artifact::{Artifact, Artifacts},
-    build_outputs, build_record,
+    build_outputs::Outputs,
+    build_record,
     file_error::{FileError, unreadable},
     private_files::PrivateFiles,
     project_files::{self, ProjectFiles},
@@ -64,7 +65,7 @@ pub fn expand(
         let read = match source {
             Source::Digest { .. } => reading.insert(to.clone(), source.clone()),
             _ if let Some(private) = project_of(source) => {
-                let outputs = build_outputs::of(component, directory, build_record::directory().as_deref());
+                let outputs = Outputs::of(component, directory, build_record::directory().as_deref());
                 ProjectFiles::list(directory, &outputs, private).and_then(|project| reading.read_project(project, to, directory))
             }
             _ => reading.read_entry(source.written(), to, directory, component.spin.is_some()),
@@ -147,7 +148,8 @@ impl FileCollector {
         project.files.retain(|(name, _)| is_free(name));
         project.empty_directories.retain(is_free);
         let settings = Some(ENV_FILE.to_owned()).filter(|name| root.join(name).is_file() && is_free(name));
-        let omitted: Vec<_> = project.private.iter().chain(&project.ignored).filter(|name| is_free(name)).cloned().collect();
+        let omitted: Vec<_> =
+            project.private.iter().chain(&project.ignored).chain(&project.unusable).filter(|name| is_free(name)).cloned().collect();
         self.omitted.extend(omitted);
         project.check_size()?;
         project.files.iter().try_for_each(|(name, path)| self.read_file(path, in_guest(name), &root))?;

@@ -157,10 +157,15 @@ fn begins_key(line: &str) -> bool {
     is_armored || line.starts_with("PuTTY-User-Key-File-") || line.starts_with("AGE-SECRET-KEY-1")
 }
 
+/// As in the ready file of a server. A text about tokens has no such word.
+fn has_join_token(text: &str) -> bool {
+    text.split(' ').filter_map(|word| word.strip_prefix("SHOAL1-")).any(|rest| rest.ends_with(|last: char| last.is_ascii_alphanumeric()))
+}
+
 /// The file of a service account, or a JSON Web Key with its private or symmetric part.
 fn has_json_key(json: &Value) -> bool {
     match json {
-        Value::String(text) => begins_key(text),
+        Value::String(text) => begins_key(text) || has_join_token(text),
         Value::Array(items) => items.iter().any(has_json_key),
         Value::Object(fields) => {
             (fields.contains_key("kty") && ["d", "k"].iter().any(|part| fields.contains_key(*part))) || fields.values().any(has_json_key)

@@ -14,6 +14,7 @@ use model::{
 };
 
 use super::{
+    build_outputs::Outputs,
     file_error::{FileError, unreadable},
     ignore_rules::IgnoreRules,
     private_files::PrivateFiles,
@@ -24,11 +25,18 @@ use crate::output::views::bytes;
 /// Bounds the time for a huge directory, and for links that multiply directories.
 const ENTRIES_MAX: usize = 200_000;
 
-/// The component has their compiled form.
-const COMPILED_SUFFIXES: [&str; 2] = [".go", ".rs"];
+/// The sources of a module, and the file that marks it. The component has their compiled form.
+const COMPILED: [(&str, &str); 2] = [(".go", "go.mod"), (".rs", "Cargo.toml")];
 
-/// How native programs of Linux and macOS, components and SQLite databases begin.
-const UNUSABLE_STARTS: [&[u8]; 4] = [b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\0asm\x0d\0\x01\0", b"SQLite format 3\0"];
+/// How native programs of Linux and macOS begin.
+const PROGRAM_STARTS: [&[u8]; 2] = [b"\x7fELF", b"\xcf\xfa\xed\xfe"];
+const COMPONENT_START: &[u8] = b"\0asm\x0d\0\x01\0";
+const SQLITE_START: &[u8] = b"SQLite format 3\0";
+
+const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+
+/// Backups, such as an exported Volume. Like a database, such a file is data unless Git tracks it.
+const BACKUP_SUFFIXES: [&str; 4] = [".tar", ".tar.gz", ".tgz", ".dump"];
 
 const LARGEST_SHOWN: usize = 3;
 
@@ -41,8 +49,25 @@ pub(super) struct ProjectFiles {
     pub(super) empty_directories: Vec<String>,
     /// What Git or Docker ignores, and no build has produced.
     pub(super) ignored: Vec<String>,
-    /// The private files, apart from the manifests.
+    /// The private files apart from the manifests, and the data of local runs.
     pub(super) private: Vec<String>,
+    /// Logs, native programs, links that lead out of the project, and names that a manifest cannot have.
+    pub(super) unusable: Vec<String>,
+}
+
+/// What a file of a project is.
+enum Kind {
+    Wanted,
+    Private,
+    Unusable,
+    /// It is left out, and nobody would expect it in the sandbox.
+    OfTools,
+}
+
+/// The private files of the project in `directory`, for a build that packs the project itself.
+pub fn private_files_in(directory: &Path) -> Vec<PathBuf> {
+    let found = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.private).unwrap_or_default();
+    found.iter().map(|name| directory.join(name)).chain(super::private_files::value_sources_in(directory)).collect()
 }
 
 /// Whether the `from` of an entry names the directory of the manifest.
@@ -56,14 +81,14 @@ pub(super) fn is_used_by(component: &Component) -> bool {
 }
 
 impl ProjectFiles {
-    /// `outputs` are the ignored paths that builds have produced.
-    pub(super) fn list(directory: &Path, outputs: &BTreeSet<String>, private: &PrivateFiles) -> Result<Self, FileError> {
+    pub(super) fn list(directory: &Path, outputs: &Outputs, private: &PrivateFiles) -> Result<Self, FileError> {
         let root = fs::canonicalize(directory).map_err(|error| unreadable(directory, &error))?;
         let mut walk = Walk { rules: IgnoreRules::of(&root), outputs, root: &root, above: Vec::new(), entries: 0, found: Self::default() };
         walk.directory(&root, "", false)?;
         let mut found = walk.found;
         found.files.iter_mut().for_each(|(name, path)| *path = directory.join(name).components().collect());
-        found.private = private.remove_from(&mut found.files);
+        found.private.extend(private.remove_from(&mut found.files));
+        found.private.sort();
         found.private.retain(|name| !(name.ends_with(".yaml") && private.is_input(&root.join(name))));
         Ok(found)
     }
@@ -99,7 +124,7 @@ impl ProjectFiles {
 struct Walk<'a> {
     root: &'a Path,
     rules: IgnoreRules,
-    outputs: &'a BTreeSet<String>,
+    outputs: &'a Outputs,
     /// The real paths of the directories that are being read.
     above: Vec<PathBuf>,
     entries: usize,
@@ -116,14 +141,14 @@ impl Walk<'_> {
             let message = format!("the project has more than {ENTRIES_MAX} files, also in {}", path.display());
             return Err(FileError { message, help: "list what the program does not read in .dockerignore" });
         }
-        let is_compiled = |name: &str| COMPILED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && path.join(name).is_file();
+        let is_in_module = |mark| path.ancestors().take_while(|above| above.starts_with(self.root)).any(|above| above.join(mark).exists());
+        let suffixes: Vec<&str> = COMPILED.into_iter().filter(|(_, mark)| is_in_module(*mark)).map(|(suffix, _)| suffix).collect();
+        let is_compiled = |name: &str| suffixes.iter().any(|suffix| name.ends_with(suffix)) && path.join(name).is_file();
         let (compiled, others): (Vec<_>, Vec<_>) = names.iter().filter_map(|name| name.to_str()).partition(|name| is_compiled(name));
         let count = |found: &ProjectFiles| found.files.len() + found.empty_directories.len();
         let before = count(&self.found);
         self.above.push(fs::canonicalize(path).map_err(|error| unreadable(path, &error))?);
-        self.rules.enter(path);
         others.into_iter().try_for_each(|name| self.entry(&path.join(name), format!("{prefix}{name}"), is_output))?;
-        self.rules.leave();
         self.above.pop();
         if count(&self.found) == before && compiled.is_empty() {
             self.found.empty_directories.extend(prefix.strip_suffix('/').map(str::to_owned));
@@ -131,38 +156,87 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// A link is judged by its target too.
     fn entry(&mut self, path: &Path, name: String, is_in_output: bool) -> Result<(), FileError> {
-        // A link is judged by its target too. One that leads out of the project would dangle in a container.
-        let is_eligible = |real: &PathBuf| {
-            let mut parts = real.ancestors().take_while(|part| *part != self.root);
-            !path.is_symlink() || real.starts_with(self.root) && parts.all(may_be_read)
+        let Some(real) = fs::canonicalize(path).ok().filter(|_| is_of_project(path)) else { return Ok(()) };
+        // A link that leads out of the project would dangle in a container.
+        let Some(real_name) = real.strip_prefix(self.root).ok().filter(|_| !name.contains(char::is_control)) else {
+            self.found.unusable.push(name.escape_debug().to_string());
+            return Ok(());
         };
-        let Some(real) = fs::canonicalize(path).ok().filter(|real| may_be_read(path) && is_eligible(real)) else { return Ok(()) };
-        let (is_output, is_directory) = (is_in_output || self.outputs.contains(&name), real.is_dir());
-        if !is_output && self.rules.ignores(path, is_directory) {
+        if real != path && !real.ancestors().take_while(|part| *part != self.root).all(is_of_project) {
+            return Ok(());
+        }
+        let is_directory = real.is_dir();
+        let is_output = is_in_output || self.outputs.contains(&name, is_directory);
+        let leads_to_output = real_name.ancestors().filter_map(Path::to_str).any(|name| self.outputs.contains(name, true));
+        let is_ignored = !is_output && self.rules.ignores(path, is_directory)
+            || real != path && !leads_to_output && self.rules.ignores(&real, is_directory);
+        if is_ignored && !self.outputs.has_any_below(&name) {
             self.found.empty_directories.extend(is_directory.then(|| name.clone()));
             self.found.ignored.push(name);
         } else if is_directory && !self.above.iter().any(|above| above.starts_with(&real)) {
             self.directory(path, &format!("{name}/"), is_output)?;
-        } else if real.is_file() && !is_unusable(path) {
-            self.found.files.push((name, path.to_owned()));
+        } else if real.is_file() {
+            match kind_of(&real, is_output || self.rules.is_tracked(&real)) {
+                Kind::Wanted => self.found.files.push((name, path.to_owned())),
+                Kind::Private => self.found.private.push(name),
+                Kind::Unusable => self.found.unusable.push(name),
+                Kind::OfTools => {}
+            }
         }
         Ok(())
     }
 }
 
-/// False for hidden names, dependencies, and what tools or a local run of the program write.
-pub(super) fn may_be_read(path: &Path) -> bool {
-    let is_database = DATABASE_SUFFIXES.iter().any(|suffix| path.to_string_lossy().ends_with(suffix)) && path.is_file();
-    let is_vendored = path.ends_with("vendor") && path.join("modules.txt").exists();
-    (may_be_source(path) || path.ends_with(".well-known")) && !is_database && !is_vendored
+/// False for hidden names, dependencies, and the directories of tools.
+fn is_of_project(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_vendored = name == "vendor" && path.join("modules.txt").exists();
+    if path.is_dir() {
+        name == ".well-known" || may_be_source(path) && !is_vendored
+    } else {
+        !name.starts_with('.') && !name.ends_with('~')
+    }
 }
 
-fn is_unusable(path: &Path) -> bool {
+/// Whether a build may have produced `path` for the program. A build may also run the program, which then writes its data.
+pub(super) fn may_be_read(path: &Path) -> bool {
+    is_of_project(path) && (path.is_dir() || matches!(kind_of(path, false), Kind::Wanted))
+}
+
+/// `is_intended` if Git tracks the file, or if it is the output of a build.
+fn kind_of(path: &Path, is_intended: bool) -> Kind {
     let mut head = Vec::new();
     // Whoever packs the file reports that it cannot be read.
-    let _ = File::open(path).and_then(|file| file.take(16).read_to_end(&mut head));
-    UNUSABLE_STARTS.iter().any(|start| head.starts_with(start))
+    let _ = File::open(path).and_then(|file| file.take(SQLITE_START.len() as u64).read_to_end(&mut head));
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let has_suffix = |suffixes: &[&str]| suffixes.iter().any(|suffix| name.ends_with(suffix));
+    let is_journal = JOURNAL_SUFFIXES.iter().filter_map(|suffix| name.strip_suffix(suffix)).any(|own| path.with_file_name(own).is_file());
+    match () {
+        () if is_journal || head.starts_with(COMPONENT_START) || is_of_containers(&name.to_lowercase()) => Kind::OfTools,
+        () if head.starts_with(SQLITE_START) || is_kubernetes_secret(path, &name) => Kind::Private,
+        () if PROGRAM_STARTS.iter().any(|start| head.starts_with(start)) => Kind::Unusable,
+        () if is_intended => Kind::Wanted,
+        () if has_suffix(&DATABASE_SUFFIXES) || has_suffix(&BACKUP_SUFFIXES) => Kind::Private,
+        () if name.ends_with(".log") => Kind::Unusable,
+        () => Kind::Wanted,
+    }
+}
+
+/// Such files often have passwords.
+fn is_of_containers(name: &str) -> bool {
+    name.starts_with("dockerfile") || name.trim_start_matches("docker-").starts_with("compose.") && is_yaml(name)
+}
+
+fn is_kubernetes_secret(path: &Path, name: &str) -> bool {
+    let text = || model::syntax::text::decode_lossy(&fs::read(path).unwrap_or_default()).to_string();
+    is_yaml(name)
+        && Some(text()).is_some_and(|text| !text.contains("shoal.dev/") && text.lines().any(|line| line.trim_end() == "kind: Secret"))
+}
+
+fn is_yaml(name: &str) -> bool {
+    name.ends_with(".yaml") || name.ends_with(".yml")
 }
 
 #[cfg(test)]
@@ -182,7 +256,7 @@ mod tests {
     }
 
     fn listed(root: &Path, outputs: &[&str]) -> String {
-        let outputs = outputs.iter().map(|name| (*name).to_owned()).collect();
+        let outputs = Outputs::Recorded(outputs.iter().map(|name| (*name).to_owned()).collect());
         let found = ProjectFiles::list(root, &outputs, &PrivateFiles::new([&root.join("app.yaml")])).ok().unwrap();
         let files = found.files.into_iter().map(|(name, _)| name).chain(found.empty_directories.iter().map(|name| format!("{name}/")));
         files.collect::<Vec<_>>().join(" ")
@@ -209,16 +283,31 @@ mod tests {
             ("vendor/modules.txt", ""),
             ("target/CACHEDIR.TAG", ""),
             ("api/main.go", ""),
+            ("Dockerfile", ""),
+            ("compose.prod.yml", ""),
+            ("k8s.yaml", "apiVersion: v1\r\nkind: Secret\r\n"),
+            ("terraform.tfstate", ""),
+            ("volume.tar.gz", ""),
+            ("ready.json", r#"{"join": "shoal worker --token SHOAL1-w-abc"}"#),
+            ("Icon\r", ""),
         ];
         write(&root, &left_out);
         write(&root, &[("index.html", ""), (".well-known/a", ""), ("src/static/a.wasm", "\0asm\x01\0\0\0"), ("uploads/", "")]);
+        write(&root, &[("api/go.mod", ""), ("example.go", ""), ("travel-journal", "")]);
         write(place.path(), &[("outside", "")]);
         for (target, link) in [("../outside", "out"), (".env", "settings"), (".git", "history"), (".", "again"), ("src/static", "public")] {
             symlink(target, root.join(link)).unwrap();
         }
-        assert_eq!(listed(&root, &[]), ".well-known/a index.html public/a.wasm src/static/a.wasm data/ uploads/");
-        let found = ProjectFiles::list(&root, &BTreeSet::new(), &PrivateFiles::new([&root.join("app.yaml")])).ok().unwrap();
-        assert_eq!(found.private, ["secret.yaml", "tls.key", "token"]);
+        assert_eq!(
+            listed(&root, &[]),
+            ".well-known/a api/go.mod example.go index.html public/a.wasm src/static/a.wasm travel-journal data/ uploads/"
+        );
+        let found = ProjectFiles::list(&root, &Outputs::NONE, &PrivateFiles::new([&root.join("app.yaml")])).ok().unwrap();
+        assert_eq!(
+            found.private.join(" "),
+            "data/app.db k8s.yaml ready.json secret.yaml store terraform.tfstate tls.key token volume.tar.gz"
+        );
+        assert_eq!(found.unusable, [r"Icon\r", "out", "server"]);
     }
 
     #[test]
@@ -227,6 +316,7 @@ mod tests {
         for (rules, outputs, expected) in [
             (&[(".gitignore", "\u{feff}dist\r\n*.md\r\n[\r\n")][..], &[][..], "web/c.css dist/"),
             (&[(".gitignore", "dist\n*.md")], &["dist"], "dist/a.md dist/b.js web/c.css"),
+            (&[(".gitignore", "dist")], &["dist/b.js"], "a.md dist/b.js web/a.md web/c.css"),
             (&[(".gitignore", "*.md"), ("web/.gitignore", "!a.md\n*.css")], &[], "dist/b.js web/a.md"),
             (&[(".dockerignore", "# *\n*.md\n./dist/")], &[], "web/a.md web/c.css dist/"),
             (&[(".dockerignore", "*\n!web/c.css")], &[], "web/c.css dist/"),
@@ -242,6 +332,16 @@ mod tests {
     }
 
     #[test]
+    fn a_link_brings_in_nothing_that_is_ignored() {
+        let root = tempfile::tempdir().unwrap();
+        write(root.path(), &[(".gitignore", "local\ndist"), ("local/prod.json", ""), ("dist/a.js", "")]);
+        for (target, link) in [("local/prod.json", "config.json"), ("local", "settings"), ("dist", "public")] {
+            symlink(target, root.path().join(link)).unwrap();
+        }
+        assert_eq!(listed(root.path(), &["dist"]), "dist/a.js public/a.js local/ settings/");
+    }
+
+    #[test]
     fn no_rule_of_git_applies_to_a_tracked_file() {
         let root = tempfile::tempdir().unwrap();
         write(root.path(), &[(".gitignore", "data"), ("data/seed.json", ""), ("data/local.json", "")]);
@@ -254,7 +354,7 @@ mod tests {
     #[test]
     fn a_project_over_a_limit_names_its_largest_directories() {
         let root = tempfile::tempdir().unwrap();
-        let check = || ProjectFiles::list(root.path(), &BTreeSet::new(), &PrivateFiles::default()).ok().unwrap().check_size().err();
+        let check = || ProjectFiles::list(root.path(), &Outputs::NONE, &PrivateFiles::default()).ok().unwrap().check_size().err();
         (0..FILES_PER_COMPONENT_MAX - 1).for_each(|number| write(root.path(), &[(&format!("docs/{number}.html"), "")]));
         write(root.path(), &[("media/a.png", "")]);
         assert!(check().is_none());

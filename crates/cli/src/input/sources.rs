@@ -1,6 +1,6 @@
 //! Reads, hashes and inspects component files, and uploads those that the server lacks.
 
-use std::{cmp::Reverse, collections::BTreeSet, path::PathBuf};
+use std::{cmp::Reverse, path::PathBuf};
 
 use ::inspect::{Inspection, host_interfaces};
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
@@ -103,7 +103,7 @@ fn omission_note(whole: &str, component: &Name, omitted: &[String], remedy: &str
 pub fn project_inputs(documents: &Documents) -> Vec<(String, PathBuf)> {
     let private = PrivateFiles::new(&documents.inputs).with_own_output();
     let projects = documents.apps.iter().filter(|loaded| loaded.app.spec.components.values().any(project_files::is_used_by));
-    let listed = projects.filter_map(|loaded| ProjectFiles::list(&loaded.directory, &BTreeSet::new(), &private).ok());
+    let listed = projects.filter_map(|loaded| ProjectFiles::list(&loaded.directory, &super::build_outputs::Outputs::NONE, &private).ok());
     listed.flat_map(|project| project.files).collect()
 }
 

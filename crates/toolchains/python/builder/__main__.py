@@ -23,10 +23,10 @@ from errors import BuildError
 PROJECT_BYTES_USUAL = 16 << 20
 
 
-def componentize(entry_text: str, target: Path, preloads: bool, added: list[str], value_sources: list[str]) -> None:
+def componentize(entry_text: str, target: Path, preloads: bool, added: list[str], private_files: list[str]) -> None:
     entry = project.entry_of(entry_text)
     target.parent.mkdir(parents=True, exist_ok=True)
-    files, left_out = project.files_of(Path.cwd(), target, value_sources)
+    files, left_out = project.files_of(Path.cwd(), target, private_files)
     for line in project.summary(left_out):
         print(line, file=sys.stderr)
     entry_directory = Path(entry["file"].removeprefix("/app/")).parent
@@ -63,7 +63,7 @@ def main() -> None:
             archive.pack("python", engine.standard_library(), {}, keeps_sources=False).save(engine.STANDARD_LIBRARY)
         else:
             order = json.loads(sys.argv[1])
-            componentize(order["entry"], Path(order["to"]), order["preload"], order["packages"], order["value_sources"])
+            componentize(order["entry"], Path(order["to"]), order["preload"], order["packages"], order["private_files"])
     except (BuildError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

@@ -106,16 +106,17 @@ def has_literal_arguments(call: str) -> bool:
     return all(option.arg for option in parsed.keywords)
 
 
-def files_of(top: Path, target: Path, value_sources: Iterable[str] = ()) -> tuple[dict[str, bytes], dict[str, str]]:
+def files_of(top: Path, target: Path, private_files: Iterable[str] = ()) -> tuple[dict[str, bytes], dict[str, str]]:
     """The content of the files by their relative path, and the reason for each one that is left out by its path in the sandbox.
 
-    The path of a directory ends with a slash: a program may need one that is empty, or whose content is ignored.
+    The path of a directory ends with a slash: a program may need one that is empty, or whose content is ignored. `private_files` are
+    the files that `from: .` would leave out as private.
     """
     files: dict[str, bytes] = {}
     left_out: dict[str, str] = {}
     repository = next((parent for parent in [top, *top.parents] if (parent / ".git").exists()), top)
     tracked = tracked_paths(top) if (repository / ".git").exists() else set()
-    docker, of_values = DockerRules(top), {(top / source).resolve() for source in value_sources}
+    docker, private = DockerRules(top), {(top / source).resolve() for source in private_files}
 
     def visit(directory: Path, rules: Rules, above: list[Path], is_in_ignored: bool) -> None:
         rules = rules + rules_of(directory)
@@ -131,8 +132,8 @@ def files_of(top: Path, target: Path, value_sources: Iterable[str] = ()) -> tupl
                     files[f"{name}/"] = b""
             elif reason := why_left_out(path, name, repository.resolve()):
                 left_out[f"/app/{name}"] = reason
-            elif path.resolve() in of_values:
-                left_out[f"/app/{name}"] = "which is a `fromFile` of a manifest"
+            elif path.resolve() in private and path.suffix != ".py":
+                left_out[f"/app/{name}"] = "which may hold secrets"
             elif path.is_file():
                 files[name] = path.read_bytes()
             elif path.is_dir():
