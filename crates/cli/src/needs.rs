@@ -87,7 +87,9 @@ fn needs_in(line: &str, previous: &str) -> Vec<Need> {
         let is_marked = word.contains('_') || [format!("KeyError: '{word}'"), format!("env.{word}")].iter().any(|text| line.contains(text));
         is_variable_name(word) && is_marked && !OTHER_PREFIXES.iter().any(|prefix| word.starts_with(prefix))
     };
-    let words = line.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    // A client chooses the paths that a program logs.
+    let texts = line.split_whitespace().filter(|text| !text.trim_start_matches(['"', '\'']).starts_with('/'));
+    let words = texts.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric() && letter != '_'));
     words.filter(is_variable).map(|name| Need::Variable(name.to_owned())).collect()
 }
 
@@ -122,7 +124,9 @@ pub fn mount_for(path: &str) -> Option<(Name, String)> {
     if is_within(PROJECT) {
         return Some(("project".parse().ok()?, PROJECT.to_owned()));
     }
-    let directory = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty()).unwrap_or(path);
+    // At the top, only a directory can be mounted.
+    let directory = path.rsplit_once('/').map(|(parent, _)| parent).filter(|parent| !parent.is_empty());
+    let directory = directory.or(Some(path).filter(|path| !path.contains('.')))?;
     let words: Vec<_> = directory.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     Some((words.join("-").to_lowercase().parse().ok()?, directory.to_owned()))
 }
@@ -186,6 +190,8 @@ mod tests {
             ("E0320: a write to /app/data/a.db denied: the path is read-only", r#"volume: {to: shop, paths: {project: "/app"}}"#),
             ("E0320: a write to /var/my_data/a.db denied: it", r#"volume: {to: shop, paths: {var-my-data: "/var/my_data"}}"#),
             ("E0320: a write to /data denied: it", r#"volume: {to: shop, paths: {data: "/data"}}"#),
+            ("E0320: a write to /state.json denied: it", ""),
+            ("GET /ADMIN_PASSWORD: missing page", ""),
             ("E0320: a write to /tmp/a denied: it\nE0320: a write to /${HOME}/\"a denied: it", ""),
             ("E0313: denied; this line allows it:\n  egress: {allow: [\"https://a.test\"]}", r#"egress: {allow: ["https://a.test"]}"#),
             ("    key = os.environ['A_KEY']  # required\nKeyError: 'TOKEN'", "secrets: {TOKEN: {secret: shop, key: TOKEN}}"),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use super::project::read_text;
 
 /// A name with one of these parts holds a secret.
-const SECRET_PARTS: [&str; 8] = ["PASS", "PW", "PWD", "KEYS", "AUTH", "SALT", "DSN", "PIN"];
+const SECRET_PARTS: [&str; 10] = ["PASS", "PW", "PWD", "KEYS", "AUTH", "SALT", "DSN", "PIN", "SK", "PAT"];
 
 /// So does a name that contains one of these words anywhere, as `PGPASSWORD` does.
 const SECRET_WORDS: [&str; 7] = ["SECRET", "PASSW", "PASSPHRASE", "TOKEN", "CREDENTIAL", "WEBHOOK", "AUTHORIZATION"];
@@ -67,10 +67,17 @@ fn parse(text: &str) -> Environment {
 fn is_secret(name: &str, value: &str) -> bool {
     let has_login = value.split_once(':').is_some_and(|(_, rest)| rest.contains('@'));
     // A connection string or a query can hold a secret under any name.
-    has_login
-        || value.contains('=')
-        || name.split('_').any(|part| SECRET_PARTS.contains(&part) || part.ends_with("KEY"))
-        || SECRET_WORDS.iter().any(|word| name.contains(word))
+    has_login || value.contains('=') || has_secret_name(name) || looks_generated(value)
+}
+
+pub fn has_secret_name(name: &str) -> bool {
+    name.split('_').any(|part| SECRET_PARTS.contains(&part) || part.ends_with("KEY")) || SECRET_WORDS.iter().any(|word| name.contains(word))
+}
+
+/// A key has a longer run of letters and digits than a word has, or is a UUID.
+fn looks_generated(value: &str) -> bool {
+    let lengths = || value.split(|letter: char| !letter.is_ascii_alphanumeric()).map(str::len);
+    lengths().any(|length| length >= 16) || lengths().eq([8, 4, 4, 4, 12])
 }
 
 /// The variables of the last stage, including the variables of the stage that it is based on.
@@ -115,6 +122,11 @@ mod tests {
             ("FROM node\nENV A=1\nRUN <<E\nfrom os import path\nE", "A=1", ""),
             ("FROM node\nENV SQL=a;Pwd=x URL=https://a/?t=x stripeKey=a DB_PW=a", "", "DB_PW SQL URL stripeKey"),
             ("FROM node\nENV SECRET_KEY=a db_password=b DB=postgres://a:b@c/d VERSION=$ARG", "", "DB SECRET_KEY VERSION db_password"),
+            (
+                "FROM node\nENV STRIPE_SK=a CHAT=https://a.test/T0/B0/Xq3vR8sLm2Kp9WzY API=https://a.test/v1",
+                "API=https://a.test/v1",
+                "CHAT STRIPE_SK",
+            ),
             ("FROM go\nENV PGPASSWORD=a DB=u:p@tcp(db)/x FILE=/data/a.db FROM=a@b.example", "FROM=a@b.example", "DB FILE PGPASSWORD"),
         ] {
             let found = parse(text);

@@ -104,7 +104,12 @@ impl Draft {
 }
 
 fn stored_files_of(directory: &Path, language: Language, args: &InitArgs, terminal: &Terminal) -> Result<Option<StoredFiles>, Failure> {
-    let scope = if args.volume { Scope::All } else { Scope::WithoutFallbacks };
+    let scope = match args.volume {
+        true => Scope::All,
+        // Without a driver, a program cannot use the server that its settings name.
+        false if !super::dependencies::has_database_client(directory, language) => Scope::AllDatabases,
+        false => Scope::WithoutFallbacks,
+    };
     stored_files::refuse_temporary_database(directory, language, scope)?;
     let stored = StoredFiles::find(directory, language, scope);
     if let Some(all) = StoredFiles::find(directory, language, Scope::All).filter(|all| Some(all) != stored.as_ref()) {

@@ -4,7 +4,10 @@ use std::{fs, io::Write as _, path::Path};
 
 use anyhow::{Context as _, ensure};
 
-use crate::commands::schema;
+use crate::{
+    commands::schema,
+    failure::{Exit, Failure},
+};
 
 pub const MANIFEST: &str = "app.yaml";
 
@@ -13,6 +16,18 @@ pub struct ManifestFile {
 }
 
 impl ManifestFile {
+    pub fn refuse_existing() -> Result<(), Failure> {
+        let help = "rename or remove it, and run `shoal init` again";
+        let exists = Path::new(MANIFEST).symlink_metadata().is_ok();
+        if exists { Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), help)) } else { Ok(()) }
+    }
+
+    /// The file of an earlier `init`, if it is still `manifest`.
+    pub fn unchanged(manifest: &str) -> Option<Self> {
+        let written = schema::with_editor_comment(manifest);
+        fs::read(MANIFEST).is_ok_and(|bytes| bytes == written.as_bytes()).then_some(Self { written })
+    }
+
     /// Also writes the schema for editors.
     pub fn create(manifest: &str) -> anyhow::Result<Self> {
         let written = schema::with_editor_comment(manifest);

@@ -73,9 +73,8 @@ pub struct InitArgs {
 /// Writes the manifest. Returns its trial, if the user wants it. `has_node` is whether this binary can start the node for a trial.
 pub fn write(args: &InitArgs, has_node: bool, terminal: &Terminal) -> Result<Option<Trial>, Failure> {
     let directory = std::env::current_dir().context("reading the working directory")?;
-    if Path::new(MANIFEST).symlink_metadata().is_ok() {
-        let help = "rename or remove it, and run `shoal init` again";
-        return Err(Failure::new(Exit::Error, format!("{MANIFEST} exists, so nothing was written"), help));
+    if !args.check {
+        ManifestFile::refuse_existing()?;
     }
     if args.check && !has_node {
         return Err(Failure::usage(
@@ -98,8 +97,14 @@ pub fn write(args: &InitArgs, has_node: bool, terminal: &Terminal) -> Result<Opt
     let warn = |finding: &String| terminal.eprint(format!("warning: {finding}"));
     packages.limits.iter().chain(&django::development_settings(&directory)).for_each(warn);
     let draft = Draft::of_project(&directory, language, name_of(&directory, args)?, args, terminal)?;
-    let file = ManifestFile::create(&draft.render())?;
-    terminal.hint(format!("wrote {MANIFEST}"));
+    refuse_foreign_output()?;
+    let manifest = draft.render();
+    let file = match ManifestFile::unchanged(&manifest) {
+        Some(file) => file,
+        None => ManifestFile::refuse_existing()
+            .and_then(|()| Ok(ManifestFile::create(&manifest)?))
+            .inspect(|_| terminal.hint(format!("wrote {MANIFEST}")))?,
+    };
     if args.check || has_node && !args.no_check && terminal.interactive && terminal.confirm(QUESTION) {
         return Ok(Some(Trial::new(draft, file, packages.blocker)));
     }
@@ -107,6 +112,16 @@ pub fn write(args: &InitArgs, has_node: bool, terminal: &Terminal) -> Result<Opt
     terminal.eprint("nothing was checked: the project was neither built nor started; `shoal init --check` does both");
     terminal.hint("next: shoal dev");
     Ok(None)
+}
+
+/// The build replaces `app.wasm`, which a project may have as a module of its own.
+fn refuse_foreign_output() -> Result<(), Failure> {
+    const CORE_MODULE_START: &[u8] = b"\0asm\x01\0\0\0";
+    if std::fs::read("app.wasm").is_ok_and(|bytes| bytes.starts_with(CORE_MODULE_START)) {
+        let message = "the build would replace app.wasm, which is a module of this project, so nothing was written";
+        return Err(Failure::new(Exit::Error, message, "rename or remove it, and run `shoal init` again"));
+    }
+    Ok(())
 }
 
 fn language_of(directory: &Path, args: &InitArgs) -> Result<Language, Failure> {

@@ -48,7 +48,9 @@ pub struct StoredFiles {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     All,
-    /// Not the files for which the project also names a database server or an object store.
+    /// Not the uploads for which the project also names an object store.
+    AllDatabases,
+    /// Not the databases for which the project also names a server either.
     WithoutFallbacks,
 }
 
@@ -224,7 +226,7 @@ fn joined_to_tmp(line: &str) -> Option<String> {
 }
 
 fn has_sqlite(sources: &[Source], scope: Scope) -> bool {
-    mentions(sources, &["sqlite"]) && (scope == Scope::All || !mentions(sources, &OTHER_DATABASES))
+    mentions(sources, &["sqlite"]) && (scope != Scope::WithoutFallbacks || !mentions(sources, &OTHER_DATABASES))
 }
 
 fn mentions(sources: &[Source], words: &[&str]) -> bool {

@@ -43,12 +43,14 @@ pub struct Trial {
     stand_ins: BTreeMap<String, String>,
     /// The variables that a failed attempt has named.
     named: BTreeSet<String>,
+    /// The variables whose stand-ins have not changed the failure.
+    optional: BTreeSet<String>,
     built: Vec<BuildCommand>,
 }
 
 impl Trial {
     pub(super) fn new(draft: Draft, file: ManifestFile, blocker: Option<String>) -> Self {
-        Self { draft, file, blocker, stand_ins: BTreeMap::new(), named: BTreeSet::new(), built: Vec::new() }
+        Self { draft, file, blocker, stand_ins: BTreeMap::new(), named: BTreeSet::new(), optional: BTreeSet::new(), built: Vec::new() }
     }
 
     /// Prints the verdict. `node` must be empty, and is not used afterwards.
@@ -59,9 +61,13 @@ impl Trial {
         let prepared = componentize::prepare(self.draft.language, terminal).await;
         prepared.inspect_err(|_| terminal.eprint("nothing was checked; after the following error is fixed, continue with `shoal dev`"))?;
         let node = Session::with_server(session.globals.clone(), silent, node);
-        let mut attempts = 1;
+        let (mut attempts, mut earlier) = (1, (BTreeSet::new(), BTreeSet::new()));
         let last = loop {
             let seen = self.attempt(&node, terminal).await?;
+            let (stand_ins, lines) = std::mem::replace(&mut earlier, (self.stand_ins.keys().cloned().collect(), seen.lines.clone()));
+            if !seen.has_answered && seen.lines.is_subset(&lines) {
+                self.optional.extend(earlier.0.difference(&stand_ins).cloned());
+            }
             let correction = if seen.has_answered || attempts == ATTEMPTS_MAX { None } else { self.correct(&seen)? };
             let Some(correction) = correction else { break seen };
             terminal.hint(format!("{correction}; trying again"));
@@ -124,10 +130,13 @@ impl Trial {
 
     fn conclude(mut self, last: Observation, terminal: &Terminal) -> Outcome {
         let (mentioned, refused): (BTreeSet<_>, BTreeSet<_>) = last.needs.into_iter().partition(|need| matches!(need, Need::Variable(_)));
-        let required = self.stand_ins.into_keys().filter(|name| last.has_answered || self.named.contains(name)).map(Need::Variable);
+        let is_required = |name: &String| !self.optional.contains(name) && (last.has_answered || self.named.contains(name));
+        let secrets = variables::local_secrets(&self.draft.directory).filter(|_| last.has_answered);
+        let required = self.stand_ins.into_keys().filter(is_required).chain(secrets).map(Need::Variable);
         let needs: BTreeSet<_> = refused.into_iter().chain(required).collect();
         let verdict = match Verdict::of(&Evidence {
             has_answered: last.has_answered,
+            has_page: last.has_page,
             needs: &needs,
             has_database_client: dependencies::has_database_client(&self.draft.directory, self.draft.language),
             has_blocker: self.blocker.is_some(),
@@ -142,7 +151,11 @@ impl Trial {
         self.file.replace(&self.draft.render())?;
 
         let (style, next) = match verdict {
-            Verdict::Runs => (Style::Success, "next: shoal dev".to_owned()),
+            Verdict::Runs => (Style::Success, "next: shoal dev, or on a cluster: shoal apply".to_owned()),
+            Verdict::CannotRun if self.built.is_empty() && self.blocker.is_none() => {
+                let other = format!("or remove {MANIFEST}, and {UPSTREAM_OFFER}");
+                (Style::Error, format!("next: follow the help of that error, and run `shoal init --check` again; {other}"))
+            }
             Verdict::CannotRun => (Style::Error, format!("to do without a sandbox, remove {MANIFEST}, and {UPSTREAM_OFFER}")),
             _ => (Style::Warning, format!("next: complete the settings in {MANIFEST}, and run `shoal dev`")),
         };

@@ -5,7 +5,7 @@ use std::{
     path::Path,
 };
 
-use super::project::read_text;
+use super::{dockerfile::has_secret_name, project::read_text};
 use crate::{input::documents::var_file, needs::is_variable_name};
 
 /// These files are meant to be published, so their values are no secrets.
@@ -20,6 +20,11 @@ pub const STAND_IN_HOST: &str = "stand-in.invalid";
 /// The names in `.env`, which a sandbox does not have, and in its examples.
 pub fn declared(directory: &Path) -> BTreeSet<String> {
     read(directory, &[".env"]).into_keys().chain(read(directory, &EXAMPLE_FILES).into_keys()).collect()
+}
+
+/// The secrets in `.env`. Without them, a program that starts may have fallen back to a default.
+pub fn local_secrets(directory: &Path) -> impl Iterator<Item = String> {
+    read(directory, &[".env"]).into_iter().filter(|(name, value)| !value.is_empty() && has_secret_name(name)).map(|(name, _)| name)
 }
 
 /// A value that lets the trial go on. It never comes from `.env`.

@@ -21,6 +21,8 @@ pub enum Verdict {
 pub struct Evidence<'a> {
     /// The program has started, and has answered without a server error.
     pub has_answered: bool,
+    /// Its answer was not a client error either.
+    pub has_page: bool,
     /// What the attempt was refused, and the variables that got a stand-in because an attempt failed without them.
     pub needs: &'a BTreeSet<Need>,
     /// The project has a client of a database server.
@@ -41,6 +43,7 @@ impl Verdict {
             false if evidence.has_blocker => Self::CannotRun,
             _ if evidence.has_database_client && needs().any(is_for_database) => Self::Unverified,
             true if needs().any(|need| matches!(need, Need::Variable(_))) => Self::NeedsSettings,
+            true if !evidence.has_page && needs().any(|need| matches!(need, Need::File(_))) => Self::NeedsSettings,
             true => Self::Runs,
             false if evidence.needs.is_empty() => Self::CannotRun,
             false => Self::NeedsSettings,
@@ -74,11 +77,15 @@ mod tests {
         let need = |text: &str| match text {
             _ if text.contains("://") => Need::Connection(text.to_owned()),
             _ if text.starts_with('/') => Need::Write(text.to_owned()),
+            _ if text.contains('.') => Need::File(text.to_owned()),
             _ => Need::Variable(text.to_owned()),
         };
         for (has_answered, needs, project, expected) in [
             (true, "", "database blocker", Runs),
             (true, "/app/cache https://a.test", "database", Runs),
+            (true, "", "404", Runs),
+            (true, "local.toml", "", Runs),
+            (true, "index.html", "404", NeedsSettings),
             (true, "API_KEY", "", NeedsSettings),
             (true, "tcp://HOST:PORT", "database", Unverified),
             (false, "DATABASE_URL", "database", Unverified),
@@ -89,8 +96,13 @@ mod tests {
             (false, "", "database", CannotRun),
         ] {
             let (has_database_client, has_blocker) = (project.contains("database"), project.contains("blocker"));
-            let evidence =
-                Evidence { has_answered, needs: &needs.split_whitespace().map(need).collect(), has_database_client, has_blocker };
+            let evidence = Evidence {
+                has_answered,
+                has_page: has_answered && project != "404",
+                needs: &needs.split_whitespace().map(need).collect(),
+                has_database_client,
+                has_blocker,
+            };
             assert_eq!(Verdict::of(&evidence), expected, "{needs} {project}");
         }
     }

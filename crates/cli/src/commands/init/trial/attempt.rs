@@ -36,6 +36,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(20);
 /// The first page often leads to a login page.
 const REDIRECTS_MAX: usize = 3;
 
+/// How long a program may answer 503 while it warms up.
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(15);
+const WARM_UP_INTERVAL: Duration = Duration::from_millis(500);
+
 /// An event stream never ends, and only the start of a page is needed.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -51,6 +55,10 @@ pub struct Attempt<'a> {
 pub struct Observation {
     /// The program has started, and has answered without a server error.
     pub has_answered: bool,
+    /// Its answer was not a client error either.
+    pub has_page: bool,
+    /// The lines of the log without their numbers, which show whether two attempts have failed alike.
+    pub lines: BTreeSet<String>,
     /// What has happened, as a clause.
     pub result: String,
     pub needs: BTreeSet<Need>,
@@ -95,6 +103,8 @@ impl Attempt<'_> {
             reader.found.extend(needs::missing_files(&log, Path::new(".")));
             seen.has_answered = ended.is_ok();
             seen.result = ended.unwrap_or_else(|failure| failure);
+            seen.has_page = seen.has_answered && !seen.result.contains(" answers 4");
+            seen.lines.extend(log.lines().map(|line| line.replace(|letter: char| letter.is_ascii_digit(), "")));
             if !seen.has_answered {
                 seen.port = other_port(&seen.result).or_else(|| other_port(&log));
                 seen.failed = Some((object.app.clone(), object.revision));
@@ -123,11 +133,13 @@ impl Attempt<'_> {
         let mut end = Instant::now() + START_TIMEOUT;
         let app = loop {
             let ended = rollout_watch::until_verdict(self.node, &expected, &Deadline::after(Some(LOG_INTERVAL))).await?;
-            if ended.app.iter().flat_map(|app| &app.status.instances).any(|instance| instance.compiling.is_some()) {
+            let is_compiling = ended.app.iter().flat_map(|app| &app.status.instances).any(|instance| instance.compiling.is_some());
+            if is_compiling {
                 end = Instant::now() + START_TIMEOUT;
             }
             match ended.verdict {
                 Verdict::Done { .. } => break ended.app,
+                Verdict::TimedOut { .. } if is_compiling => self.terminal.hint("the node is still compiling the program"),
                 Verdict::TimedOut { missing } if Instant::now() < end && !self.waits_in_vain(object).await => {
                     self.terminal.hint(format!("still starting: {}", sanitize_line(&missing)));
                 }
@@ -161,16 +173,19 @@ fn refused(failure: Failure, node: &Session) -> Result<Observation, Failure> {
 
 /// Follows redirects only within the app.
 async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
-    let (mut path, mut redirects) = ("/".to_owned(), 0);
+    let (mut path, mut redirects, warm_at) = ("/".to_owned(), 0, Instant::now() + WARM_UP_TIMEOUT);
     loop {
         let request = Request::get(&path).header(header::HOST, url.authority()).header(header::ACCEPT, "text/html, */*");
         let request = request.header(header::USER_AGENT, "shoal-init").body(Full::default()).map_err(anyhow::Error::from)?;
         let (head, body) = http::send(request, "127.0.0.1", url.port).await?.into_parts();
         let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok()).filter(|_| head.status.is_redirection());
-        let location = location.map(|target| target.trim_start_matches(&format!("http://{}", url.authority())));
-        let is_own = |target: &&str| target.starts_with('/') && !target.starts_with("//") && target.parse::<hyper::Uri>().is_ok();
-        if let Some(target) = location.filter(is_own).filter(|_| redirects < REDIRECTS_MAX) {
-            (path, redirects) = (target.to_owned(), redirects + 1);
+        if let Some(target) = location.and_then(|target| own_path(target, &path, &url.authority())).filter(|_| redirects < REDIRECTS_MAX) {
+            (path, redirects) = (target, redirects + 1);
+            continue;
+        }
+        // The gateway marks its own errors.
+        if head.status == StatusCode::SERVICE_UNAVAILABLE && !head.headers.contains_key("proxy-status") && Instant::now() < warm_at {
+            sleep(WARM_UP_INTERVAL).await;
             continue;
         }
         let answered = format!("GET {path} answers {}", head.status);
@@ -185,6 +200,14 @@ async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
     }
 }
 
+/// Where a redirect from `path` to `target` leads, unless that is another site.
+fn own_path(target: &str, path: &str, authority: &str) -> Option<String> {
+    let target = target.trim_start_matches(&format!("http://{authority}"));
+    let is_foreign = target.starts_with("//") || target.split(['/', '?']).next().is_some_and(|first| first.contains(':'));
+    let directory = if target.starts_with('/') { "" } else { &path[..=path.split('?').next()?.rfind('/')?] };
+    Some(format!("{directory}{}", target.trim_start_matches("./"))).filter(|own| !is_foreign && own.parse::<hyper::Uri>().is_ok())
+}
+
 /// The port in the message of E0319, or in Go's message about a listener on loopback.
 fn other_port(text: &str) -> Option<u16> {
     let of_command = || text.split_once(", and `listen.port` is")?.0.rsplit_once("listens on port ")?.1.split(' ').next();
@@ -195,6 +218,19 @@ fn other_port(text: &str) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redirect_is_followed_within_the_app() {
+        for (target, expected) in [
+            ("/login?next=/", Some("/login?next=/")),
+            ("./login", Some("/app/login")),
+            ("http://shop.localhost:1/login", Some("/login")),
+            ("https://other.test/", None),
+            ("//other.test/", None),
+        ] {
+            assert_eq!(own_path(target, "/app/a?b=/", "shop.localhost:1").as_deref(), expected, "{target}");
+        }
+    }
 
     #[test]
     fn a_message_names_the_port_of_the_program() {
