@@ -110,6 +110,8 @@ impl Inputs<'_> {
             let size = app.replicas.get(name).copied().unwrap_or_default();
             let load = self.load_of(&app.id.component(name.clone()));
             let by_load = autoscaler::recommend_size(&auto, size, workers, &load, history, now);
+            // An idle instance reserves nothing, so it would be placed, and would hide that the component has no room to work.
+            let by_load = by_load.filter(|resize| resize.instances > 0 || !serving.is_some_and(|one| exceeds_every_node(state, &one)));
             // Shares are rounded up, so a need that followed the size would raise it again and again.
             let needed = || autoscaler::required_instances(&auto, size.min(workers), workers, &load).0;
             let by_regions = serving.filter(|_| state.has_regions()).map_or(0, |one| size_for_regions(state, observed, app, one, needed()));
@@ -127,6 +129,12 @@ impl Inputs<'_> {
         });
         LoadTotals { is_incomplete: incomplete.contains(component), ..load.totals.get(component).copied().unwrap_or_default() }
     }
+}
+
+/// Whether an instance needs more than any node has, even when that node is empty.
+fn exceeds_every_node(state: &State, workload: &Workload<'_>) -> bool {
+    let mut workers = state.nodes().filter(|node| node.is_worker()).peekable();
+    workers.peek().is_some() && !workers.any(|node| scheduler::capacity::offered(state, node).covers(workload.need))
 }
 
 /// `resize` of a component with `size` instances, unless that leaves it with fewer than its regions need.
