@@ -62,13 +62,34 @@ impl Drop for LingeringGauge {
 }
 
 /// Resource usage of one request. Complete when its sandbox has ended; stays empty for reused sandboxes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct RequestUsage {
     pub(crate) cpu_nanos: AtomicU64,
     pub(crate) memory_bytes: AtomicU64,
+    report: antidote::Mutex<Option<UsageReport>>,
+}
+
+type UsageReport = Box<dyn FnOnce(&RequestUsage) + Send>;
+
+impl std::fmt::Debug for RequestUsage {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.read().fmt(out)
+    }
+}
+
+impl Drop for RequestUsage {
+    fn drop(&mut self) {
+        let report = self.report.lock().take();
+        report.into_iter().for_each(|report| report(self));
+    }
 }
 
 impl RequestUsage {
+    /// Calls `report` when the usage is complete. A sandbox may outlive its response.
+    pub fn when_complete(&self, report: impl FnOnce(&Self) + Send + 'static) {
+        *self.report.lock() = Some(Box::new(report));
+    }
+
     /// Processor time in nanoseconds and peak memory in bytes; none while both are unknown.
     pub fn read(&self) -> Option<(u64, u64)> {
         let usage = (self.cpu_nanos.load(Relaxed), self.memory_bytes.load(Relaxed));

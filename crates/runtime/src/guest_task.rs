@@ -149,12 +149,13 @@ impl GuestShare {
         counters.count(&counters.cpu_exhausted);
         metrics.count(&metrics.cpu_exhausted);
         let limit = meter.limit();
+        let position = meter.log().take_position();
         if meter.log().is_task() {
-            meter.log().write_host_line(SandboxError::CpuTime { limit }.task_message());
+            meter.log().write_host_line(SandboxError::CpuTime { limit }.task_message() + &position);
             return SandboxError::CpuTime { limit };
         }
         meter.log().write_host_line(format!(
-            "CPU time used up: the component computed for {} ms on one request; the sandbox was terminated; raise `resources.cpuTime` of the component",
+            "CPU time used up: the component computed for {} ms on one request; the sandbox was terminated; raise `resources.cpuTime` of the component{position}",
             limit.as_millis()
         ));
         SandboxError::CpuTime { limit }

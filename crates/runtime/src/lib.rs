@@ -9,6 +9,7 @@ pub mod compile;
 pub mod framing;
 
 mod background_pool;
+mod backtrace;
 mod body;
 mod capabilities;
 mod clock;
@@ -67,7 +68,7 @@ pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics};
 pub use program::Program;
 pub use program_config::ProgramConfig;
-pub use request::{Deadline, OwnSandbox, Purpose, RequestContext, Scheme, Started, TimeoutSetting, Trace};
+pub use request::{CallSpan, CallTracer, Deadline, OwnSandbox, Purpose, RequestContext, Scheme, Started, TimeoutSetting, Trace};
 pub use response_body::ResponseBody;
 pub use room::{InstanceLimits, InstanceRoom, SandboxUsage};
 pub use runtime::{Code, Runtime};

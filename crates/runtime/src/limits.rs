@@ -302,7 +302,14 @@ pub(crate) const TASK_OUTPUT_CHUNK_BYTES_MAX: usize = 4 << 10;
 /// How often a task looks whether the disk or its reader has caught up: half a turn of the log writer.
 pub(crate) const TASK_OUTPUT_PAUSE: Duration = Duration::from_millis(10);
 
-pub(crate) const BACKTRACE_FRAMES_MAX: usize = 20;
+/// The frames of a backtrace in the log.
+pub(crate) const BACKTRACE_FRAMES_LOGGED_MAX: usize = 20;
+
+/// The frames that are captured. A panic of Rust adds about a dozen.
+pub(crate) const BACKTRACE_FRAMES_MAX: usize = BACKTRACE_FRAMES_LOGGED_MAX + 20;
+
+/// A guest with less CPU time left records where it is at each tick, which costs about 1 % of that time. It covers a late ticker.
+pub(crate) const POSITION_RECORDED_NANOS: u64 = 100_000_000;
 
 /// Log lines about denied host calls per sandbox and window, so that a retry loop does not flood the log.
 pub(crate) const DENIALS_LOGGED_MAX: usize = 8;

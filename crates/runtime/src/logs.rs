@@ -1,6 +1,7 @@
 //! Splits guest output into log lines and adds lines of the host about the guest.
 
 use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -11,6 +12,7 @@ use model::{
     id::{ComponentId, RevisionNumber},
     redaction::Redactor,
 };
+use wasmtime::WasmBacktrace;
 use wasmtime_wasi::async_trait;
 use wasmtime_wasi_io::{
     poll::Pollable,
@@ -97,6 +99,10 @@ struct LogContext {
     /// Set only for preloading and for a start check.
     start: OnceLock<Box<Mutex<StartRecord>>>,
     task_output: Option<Arc<dyn TaskOutput>>,
+    /// Set while the guest is close to its CPU limit.
+    records_position: AtomicBool,
+    /// Where the guest was when it was last interrupted.
+    position: Mutex<Option<Box<WasmBacktrace>>>,
 }
 
 impl SandboxLog {
@@ -117,6 +123,8 @@ impl SandboxLog {
             request: Mutex::new(RequestMark { request_id, trace_id: None }),
             usage: OnceLock::new(),
             start: OnceLock::new(),
+            records_position: AtomicBool::new(false),
+            position: Mutex::default(),
         }))
     }
 
@@ -137,6 +145,24 @@ impl SandboxLog {
 
     pub(crate) fn start_record(&self) -> StartRecord {
         self.0.start.get().map(|record| record.lock().clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn set_records_position(&self, records: bool) {
+        if self.0.records_position.load(Relaxed) != records {
+            self.0.records_position.store(records, Relaxed);
+            *self.0.position.lock() = None;
+        }
+    }
+
+    pub(crate) fn update_position(&self, capture: impl FnOnce() -> WasmBacktrace) {
+        if self.0.records_position.load(Relaxed) {
+            *self.0.position.lock() = Some(Box::new(capture()));
+        }
+    }
+
+    /// The last recorded position as further lines of a message, or an empty text.
+    pub(crate) fn take_position(&self) -> String {
+        self.0.position.lock().take().map(|position| format!("\n{}", crate::backtrace::text(&position))).unwrap_or_default()
     }
 
     /// Sets where resource usage is recorded.

@@ -75,6 +75,8 @@ impl CpuMeter {
 
     /// Runs `work` and charges its processor time.
     pub(crate) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
+        let left_nanos = self.allowed_nanos.load(Relaxed).saturating_sub(self.used_nanos.load(Relaxed));
+        self.log.set_records_position(left_nanos <= limits::POSITION_RECORDED_NANOS);
         let turn = TurnTimer::begin();
         let done = work();
         self.charge(turn.end());

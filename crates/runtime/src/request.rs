@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -137,6 +137,20 @@ pub struct Trace {
     pub client_left: Option<CancellationToken>,
     /// When the request times out. The runtime sets it.
     pub deadline: Option<Instant>,
+    /// Set if the trace is recorded.
+    pub calls: Option<Arc<dyn CallTracer>>,
+}
+
+/// Records the outgoing HTTP requests of one request as spans.
+pub trait CallTracer: std::fmt::Debug + Send + Sync {
+    /// Returns the `traceparent` of the call, and its span.
+    fn begin(&self, method: &Method, host: &str) -> (HeaderValue, Box<dyn CallSpan>);
+}
+
+/// The span of an outgoing request, which ends when this is dropped.
+pub trait CallSpan: Send {
+    /// The head of the response has arrived.
+    fn answered(&mut self, status: StatusCode);
 }
 
 /// The 32 hexadecimal digits of a trace id.

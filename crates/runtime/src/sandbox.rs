@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Instant};
 
 use wasmtime::{
-    Engine, PoolConcurrencyLimitError, Store, Trap, WasmBacktrace,
+    Engine, PoolConcurrencyLimitError, Store, Trap, UpdateDeadline, WasmBacktrace,
     component::{Instance, InstancePre},
 };
 use wasmtime_wasi::I32Exit;
@@ -45,7 +45,10 @@ impl Sandbox {
         store.set_hostcall_fuel(call_bytes);
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
-        store.epoch_deadline_async_yield_and_update(1);
+        store.epoch_deadline_callback(|store| {
+            store.data().log().update_position(|| WasmBacktrace::capture(&store));
+            Ok(UpdateDeadline::Yield(1))
+        });
         Self { store, slot, origin, volume, place: None }
     }
 
@@ -122,7 +125,7 @@ impl Sandbox {
             log.log_failure(&format!("{subject} exited with code {code}"), "");
             return SandboxError::Exit { code: *code };
         }
-        let backtrace = error.downcast_ref::<WasmBacktrace>().map(ToString::to_string).unwrap_or_default();
+        let backtrace = error.downcast_ref::<WasmBacktrace>().map(crate::backtrace::text).unwrap_or_default();
         // The table was cleared at the memory limit, so a missing resource is a consequence of that.
         if !host.is_table_cleared()
             && let Some(reason) = host_limit::reached_limit(error)

@@ -48,7 +48,15 @@ mod tests {
         ] {
             let (begin, limit, left) = (Instant::now(), Duration::from_secs(seconds), CancellationToken::new());
             let parent = http::HeaderValue::from_static("");
-            let trace = Some(Trace { parent, state: None, request_id: None, depth: 0, client_left: Some(left.clone()), deadline: None });
+            let trace = Some(Trace {
+                calls: None,
+                parent,
+                state: None,
+                request_id: None,
+                depth: 0,
+                client_left: Some(left.clone()),
+                deadline: None,
+            });
             let context = RequestContext {
                 request_id: "1".into(),
                 scheme: Scheme::Http,

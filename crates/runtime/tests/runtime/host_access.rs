@@ -113,7 +113,15 @@ async fn propagates_trace_context() {
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let state = Some(Box::new("vendor=1".parse().unwrap()));
     let call = RequestContext {
-        trace: Some(Trace { parent: trace.parse().unwrap(), state, request_id: None, depth: 0, client_left: None, deadline: None }),
+        trace: Some(Trace {
+            calls: None,
+            parent: trace.parse().unwrap(),
+            state,
+            request_id: None,
+            depth: 0,
+            client_left: None,
+            deadline: None,
+        }),
         ..request_context("request-1")
     };
     let response = caller.handle(get(&format!("/?url=http://{address}/")), call).await.unwrap();
@@ -135,6 +143,7 @@ async fn propagates_trace_per_request_in_shared_sandbox() {
         let ask = async |name: &str| {
             let call = RequestContext {
                 trace: Some(Trace {
+                    calls: None,
                     parent: trace(name).parse().unwrap(),
                     state: None,
                     request_id: None,

@@ -3,6 +3,7 @@
 
 mod bodies;
 mod body_outcome;
+mod call_spans;
 mod caller_trace;
 mod client;
 pub(crate) mod cluster;
@@ -26,7 +27,7 @@ pub(crate) mod target_connector;
 use std::{collections::BTreeMap, sync::Arc};
 
 use antidote::Mutex;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, header::Entry};
+use http::{HeaderName, Method, Request, Response};
 use http_body_util::BodyExt as _;
 use model::{
     egress::{Egress, Verdict},
@@ -261,18 +262,7 @@ impl WasiHttpHooks for OutboundHttp {
     }
 }
 
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
-const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// Adds the trace to a request, unless the guest has set `traceparent`: `tracestate` belongs to exactly one trace.
-fn propagate_trace(trace: &Trace, headers: &mut HeaderMap) {
-    let Entry::Vacant(parent) = headers.entry(TRACEPARENT) else { return };
-    parent.insert(trace.parent.clone());
-    if let Some(state) = &trace.state {
-        headers.entry(TRACESTATE).or_insert_with(|| HeaderValue::clone(state));
-    }
-}
 
 impl OutboundHttp {
     /// Nothing leaves the node before the result is polled.
@@ -285,28 +275,22 @@ impl OutboundHttp {
             return Box::new(async { Ok((response, Box::new(async { Ok(()) }) as SendCompletion)) });
         }
         if let Some(link) = egress.data_link(&request, &self.log.component().app) {
-            if let Some(trace) = &self.trace {
-                propagate_trace(trace, request.headers_mut());
-            }
+            let span = self.trace.as_ref().and_then(|trace| call_spans::join(trace, &mut request, &self.log));
             let queued = self.queued_requests.add(&mut request);
             let permit = Arc::clone(self.counts()).data_permits(self.log.clone());
-            return note_failure(self.log.clone(), data_links::call(link, request, permit, queued));
+            return call_spans::until_head(span, note_failure(self.log.clone(), data_links::call(link, request, permit, queued)));
         }
         egress.count_call();
         let refused = match self.check_request(&request) {
             Ok((destination, link)) => {
-                if let Some(trace) = &self.trace {
-                    propagate_trace(trace, request.headers_mut());
-                    if let (Some(_), Some(id)) = (&link, &trace.request_id) {
-                        request.headers_mut().entry(X_REQUEST_ID).or_insert_with(|| id.clone());
-                    }
+                let span = self.trace.as_ref().and_then(|trace| call_spans::join(trace, &mut request, &self.log));
+                if let Some(id) = self.trace.as_ref().and_then(|trace| trace.request_id.as_ref()).filter(|_| link.is_some()) {
+                    request.headers_mut().entry(X_REQUEST_ID).or_insert_with(|| id.clone());
                 }
                 let waiting = self.queued_requests.add(&mut request);
                 let target = (destination, link);
-                return note_failure(
-                    self.log.clone(),
-                    send(egress, Arc::clone(self.counts()), self.log.clone(), target, (request, waiting), options),
-                );
+                let call = send(egress, Arc::clone(self.counts()), self.log.clone(), target, (request, waiting), options);
+                return call_spans::until_head(span, note_failure(self.log.clone(), call));
             }
             Err(error) => error,
         };

@@ -11,8 +11,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::{super::propagate_trace, *};
-use crate::request::Trace;
+use super::{super::call_spans, *};
+use crate::{
+    logs::{LogRecord, LogSink, ProgramLog, SandboxLog},
+    request::Trace,
+};
 
 #[tokio::test]
 async fn forwards_request_headers_and_sets_host() {
@@ -28,7 +31,21 @@ async fn forwards_request_headers_and_sets_host() {
 /// `tracestate` belongs to exactly one trace.
 #[test]
 fn guest_traceparent_suppresses_tracestate() {
+    struct Silent;
+    impl LogSink for Silent {
+        fn write(&self, _: LogRecord) {}
+    }
+    let program = ProgramLog {
+        component: "hello/web".parse().unwrap(),
+        revision: model::id::RevisionNumber(1),
+        is_task: false,
+        sink: std::sync::Arc::new(Silent),
+        redactor: Default::default(),
+        failures: Default::default(),
+    };
+    let log = SandboxLog::new(&program.into(), None);
     let trace = Trace {
+        calls: None,
         client_left: None,
         deadline: None,
         parent: HeaderValue::from_static("00-1"),
@@ -38,9 +55,10 @@ fn guest_traceparent_suppresses_tracestate() {
     };
     let sent = |own: Option<&'static str>| {
         let own = own.map(|own| (HeaderName::from_static("traceparent"), HeaderValue::from_static(own)));
-        let mut headers: HeaderMap = own.into_iter().collect();
-        propagate_trace(&trace, &mut headers);
-        ["traceparent", "tracestate"].map(|name| headers.get(name).cloned())
+        let mut request = Request::new(());
+        *request.headers_mut() = HeaderMap::from_iter(own);
+        assert!(call_spans::join(&trace, &mut request, &log).is_none());
+        ["traceparent", "tracestate"].map(|name| request.headers().get(name).cloned())
     };
     let value = |text| Some(HeaderValue::from_static(text));
     assert_eq!(sent(None), [value("00-1"), value("a=1")]);
