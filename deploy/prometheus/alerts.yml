@@ -71,14 +71,33 @@ groups:
             or increase(shoal_gateway_requests_total[15m])
           )
 
+      - record: cause:shoal_gateway_requests_failed:increase15m
+        expr: >-
+          sum by (namespace, app, component, cause) (
+            max_over_time(shoal_gateway_requests_failed_total[15m])
+              unless shoal_gateway_requests_failed_total offset 15m
+              unless (last_over_time(shoal_gateway_requests_failed_total[1h] offset 15m) unless on (job, instance) up offset 15m == 1)
+              unless on (job, instance) (up unless last_over_time(up[1h] offset 15m))
+            or increase(shoal_gateway_requests_failed_total[15m])
+          )
+
       - alert: ShoalRequestsFail
         expr: >-
-          sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m{code=~"5.."})
+          sum by (namespace, app, component) (cause:shoal_gateway_requests_failed:increase15m)
           > clamp_min(0.05 * sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m), 2.5)
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.app }}/{{ $labels.component }} fails over 5 % of its requests: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
+
+      - alert: ShoalRequestsUnanswered
+        expr: >-
+          sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m{code="499"}) > 2.5
+          unless sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m{code!="499"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Every client of {{ $labels.app }}/{{ $labels.component }} leaves without an answer: shoal why {{ $labels.app }} -n {{ $labels.namespace }}"
 
       - alert: ShoalRunFailed
         expr: max by (namespace, app, component) (shoal_last_run_failed) == 1

@@ -15,7 +15,11 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Response, StatusCode, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
-use model::{Code, gate::is_refusal};
+use model::{
+    Code,
+    gate::is_refusal,
+    outcome::{CLIENT_LEFT, Outcome},
+};
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
 use tower::Service;
@@ -377,11 +381,6 @@ fn broken_call(error: &GuestBodyError, exchange: &Exchange) -> HeaderMap {
     }
 }
 
-/// The status 499 of nginx, for a client that disconnected before the response.
-fn client_closed_request() -> StatusCode {
-    StatusCode::from_u16(499).expect("499 is a status code")
-}
-
 /// Counts and logs one request when it is dropped: with the body, or with the future when the client disconnected
 /// before the response.
 #[derive(Debug)]
@@ -390,46 +389,45 @@ struct Recorder {
     status: StatusCode,
     bytes_out: u64,
     error: Option<Code>,
+    grpc_status: Option<u8>,
 }
 
 impl Recorder {
     fn new(exchange: Arc<Exchange>) -> Self {
         exchange.connection.request_started();
-        Self { exchange, status: client_closed_request(), bytes_out: 0, error: None }
+        let status = StatusCode::from_u16(CLIENT_LEFT).expect("it is a status code");
+        Self { exchange, status, bytes_out: 0, error: None, grpc_status: None }
     }
 
     fn read_grpc_status(&mut self, fields: &HeaderMap) {
-        if self.exchange.is_grpc && grpc::server_error(fields).is_some() {
-            self.error.get_or_insert(Code::E0510);
+        if self.exchange.is_grpc {
+            self.grpc_status = grpc::status(fields).or(self.grpc_status);
+            self.error = self.error.or(grpc::server_error(fields).map(|_| Code::E0527));
         }
     }
 
-    /// Whether the component failed, as a release counts it. `None` for overload, lost nodes and faults of the client.
-    fn has_failed(&self) -> Option<bool> {
-        match (self.status.as_u16(), self.error) {
-            (499, _) => None,
-            (200, Some(Code::E0510)) if self.exchange.is_grpc => Some(true),
-            (status, None) => Some(status >= 500),
-            (500 | 504, Some(_)) => Some(true),
-            // A client can feign a loop with `Via`.
-            (_, Some(code)) if code.is_of_upstream() && code != Code::E0526 => Some(true),
-            (400.., Some(_)) => None,
-            (_, Some(code)) => Some(code.is_of_guest()),
+    /// A component may fail because its client has broken off the upload. The request then gets the code of that fault.
+    fn conclude(&mut self) -> Outcome {
+        let outcome = |error| Outcome::of(self.status.as_u16(), error);
+        if self.exchange.has_body_fault() && outcome(self.error).program_has_failed() == Some(true) {
+            self.error = Some(Code::E0507);
         }
+        outcome(self.error)
     }
 
     /// `None` if the request says nothing about its path. A path that is refused quickly may be a long poll in the next revision.
-    fn ending(&self, elapsed: Duration) -> Option<Ending> {
+    fn ending(&self, outcome: Outcome, elapsed: Duration) -> Option<Ending> {
         match self.status.as_u16() {
-            499 => (elapsed >= ABANDONED_AFTER).then_some(Ending { has_failed: false, is_unanswered: true }),
+            CLIENT_LEFT => (elapsed >= ABANDONED_AFTER).then_some(Ending { has_failed: false, is_unanswered: true }),
             status if is_refusal(status) || status == 405 => None,
-            status => self.has_failed().map(|has_failed| Ending { has_failed, is_unanswered: status == 504 }),
+            status => outcome.program_has_failed().map(|has_failed| Ending { has_failed, is_unanswered: status == 504 }),
         }
     }
 }
 
 impl Drop for Recorder {
     fn drop(&mut self) {
+        let outcome = self.conclude();
         let exchange = &*self.exchange;
         let now = Instant::now();
         let elapsed = now.saturating_duration_since(exchange.started);
@@ -437,14 +435,15 @@ impl Drop for Recorder {
         let component = exchange.component.get();
         if let Some(component) = component {
             component.metrics.record_request(self.status, elapsed, bytes_in, self.bytes_out);
+            component.metrics.record_outcome(outcome);
         }
         let endpoint = exchange.endpoint();
         let target = endpoint.as_ref().map(|endpoint| &endpoint.target);
-        if let (Some(component), Some(target), Some(failed)) = (component, target, self.has_failed()) {
+        if let (Some(component), Some(target), Some(failed)) = (component, target, outcome.program_has_failed()) {
             component.baseline.record(target.revision, failed);
         }
         let path = exchange.uri.path();
-        if let (Some(component), Some(target), Some(ending)) = (component, target, self.ending(elapsed)) {
+        if let (Some(component), Some(target), Some(ending)) = (component, target, self.ending(outcome, elapsed)) {
             component.track_record.record(target.revision, PathKeys::of(&exchange.method, path), ending);
         }
         exchange.connection.gateway.access_log.record(&AccessRecord {
@@ -465,6 +464,8 @@ impl Drop for Recorder {
             duration_us: u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX),
             peer: exchange.client,
             error: self.error,
+            grpc_status: self.grpc_status,
+            route: exchange.route.get().map(|route| route.rule.path.as_str()),
         });
         exchange.connection.request_finished(now);
     }

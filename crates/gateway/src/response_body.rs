@@ -8,10 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::Response;
+use http::{Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::Full;
-use model::Code;
+use model::{Code, outcome::Outcome};
 use pin_project_lite::pin_project;
 
 use crate::{
@@ -188,9 +188,8 @@ where
             }
             Poll::Ready(Some(Err(error))) => {
                 *this.permit = None;
-                if let Some(OnFailure(report)) =
-                    this.on_failure.take().filter(|_| error.code().is_of_guest() || error.code().is_of_upstream())
-                {
+                let has_failed = Outcome::of(StatusCode::OK.as_u16(), Some(error.code())).program_has_failed() == Some(true);
+                if let Some(OnFailure(report)) = this.on_failure.take().filter(|_| has_failed) {
                     report(BodyFailure::Trap(error.code()));
                 }
                 *this.failed = Some(error);

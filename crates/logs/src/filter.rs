@@ -9,7 +9,7 @@ use crate::{file_key::LogKind, limits::QUERY_LINES_MAX};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuery {
     /// `status` is neither a number nor a class.
-    #[error("`{0}` is not a status: use a code like 404 or a class like 5xx")]
+    #[error("`{0}` is not a status: use a code like 404, a class like 5xx, or `failed`")]
     Status(String),
     /// A component without its app.
     #[error("component `{0}` needs an app")]
@@ -25,11 +25,17 @@ pub struct LogFilter {
     grep: Option<String>,
     request: Option<String>,
     request_prefix: Option<String>,
-    status: Option<std::ops::RangeInclusive<u16>>,
+    status: Option<StatusFilter>,
     access: bool,
     no_health_checks: bool,
     pub(crate) tail: usize,
     pub(crate) follow: bool,
+}
+
+#[derive(Debug, Clone)]
+enum StatusFilter {
+    Range(std::ops::RangeInclusive<u16>),
+    Failed,
 }
 
 impl TryFrom<LogQuery> for LogFilter {
@@ -40,7 +46,10 @@ impl TryFrom<LogQuery> for LogFilter {
             return Err(InvalidQuery::ComponentWithoutApp(component.clone()));
         }
         Ok(Self {
-            status: query.status.map(|text| parse_status_range(&text)).transpose()?,
+            status: query
+                .status
+                .map(|text| if text == "failed" { Ok(StatusFilter::Failed) } else { parse_status_range(&text).map(StatusFilter::Range) })
+                .transpose()?,
             app: query.app,
             component: query.component,
             since: query.since.map(|time| time.0),
@@ -88,7 +97,8 @@ impl LogFilter {
             }
         };
         let status_fits = match (&self.status, entry) {
-            (Some(range), LogEntry::Access(line)) => range.contains(&line.status),
+            (Some(StatusFilter::Range(range)), LogEntry::Access(line)) => range.contains(&line.status),
+            (Some(StatusFilter::Failed), LogEntry::Access(line)) => line.outcome().cause().is_some(),
             (Some(_), _) => false,
             (None, _) => true,
         };

@@ -159,6 +159,7 @@ codes! {
     E0524 "target timed out"
     E0525 "target not allowed"
     E0526 "request loop"
+    E0527 "server error of gRPC"
     E0601 "address in use"
     E0602 "data directory in use"
     E0603 "data directory of another format"

@@ -30,6 +30,7 @@ pub mod manifest;
 pub mod node_fault;
 pub mod object;
 pub mod omitted;
+pub mod outcome;
 pub mod placement;
 pub mod policy;
 pub mod problem;

@@ -7,6 +7,7 @@ use api::{node::SecretText, store_client::StoreClient};
 use control::admission::{route_certificates::certificate_view, secret_values};
 use control::membership::joining::RateLimitedCounter;
 use control::rate_ledger::RateLedger;
+use control::views::health::messages::TopicCounts;
 use control::views::{app_cache::AppCache, assignment::AssignmentSources, live_reports::LiveReports, state_view::StateView};
 use model::app::App;
 use scheduler::ObservedState;
@@ -101,6 +102,7 @@ impl ServerContext {
         let mut observed = self.live.observed(&state);
         observed.releases.evidence = self.loads.reports.release_evidence(&state, now);
         let key = self.cluster_key.clone();
+        let member = self.stores.member.clone();
         StateView {
             state,
             observed,
@@ -111,6 +113,7 @@ impl ServerContext {
             gateway_port: self.settings.gateway_port,
             https_port: self.settings.https_port,
             certificate: Arc::new(move |record| certificate_view(&key, record)),
+            topics: Arc::new(move |state, topic| member.read_known(state, topic, |contents| TopicCounts::of(contents, topic))),
         }
     }
 

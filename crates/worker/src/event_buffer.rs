@@ -8,7 +8,7 @@ use std::{
 
 use antidote::{Mutex, MutexGuard};
 use api::{
-    node::{FailedTarget, Phase, Report, ReportedEvent, ReportedEventKind},
+    node::{FailedTarget, Phase, RecentFailures, Report, ReportedEvent, ReportedEventKind, RequestReport},
     time::Time,
 };
 use model::id::{ComponentId, Digest};
@@ -37,6 +37,7 @@ struct Inner {
     last_sequence: u64,
     /// Components whose requests all fail.
     failing: BTreeSet<ComponentId>,
+    requests: RequestReport,
     failed_targets: Vec<FailedTarget>,
     not_preloaded: BTreeMap<ProgramKey, String>,
 }
@@ -51,7 +52,8 @@ pub struct Compilation<'a> {
 impl Default for EventBuffer {
     fn default() -> Self {
         // Sequence numbers start at the clock: above those of earlier workers, which may have had the same process id.
-        let inner = Inner { last_sequence: now().0, ..Inner::default() };
+        let requests = RequestReport { since: Some(Time(now())), failures: Vec::new() };
+        let inner = Inner { last_sequence: now().0, requests, ..Inner::default() };
         Self { inner: Mutex::new(inner), changed: watch::Sender::new(0) }
     }
 }
@@ -73,6 +75,18 @@ impl EventBuffer {
     pub fn set_failing(&self, failing: BTreeSet<ComponentId>) {
         let before = std::mem::replace(&mut self.lock().failing, failing.clone());
         if before != failing {
+            self.changed.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Sets the components with failed requests. Other counts alone wait for the next periodic report, so that an outage of an app does
+    /// not multiply the reports of a large cluster.
+    pub fn set_recent_failures(&self, failures: Vec<RecentFailures>) {
+        let kinds =
+            |all: &[RecentFailures]| Vec::from_iter(all.iter().map(|one| (one.component.clone(), one.cause, one.latest.is_severe())));
+        let new = kinds(&failures);
+        let before = std::mem::replace(&mut self.lock().requests.failures, failures);
+        if kinds(&before) != new {
             self.changed.send_modify(|version| *version += 1);
         }
     }
@@ -118,6 +132,7 @@ impl EventBuffer {
         }
         report.events = inner.events.iter().cloned().collect();
         report.failing.clone_from(&inner.failing);
+        report.requests.clone_from(&inner.requests);
         report.failed_targets.clone_from(&inner.failed_targets);
         let reasons = inner
             .not_preloaded

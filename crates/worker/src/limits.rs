@@ -181,16 +181,25 @@ pub const HOUSEKEEPING_EVERY: Duration = Duration::from_secs(5);
 pub const HEALTH_CHANGES_MAX: usize = 64;
 
 /// How long the traffic of a component is kept: long enough to see a release and the time before it.
-pub const TRAFFIC_HISTORY_MS: u64 = 15 * 60_000;
+pub const TRAFFIC_HISTORY_MS: u64 = api::v1::TrafficQuery::HISTORY_MS;
 
 /// Intervals of traffic over all components, about 20 MB. With more than 1,100 busy components the history gets shorter.
 pub const TRAFFIC_INTERVALS_MAX: usize = 100_000;
 
 /// The traffic that is reported for all apps at once: enough to tell which of them fail.
-pub const TRAFFIC_OVERVIEW_MS: u64 = 60_000;
+pub const TRAFFIC_OVERVIEW_MS: u64 = api::v1::TrafficQuery::OVERVIEW_MS;
 
 /// Components in that report, about 600 kB. Those with the most errors and requests come first.
 pub const TRAFFIC_OVERVIEW_COMPONENTS_MAX: usize = 1_000;
+
+/// How long a failed request counts for the health of its app.
+pub const FAILURES_WINDOW_MS: u64 = 60_000;
+
+/// The samples with requests that decide whether a component still fails: 20 s of steady traffic.
+pub const FAILURES_LATEST_SAMPLES: usize = 4;
+
+/// Components with failures in one report, about 200 bytes each. Those with the most failures come first.
+pub const FAILURES_REPORTED_MAX: usize = 200;
 
 /// Consecutive failures after which a component counts as failing: fewer may be one client with invalid requests.
 pub const FAILING_REQUESTS_MIN: u64 = 5;

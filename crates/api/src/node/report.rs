@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::id::{ComponentId, Digest, Generation, NodeId, PlacementId, RevisionNumber};
+use model::outcome::Cause;
 use serde::{Deserialize, Serialize};
 use transport::{AuthorityDigest, AuthorityList};
 
@@ -38,6 +39,9 @@ pub struct Report {
     /// Components whose requests through this node's gateway all failed recently.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failing: BTreeSet<ComponentId>,
+    /// The requests through this node's gateway.
+    #[serde(default, skip_serializing_if = "RequestReport::is_empty")]
+    pub requests: RequestReport,
     /// The targets of upstreams that currently fail from this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_targets: Vec<FailedTarget>,
@@ -68,6 +72,80 @@ impl Report {
     pub fn unchanged_since(&self, accepted: &Self) -> Option<UnchangedReport> {
         let Self { node, pid, sequence, .. } = *accepted;
         (!self.leaving && *accepted == Self { sequence, ..self.clone() }).then_some(UnchangedReport { node, pid, sequence })
+    }
+}
+
+/// The requests through one gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RequestReport {
+    /// When the worker began to count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    /// The components with [errors](RequestCounts::has_errors) or [without an answer](RequestCounts::has_no_answer), in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<RecentFailures>,
+}
+
+/// The requests of a component in the last minute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RecentFailures {
+    /// The component.
+    pub component: ComponentId,
+    /// The revision that had the traffic.
+    pub serving: Option<RevisionNumber>,
+    /// When the last failed or abandoned request was counted.
+    pub at: Time,
+    /// All its requests.
+    pub minute: RequestCounts,
+    /// The newest of them, which show whether it has recovered.
+    pub latest: RequestCounts,
+    /// The most frequent cause, if a request has failed.
+    pub cause: Option<Cause>,
+}
+
+/// Requests that have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RequestCounts {
+    /// All of them.
+    pub requests: u64,
+    /// The failed requests.
+    pub failed: u64,
+    /// The requests whose client has left before the response.
+    pub abandoned: u64,
+}
+
+impl RequestReport {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl RequestCounts {
+    /// The sum of both.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            requests: self.requests.saturating_add(other.requests),
+            failed: self.failed.saturating_add(other.failed),
+            abandoned: self.abandoned.saturating_add(other.abandoned),
+        }
+    }
+
+    /// Whether at least 1 % have failed.
+    pub fn has_errors(self) -> bool {
+        self.failed >= self.requests.div_ceil(100).max(1)
+    }
+
+    /// Whether at least 10 % have failed, and at least five: fewer may be one client with invalid requests.
+    pub fn is_severe(self) -> bool {
+        self.failed >= self.requests.div_ceil(10).max(5)
+    }
+
+    /// Whether every client has left, and at least three.
+    pub fn has_no_answer(self) -> bool {
+        self.abandoned >= self.requests.max(3)
     }
 }
 

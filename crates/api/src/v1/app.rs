@@ -11,7 +11,7 @@ use model::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{change::Change, job::JobStatus, release::ReleaseView, wait::WaitCause};
+use super::{change::Change, health::Health, job::JobStatus, release::ReleaseView, wait::WaitCause};
 use crate::{node::Wanted, time::Time};
 
 /// An app: its spec and status. Can be applied again without `status`.
@@ -85,6 +85,9 @@ pub struct AppStatus {
     /// All reporting workers of the app route to `serving`. Until then another revision may answer, or none.
     #[serde(default)]
     pub routed: bool,
+    /// Whether the app works, and why not. Absent for a Job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
     /// The rollout of `wanted`.
     pub rollout: RolloutView,
     /// The stages of that rollout. Absent where it has none.
@@ -171,7 +174,7 @@ pub struct ComponentStatus {
     /// Without load: one instance stays ready and reserves no memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
-    /// Nodes where all recent requests ended with a 5xx from the component. Its instances may still be ready.
+    /// Nodes where the component has failed all recent requests. Its instances may still be ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing: Vec<String>,
     /// The targets of its upstream that fail.

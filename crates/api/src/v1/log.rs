@@ -1,6 +1,10 @@
 //! Log lines and access lines, and the query that selects them.
 
 use model::id::{AppId, ComponentId, Name, RevisionNumber};
+use model::{
+    Code,
+    outcome::{Cause, Outcome},
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -46,7 +50,7 @@ pub struct LogQuery {
     /// Only lines whose request id begins with this: `12.` for run 12 of a Job, `12.7.` for its task 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_prefix: Option<String>,
-    /// Only access lines with this status: `404`, `5xx`.
+    /// Only access lines with this status: `404`, `5xx`, or `failed` for every failed request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
     /// Leave out what components wrote during health checks.
@@ -170,12 +174,26 @@ pub struct AccessLine {
     /// The error code, such as `E0501`, if the gateway created the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
+    /// The status with which a gRPC call has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grpc_status: Option<u8>,
+    /// Why the request has failed, such as `trap`. Absent if it has not failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub failure: Option<Cause>,
     /// Size of the request body.
     pub request_bytes: u64,
     /// Size of the response body.
     pub response_bytes: u64,
     /// From the first byte of the request to the last byte of the response, in microseconds.
     pub duration_micros: u64,
+}
+
+impl AccessLine {
+    /// Whether the request has failed, and why. A line of 0.5 has no `failure`.
+    pub fn outcome(&self) -> Outcome {
+        Outcome::of(self.status, self.code.as_deref().and_then(Code::parse))
+    }
 }
 
 #[cfg(test)]

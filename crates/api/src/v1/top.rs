@@ -257,8 +257,10 @@ macro_rules! counts {
 counts! {
     /// Completed requests.
     requests,
-    /// Requests with a 5xx response.
+    /// Failed requests.
     errors,
+    /// Requests whose client left before the response.
+    abandoned,
     /// Total duration in microseconds.
     duration_micros,
     /// Requests in flight.

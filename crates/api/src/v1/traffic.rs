@@ -21,6 +21,14 @@ pub struct TrafficQuery {
     pub namespace: Option<Name>,
 }
 
+impl TrafficQuery {
+    /// The period for one app: long enough to see a release and the time before it.
+    pub const HISTORY_MS: u64 = 15 * 60_000;
+
+    /// The period for all apps.
+    pub const OVERVIEW_MS: u64 = 60_000;
+}
+
 /// The traffic of components, summed over all nodes. It is up to five seconds old.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -35,6 +43,9 @@ pub struct TrafficView {
     /// Nodes whose requests are not included: the worker does not answer, or its version keeps no history.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_nodes: Vec<String>,
+    /// Nodes whose worker has restarted within the period, and has lost its earlier requests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restarted_nodes: Vec<String>,
     /// Present if the figures are those of some nodes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
@@ -82,7 +93,7 @@ pub struct TrafficInterval {
     pub at: Time,
     /// Completed requests.
     pub requests: u64,
-    /// Requests with a 5xx response.
+    /// Failed requests.
     pub errors: u64,
     /// Total duration in microseconds.
     pub duration_micros: u64,

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use api::v1::HealthSubject;
 use api::v1::{AppView, EventQuery, EventView, InstanceView, TopKind, TopQuery, TopView};
 use clap::Args;
 use model::{
@@ -137,6 +138,11 @@ fn app_text(app: &AppView, spec: &AppSpec, events: &[EventView], used: Option<&T
             .collect::<Vec<_>>()
             .join(": "),
     );
+    let reasons = status.health.iter().flat_map(|health| &health.reasons);
+    // The other reasons have their own fields and tables.
+    for reason in reasons.filter(|reason| matches!(reason.subject, HealthSubject::Requests | HealthSubject::Messages)) {
+        field("Problem:", reason.message.clone());
+    }
     let serving = status.serving.map_or_else(|| "no revision is serving yet".to_owned(), |serving| format!("{serving} serves"));
     field("Revision:", format!("{} ({serving})", status.wanted));
     for (name, value) in status.release.iter().flat_map(|release| release::fields(release, shape.now)) {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use api::v1::{Health, HealthLevel};
 use api::{
     client::{Watch, WatchOutput},
     time::Time,
@@ -145,18 +146,32 @@ fn empty_hint(query: &ListQuery, namespace: &Name) -> String {
     format!("no {}s{labels}{within}", query.kind.singular())
 }
 
-/// Prints errors of apps whose instances are ready. Does not wait for slow workers.
+/// Prints the first reason of each app that is not healthy, and the counted errors of the other apps. Does not wait for slow workers.
 async fn print_errors(listing: &Listing, query: &ListQuery, session: &Session) {
+    let mut apps = BTreeMap::new();
+    for (object, (app, created)) in listing.objects.iter().filter_map(|object| Some((object, app_and_creation(object)?))) {
+        match first_reason(object) {
+            Some(reason) => {
+                let next = format!("next: shoal why {}{}", app.name, session.namespace_flag(&app.namespace));
+                session.terminal.hint(crate::output::sanitize::sanitize_line(&format!("{}: {reason}; {next}", app.name)));
+            }
+            None => drop(apps.insert(app, created)),
+        }
+    }
     let Ok(client) = session.client().await else { return };
     let question = TopQuery::new(TopKind::Apps, (!query.all_namespaces).then(|| session.namespace()));
     let Ok(Ok(used)) = timeout(USAGE_TIMEOUT, client.top(&question)).await else { return };
-    let apps: BTreeMap<AppId, Option<Time>> = listing.objects.iter().filter_map(app_and_creation).collect();
     for line in error_lines(&used, &apps, |app| session.namespace_flag(&app.namespace)) {
         session.terminal.hint(line);
     }
     if let Some(coverage) = &used.coverage {
         session.terminal.hint(format!("errors were counted on {coverage}; `shoal why APP` asks the nodes of an app"));
     }
+}
+
+fn first_reason(app: &Value) -> Option<String> {
+    let health: Health = serde_json::from_value(app.pointer("/status/health")?.clone()).ok()?;
+    health.reasons.into_iter().next().filter(|_| health.level >= HealthLevel::Warning).map(|reason| reason.message)
 }
 
 fn app_and_creation(object: &Value) -> Option<(AppId, Option<Time>)> {
@@ -263,8 +278,8 @@ mod tests {
                               {"metadata": {"name": "cart", "namespace": "team"}}]));
         let lines = error_lines(&used, &all, |app| format!(" -n {}", app.namespace));
         let expected = [
-            "hello/web: 4 answers with 5xx in 3m12s; next: shoal why hello -n default",
-            "cart/api: 1 answers with 5xx in 3m12s; next: shoal why cart -n team",
+            "hello/web: 4 failed requests in 3m12s; next: shoal why hello -n default",
+            "cart/api: 1 failed requests in 3m12s; next: shoal why cart -n team",
         ];
         assert_eq!(lines, expected);
         let one = apps(json!([{"metadata": {"name": "shop", "namespace": "team"}}]));

@@ -41,7 +41,7 @@ pub struct LogsArgs {
     /// Only lines of this request id.
     #[arg(long, value_name = "ID")]
     request: Option<String>,
-    /// Only requests answered with this status: 404, 5xx; implies --access.
+    /// Only requests with this status: 404, 5xx, or `failed` for every failed request; implies --access.
     #[arg(long, value_name = "STATUS")]
     status: Option<String>,
     /// Leave out what the component wrote during health checks.

@@ -37,7 +37,7 @@ pub fn sort_components(rows: &mut [Component], order: Option<SortBy>) {
 pub fn components(rows: &mut [Component], order: Option<SortBy>, shape: TableShape) -> Table {
     sort_components(rows, order);
     let mut table = shape.table(
-        &["name", "cpu", "memory", "req/s", "5xx/s", "p95", "in flight", "traps"],
+        &["name", "cpu", "memory", "req/s", "failed/s", "p95", "in flight", "traps"],
         &[
             "waiting",
             "sandboxes started",
@@ -195,7 +195,7 @@ pub fn summary(usage: &ComponentUsage, rates: &ComponentRates) -> Vec<(&'static 
 /// The counted errors; none when there are none.
 pub fn error_summary(counts: &ComponentCounts) -> Option<String> {
     let troubles = [
-        (counts.errors, "answers with 5xx"),
+        (counts.errors, "failed requests"),
         (counts.traps, "traps"),
         (counts.timeouts, "timeouts"),
         (counts.cpu_exhausted, "out of CPU time"),

@@ -62,15 +62,16 @@ fn guest_line(line: &LogLine, shape: LogLineFormat) -> String {
 fn access_line(line: &AccessLine, shape: LogLineFormat) -> String {
     let who = line.component.as_ref().map_or_else(|| "(no route)".to_owned(), ToString::to_string);
     let style = match line.status {
-        500.. => Style::Error,
-        400..500 => Style::Warning,
+        _ if line.outcome().cause().is_some() => Style::Error,
+        400.. => Style::Warning,
         _ => Style::Success,
     };
     let status = paint(shape.color, style, &line.status.to_string());
     let code = line.code.as_ref().map(|code| format!(" {code}")).unwrap_or_default();
+    let grpc = line.grpc_status.map(|status| format!(" grpc={status}")).unwrap_or_default();
     let took = Duration::from_micros(line.duration_micros);
     format!(
-        "{}{} > {} {}{} {status}{code} {:.1}ms {}B {} {}",
+        "{}{} > {} {}{} {status}{grpc}{code} {:.1}ms {}B {} {}",
         timestamp_prefix(&line.at, shape),
         prefix(&who, shape),
         line.method,

@@ -34,8 +34,8 @@ pub fn stage_length(release: &ReleaseView) -> Option<Duration> {
     release.ends_at.map(|end| Duration::from_millis(end.0.millis_since(release.since.0)))
 }
 
-/// The status of an app whose release stands before the switch on purpose.
-pub fn status_word(status: &AppStatus) -> Option<&'static str> {
+/// The role of a revision whose release stands before the switch on purpose.
+fn waiting_role(status: &AppStatus) -> Option<&'static str> {
     let release = status.release.as_ref().filter(|release| status.serving != Some(release.revision))?;
     match release.weight {
         _ if release.paused => Some("paused"),
@@ -65,7 +65,7 @@ pub fn revision_role(status: &AppStatus, revision: RevisionNumber) -> Option<&'s
     if revision != status.wanted {
         return in_stage(status, ReleaseStage::Watch).filter(|release| release.previous == revision).map(|_| "standby");
     }
-    if is_rolled_back(status) { Some("rolled back") } else { status_word(status) }
+    if is_rolled_back(status) { Some("rolled back") } else { waiting_role(status) }
 }
 
 /// Where a release stands before the switch: `waits at 0%: URL`.
@@ -204,7 +204,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::output::{samples, views};
+    use crate::output::samples;
 
     #[test]
     fn each_stage_has_its_words_and_next_command() {
@@ -225,19 +225,19 @@ mod tests {
             let app = samples::releasing(release);
             let roles = [1, 2].map(|number| revision_role(&app.status, RevisionNumber(number)).unwrap_or("-")).join("/");
             let next = next_command(&app).unwrap_or_else(|| "-".to_owned());
-            format!("{:<12}{:<13}{roles:<15}{next}\n", views::app_status(&app), stage_word(&app.status))
+            format!("{:<13}{roles:<15}{next}\n", stage_word(&app.status))
         };
         expect![[r#"
-            paused      preparing    -/paused       shoal rollout resume app/hello
-            progressing trial        -/-            shoal rollout status app/hello
-            preview     0%           -/preview      shoal rollout promote app/hello
-            canary      10%          -/canary       shoal rollout status app/hello
-            paused      10%          -/paused       shoal rollout abort app/hello
-            ready       watched      standby/-      shoal wait app/hello --for stable
-            ready       watched      standby/-      shoal rollout resume app/hello
-            ready       stable       -/-            -
-            failed      rolled-back  -/rolled back  shoal logs hello --request 7f-1
-            failed      rolled-back  -/rolled back  -
+            preparing    -/paused       shoal rollout resume app/hello
+            trial        -/-            shoal rollout status app/hello
+            0%           -/preview      shoal rollout promote app/hello
+            10%          -/canary       shoal rollout status app/hello
+            10%          -/paused       shoal rollout abort app/hello
+            watched      standby/-      shoal wait app/hello --for stable
+            watched      standby/-      shoal rollout resume app/hello
+            stable       -/-            -
+            rolled-back  -/rolled back  shoal logs hello --request 7f-1
+            rolled-back  -/rolled back  -
         "#]]
         .assert_eq(&releases.map(line).concat());
     }

@@ -21,6 +21,9 @@ pub(crate) fn app(name: &str, status: Value) -> AppView {
     });
     let fields = status.as_object().expect("fields of a status").clone();
     whole.as_object_mut().expect("an object").extend(fields);
+    if whole["health"].is_null() && whole["rollout"]["phase"] == "done" {
+        whole["health"] = json!({"status": "ready", "level": "healthy"});
+    }
     let object = json!({
         "apiVersion": "shoal.dev/v1",
         "kind": "App",

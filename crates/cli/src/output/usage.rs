@@ -16,7 +16,7 @@ pub struct ComponentRates {
     pub window_seconds: f64,
     pub cpu_cores: f64,
     pub requests_per_second: f64,
-    /// Requests answered with 5xx.
+    /// Failed requests.
     pub errors_per_second: f64,
     /// The latency bucket that contains the median; none without a request. A bucket, because an interpolated value
     /// would be a latency that no request had.

@@ -14,11 +14,10 @@ use api::{
 use model::{
     app::AppSpec,
     id::{AppId, Digest, RevisionNumber, Timestamp},
-    scale::Scale,
     upstream::UPSTREAM_DIGEST,
 };
 
-use super::{age::age, pending, release, table::Table, urls};
+use super::{age::age, release, table::Table, urls};
 
 #[derive(Debug, Clone, Copy)]
 pub struct TableShape {
@@ -48,31 +47,14 @@ impl TableShape {
     }
 }
 
-pub fn app_status(app: &AppView) -> &'static str {
-    let status = &app.status;
-    let complete = status.components.iter().all(|component| component.ready >= component.wanted);
-    let is_stopped = |component: &ComponentStatus| app.scale.get(&component.name) == Some(&Scale::Fixed { instances: 0 });
-    match status.rollout.phase {
-        _ if status.deleting => "deleting",
-        RolloutPhase::Failed => "failed",
-        _ if pending::unplaced(app).next().is_some() => "waiting",
-        RolloutPhase::Progressing => release::status_word(status).unwrap_or("progressing"),
-        RolloutPhase::Done if complete && status.components.iter().any(|component| is_failing(app, component)) => "failing",
-        RolloutPhase::Done if status.components.iter().any(|component| !component.failed_targets.is_empty()) => "degraded",
-        RolloutPhase::Done if complete && !status.components.is_empty() && status.components.iter().all(|component| component.idle) => {
-            "idle"
-        }
-        RolloutPhase::Done if !status.components.is_empty() && status.components.iter().all(is_stopped) => "stopped",
-        RolloutPhase::Done if complete => "ready",
-        RolloutPhase::Done => "degraded",
+/// A server of 0.5 decides no health, so only the rollout of its apps is known.
+pub fn app_status(app: &AppView) -> &str {
+    match (&app.status.health, app.status.rollout.phase) {
+        (Some(health), _) => &health.status,
+        (None, RolloutPhase::Progressing) => "progressing",
+        (None, RolloutPhase::Done) => "deployed",
+        (None, RolloutPhase::Failed) => "failed",
     }
-}
-
-/// Whether its recent requests have all failed, or all targets of its upstream fail.
-fn is_failing(app: &AppView, component: &ComponentStatus) -> bool {
-    let targets = app.spec["components"][component.name.as_str()]["upstream"]["targets"].as_array();
-    let fails = |target: &serde_json::Value| component.failed_targets.iter().any(|failure| *target == failure.target && !failure.partial);
-    !component.failing.is_empty() || targets.is_some_and(|targets| targets.iter().all(fails))
 }
 
 /// The serving revision when it is not the desired one, because the rollout failed or is in progress.
@@ -373,13 +355,12 @@ mod tests {
 
     #[test]
     fn app_table_shows_status() {
-        let mut failing = samples::component("web", 2, 2);
-        failing["failing"] = json!(["one"]);
+        let health = |status| json!({"status": status, "level": "warning"});
         let all = [
             samples::app("hello", json!({})),
-            samples::app("late", json!({"components": [samples::component("web", 2, 1)]})),
+            samples::app("late", json!({"health": health("degraded"), "components": [samples::component("web", 2, 1)]})),
             samples::app("new", json!({"rollout": {"phase": "progressing", "message": ""}, "serving": null, "urls": []})),
-            samples::app("worse", json!({"components": [failing]})),
+            samples::app("worse", json!({"health": health("failing")})),
         ];
         check(
             &apps(&all, shape(false, false)),

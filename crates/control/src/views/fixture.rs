@@ -80,6 +80,7 @@ pub(crate) fn state_view(commands: &[CommandV1]) -> StateView {
         gateway_port: 80,
         https_port: None,
         certificate: std::sync::Arc::new(|_| None),
+        topics: std::sync::Arc::new(|_, _| None),
     }
 }
 

@@ -103,3 +103,12 @@ pub const PROCESS_ENDED_MILLIS: u64 = 7_000;
 
 /// Tracked processes of one node. Further copies of a machine image are refused without being named.
 pub const PROCESSES_MAX: usize = 8;
+
+/// A new instance that still waits this long after its placement stalls its rollout. An ordinary start takes a few seconds.
+pub const STALLED_AFTER_MS: u64 = 30_000;
+
+/// The reasons in the health of one app.
+pub const HEALTH_REASONS_MAX: usize = 20;
+
+/// Workers sample their requests every 5 s, and report the result at once.
+pub const FAILURE_REPORT_DELAY_MS: u64 = 6_000;

@@ -11,6 +11,7 @@ pub mod endpoints;
 mod failed_auth;
 pub mod findings;
 pub mod gauges;
+pub mod health;
 pub mod history;
 pub mod jobs;
 pub mod live_reports;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use api::{
-    node::{FailedTarget, HeldAuthorities, Phase, ReportedEvent, ReportedEventKind},
+    node::{FailedTarget, HeldAuthorities, Phase, ReportedEvent, ReportedEventKind, RequestReport},
     pace::Pace,
     v1::NodeState,
 };
@@ -20,7 +20,7 @@ use state::{
 
 use crate::views::liveness::NodeStates;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LastReport {
     pub at: Timestamp,
     pub pid: u32,
@@ -38,6 +38,7 @@ pub struct LastReport {
     pub precompiling: bool,
     /// Components whose requests through this node's gateway all failed recently.
     pub failing: BTreeSet<ComponentId>,
+    pub requests: RequestReport,
     pub failed_targets: Vec<FailedTarget>,
     /// Why the programs of these placements are not preloaded.
     pub not_preloaded: BTreeMap<PlacementId, String>,
@@ -162,6 +163,7 @@ mod tests {
             leaving: true,
             precompiling: false,
             failing: Default::default(),
+            requests: Default::default(),
             failed_targets: Vec::new(),
             not_preloaded: Default::default(),
         };

@@ -27,10 +27,15 @@ use scheduler::{
 };
 use state::{AppRecord, Event, EventKind, NodeRecord, Placement, Rollout, SecretRecord, State, command::Availability};
 
-use crate::views::{app_cache::AppCache, deletion, failed_auth::FailedAuth, jobs, release, reports::WorkerReports, targets};
-
-/// The nodes where every recent request to a component failed.
-type FailingNodes<'a> = BTreeMap<&'a ComponentId, Vec<String>>;
+use crate::views::{
+    app_cache::AppCache,
+    deletion,
+    failed_auth::FailedAuth,
+    health::{self, messages::TopicLookup, requests::ReportedFailures},
+    jobs, release,
+    reports::WorkerReports,
+    targets,
+};
 
 /// The certificate of a `tls` Secret, if it can be opened.
 pub type CertificateLookup = dyn Fn(&SecretRecord) -> Option<CertificateView> + Send + Sync;
@@ -49,21 +54,22 @@ pub struct StateView {
     /// For `https://` URLs. `None` if the gateway has no TLS.
     pub https_port: Option<u16>,
     pub certificate: Arc<CertificateLookup>,
+    pub topics: Arc<TopicLookup>,
 }
 
 impl StateView {
     /// `None` if the app does not exist or this version cannot read it.
     pub fn app(&self, id: &AppId) -> Option<AppView> {
-        self.view(self.state.app(id)?, &self.failing_nodes())
+        self.view(self.state.app(id)?, &ReportedFailures::of(self))
     }
 
     /// As [`Self::app`] for a list: the reports of all nodes are read once.
     pub fn app_viewer(&self) -> impl Fn(&AppRecord) -> Option<AppView> {
-        let failing = self.failing_nodes();
+        let failing = ReportedFailures::of(self);
         move |record| self.view(record, &failing)
     }
 
-    fn view(&self, record: &AppRecord, failing: &FailingNodes<'_>) -> Option<AppView> {
+    fn view(&self, record: &AppRecord, failing: &ReportedFailures<'_>) -> Option<AppView> {
         let mut app = App::clone(self.parsed(record)?.as_ref());
         let (mut scale, is_job) = (BTreeMap::new(), app.spec.job.is_some());
         for (name, component) in &mut app.spec.components {
@@ -87,14 +93,14 @@ impl StateView {
         self.apps.get(self.state.revision(&record.id, record.wanted)?)
     }
 
-    fn status(&self, record: &AppRecord, app: &App, failing: &FailingNodes<'_>) -> AppStatus {
+    fn status(&self, record: &AppRecord, app: &App, failing: &ReportedFailures<'_>) -> AppStatus {
         let placements: Vec<_> = self.state.placements_of(&record.id).collect();
         let instances = self.instances(placements.iter().copied().filter(|one| !record.is_standby(one)));
         let mut components = components(record, app, &instances, |name| self.desired_instances(record, name));
         let mut failed_targets = targets::failures(&self.state, &self.reports, record, self.now);
         for component in &mut components {
             component.failed_targets = failed_targets.remove(&component.name).unwrap_or_default();
-            component.failing = failing.get(&record.id.component(component.name.clone())).cloned().unwrap_or_default();
+            component.failing = failing.failing_nodes(&record.id.component(component.name.clone()), record.created_at, self.now);
         }
         let waits: Vec<_> = self.pending_instances(&record.id, &placements);
         let urls = self.urls(app);
@@ -106,7 +112,8 @@ impl StateView {
         }
         let mut conditions = conditions(record, &rollout, &instances);
         conditions.extend(record.is_deleting.then(|| deletion::condition(&self.state, &self.reports, self.now, &record.id)));
-        AppStatus {
+        let mut status = AppStatus {
+            health: None,
             job: jobs::status(&self.state, record, &waits, self.now),
             created_at: record.created_at.into(),
             wanted: record.wanted,
@@ -123,7 +130,12 @@ impl StateView {
             urls,
             still_calls: self.earlier_callees(record),
             deleting: record.is_deleting,
+        };
+        if app.spec.job.is_none() {
+            let observed = [failing.reasons(&record.id, &status), health::messages::reasons(&self.state, app, &*self.topics)].concat();
+            status.health = Some(health::assess(app, &status, observed, self.now));
         }
+        status
     }
 
     fn earlier_callees(&self, record: &AppRecord) -> Vec<AppId> {
@@ -178,16 +190,6 @@ impl StateView {
     /// The phase in the last report.
     fn live_phase(&self, placement: &Placement) -> Option<&Phase> {
         self.reports.last.get(&placement.node)?.phases.get(&placement.id)
-    }
-
-    fn failing_nodes(&self) -> FailingNodes<'_> {
-        let mut failing = FailingNodes::new();
-        let seen = self.reports.last.iter().filter(|(_, seen)| !seen.failing.is_empty());
-        for (node, seen) in seen.filter(|(node, _)| self.reports.node_state(**node, self.now) == NodeState::Ready) {
-            let Some(node) = self.state.node(*node) else { continue };
-            seen.failing.iter().for_each(|component| failing.entry(component).or_default().push(node.name.clone()));
-        }
-        failing
     }
 
     /// The last resize by the autoscaler, while its event is kept.

@@ -234,6 +234,7 @@ mod tests {
             gateway_port: 80,
             https_port: None,
             certificate: Arc::new(|_| None),
+            topics: Arc::new(|_, _| None),
         };
         let instances = WatchSelection { kinds: vec!["Instance".to_owned()], ..everything() };
         let (changes, behind) = next_changes(state, at, &instances).expect("the position is available");

@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use api::{
     node::Wanted,
     v1::{
-        AccessLine, AppView, ComponentStatus, ErrorDetail, InstancePhase, LogEntry, ReleaseStage, RolloutPhase, Waiting, WhyAnswer,
-        WhyState, WhyStep,
+        AccessLine, AppView, ComponentStatus, ErrorDetail, HealthLevel, HealthSubject, InstancePhase, LogEntry, ReleaseStage, RolloutPhase,
+        Waiting, WhyAnswer, WhyState, WhyStep,
     },
 };
 use model::{
@@ -28,6 +28,7 @@ use model::{
 };
 
 use crate::views::{
+    health::is_rolled_back,
     jobs,
     limits::{LOG_LINES_SCANNED_MAX, REQUEST_ID_BYTES_MAX},
     state_view::{self, StateView},
@@ -179,24 +180,20 @@ fn walk(subject: &str, app: &AppView, asked: &WhySubject) -> WhyAnswer {
     let state = match status.rollout.phase {
         RolloutPhase::Done => WhyState::Passes,
         RolloutPhase::Progressing => WhyState::Warns,
-        RolloutPhase::Failed if was_rolled_back(app) => WhyState::Warns,
+        RolloutPhase::Failed if is_rolled_back(&app.status) => WhyState::Warns,
         RolloutPhase::Failed => WhyState::Blocks,
     };
     let rollout = step("rollout", state, status.rollout.message.clone());
     steps.push(WhyStep { code: status.rollout.code.clone(), ..rollout });
     steps.extend(release(app).into_iter().chain(refusals(app)));
     steps.extend(instances(app, asked));
-    steps.extend(components(app, asked).filter_map(|component| failing(&app.id(), component)));
     steps.extend(pending_instances(app, asked).iter().map(|wait| step("waiting", WhyState::Blocks, wait.sentence())));
+    steps.extend(failed_requests(app, asked));
     let worst = steps.iter().find(|step| step.state == WhyState::Blocks);
     let warning = status.release.iter().flat_map(|release| &release.warning).map(|text| format!("; {text}")).collect::<String>();
-    let verdict = worst.map_or_else(|| running_verdict(subject, app, asked) + &warning, |step| step.text.clone());
+    let errors = steps.iter().filter(|step| step.name == "requests").map(|step| format!("; {}", step.text)).collect::<String>();
+    let verdict = worst.map_or_else(|| running_verdict(subject, app, asked) + &warning + &errors, |step| step.text.clone());
     WhyAnswer { subject: subject.to_owned(), works: worst.is_none(), verdict, steps, component: None }
-}
-
-/// Whether the old revision serves, because the new one failed its gate or was aborted.
-fn was_rolled_back(app: &AppView) -> bool {
-    matches!(app.status.rollout.code.as_deref().and_then(Code::parse), Some(Code::E0435 | Code::E0436))
 }
 
 fn refusals(app: &AppView) -> Option<WhyStep> {
@@ -221,18 +218,15 @@ fn release(app: &AppView) -> Option<WhyStep> {
     Some(WhyStep { help, ..step("release", state, release.message.clone()) })
 }
 
-/// A warning for a component whose recent requests all failed, although its instances are ready.
-fn failing(app: &AppId, component: &ComponentStatus) -> Option<WhyStep> {
-    let (first, others) = component.failing.split_first()?;
-    let more = match others.len() {
-        0 => String::new(),
-        1 => " and 1 more node".to_owned(),
-        count => format!(" and {count} more nodes"),
-    };
-    let name = &component.name;
-    let text = format!("{app}/{name} is failing: all of the latest requests through {first}{more} ended with an error");
-    let help = format!("`shoal logs {}/{name}{} --status 5xx` lists them", app.name, app.namespace.within());
-    Some(WhyStep { help: Some(help), ..step("requests", WhyState::Warns, text) })
+/// What the health of the app says about its requests.
+fn failed_requests<'a>(app: &'a AppView, asked: &'a WhySubject) -> impl Iterator<Item = WhyStep> {
+    let reasons = app.status.health.iter().flat_map(|health| &health.reasons).filter(|reason| reason.subject == HealthSubject::Requests);
+    reasons.filter(|reason| asked.component.is_none() || asked.component == reason.component).filter_map(|reason| {
+        let state = if reason.level == HealthLevel::Critical { WhyState::Blocks } else { WhyState::Warns };
+        let (name, within) = (format!("{}/{}", app.metadata.name, reason.component.as_ref()?), app.metadata.namespace.within());
+        let help = format!("`shoal logs {name}{within} --access` lists its requests, and `--status failed` only the failed requests");
+        Some(WhyStep { help: Some(help), ..step("requests", state, reason.message.clone()) })
+    })
 }
 
 fn components<'a>(app: &'a AppView, asked: &WhySubject) -> impl Iterator<Item = &'a ComponentStatus> {
@@ -245,7 +239,7 @@ fn running_verdict(subject: &str, app: &AppView, asked: &WhySubject) -> String {
     let is_sized = |name: &Name| app.scale.get(name).is_some_and(|scale| *scale != Scale::PerNode);
     let (stopped, running): (Vec<_>, Vec<_>) =
         components(app, asked).partition(|component| component.wanted == 0 && is_sized(&component.name));
-    let runs = (!running.is_empty() || stopped.is_empty()).then(|| match app.status.serving.filter(|_| was_rolled_back(app)) {
+    let runs = (!running.is_empty() || stopped.is_empty()).then(|| match app.status.serving.filter(|_| is_rolled_back(&app.status)) {
         Some(serving) => format!("{subject} runs {serving}; {} was rolled back: {}", app.status.wanted, app.status.rollout.message),
         None => format!("{subject} runs: {}", app.status.rollout.message),
     });
@@ -290,7 +284,7 @@ fn revision(app: &AppView) -> WhyStep {
     let text = match (serving == status.wanted, is_ready) {
         (true, true) => return step("revision", WhyState::Passes, format!("{serving} has the traffic")),
         (true, false) => format!("{serving} has the traffic, but no instance that is ready"),
-        (false, true) if was_rolled_back(app) => return step("revision", WhyState::Passes, format!("{serving} has the traffic")),
+        (false, true) if is_rolled_back(&app.status) => return step("revision", WhyState::Passes, format!("{serving} has the traffic")),
         (false, true) => format!("{serving} still has the traffic, {} does not yet", status.wanted),
         (false, false) => {
             format!("the traffic still goes to {serving}, which has no instance that is ready; {} does not have it yet", status.wanted)
@@ -358,8 +352,9 @@ pub fn of_request(request: &str, entries: &[LogEntry]) -> WhyAnswer {
             LogEntry::Access(line) => {
                 let to = line.component.as_ref().map_or_else(|| "no component".to_owned(), ToString::to_string);
                 let text = format!("{} {}{} to {to} was answered {}", line.method, line.host, line.path, line.status);
-                works = line.status < 500 && line.code.is_none();
-                verdict = format!("{text} after {} ms", line.duration_micros / 1_000);
+                works = line.outcome().cause().is_none() && line.code.is_none();
+                let why = line.outcome().cause().map(|cause| format!("; it failed because {}", cause.clause())).unwrap_or_default();
+                verdict = format!("{text} after {} ms{why}", line.duration_micros / 1_000);
                 let state = if works { WhyState::Passes } else { WhyState::Blocks };
                 let (code, details) = codes(line);
                 steps.push(WhyStep { code, ..step("answer", state, text + &details) });
@@ -512,14 +507,15 @@ mod tests {
     }
 
     #[test]
-    fn warns_about_component_that_fails_every_request() {
-        let mut app = sized(1, 1);
-        app.status.components[1].failing = vec!["a".to_owned(), "b".to_owned()];
-        let answer = walk("hello", &app, &WhySubject { app: app.id(), component: None, ordinal: None });
-        assert!(answer.works);
-        let step = answer.steps.iter().find(|step| step.name == "requests").expect("a step about them");
-        assert_eq!(step.text, "hello/web is failing: all of the latest requests through a and 1 more node ended with an error");
-        assert_eq!(step.help.as_deref(), Some("`shoal logs hello/web --status 5xx` lists them"));
+    fn failed_requests_warn_or_block_as_the_health_says() {
+        for (level, works) in [("warning", true), ("critical", false)] {
+            let mut app = sized(1, 1);
+            let reason = json!({"subject": "requests", "level": level, "component": "web", "message": "it traps"});
+            app.status.health =
+                serde_json::from_value(json!({"status": "failing", "level": level, "reasons": [reason]})).expect("a health");
+            let answer = walk("hello", &app, &WhySubject { app: app.id(), component: None, ordinal: None });
+            assert_eq!((answer.works, answer.verdict.ends_with("it traps")), (works, true), "{}", answer.verdict);
+        }
     }
 
     #[test]

@@ -24,13 +24,17 @@ pub(crate) fn fields(status: StatusCode, message: &str) -> HeaderMap {
     HeaderMap::from_iter([(STATUS, status_for(status).into()), (MESSAGE, message)])
 }
 
+pub(crate) fn status(fields: &HeaderMap) -> Option<u8> {
+    fields.get(STATUS)?.to_str().ok()?.parse().ok()
+}
+
 /// The name of the status in `fields`, if the server is at fault. Any client can bring about `DEADLINE_EXCEEDED` and `UNIMPLEMENTED`.
 pub(crate) fn server_error(fields: &HeaderMap) -> Option<&'static str> {
-    match fields.get(STATUS)?.as_bytes() {
-        b"2" => Some("gRPC UNKNOWN"),
-        b"13" => Some("gRPC INTERNAL"),
-        b"14" => Some("gRPC UNAVAILABLE"),
-        b"15" => Some("gRPC DATA_LOSS"),
+    match status(fields)? {
+        2 => Some("gRPC UNKNOWN"),
+        13 => Some("gRPC INTERNAL"),
+        14 => Some("gRPC UNAVAILABLE"),
+        15 => Some("gRPC DATA_LOSS"),
         _ => None,
     }
 }

@@ -6,6 +6,7 @@ use http::Response;
 use model::{
     Code,
     gate::{Answer, FAILURES_IN_A_ROW, FailedRequest},
+    outcome::{self, Cause},
 };
 use tokio::time::Instant;
 
@@ -145,21 +146,17 @@ impl Attempt {
     fn judge<B>(&self, reply: &Reply<B>) -> Outcome {
         match reply {
             _ if self.exchange.has_body_fault() => Outcome::Unserved,
-            Ok(response) if response.status().is_server_error() || self.is_message && !response.status().is_success() => {
-                Outcome::Failed(response.status().as_u16().to_string())
-            }
-            Ok(response) => grpc::server_error(response.headers()).map_or(Outcome::Answered, |status| Outcome::Failed(status.to_owned())),
-            Err(Refusal::Failed(error)) if error.kind == CallErrorKind::Failed => Outcome::Failed(describe(error.code)),
-            Err(Refusal::Failed(error)) if error.kind == CallErrorKind::Timeout && error.code != Code::E0512 => {
-                self.if_awaited(Outcome::TimedOut)
-            }
-            Err(Refusal::Failed(error)) if error.code == Code::E0524 => self.if_awaited(Outcome::TimedOut),
-            // A client can forge the signs of a loop. A real loop counts at its first pass, as a 508 of the target.
-            Err(Refusal::Failed(error)) if error.code.is_of_upstream() && error.code != Code::E0526 => {
-                Outcome::Failed(describe(error.code))
-            }
-            Err(Refusal::Timeout { .. }) => self.if_awaited(Outcome::TimedOut),
-            Err(_) => Outcome::Unserved,
+            Ok(response) if self.is_message && !response.status().is_success() => Outcome::Failed(response.status().as_u16().to_string()),
+            Ok(response) => match outcome::Outcome::of(response.status().as_u16(), None).cause() {
+                Some(_) => Outcome::Failed(response.status().as_u16().to_string()),
+                None => grpc::server_error(response.headers()).map_or(Outcome::Answered, |status| Outcome::Failed(status.to_owned())),
+            },
+            Err(Refusal::Answered(_)) => Outcome::Unserved,
+            Err(refusal) => match outcome::Outcome::of(refusal.status().as_u16(), Some(refusal.logged_code())).cause() {
+                Some(Cause::Timeout) => self.if_awaited(Outcome::TimedOut),
+                Some(cause) if cause.is_of_program() => Outcome::Failed(describe(refusal.logged_code())),
+                Some(_) | None => Outcome::Unserved,
+            },
         }
     }
 

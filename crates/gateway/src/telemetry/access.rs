@@ -6,6 +6,7 @@ use http::{Method, StatusCode};
 use model::{
     Code,
     id::{ComponentId, RevisionNumber},
+    outcome::Outcome,
 };
 
 use crate::telemetry::trace::RequestTrace;
@@ -54,6 +55,17 @@ pub struct AccessRecord<'a> {
     pub peer: IpAddr,
     /// Why it failed: `E05xx` of the gateway or `E03xx` of the backend service; `None` when it succeeded.
     pub error: Option<Code>,
+    /// The status with which a gRPC call has ended.
+    pub grpc_status: Option<u8>,
+    /// The `path` of its route.
+    pub route: Option<&'a str>,
+}
+
+impl AccessRecord<'_> {
+    /// Whether the request has failed, and why.
+    pub fn outcome(&self) -> Outcome {
+        Outcome::of(self.status.as_u16(), self.error)
+    }
 }
 
 /// An access log that drops all records.

@@ -7,7 +7,10 @@ use std::{
 };
 
 use http::StatusCode;
-use model::id::{ComponentId, RevisionNumber};
+use model::{
+    id::{ComponentId, RevisionNumber},
+    outcome::{Cause, Outcome},
+};
 
 use crate::{
     balance::endpoint::{EndpointState, LoadDelta},
@@ -35,10 +38,10 @@ pub struct ComponentStats {
     pub component: ComponentId,
     /// Finished requests.
     pub requests: u64,
-    /// Finished requests with a 5xx status.
-    pub errors: u64,
-    /// Requests refused for lack of capacity or because no instance was reachable.
-    pub unserved: u64,
+    /// Failed requests, in the order of [`Cause::ALL`].
+    pub failures: [u64; Cause::ALL.len()],
+    /// Requests whose client has left before the response.
+    pub abandoned: u64,
     /// Upper bound of a bucket in seconds, and the number of requests in it, not cumulative. The last bound is
     /// infinite.
     pub durations: Vec<(f64, u64)>,
@@ -48,6 +51,18 @@ pub struct ComponentStats {
     pub in_flight: u64,
     /// Requests in the queue.
     pub waiting: u64,
+}
+
+impl ComponentStats {
+    /// All failed requests.
+    pub fn errors(&self) -> u64 {
+        self.failures.iter().sum()
+    }
+
+    /// The requests that the program has failed, without those that found no instance or no room.
+    pub fn program_errors(&self) -> u64 {
+        Cause::ALL.into_iter().filter(|cause| cause.is_of_program()).map(|cause| self.failures[cause as usize]).sum()
+    }
 }
 
 /// The load of one component on this node, from all gateways. The counters only grow, until the component is removed.
@@ -91,6 +106,8 @@ pub(crate) struct ComponentMetrics {
     pub(crate) bytes_in: AtomicU64,
     pub(crate) bytes_out: AtomicU64,
     refused: [AtomicU64; RefusalReason::ALL.len()],
+    failures: [AtomicU64; Cause::ALL.len()],
+    abandoned: AtomicU64,
     pub(crate) held_us: AtomicU64,
     /// Requests at local instances.
     pub(crate) in_flight: AtomicU64,
@@ -130,6 +147,8 @@ impl ComponentMetrics {
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             refused: Default::default(),
+            failures: Default::default(),
+            abandoned: AtomicU64::new(0),
             held_us: AtomicU64::new(0),
             in_flight: AtomicU64::new(0),
             at_other_nodes: AtomicU64::new(0),
@@ -160,17 +179,28 @@ impl ComponentMetrics {
         self.bytes_out.fetch_add(bytes_out, Ordering::Relaxed);
     }
 
+    pub(crate) fn record_outcome(&self, outcome: Outcome) {
+        let counter = match outcome {
+            Outcome::Answered | Outcome::ClientError => return,
+            Outcome::Abandoned => &self.abandoned,
+            Outcome::Failed(cause) => &self.failures[cause as usize],
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn failed(&self, cause: Cause) -> u64 {
+        self.failures[cause as usize].load(Ordering::Relaxed)
+    }
+
     /// The counters of `component`, which has `waiting` requests in its queue.
     pub(crate) fn stats(&self, component: &ComponentId, waiting: usize) -> ComponentStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let buckets = self.buckets.each_ref().map(load);
-        let failed = CODES.iter().zip(&self.codes).filter(|(code, _)| **code >= 500).map(|(_, counter)| load(counter)).sum::<u64>();
-        let unserved = RefusalReason::ALL.into_iter().filter(|reason| !matches!(reason, RefusalReason::Timeout | RefusalReason::Failed));
         ComponentStats {
             component: component.clone(),
             requests: buckets.iter().sum(),
-            unserved: unserved.map(|reason| self.refused(reason)).sum(),
-            errors: failed + load(&self.classes[5]),
+            failures: self.failures.each_ref().map(load),
+            abandoned: load(&self.abandoned),
             durations: BUCKETS_S.into_iter().zip(buckets).collect(),
             duration_sum: Duration::from_micros(load(&self.duration_us)),
             in_flight: load(&self.in_flight),

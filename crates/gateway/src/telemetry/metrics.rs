@@ -12,7 +12,7 @@ use std::{
 
 use antidote::Mutex;
 use certificates::CertificateSet;
-use model::{Code, id::ComponentId};
+use model::{Code, id::ComponentId, outcome::Cause};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet},
@@ -207,6 +207,7 @@ impl Collector for Metrics {
         let is_used = |component: &&Arc<ComponentState>| component.waiting() > 0 || component.metrics.is_used();
         let components: Vec<_> = self.inner.components.lock().values().filter(is_used).cloned().collect();
         encode_by_code(&components, &mut encoder)?;
+        encode_failed(&components, &mut encoder)?;
         encode_durations(&components, &mut encoder)?;
         encode_refused(&components, &mut encoder)?;
         encode_waits(&components, &mut encoder)?;
@@ -367,6 +368,18 @@ fn encode_by_code(components: &[Arc<ComponentState>], encoder: &mut DescriptorEn
             let [namespace, app, name] = labels_of(component);
             let labels = [namespace, app, name, ("code", code.as_str())];
             metric.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&count, None)?;
+        }
+    }
+    Ok(())
+}
+
+fn encode_failed(components: &[Arc<ComponentState>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let mut metric = encoder.encode_descriptor("gateway_requests_failed", "Failed requests, by cause", None, MetricType::Counter)?;
+    for component in components {
+        for cause in Cause::ALL.into_iter().filter(|cause| component.metrics.failed(*cause) > 0) {
+            let [namespace, app, name] = labels_of(component);
+            let labels = [namespace, app, name, ("cause", cause.as_str())];
+            metric.encode_family(&labels)?.encode_counter::<NoLabelSet, _, f64>(&component.metrics.failed(cause), None)?;
         }
     }
     Ok(())

@@ -32,6 +32,8 @@ fn access(component: Option<&str>, at: u64, request: &str, status: u16) -> Acces
         trace_id: None,
         status,
         code: None,
+        grpc_status: None,
+        failure: None,
         request_bytes: 0,
         response_bytes: 0,
         duration_micros: 1,
@@ -125,7 +127,9 @@ async fn filters_select_matching_lines() {
     fixture.check(LogQuery { request: Some("b".into()), ..query("hello") }, &["hello/web third"]).await;
     let with_access = LogQuery { request: Some("b".into()), access: true, ..LogQuery::default() };
     fixture.check(with_access, &["hello/web third", "b 503"]).await;
-    fixture.check(LogQuery { status: Some("5xx".into()), ..query("hello") }, &["b 503"]).await;
+    for status in ["5xx", "failed"] {
+        fixture.check(LogQuery { status: Some(status.into()), ..query("hello") }, &["b 503"]).await;
+    }
     fixture.check(LogQuery { status: Some("404".into()), ..LogQuery::default() }, &["c 404"]).await;
 
     fixture.store().push_line(line("hello/web", 50, Some(api::v1::HEALTH_CHECK_REQUEST_ID), "checked"));

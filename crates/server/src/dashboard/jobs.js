@@ -23,7 +23,7 @@ function jobView({ id, tone, label, runs, status }) {
   const { schedule, next } = status.job;
   return h("li", { "data-key": id },
     h("div", "row",
-      h("h3", "", id),
+      h("h3", "", state.selected ? id : h("a", { href: `?app=${id}`, "data-page": "" }, id)),
       h("span", "muted", [schedule, next && `next ${new Date(next).toLocaleString("en-GB")}`].filter(Boolean).join(", ")),
       badge(`${tone} end`, label)),
     status.rollout.phase === "failed" && h("p", "bad toned", withoutColors(status.rollout.message)),

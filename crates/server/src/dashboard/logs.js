@@ -47,7 +47,7 @@ function logView(entry) {
     h("li", { "data-key": entry.key, class: tone }, timestamp(entry.at), h("span", "", h("b", { title: entry.node ?? "" }, source), ` ${text}`));
   switch (entry.type) {
     case "line": return line(entry.stream === "host" ? "warn" : "", entry.component, withoutColors(entry.text));
-    case "access": return line(entry.status >= 500 ? "bad" : "quiet", entry.component ?? "gateway",
+    case "access": return line(entry.failure ? "bad" : "quiet", entry.component ?? "gateway",
       `${withCode(entry.status, entry.code)} ${entry.method} ${entry.host}${entry.path} ${(entry.durationMicros / 1000).toFixed(1)} ms`);
     case "absent": return entry.node === "*" ? line("warn", "log", entry.reason) : line("bad", entry.node, `its log is missing: ${entry.reason}`);
     case "dropped": return line("warn", entry.component ?? "log", `${count(entry.lines, "line")} dropped`);

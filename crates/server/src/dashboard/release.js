@@ -50,7 +50,7 @@ function renderRevisions(app) {
 function revisionView({ status }, { number: revision, at, by, note, serving, wanted, unserved, components, changes = [] }) {
   const [tone, label] = serving ? ["active", "Serving"] : wanted && isRolledBack(status) ? ["warn", "Rolled back"]
     : unserved === "failed" ? ["warn", "Failed"] : wanted && isUnderWay(status.release) ? ["active", stageOf(status.release)]
-    : wanted ? ["quiet", "Desired"] : unserved ? ["quiet", "Never served"] : [];
+    : wanted ? ["quiet", "Desired"] : unserved ? ["quiet", "Never promoted"] : [];
   const short = value => value?.replace(/(sha256:[0-9a-f]{12})[0-9a-f]+/g, "$1").replace(/^(.{80}).+/su, "$1…") ?? "none";
   const changeView = ({ path, before, after }) => h("li", "", `${path.replace(/^spec\.(components\.)?/, "")}: ${short(before)} → ${short(after)}`);
   const lines = revision === 1 ? components.map(({ name, digest }) => h("li", "", `${name}: ${/^sha256:0{48}/.test(digest) ? "upstream" : short(digest)}`)) : changes.map(changeView);

@@ -26,7 +26,7 @@ async function refresh(signal) {
   if (!state.user) {
     const [user, server, { paths }] = await Promise.all(["v1/whoami", "v1/version", "openapi.json"].map(path => read(path, {}, signal)));
     // After an outage the server may be another cluster, with other sequence numbers.
-    Object.assign(state, { user, server, paths, events: [] });
+    Object.assign(state, { user, server, paths, events: [], selected: selectedBy(user) });
     logKey = "";
   }
   const nodesRead = read("v1/nodes", {}, signal);
@@ -67,14 +67,15 @@ async function readOverview(nodesRead, signal) {
 }
 
 async function readApp(id, signal) {
-  const absent = absence => ({ absence, apps: [], revisions: [], revisionsKey: "", events: [] });
+  const absent = absence => ({ absence, apps: [], jobs: [], revisions: [], revisionsKey: "", events: [] });
   if (!/^([a-z0-9-]+\/)?[a-z0-9-]+$/.test(id)) return absent("this is not the name of an app");
   try {
     const app = await read(pathOf("apps", id), {}, signal);
+    if (app.status.job) return { ...absent(""), jobs: [app], events: await readEvents(id, signal) };
     // The server compares all revisions for their list, so it is read only after a change.
     const revisionsKey = [app.metadata.resourceVersion, app.status.wanted, app.status.serving, app.status.rollout.phase].join();
     const revisions = revisionsKey === state.revisionsKey ? state.revisions : (await read(`${pathOf("apps", id)}/revisions`, {}, signal)).items;
-    return { absence: "", apps: [app], revisions, revisionsKey, events: await readEvents(id, signal) };
+    return { absence: "", apps: [app], jobs: [], revisions, revisionsKey, events: await readEvents(id, signal) };
   } catch (error) {
     if ([400, 403, 404].includes(error.status)) return absent(error.message);
     throw error;
@@ -82,7 +83,8 @@ async function readApp(id, signal) {
 }
 
 async function refreshTraffic(signal) {
-  if (state.absence) return;
+  // The name of the selected app depends on the user.
+  if (state.absence || (state.selected && !state.user && !state.isLoaded)) return;
   const found = await read("v1/traffic", { app: state.selected }, signal).then(
     answer => ({ traffic: parseTraffic(answer), trafficNote: "" }),
     error => ({ trafficNote: `Not up to date: ${error.message}` }));
@@ -95,18 +97,23 @@ async function refreshTraffic(signal) {
 
 // Shows the page of the current URL, unless only its fragment has changed.
 function navigate() {
-  if (emptyView().selected === state.selected) return;
-  Object.assign(state, emptyView());
+  if (selectedBy(state.user) === state.selected) return;
+  Object.assign(state, emptyView(state.user));
+  // Without the server, the previous page would stay under the new URL.
+  if (!state.user) [$("cluster").hidden, lastAnswer] = [true, null];
   $("pause").checked = false;
   renderLogs();
   onArrival = () => {
     $("summary").querySelector("h2").focus({ preventScroll: true });
-    scrollTo(0, 0);
+    scrollTo(0, history.state?.scrollY ?? 0);
   };
   if ($("login").hidden) start();
 }
 
 function visit(url) {
+  // The last known state is worth more than an empty page.
+  if (!state.user) return;
+  history.replaceState({ scrollY }, "");
   history.pushState(null, "", url);
   navigate();
 }
@@ -130,6 +137,7 @@ function showLogin(refusal) {
   sessionStorage.removeItem("token");
   state = emptyState();
   lastAnswer = null;
+  $("pause").checked = false;
   document.title = "Shoal";
   for (const element of document.querySelectorAll("#server, #user, #sections, #summary, #release, #traffic-note, ul[id]")) element.replaceChildren();
   $("cluster").hidden = $("logout").hidden = true;

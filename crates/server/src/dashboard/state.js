@@ -5,9 +5,15 @@ const ROWS_MAX = 50, DOTS_MAX = 60, PROBLEMS_MAX = 4, LINES_MAX = 200;
 // Above this number of nodes the overview reads summaries of the apps, and no logs.
 const SMALL_CLUSTER_NODES_MAX = 200;
 
-// `selected` is the app of the URL; then `apps` has only that one, or `absence` says why not.
-const emptyView = () => ({
-  selected: new URLSearchParams(location.search).get("app")?.replace(/^default\//, "") ?? "",
+// The app of the URL. As in the CLI, a name alone is in the namespace of the user's token.
+function selectedBy(user) {
+  const text = new URLSearchParams(location.search).get("app") ?? "";
+  return (text && !text.includes("/") && user?.namespace ? `${user.namespace}/${text}` : text).replace(/^default\//, "");
+}
+
+// If an app or a Job is `selected`, then `apps` or `jobs` has only that one, or `absence` says why not.
+const emptyView = user => ({
+  selected: selectedBy(user),
   isLoaded: false, absence: "", apps: [], hasMoreApps: false, jobs: [], revisions: [], revisionsKey: "", traffic: null, trafficNote: "",
   events: [], logs: [], logNote: "", peek: null,
 });

@@ -5,18 +5,19 @@ const CHART_MS = 15 * 60_000;
 const SETTLED_AFTER_MS = 3000;
 
 // The answer of `v1/traffic`, with times as numbers and components by id.
-function parseTraffic({ at, intervalMs, components, missingNodes = [], coverage, regions = [] }) {
+function parseTraffic({ at, intervalMs, components, missingNodes = [], restartedNodes = [], coverage, regions = [] }) {
   const entry = ({ component, intervals }) => [component, intervals.map(one => ({ latency: [], ...one, at: Date.parse(one.at) }))];
-  return { at: Date.parse(at), intervalMs, missingNodes, coverage, regions, components: new Map(components.map(entry)) };
+  return { at: Date.parse(at), intervalMs, missingNodes, restartedNodes, coverage, regions, components: new Map(components.map(entry)) };
 }
 
 const coverageText = ({ nodes, total }) => `${number(nodes.length)} of ${number(total)}`;
 
 function renderTraffic(app) {
-  const missing = state.traffic?.missingNodes ?? [];
+  const gap = (nodes = [], requests) => nodes.length > 0 && `Excludes the ${requests} of ${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}`;
+  const gaps = [gap(state.traffic?.missingNodes, "requests"), gap(state.traffic?.restartedNodes, "requests before the restart")];
   const partial = state.traffic?.coverage && `Requests of ${coverageText(state.traffic.coverage)} nodes, chosen by instances and load`;
   $("traffic-section").hidden = !app;
-  setText($("traffic-note"), state.trafficNote || partial || (missing.length ? `Excludes the requests of ${missing.length === 1 ? "node" : "nodes"} ${missing.join(", ")}` : ""));
+  setText($("traffic-note"), state.trafficNote || partial || gaps.filter(Boolean).join(". "));
   patch($("traffic"), app ? rows(app.components, componentView, "No components.") : []);
 }
 
@@ -47,7 +48,7 @@ function chartsView(intervals) {
     }),
     chart(intervals, {
       title: "Errors", tone: "bad", figure: number(errors), remark: errors > 0 && percent(errors, requests), format: perSecond,
-      value: one => one.errors, describe: one => `${number(one.errors)} of ${count(one.requests, "request")} with 5xx`,
+      value: one => one.errors, describe: one => `${number(one.errors)} of ${count(one.requests, "request")} failed`,
     }),
     chart(intervals, {
       title: "Latency", tone: "active", figure: duration(mean(intervals)), remark: `mean, ${p95Text(p95(intervals))}`, format: duration,

@@ -5,7 +5,7 @@ const NUMERIC_ORDER = new Intl.Collator("en", { numeric: true });
 function render() {
   const { user, server, selected } = state;
   if (!state.isLoaded) return;
-  const all = state.apps.map(app => ({ ...app, ...assess(app, state.traffic) }));
+  const all = state.apps.map(app => ({ ...app, ...present(app, state.traffic) }));
   all.sort((a, b) => RANK[a.tone] - RANK[b.tone] || a.id.localeCompare(b.id));
   const app = selected ? all[0] : undefined;
   const apps = selected ? all : all.filter(app => app.id.includes($("filter").value.trim().toLowerCase()));
@@ -20,7 +20,7 @@ function render() {
   if (user) setText($("user"), [user.name, user.namespace ? `${user.role} in ${user.namespace}` : user.role].join(", "));
   $("apps-section").hidden = Boolean(selected);
   for (const name of ["nodes", "routes", "events", "logs"]) $(`${name}-section`).hidden = Boolean(state.absence);
-  patch($("summary"), selected ? appSummaryView(app) : summaryView(all, jobs));
+  patch($("summary"), selected ? appSummaryView(app ?? jobs[0]) : summaryView(all, jobs));
   patch($("apps"), selected ? [] : rows(apps, appView, ...all.length ? [state.hasMoreApps ? "Reading more apps…" : "No app matches."] : ["Deploy one with ", h("code", "", "shoal apply -f app.yaml")]));
   patch($("nodes"), rows(nodes, node => nodeView(node, byNode.get(node.name) ?? []), isLarge() ? "No node matches." : "No nodes."));
   patch($("routes"), rows(apps.flatMap(routesOf), routeView, "No routes."));
@@ -39,17 +39,15 @@ const leaderFigure = () => figure(state.leader || "none", "leader");
 function summaryView(apps, jobs) {
   const nodes = state.nodes.filter(node => node.state !== "absent");
   const some = (items, noun, one, many) => items.length > 0 && `${count(items.length, noun)} ${items.length === 1 ? one : many}`;
-  const labeled = (...labels) => apps.filter(app => labels.includes(app.label));
   const problems = [
     some(apps.filter(app => app.tone === "bad"), "app", "needs attention", "need attention"),
     some(jobs.filter(job => job.tone === "bad"), "job", "has failed", "have failed"),
     some(nodes.filter(node => node.state === "silent"), "node", "is silent", "are silent"),
   ].filter(Boolean).join(", ");
   const remarks = [
-    some(labeled("Errors"), "app", "has errors", "have errors"),
-    some(labeled("Rolled back"), "release", "was rolled back", "were rolled back"),
-    some(labeled("Rolling out", "Not all ready"), "app", "is not ready yet", "are not ready yet"),
-    some(apps.filter(app => app.tone === "active"), "release", "is under way", "are under way"),
+    some(apps.filter(app => app.tone === "warn" && app.label !== "Rolled back"), "app", "is degraded", "are degraded"),
+    some(apps.filter(app => app.label === "Rolled back"), "release", "was rolled back", "were rolled back"),
+    some(apps.filter(app => app.tone === "active"), "rollout", "is under way", "are under way"),
   ].filter(Boolean).join(", ");
   document.title = problems ? `Shoal: ${problems}` : "Shoal";
   return [
@@ -67,12 +65,15 @@ function appSummaryView(app) {
   const back = h("p", "", h("a", { href: location.pathname, "data-page": "" }, "← All apps"));
   document.title = `Shoal: ${state.selected}${app?.tone === "bad" ? " needs attention" : ""}`;
   if (!app) return [back, h("h2", { tabindex: -1 }, state.selected), h("p", "muted", `This app cannot be shown: ${state.absence}`)];
+  const title = h("h2", { tabindex: -1 }, app.id, badge(app.tone, app.label));
+  // The section of Jobs has its runs.
+  if (app.status.job) return [back, title];
   return [
     back,
-    h("h2", { tabindex: -1 }, app.id, badge(app.tone, app.label)),
+    title,
     h("ul", "figures", figure(app.status.serving ? `r${app.status.serving}` : "none", "serves"), readyFigure(app.components), leaderFigure()),
     // The section of the release has the same sentence.
-    app.tone !== "active" && problemsView(app),
+    !(app.tone === "active" && app.status.release) && problemsView(app),
   ];
 }
 
@@ -102,7 +103,7 @@ function appView(app) {
 function instancesOf({ id, status, components }) {
   return status.instances.map(instance => {
     const component = instance.instance.replace(/\.\d+$/, "");
-    const troubled = instance.phase === "ready" && components.find(({ name, problem }) => problem && `${id}/${name}` === component);
+    const troubled = instance.phase === "ready" && components.find(({ name, hasProblem }) => hasProblem && `${id}/${name}` === component);
     return { ...instance, component, tone: troubled ? troubled.tone : phaseTone(instance.phase) };
   });
 }
@@ -147,7 +148,7 @@ function routeView({ host, path, exact, methods = [], headers = {}, url, target,
   return h("li", "row",
     url ? h("a", { href: url, target: "_blank", rel: "noreferrer" }, host + path) : h("span", "", host + path),
     h("span", "muted", conditions.join(", ")),
-    h("span", `end ${component?.problem ? `${component.tone} toned` : "muted"}`, `→ ${target}`));
+    h("span", `end ${component?.hasProblem ? `${component.tone} toned` : "muted"}`, `→ ${target}`));
 }
 
 function eventView({ sequence, at, kind, object, message }) {

@@ -28,6 +28,9 @@ use crate::{
     },
 };
 
+/// A worker that begins to count this soon after its node has joined has not run before.
+const FIRST_START_MAX_MS: u64 = 3_000;
+
 pub(crate) async fn traffic(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
@@ -43,6 +46,8 @@ pub(crate) async fn traffic(
     let regions = query.app.as_ref().map_or_else(Vec::new, |app| {
         region_traffic(&state, &context.live.observed(&state), &context.loads.reports.current_of(|one| one == app, clock::now()), app)
     });
+    let created_at = query.app.as_ref().and_then(|app| state.app(app)).map(|record| record.created_at);
+    let restarted_nodes = restarted_nodes(&context, &selected, created_at);
     let query = client::append("", &query);
     let answers = selected.ask(TRAFFIC_ANSWER_MAX, |worker| query_worker(&context, worker, query.trim_start_matches('?'))).await;
     let answers: Vec<_> = answers.into_iter().map(Option::flatten).collect();
@@ -55,9 +60,24 @@ pub(crate) async fn traffic(
         interval_ms: TrafficInterval::LENGTH_MS,
         components,
         missing_nodes,
+        restarted_nodes,
         coverage,
         regions,
     }))
+}
+
+/// The nodes that may have had requests in the period of the answer before their worker began to count. `created_at` is the creation of
+/// the app that is asked about.
+fn restarted_nodes(context: &ServerContext, selected: &SelectedWorkers, created_at: Option<Timestamp>) -> Vec<String> {
+    let (state, reports) = (context.state(), context.live.reports());
+    let period_ms = if created_at.is_some() { TrafficQuery::HISTORY_MS } else { TrafficQuery::OVERVIEW_MS };
+    let start = clock::now().0.saturating_sub(period_ms).max(created_at.map_or(0, |at| at.0));
+    let has_restarted = |worker: &&WorkerNode| {
+        let since = reports.last.get(&worker.id).and_then(|seen| seen.requests.since);
+        let joined_at = state.node(worker.id).map_or(0, |node| node.joined_at.0);
+        since.is_some_and(|since| since.millis() > start.max(joined_at + FIRST_START_MAX_MS))
+    };
+    selected.workers.iter().filter(has_restarted).map(|worker| worker.name.clone()).collect()
 }
 
 /// `None` if the worker does not answer in time, or does not know the path.

@@ -138,7 +138,7 @@ async fn add_observations(context: &ServerContext, state_view: &StateView, answe
         add_coverage(
             answer,
             &coverage,
-            format!("`shoal logs {name}{within} --status 5xx --all-nodes` lists the failed requests of all nodes"),
+            format!("`shoal logs {name}{within} --status failed --all-nodes` lists the failed requests of all nodes"),
         );
     }
     let Some(used) = UsedData::of(state_view, subject) else { return };

@@ -13,13 +13,12 @@ use state::{
     command::{CommandV1, DataEvent, DataEventKind},
 };
 use storage::{
-    Contents,
     command::{FAILED_MESSAGES_SCHEMA, Operation, Session},
     queue::FailedStats,
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{databases::Surveyed, member::StorageMember, service::StoreService};
+use super::{member::StorageMember, service::StoreService};
 use crate::{
     clock,
     leading::while_deciding,
@@ -142,12 +141,9 @@ async fn record_warning(stores: &StoreService, topic: u64) {
 
 /// With the count of the topic's dropped messages. None while this server does not know them.
 fn failed_stats(member: &StorageMember, state: &State, topic: u64) -> Option<(FailedStats, u64)> {
-    let read = |contents: &dyn Contents| (contents.failed_stats(topic), contents.topic_stats(topic, Timestamp::default()).counters.dropped);
-    let surveyed = member.databases.surveyed(state, topic, |surveyed| match surveyed {
-        Surveyed::Found(summary) => Some(read(summary)),
-        Surveyed::Unknown | Surveyed::Failed => None,
-    });
-    surveyed.unwrap_or_else(|| Some(read(&member.open_log()?.state().0)))
+    member.read_known(state, topic, |contents| {
+        (contents.failed_stats(topic), contents.topic_stats(topic, Timestamp::default()).counters.dropped)
+    })
 }
 
 /// The first state for which `condition` holds.

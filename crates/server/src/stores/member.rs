@@ -236,6 +236,16 @@ impl StorageMember {
         Ok(summary)
     }
 
+    /// Reads the numbers of the bucket or topic `id` without waiting: from this server's copy, or from the last survey of its database.
+    /// None while this server does not know them.
+    pub(crate) fn read_known<T>(&self, state: &State, id: u64, read: impl Fn(&dyn storage::Contents) -> T) -> Option<T> {
+        let surveyed = self.databases.surveyed(state, id, |surveyed| match surveyed {
+            Surveyed::Found(summary) => Some(read(summary)),
+            Surveyed::Unknown | Surveyed::Failed => None,
+        });
+        surveyed.unwrap_or_else(|| Some(read(&self.open_log()?.state().0)))
+    }
+
     pub(crate) fn group_view<'a>(&'a self, consensus: &'a StorageConsensus) -> GroupView<'a, ReplicatedStorage> {
         GroupView { consensus, deadline: &self.replication_deadline }
     }

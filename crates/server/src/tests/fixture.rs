@@ -379,6 +379,7 @@ impl FakeWorker {
             leaving: false,
             precompiling: false,
             failing: Default::default(),
+            requests: Default::default(),
             failed_targets: Vec::new(),
             not_preloaded: Default::default(),
         };

@@ -107,6 +107,7 @@ fn report_of(node: NodeId) -> Vec<u8> {
         leaving: false,
         precompiling: false,
         failing: Default::default(),
+        requests: Default::default(),
         failed_targets: Vec::new(),
         not_preloaded: Default::default(),
     };

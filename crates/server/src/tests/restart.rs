@@ -79,6 +79,7 @@ async fn rejects_report_of_another_node() {
         leaving: false,
         precompiling: false,
         failing: Default::default(),
+        requests: Default::default(),
         failed_targets: Vec::new(),
         not_preloaded: Default::default(),
     };

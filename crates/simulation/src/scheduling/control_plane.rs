@@ -213,6 +213,7 @@ impl ControlPlane {
             gateway_port: 80,
             https_port: None,
             certificate: Arc::new(|_| None),
+            topics: Arc::new(|_, _| None),
         }
     }
 

@@ -233,6 +233,7 @@ impl Worker {
             leaving: false,
             precompiling: self.code.values().any(|compiled_at| *compiled_at > now),
             failing: Default::default(),
+            requests: Default::default(),
             failed_targets: Vec::new(),
             not_preloaded: Default::default(),
         })

@@ -444,6 +444,7 @@ impl AssignmentState {
             failed_targets: Vec::new(),
             not_preloaded: Default::default(),
             failing: Default::default(),
+            requests: Default::default(),
         })
     }
 }

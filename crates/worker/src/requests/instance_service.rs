@@ -96,7 +96,7 @@ impl<E: Engine<Program: RequestHandler>> Service<LocalRequest> for InstanceServi
 }
 
 impl<E: Engine<Program: RequestHandler>> InstanceService<E> {
-    fn call_here(&self, request: LocalRequest, ordinal: u32) -> Pin<Box<dyn Future<Output = CallResult<E>> + Send>> {
+    fn call_here(&self, mut request: LocalRequest, ordinal: u32) -> Pin<Box<dyn Future<Output = CallResult<E>> + Send>> {
         let target = &request.target;
         let key = ProgramKey { component: target.component.clone(), revision: target.revision };
         let Some(found) = self.programs.find(&key) else {
@@ -105,6 +105,9 @@ impl<E: Engine<Program: RequestHandler>> InstanceService<E> {
         };
         let mut span = self.spans.as_ref().and_then(|spans| spans.sandbox(request.trace, target, ordinal));
         let usage = span.as_ref().map(|span| span.usage().clone());
+        if let Some(calls) = span.as_ref().and_then(SandboxSpan::calls) {
+            request.request.extensions_mut().insert(calls);
+        }
         match found {
             // Without an async block, which would store the response future twice and the request beside it.
             ProgramLookup::Loaded(program) => {
@@ -232,7 +235,9 @@ impl RequestHandler for Program {
         let at = deadline - limits::SANDBOX_TIMEOUT_LEAD.min(timeout / 10);
         // The gateway forwards `tracestate` only with the `traceparent` of the client.
         let state = trace.client_span.and_then(|_| tracestate(request.headers()));
+        let calls = request.extensions_mut().remove();
         let trace = request.headers().get("traceparent").map(|parent| Trace {
+            calls,
             parent: parent.clone(),
             state,
             request_id: Some(request_id.header().clone()),

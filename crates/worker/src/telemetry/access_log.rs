@@ -78,6 +78,13 @@ fn write_record(record: &AccessRecord<'_>, node: &str, line: &mut Vec<u8>) {
         out.raw(r#","code":"#);
         out.text(code.as_str());
     }
+    if let Some(status) = record.grpc_status {
+        out.number(r#","grpcStatus":"#, status.into());
+    }
+    if let Some(cause) = record.outcome().cause() {
+        out.raw(r#","failure":"#);
+        out.text(cause.as_str());
+    }
     out.number(r#","requestBytes":"#, record.bytes_in);
     out.number(r#","responseBytes":"#, record.bytes_out);
     out.number(r#","durationMicros":"#, record.duration_us);

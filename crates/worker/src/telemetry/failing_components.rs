@@ -39,8 +39,8 @@ impl FailingComponents {
         let mut failing = BTreeSet::new();
         for reading in counted.into_iter().filter(|reading| reading.requests > 0) {
             // The counters are not read at one instant.
-            let answered = reading.requests.saturating_sub(reading.errors);
-            let failed = reading.errors.saturating_sub(reading.unserved);
+            let answered = reading.requests.saturating_sub(reading.errors() + reading.abandoned);
+            let failed = reading.program_errors();
             let serving = serving(&reading.component);
             let mut streak = before.remove(&reading.component).unwrap_or(FailureStreak { serving, ..FailureStreak::default() });
             if answered > streak.answered {
@@ -62,22 +62,19 @@ impl FailingComponents {
 mod tests {
     use std::time::Duration;
 
+    use model::outcome::Cause;
+
     use super::*;
+    use crate::telemetry::component_stats;
 
     /// Goal: a component counts as failing once all its requests have failed for a while, and until one succeeds.
     /// Method: gateway counters at several moments.
     #[test]
     fn component_fails_while_all_requests_fail() {
         let start = Instant::now();
-        let (mut failing, component): (FailingComponents, ComponentId) =
-            (FailingComponents::default(), "hello/web".parse().expect("an id"));
+        let mut failing = FailingComponents::default();
         let mut look = |second: u64, revision: u64, (requests, errors, unserved): (u64, u64, u64)| {
-            let duration_sum = Duration::ZERO;
-            let component = component.clone();
-            let durations = Vec::new();
-            let in_flight = 0;
-            let waiting = 0;
-            let reading = ComponentStats { component, requests, errors, unserved, durations, duration_sum, in_flight, waiting };
+            let reading = component_stats("hello/web", requests, &[(Cause::Trap, errors - unserved), (Cause::Overload, unserved)]);
             let now = start + Duration::from_secs(second);
             !failing.update(vec![reading], |_| Some(RevisionNumber(revision)), now).is_empty()
         };

@@ -21,7 +21,7 @@ use crate::{
     event_buffer::EventBuffer,
     limits::{HOUSEKEEPING_EVERY, TRAP_EVENT_EVERY},
     programs::engine::Engine,
-    telemetry::{failing_components::FailingComponents, traffic_history::TrafficHistory},
+    telemetry::{failing_components::FailingComponents, recent_failures::FailureWindows, traffic_history::TrafficHistory},
 };
 
 pub struct Housekeeping<E> {
@@ -48,6 +48,7 @@ impl<E: Engine> Housekeeping<E> {
         let mut kept_for = None;
         let mut traps = TrapEvents::default();
         let mut failing = FailingComponents::default();
+        let mut windows = FailureWindows::default();
         loop {
             let now = tokio::select! {
                 now = ticks.tick() => now,
@@ -67,6 +68,7 @@ impl<E: Engine> Housekeeping<E> {
             self.history.send_modify(|history| history.record(&counters, middle));
             let status = self.status.borrow();
             let serving = |component: &ComponentId| status.assignment.apps().get(&component.app)?.serving;
+            self.events.set_recent_failures(windows.update(&counters, serving, clock::now()));
             self.events.set_failing(failing.update(counters, serving, now));
         }
     }

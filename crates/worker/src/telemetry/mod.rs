@@ -13,8 +13,17 @@ pub(crate) mod metrics;
 pub(crate) mod node_health;
 pub(crate) mod otlp;
 pub(crate) mod recent_counts;
+pub(crate) mod recent_failures;
 pub(crate) mod sandbox_load;
 pub(crate) mod spans;
 pub(crate) mod traffic_history;
 pub(crate) mod usage;
 mod volume_metrics;
+
+#[cfg(test)]
+fn component_stats(component: &str, requests: u64, failed: &[(model::outcome::Cause, u64)]) -> gateway::ComponentStats {
+    let mut failures = [0; model::outcome::Cause::ALL.len()];
+    failed.iter().for_each(|(cause, count)| failures[*cause as usize] = *count);
+    let (component, duration_sum) = (component.parse().expect("an id"), std::time::Duration::ZERO);
+    gateway::ComponentStats { component, requests, failures, abandoned: 0, durations: Vec::new(), duration_sum, in_flight: 0, waiting: 0 }
+}

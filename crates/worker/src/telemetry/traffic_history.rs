@@ -105,7 +105,6 @@ fn growth(before: Option<&ComponentStats>, total: &ComponentStats, at: Time) -> 
     let mut grown = total.clone();
     if let Some(before) = before {
         grown.requests -= before.requests;
-        grown.errors = grown.errors.saturating_sub(before.errors);
         grown.duration_sum = grown.duration_sum.saturating_sub(before.duration_sum);
         for ((_, count), (_, earlier)) in grown.durations.iter_mut().zip(&before.durations) {
             *count = count.saturating_sub(*earlier);
@@ -115,7 +114,7 @@ fn growth(before: Option<&ComponentStats>, total: &ComponentStats, at: Time) -> 
         at,
         requests: grown.requests,
         // The counters are not read at one instant.
-        errors: grown.errors.min(grown.requests),
+        errors: total.errors().saturating_sub(before.map_or(0, ComponentStats::errors)).min(grown.requests),
         duration_micros: u64::try_from(grown.duration_sum.as_micros()).unwrap_or(u64::MAX),
         latency: latency_buckets(&grown.durations),
     }
@@ -129,14 +128,9 @@ mod tests {
 
     fn counters(component: &str, requests: u64, errors: u64) -> ComponentStats {
         ComponentStats {
-            component: component.parse().expect("an id"),
-            requests,
-            errors,
-            unserved: 0,
             durations: vec![(0.001, requests - errors), (f64::INFINITY, errors)],
             duration_sum: Duration::from_millis(requests),
-            in_flight: 0,
-            waiting: 0,
+            ..crate::telemetry::component_stats(component, requests, &[(model::outcome::Cause::Trap, errors)])
         }
     }
 

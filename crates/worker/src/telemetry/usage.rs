@@ -153,7 +153,8 @@ fn matches_query(query: &FiguresQuery, component: &ComponentId) -> bool {
 
 fn add_traffic(counts: &mut ComponentCounts, reading: &gateway::ComponentStats) {
     counts.requests = reading.requests;
-    counts.errors = reading.errors;
+    counts.errors = reading.errors();
+    counts.abandoned = reading.abandoned;
     counts.duration_micros = u64::try_from(reading.duration_sum.as_micros()).unwrap_or(u64::MAX);
     counts.in_flight = reading.in_flight;
     counts.waiting = reading.waiting;

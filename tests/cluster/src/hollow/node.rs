@@ -324,6 +324,7 @@ impl HollowNode {
             leaving: false,
             precompiling: false,
             failing: BTreeSet::new(),
+            requests: Default::default(),
             failed_targets: Vec::new(),
             not_preloaded: Default::default(),
             introduction: Some(self.member.introduction.clone()),

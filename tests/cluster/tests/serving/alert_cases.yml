@@ -7,16 +7,32 @@ tests:
       - {series: 'up{instance="a"}', values: 1x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="200"}', values: 1x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: _x20 40x20}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: _x20 40x20}
     promql_expr_test:
       - {eval_time: 19m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
       - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: [{value: 1}]}
       - {eval_time: 37m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
+
+  - name: gRPC calls fail with the status 200, and the clients of two other apps leave
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="a"}', values: 1x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="200"}', values: 0+10x40}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="grpc"}', values: 0+10x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="hangs", code="499"}', values: 0+10x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="slow", code="499"}', values: 0+10x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="slow", code="200"}', values: 0+1x40}
+    promql_expr_test:
+      - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing", app="shop"})', exp_samples: [{value: 1}]}
+      - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsUnanswered", alertstate="firing", app="hangs"})', exp_samples: [{value: 1}]}
+      - {eval_time: 22m, expr: 'count(ALERTS{app="slow"})', exp_samples: []}
 
   - name: a component that returns from idle fails, and goes idle again
     interval: 1m
     input_series:
       - {series: 'up{instance="a"}', values: 1x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: 40 stale _x23 40 stale}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: 40 stale _x23 40 stale}
     promql_expr_test:
       - {eval_time: 24m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
       - {eval_time: 28m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: [{value: 1}]}
@@ -38,6 +54,7 @@ tests:
     input_series:
       - {series: 'up{instance="a"}', values: 1x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: 1x19 40x20}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: 1x19 40x20}
     promql_expr_test:
       - {eval_time: 19m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
       - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: [{value: 1}]}
@@ -48,6 +65,7 @@ tests:
       - {series: 'up{instance="a"}', values: 1x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="200"}', values: 0+100x40}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: _x20 10x20}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: _x20 10x20}
     promql_expr_test:
       - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
 
@@ -56,6 +74,7 @@ tests:
     input_series:
       - {series: 'up{instance="a"}', values: 1x19 0x4 1x20}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: 40x19 stale _x4 40x20}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: 40x19 stale _x4 40x20}
     promql_expr_test:
       - {eval_time: 27m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
       - {eval_time: 38m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
@@ -65,6 +84,7 @@ tests:
     input_series:
       - {series: 'up{instance="a"}', values: 1x10}
       - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: 40x10}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: 40x10}
     promql_expr_test:
       - {eval_time: 5m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
 

@@ -122,6 +122,10 @@ async fn shows_the_progress_of_jobs() {
     node.shoal(&["job", "run", "resize", "--", "fail-index", "3"]).expect(8);
     until_shown(&browser, "jobs", "3 of 4 tasks").await;
     until_shown(&browser, "summary", "1 job has failed").await;
+    click(&browser, "#jobs a").await;
+    until_shown(&browser, "summary", "resizefailed").await;
+    until_shown(&browser, "jobs", "3 of 4 tasks").await;
+    browser.press(ESCAPE).await;
     node.shoal(&["job", "run", "resize", "--detach", "--", "sleep", "600000"]).expect(0);
     until_shown(&browser, "jobs", "0 of 4 tasks, 1 running").await;
     until_shown(&browser, "nodes", "resize/task").await;
@@ -190,9 +194,13 @@ async fn remote_user_logs_in_with_a_token() {
     until_chart(&browser, "Errors", "1").await;
     assert_eq!(browser.console_errors().await, [""; 0]);
 
+    click(&browser, "#pause").await;
     tab_to(&browser, "#logout").await;
     browser.press(ENTER).await;
-    assert_eq!(browser.run("return [sessionStorage.length, /crash/.test(cluster.textContent)]").await, json!([0, false]));
+    let left = "return [sessionStorage.length, /crash/.test(cluster.textContent), pause.checked]";
+    assert_eq!(browser.run(left).await, json!([0, false, false]));
+    // A name alone is in the namespace of the token.
+    browser.run("history.replaceState(null, '', '?app=crash')").await;
     browser.press(&format!("wrong{ENTER}")).await;
     until_shown(&browser, "refusal", "E0423").await;
     browser.press(&format!("{token}{ENTER}")).await;
@@ -215,6 +223,8 @@ async fn reports_an_outage_and_recovers() {
     until_shown(&browser, "alert", "The server does not answer").await;
     until_shown(&browser, "apps", "crash").await;
     browser.screenshot("dashboard-offline").await;
+    click(&browser, "[data-app]").await;
+    assert_eq!(browser.run("return [location.search, apps.checkVisibility()]").await, json!(["", true]));
 
     let node = Node::start_in(directory, &["--api", &api]).await;
     until_shown(&browser, "connection", "Live").await;
@@ -255,7 +265,7 @@ async fn charts_have_the_earlier_traffic_of_all_nodes_and_a_failing_component_is
     until_chart(&browser, "Requests", "40").await;
     until_chart(&browser, "Errors", "20").await;
     until_chart(&browser, "Latency", "[0-9.]+ m?s").await;
-    until_shown(&browser, "summary", "web answered 20 of 40 requests with 5xx").await;
+    until_shown(&browser, "summary", "20 of 40 requests through").await;
     let green = "return document.querySelectorAll('#summary .good, #traffic .good, [data-key=crash] .good, .dots .good').length";
     assert_eq!(browser.run(green).await, 0);
     check_layout(&browser, "dashboard-failing").await;

@@ -97,6 +97,9 @@ async fn app_that_fails_every_request_is_shown_as_failing() {
     shown("failing").await;
     let why = node.shoal(&["why", "crash"]).out;
     assert!(why.contains("crash/web is failing"), "{why}");
-    assert_eq!(raw::get(&node.http, "crash.localhost", "/?how=not").await.expect("an answer").status, 200);
-    shown("ready").await;
+    // The failures of the last minute still show.
+    for _ in 0..50 {
+        assert_eq!(raw::get(&node.http, "crash.localhost", "/?how=not").await.expect("an answer").status, 200);
+    }
+    shown("degraded").await;
 }

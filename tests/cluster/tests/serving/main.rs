@@ -11,6 +11,7 @@ mod drones;
 mod edge;
 mod effects;
 mod egress;
+mod failures;
 mod full_instances;
 mod guests;
 mod health;

@@ -17,8 +17,8 @@ fn hello() -> String {
     )
 }
 
-/// Starts a collector; returns its URL and the spans that it receives.
-async fn collector() -> (String, mpsc::Receiver<Value>) {
+/// Starts a collector; returns its URL and the spans that it receives, each with the name of its `service`.
+pub async fn collector() -> (String, mpsc::Receiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (sender, spans) = mpsc::channel(1_000);
@@ -31,8 +31,11 @@ async fn collector() -> (String, mpsc::Receiver<Value>) {
                     assert_eq!(request.uri().path(), "/v1/traces");
                     let body = request.into_body().collect().await?.to_bytes();
                     let traces: Value = serde_json::from_slice(&body).expect("OTLP in JSON");
-                    for span in traces["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().expect("spans") {
-                        let _ = sender.send(span.clone()).await;
+                    for group in traces["resourceSpans"].as_array().expect("resources") {
+                        for mut span in group["scopeSpans"][0]["spans"].as_array().expect("spans").clone() {
+                            span["service"] = attribute(&group["resource"], "service.name")["stringValue"].take();
+                            let _ = sender.send(span).await;
+                        }
                     }
                     Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from_static(b"{}"))))
                 }
@@ -43,7 +46,7 @@ async fn collector() -> (String, mpsc::Receiver<Value>) {
     (url, spans)
 }
 
-fn attribute(span: &Value, key: &str) -> Value {
+pub fn attribute(span: &Value, key: &str) -> Value {
     let attributes = span["attributes"].as_array().expect("attributes");
     attributes.iter().find(|attribute| attribute["key"] == key).map(|attribute| attribute["value"].clone()).unwrap_or_default()
 }
@@ -120,7 +123,7 @@ async fn reports_requests_spans_and_resource_usage() {
         both.push(tokio::time::timeout(cluster_tests::DEADLINE, spans.recv()).await.expect("spans in time").expect("a collector"));
     }
     let named = |name: &str| both.iter().find(|span| span["name"] == name).unwrap_or_else(|| panic!("no {name} in {both:?}"));
-    let (request, sandbox) = (named("gateway.request"), named("sandbox"));
+    let (request, sandbox) = (named("GET /"), named("sandbox"));
     assert_eq!(attribute(request, "http.response.status_code"), json!({"intValue": "200"}));
     assert_eq!(attribute(request, "shoal.request_id")["stringValue"], answer.header("x-request-id"));
     assert_eq!((&sandbox["traceId"], &sandbox["parentSpanId"]), (&request["traceId"], &request["spanId"]));
@@ -205,4 +208,20 @@ fn alerts_fire_for_faults_only() {
         Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat())),
         Err(error) => test_support::skip(format!("promtool of the package prometheus cannot be run: {error}")),
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trace_shows_the_apps_and_the_calls_between_them() {
+    let (url, mut received) = collector().await;
+    let node = Node::start_in(tempfile::tempdir().unwrap(), &["--otlp", &url]).await;
+    node.apply(&format!("{}---\n{}", hello(), cluster_tests::store::app("caller", "links: {http: {api: {to: hello/web}}}"))).expect(0);
+    assert_eq!(raw::get(&node.http, "caller.localhost", "/?url=http://api.internal/").await.unwrap().status, 200);
+    let mut spans = Vec::new();
+    while spans.len() < 5 {
+        spans.push(tokio::time::timeout(cluster_tests::DEADLINE, received.recv()).await.expect("spans in time").expect("a collector"));
+    }
+    let child_of = |parent: &Value| spans.iter().find(|span| span["parentSpanId"] == parent["spanId"]);
+    let chain = std::iter::successors(child_of(&Value::Null), |span| child_of(span));
+    let chain: Vec<_> = chain.map(|span| format!("{} {} {}", span["service"], span["name"], span["kind"]).replace('"', "")).collect();
+    assert_eq!(chain, ["caller GET / 2", "caller sandbox 1", "caller GET api.internal 3", "hello GET 2", "hello sandbox 1"]);
 }

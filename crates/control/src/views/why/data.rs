@@ -14,6 +14,7 @@ use storage::{Contents, StoreError};
 
 use super::{WhySubject, step};
 use crate::views::{
+    health::messages::{TopicCounts, counted, failed_messages},
     state_view::StateView,
     subscriptions::{self, consumer_name},
 };
@@ -121,32 +122,14 @@ fn nearly_full(state: &State, storage: &dyn Contents, part: &Part) -> Option<Why
 /// The lag of the consumer `id`, and the messages that failed for good.
 fn messages(state: &State, storage: &dyn Contents, id: &ComponentId, trigger: &MessageTrigger, now: Timestamp) -> Vec<WhyStep> {
     let namespace = &id.app.namespace;
-    let stats_of = |topic| Some(storage.topic_stats(state.topic(&TopicId::new(namespace, &trigger.from, topic))?.id, now));
-    let Some(stats) = stats_of(&trigger.topic) else { return Vec::new() };
+    let Some(consumed) = state.topic(&TopicId::new(namespace, &trigger.from, &trigger.topic)) else { return Vec::new() };
+    let stats = storage.topic_stats(consumed.id, now);
     let topic = format!("{}/{}", trigger.from, trigger.topic);
     let own = stats.consumers.get(&consumer_name(id)).copied().unwrap_or_default();
     let text = format!("{id} consumes {topic}: lag {}, {} delayed or waiting for a retry", own.lag, own.delayed);
-    let within = namespace.within();
-    let dead = trigger.dead_letter.as_ref().and_then(|dead| {
-        let count = Some(stats_of(dead)?.messages).filter(|count| *count > 0)?;
-        let dead = format!("{}/{dead}", trigger.from);
-        Some((
-            format!("the dead-letter topic {dead} holds {}", counted(count)),
-            format!("`shoal queue peek {dead}{within}` shows why they failed"),
-        ))
-    });
-    let kept = state.topic(&TopicId::new(namespace, &trigger.from, &trigger.topic)).map(|own| storage.failed_stats(own.id).messages);
-    let kept = kept.filter(|count| *count > 0).map(|count| {
-        let help =
-            format!("`shoal queue peek {topic} --failed{within}` shows why; to deliver them again:   shoal queue retry {topic}{within}");
-        (format!("the topic {topic} keeps {} that failed", counted(count)), help)
-    });
-    let failed = dead.into_iter().chain(kept).map(|(text, help)| WhyStep { help: Some(help), ..step("messages", WhyState::Warns, text) });
+    let failed = failed_messages(state, namespace, trigger, |topic| Some(TopicCounts::of(storage, topic)));
+    let failed = failed.into_iter().map(|one| WhyStep { help: Some(one.help), ..step("messages", WhyState::Warns, one.text) });
     [step("messages", WhyState::Passes, text)].into_iter().chain(failed).collect()
-}
-
-fn counted(messages: u64) -> String {
-    format!("{messages} {}", if messages == 1 { "message" } else { "messages" })
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use model::{
     Code,
     gate::{Tally, is_refusal},
     id::{ComponentId, RevisionNumber},
+    outcome::Cause,
 };
 
 use super::{WhySubject, codes, step};
@@ -31,17 +32,13 @@ enum RequestFailure {
 
 impl RequestFailure {
     fn of(line: &AccessLine) -> Option<Self> {
-        match line.code.as_deref().and_then(Code::parse) {
-            // Also with the status 200: a broken body, or an error of gRPC.
-            Some(Code::E0510) => Some(Self::Failed),
-            Some(code) if code.is_of_upstream() => Some(Self::Failed),
-            Some(Code::E0315) => Some(Self::NodeMemory),
-            _ if line.status < 500 => None,
-            Some(Code::E0504) => Some(Self::Refused),
-            Some(Code::E0308 | Code::E0311) => Some(Self::NoRoom),
-            Some(Code::E0503 | Code::E0512 | Code::E0515) => Some(Self::NoInstance),
-            _ => Some(Self::Failed),
-        }
+        Some(match (line.outcome().cause()?, line.code.as_deref().and_then(Code::parse)) {
+            (Cause::Overload, Some(Code::E0315)) => Self::NodeMemory,
+            (Cause::Overload, Some(Code::E0308 | Code::E0311)) => Self::NoRoom,
+            (Cause::Overload, _) => Self::Refused,
+            (Cause::Unavailable, _) => Self::NoInstance,
+            _ => Self::Failed,
+        })
     }
 
     fn verb(self, count: usize) -> &'static str {
@@ -145,8 +142,11 @@ fn log_hint(component: &ComponentId, lines: &[&AccessLine], entries: &[LogEntry]
     let absent: Vec<_> = absent.collect();
     let logs = format!("`shoal logs {}/{}{}", component.app.name, component.component, component.app.namespace.within());
     match (readable, absent.as_slice()) {
+        (Some(line), _) if has_lines.is_none() && line.code.as_deref() == Some(Code::E0527.as_str()) => {
+            format!("{logs} --status failed` lists them with their gRPC status")
+        }
         (Some(line), _) => format!("{logs} --request {}` shows the cause", line.request_id),
-        (None, []) => format!("{logs} --status 5xx` lists them"),
+        (None, []) => format!("{logs} --status failed` lists them"),
         (None, nodes) => {
             format!("its log lines on node {} are unavailable: `shoal get nodes` shows whether it reports", nodes.join(", "))
         }
@@ -234,7 +234,7 @@ mod tests {
         let absent = LogEntry::Absent { node: "c".to_owned(), reason: "it is away".to_owned() };
         let missing = "its log lines on node c are unavailable: `shoal get nodes` shows whether it reports";
         assert_eq!(help(&[elsewhere(3), absent.clone()]), missing);
-        assert_eq!(help(&[elsewhere(3)]), "`shoal logs hello/web -n team --status 5xx` lists them");
+        assert_eq!(help(&[elsewhere(3)]), "`shoal logs hello/web -n team --status failed` lists them");
         let line = json!({"type": "line", "at": "2026-01-01T00:00:02.000Z", "component": "team/hello/web", "revision": 2, "stream": "host",
             "requestId": "id2", "text": "it trapped"});
         let line: LogEntry = serde_json::from_value(line).expect("the shape of the API");

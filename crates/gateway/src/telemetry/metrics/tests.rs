@@ -22,7 +22,7 @@ fn encodes_metrics_as_text() {
     let open = metrics.connection_opened(ListenerKind::Http);
     drop(metrics.connection_opened(ListenerKind::Https));
     let read = metrics.stats();
-    let counted = |component: &ComponentStats| (component.requests, component.errors, component.durations[1], component.durations[14].1);
+    let counted = |component: &ComponentStats| (component.requests, component.errors(), component.durations[1], component.durations[14].1);
     assert_eq!(read.components.iter().map(counted).collect::<Vec<_>>(), [(4, 0, (0.000_1, 1), 1)]);
     assert_eq!((read.connections, read.connections_open), (2, 1));
     let mut text = String::new();

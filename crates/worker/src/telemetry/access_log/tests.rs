@@ -27,6 +27,8 @@ fn expected_line(record: &AccessRecord<'_>) -> String {
         trace_id: Some(String::from_utf8(record.trace.context.trace_id_digits().to_vec()).unwrap()),
         status: record.status.as_u16(),
         code: record.error.map(String::from),
+        grpc_status: record.grpc_status,
+        failure: record.outcome().cause(),
         request_bytes: record.bytes_in,
         response_bytes: record.bytes_out,
         duration_micros: record.duration_us,
@@ -61,10 +63,13 @@ fn line_equals_serialized_api_entry() {
         duration_us: 245,
         peer: [127, 0, 20, 255].into(),
         error: None,
+        grpc_status: None,
+        route: None,
     };
     check(&full);
     check(&AccessRecord { component: Some(&team), revision: None, instance: None, ..full.clone() });
     check(&AccessRecord { component: None, error: Some(model::Code::E0502), status: StatusCode::NOT_FOUND, ..full.clone() });
+    check(&AccessRecord { error: Some(model::Code::E0527), grpc_status: Some(13), ..full.clone() });
     check(&AccessRecord { protocol: "HTTP/2", tls: Some("TLSv1.3"), peer: "2001:db8::1".parse().unwrap(), ..full.clone() });
     for wild in ["", "\"", "\\", "tab\there", "line\nend", "\u{1}\u{1f}\u{7f}", "caf\u{e9} \u{1f980}", "</script>", "\u{2028}"] {
         check(&AccessRecord { request_id: wild, host: wild, path: wild, ..full.clone() });

@@ -110,16 +110,9 @@ fn source_of(entry: &LogEntry) -> Source<'_> {
 
 fn resource(out: &mut Encoder, source: &Source<'_>, node: &str) {
     let mut text = |key: &str, value: &str| attribute(out, field::RESOURCE_ATTRIBUTES, key, Value::Text(value));
-    text("service.name", source.component.map_or("shoal", |component| component.app.name.as_str()));
+    crate::telemetry::otlp::service_attributes(source.component, node).for_each(|(key, value)| text(key, value));
     // A label in Loki. In a stream shared with another queue, the backlog of this queue would be rejected as too old.
     text("service.instance.id", &format!("{node}{}", if source.is_access { "/access" } else { "" }));
-    text("host.name", node);
-    if let Some(ComponentId { app, component }) = source.component {
-        text("service.namespace", app.namespace.as_str());
-        text("shoal.namespace", app.namespace.as_str());
-        text("shoal.app", app.name.as_str());
-        text("shoal.component", component.as_str());
-    }
     if let Some(revision) = source.revision {
         attribute(out, field::RESOURCE_ATTRIBUTES, "shoal.revision", Value::Number(revision.0));
     }
@@ -153,7 +146,7 @@ fn output_record(out: &mut Encoder, line: &LogLine) {
 
 fn access_record(out: &mut Encoder, line: &AccessLine) {
     body(out, "access", &format!("{} {}{} {}", line.method, line.host, line.path, line.status));
-    severity(out, if line.status >= 500 { ERROR } else { INFO });
+    severity(out, if line.outcome().cause().is_some() { ERROR } else { INFO });
     request_ids(out, Some(&line.request_id), line.trace_id.as_deref());
     let attributes = [
         ("http.request.method", Value::Text(&line.method)),

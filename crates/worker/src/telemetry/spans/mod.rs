@@ -1,6 +1,7 @@
 //! Spans of requests for a trace collector. Owns sampling, the bounded queue and the count of dropped spans. Recording
 //! a span never blocks a request, and without a collector none of this runs.
 
+mod calls;
 mod export;
 mod otlp;
 mod span;
@@ -11,18 +12,19 @@ use std::{
 };
 
 use gateway::RequestTrace;
+use http::Method;
 use model::{
     Code,
     id::{ComponentId, RevisionNumber},
 };
-use runtime::RequestUsage;
+use runtime::{CallTracer, RequestUsage};
 use tokio::sync::mpsc;
 
 pub use export::Exporter;
 pub use span::SpanCounts;
 
 use crate::{limits::SPANS_WAITING_MAX, telemetry::otlp::settings::TraceSettings};
-use span::{Span, Value};
+use span::{Kind, Span, Value};
 
 /// Records spans. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -72,35 +74,40 @@ impl Spans {
         if let (Some(component), Some(revision)) = (record.component, record.revision) {
             attributes.extend(component_attributes(component, revision, record.instance));
         }
-        let is_failed = record.status.is_server_error() || record.error.is_some();
+        let cause = record.outcome().cause();
+        attributes.extend(record.route.map(|route| ("http.route", Value::Text(route.to_owned()))));
+        attributes.extend(record.grpc_status.map(|status| ("rpc.grpc.status_code", Value::Number(status.into()))));
+        attributes.extend(cause.map(|cause| ("error.type", Value::Text(cause.as_str().to_owned()))));
         self.enqueue(Span {
             trace_id: context.trace_id,
             id: context.parent_id,
             parent_id: record.trace.client_span,
-            name: "gateway.request",
-            is_server: true,
+            component: record.component.cloned(),
+            name: request_name(record).into(),
+            kind: Kind::Server,
             started_at: record.time,
             took: Duration::from_micros(record.duration_us),
             attributes,
-            error: is_failed.then_some(record.error.map_or("", Code::as_str)),
+            error: cause.map(|_| record.error.map_or("", Code::as_str)),
         });
     }
 
     /// Starts the span of a sandbox for the instance `ordinal` of `target`; none when its trace is not sampled.
     pub fn sandbox(&self, trace: RequestTrace, target: &gateway::Target, ordinal: u32) -> Option<SandboxSpan> {
-        let context = trace.context;
+        let context = Some(trace.context).filter(|context| context.sampled)?;
         let span = Span {
             trace_id: context.trace_id,
             id: gateway::TraceContext::new_span(),
             parent_id: Some(context.parent_id),
-            name: "sandbox",
-            is_server: false,
+            component: Some(target.component.clone()),
+            name: "sandbox".into(),
+            kind: Kind::Internal,
             started_at: SystemTime::now(),
             took: Duration::ZERO,
             attributes: component_attributes(&target.component, target.revision, Some(ordinal)).collect(),
             error: None,
         };
-        context.sampled.then(|| SandboxSpan { spans: self.clone(), span: Some(span), begun: Instant::now(), usage: Arc::default() })
+        Some(SandboxSpan { spans: self.clone(), span: Some(span), begun: Instant::now(), usage: Arc::default() })
     }
 
     fn enqueue(&self, span: Span) {
@@ -113,7 +120,7 @@ impl Spans {
 impl SandboxSpan {
     pub fn set_name(&mut self, name: &'static str) {
         if let Some(span) = &mut self.span {
-            span.name = name;
+            span.name = name.into();
         }
     }
 
@@ -122,6 +129,11 @@ impl SandboxSpan {
         if let Some(span) = &mut self.span {
             span.error = Some(code.as_str());
         }
+    }
+
+    /// Records the outgoing requests of the sandbox below this span.
+    pub fn calls(&self) -> Option<Arc<dyn CallTracer>> {
+        Some(Arc::new(calls::Calls { spans: self.spans.clone(), parent: self.span.clone()? }))
     }
 
     /// The runtime writes the resource usage of the sandbox here.
@@ -134,13 +146,33 @@ impl Drop for SandboxSpan {
     fn drop(&mut self) {
         if let Some(mut span) = self.span.take() {
             span.took = self.begun.elapsed();
-            if let Some((cpu_nanos, memory_bytes)) = self.usage.read() {
-                span.attributes.push(("shoal.cpu_time_us", Value::Number(cpu_nanos / 1_000)));
-                span.attributes.push(("shoal.memory_peak_bytes", Value::Number(memory_bytes)));
-            }
-            self.spans.enqueue(span);
+            let spans = self.spans.clone();
+            self.usage.when_complete(move |usage| {
+                if let Some((cpu_nanos, memory_bytes)) = usage.read() {
+                    span.attributes.push(("shoal.cpu_time_us", Value::Number(cpu_nanos / 1_000)));
+                    span.attributes.push(("shoal.memory_peak_bytes", Value::Number(memory_bytes)));
+                }
+                spans.enqueue(span);
+            });
         }
     }
+}
+
+/// `GET /api` by the route, or the method of a gRPC call. A client must not be able to create names, which backends index.
+fn request_name(record: &gateway::AccessRecord<'_>) -> String {
+    const UNIMPLEMENTED: u8 = 12;
+    let has_method = record.revision.is_some() && record.grpc_status.is_some_and(|status| status != UNIMPLEMENTED);
+    match record.route {
+        _ if has_method => record.path.trim_start_matches('/').to_owned(),
+        Some(route) => format!("{} {route}", method_name(record.method)),
+        None => method_name(record.method).to_owned(),
+    }
+}
+
+/// `HTTP` for an unknown method, as in the conventions of OpenTelemetry.
+fn method_name(method: &Method) -> &str {
+    const KNOWN: [&str; 10] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "QUERY"];
+    if KNOWN.contains(&method.as_str()) { method.as_str() } else { "HTTP" }
 }
 
 /// Attributes that name the component. Only instances of this node have an ordinal.

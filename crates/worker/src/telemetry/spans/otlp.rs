@@ -1,19 +1,25 @@
 //! Encodes spans as OTLP/HTTP JSON (opentelemetry-proto 1, `ExportTraceServiceRequest`). Pure.
 
-use std::time::UNIX_EPOCH;
+use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
+use model::id::ComponentId;
 use serde_json::{Value as Json, json};
 
 use super::span::{Span, Value};
+use crate::telemetry::otlp::service_attributes;
 
 /// The request body for `spans` of `node`.
 pub(super) fn request(spans: &[Span], node: &str) -> Vec<u8> {
-    let resource = [("service.name", text("shoal")), ("service.version", text(env!("CARGO_PKG_VERSION"))), ("host.name", text(node))];
-    let whole = json!({"resourceSpans": [{
-        "resource": {"attributes": resource.map(|(key, value)| attribute(key, &value))},
-        "scopeSpans": [{"scope": {"name": "shoal"}, "spans": spans.iter().map(span).collect::<Vec<_>>()}],
-    }]});
-    serde_json::to_vec(&whole).expect("the JSON has string keys only")
+    let mut by_component: BTreeMap<Option<&ComponentId>, Vec<Json>> = BTreeMap::new();
+    spans.iter().for_each(|one| by_component.entry(one.component.as_ref()).or_default().push(span(one)));
+    let resources = by_component.into_iter().map(|(component, spans)| {
+        let resource = service_attributes(component, node).chain([("service.instance.id", node)]);
+        json!({
+            "resource": {"attributes": resource.map(|(key, value)| attribute(key, &text(value))).collect::<Vec<_>>()},
+            "scopeSpans": [{"scope": {"name": "shoal", "version": env!("CARGO_PKG_VERSION")}, "spans": spans}],
+        })
+    });
+    serde_json::to_vec(&json!({"resourceSpans": resources.collect::<Vec<_>>()})).expect("the JSON has string keys only")
 }
 
 fn span(span: &Span) -> Json {
@@ -24,8 +30,7 @@ fn span(span: &Span) -> Json {
         "traceId": digits(&span.trace_id),
         "spanId": digits(&span.id),
         "name": span.name,
-        // SPAN_KIND_SERVER and SPAN_KIND_INTERNAL.
-        "kind": if span.is_server { 2 } else { 1 },
+        "kind": span.kind as u8,
         // 64-bit numbers are text in this form, ids are hex.
         "startTimeUnixNano": started.as_nanos().to_string(),
         "endTimeUnixNano": (started + span.took).as_nanos().to_string(),

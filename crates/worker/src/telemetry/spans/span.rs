@@ -1,9 +1,12 @@
 //! A span, and the counts of sent and dropped ones.
 
 use std::{
+    borrow::Cow,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::{Duration, SystemTime},
 };
+
+use model::id::ComponentId;
 
 /// Counts of sent and dropped spans.
 #[derive(Debug, Default)]
@@ -18,13 +21,23 @@ pub(super) struct Span {
     pub(super) trace_id: [u8; 16],
     pub(super) id: [u8; 8],
     pub(super) parent_id: Option<[u8; 8]>,
-    pub(super) name: &'static str,
-    pub(super) is_server: bool,
+    /// Decides the service. None for a request without a route.
+    pub(super) component: Option<ComponentId>,
+    pub(super) name: Cow<'static, str>,
+    pub(super) kind: Kind,
     pub(super) started_at: SystemTime,
     pub(super) took: Duration,
     pub(super) attributes: Vec<(&'static str, Value)>,
     /// The code of the error, if it failed.
     pub(super) error: Option<&'static str>,
+}
+
+/// With its number in OTLP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Internal = 1,
+    Server = 2,
+    Client = 3,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

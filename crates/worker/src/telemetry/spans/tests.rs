@@ -77,6 +77,8 @@ fn record<'a>(target: &'a Target, trace: RequestTrace, status: u16, error: Optio
         duration_us: 1_500,
         peer: IpAddr::from([127, 0, 0, 1]),
         error: error.and_then(model::Code::parse),
+        grpc_status: None,
+        route: Some("/"),
     }
 }
 
@@ -101,11 +103,11 @@ async fn sandbox_span_is_child_of_request_span() {
 
     let received = receiver.request().await;
     let received = &received["resourceSpans"][0];
-    assert_eq!(value(&received["resource"], "service.name"), &json!({"stringValue": "shoal"}));
+    assert_eq!(value(&received["resource"], "service.name"), &json!({"stringValue": "hello"}));
     assert_eq!(value(&received["resource"], "host.name"), &json!({"stringValue": "one"}));
     let received = received["scopeSpans"][0]["spans"].as_array().unwrap();
     let [sandbox, request] = received.as_slice() else { panic!("{received:?}") };
-    assert_eq!((&request["name"], &request["kind"]), (&json!("gateway.request"), &json!(2)));
+    assert_eq!((&request["name"], &request["kind"]), (&json!("GET /"), &json!(2)));
     assert_eq!((&request["traceId"], &request["spanId"]), (&json!("ab".repeat(16)), &json!("cd".repeat(8))));
     assert_eq!(request["parentSpanId"], "ef".repeat(8));
     assert_eq!((&request["startTimeUnixNano"], &request["endTimeUnixNano"]), (&json!("1000000000000"), &json!("1000001500000")));
@@ -123,7 +125,7 @@ async fn sandbox_span_is_child_of_request_span() {
     task.await.unwrap();
     let last = receiver.request().await;
     let last = &last["resourceSpans"][0]["scopeSpans"][0]["spans"][0];
-    assert_eq!((&last["name"], last.get("status")), (&json!("gateway.request"), None), "remaining spans are sent at the end");
+    assert_eq!((&last["name"], last.get("status")), (&json!("GET /"), None), "remaining spans are sent at the end");
     assert_eq!((spans.counts().sent(), spans.counts().dropped()), (3, 0));
 }
 
@@ -155,6 +157,20 @@ async fn repeats_a_throttled_batch_and_counts_rejected_spans() {
     assert_eq!((counts.sent(), counts.dropped(), receiver.requests.len()), (3, 2, 5));
     let first = receiver.request().await;
     assert_eq!(receiver.request().await, first);
+}
+
+#[test]
+fn a_request_is_named_by_its_route_or_its_grpc_method() {
+    let (target, odd) = (target(), Method::from_bytes(b"X1").unwrap());
+    let plain = record(&target, trace(true), 200, None);
+    for (record, name) in [
+        (AccessRecord { route: Some("/users/:id"), ..plain.clone() }, "GET /users/:id"),
+        (AccessRecord { route: None, method: &odd, ..plain.clone() }, "HTTP"),
+        (AccessRecord { grpc_status: Some(0), path: "/shop.Pricing/Quote", ..plain.clone() }, "shop.Pricing/Quote"),
+        (AccessRecord { grpc_status: Some(12), path: "/made.Up/Name", ..plain.clone() }, "GET /"),
+    ] {
+        assert_eq!(request_name(&record), name);
+    }
 }
 
 #[test]

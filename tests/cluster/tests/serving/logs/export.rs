@@ -122,7 +122,7 @@ async fn exports_output_and_access_logs_with_their_source_request_and_trace() {
             collector.wait_for(record).await;
         }
     }
-    collector.wait_for(json!({"span": "gateway.request", "key": "secret for traces"})).await;
+    collector.wait_for(json!({"span": "GET /", "key": "secret for traces"})).await;
     raw::get(&node.http, "unknown.localhost", "/").await.unwrap();
     collector.wait_for(json!({"service.name": "shoal", "http.response.status_code": 404, "severity": 9})).await;
 
