@@ -272,6 +272,7 @@ mod tests {
         let app = samples::app(
             "hello",
             json!({"waits": [{"instance": "hello/web.3", "reason": "waits for memory: needs 256Mi"}],
+                   "health": {"status": "waiting", "level": "warning"},
                    "conditions": [{"type": "Progressing", "status": false, "reason": "Done", "message": "r2 serves"}]}),
         );
         let made = app.status.created_at.millis();

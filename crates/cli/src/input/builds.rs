@@ -18,10 +18,9 @@ use model::{
 use tokio::process::Command;
 
 use super::{
-    build_outputs,
     build_record::{self, Difference, Product, Runs},
     documents::Documents,
-    project_files,
+    output_scan, project_files,
     watch_list::{WatchList, mistake},
 };
 use crate::{
@@ -115,7 +114,7 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
     let (records, start) = (build_record::directory(), SystemTime::now());
     run_recorded(builds, records.as_deref(), terminal).await?;
     for (project, records) in builds.iter().filter_map(|(_, work)| work.project.as_ref().zip(records.as_ref())) {
-        if let Err(error) = build_outputs::record(project, start, records) {
+        if let Err(error) = output_scan::record(project, start, records) {
             terminal.hint(format!(
                 "cannot record the outputs of the build in {}, so only `dist` and the like count: {error}",
                 records.display()

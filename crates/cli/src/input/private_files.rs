@@ -106,11 +106,6 @@ fn may_be_manifest(path: &Path) -> bool {
 }
 
 fn classify(path: &Path, bytes: Vec<u8>) -> Contents {
-    // A presentation of Keynote is a ZIP archive named `.key`.
-    let has_private_name = site::has_private_name(&path.to_string_lossy()) && !bytes.starts_with(b"PK\x03\x04");
-    if has_private_name || OWN_SECRETS.iter().any(|start| is_own_secret(&bytes, start)) || is_der_key(&bytes) {
-        return Contents::Secret;
-    }
     // A key counts in any encoding, and also if the examined head ends within a character.
     let text = model::syntax::text::decode_lossy(&bytes);
     let json = serde_json::from_str::<Value>(&text).ok();
@@ -126,6 +121,12 @@ fn classify(path: &Path, bytes: Vec<u8>) -> Contents {
     };
     if (is_manifest && may_be_manifest(path)) || path.ends_with(crate::spin::MANIFEST) {
         return Contents::Manifest(text.split("fromFile").skip(1).filter_map(scalar_after_key).collect());
+    }
+    // A manifest may have a private name too, so this comes after its sources are known.
+    // A presentation of Keynote is a ZIP archive named `.key`.
+    let has_private_name = site::has_private_name(&path.to_string_lossy()) && !bytes.starts_with(b"PK\x03\x04");
+    if has_private_name || OWN_SECRETS.iter().any(|start| is_own_secret(&bytes, start)) || is_der_key(&bytes) {
+        return Contents::Secret;
     }
     if json.as_ref().is_some_and(has_json_key) || text.lines().any(begins_key) { Contents::Secret } else { Contents::Other }
 }
