@@ -273,9 +273,9 @@ mod tests {
         check(
             &components(&mut rows, None, shape(false)),
             expect![[r#"
-            NAME        CPU     MEMORY   REQ/S   5XX/S   P95          IN FLIGHT   TRAPS
-            hello/web   100m    2Mi      150     0.0     50µs-100µs   1           2
-            spin/web    1000m   1Mi      4.5     0.0     50µs-100µs   1           2"#]],
+                NAME        CPU     MEMORY   REQ/S   FAILED/S   P95          IN FLIGHT   TRAPS
+                hello/web   100m    2Mi      150     0.0        50µs-100µs   1           2
+                spin/web    1000m   1Mi      4.5     0.0        50µs-100µs   1           2"#]],
         );
         let first =
             |order, rows: &mut [Component]| components(rows, Some(order), shape(true)).render(None).lines().nth(1).map(str::to_owned);

@@ -60,12 +60,12 @@ pub struct StateView {
 impl StateView {
     /// `None` if the app does not exist or this version cannot read it.
     pub fn app(&self, id: &AppId) -> Option<AppView> {
-        self.view(self.state.app(id)?, &ReportedFailures::of(self))
+        self.view(self.state.app(id)?, &ReportedFailures::of(&self.state, &self.reports, self.now))
     }
 
     /// As [`Self::app`] for a list: the reports of all nodes are read once.
     pub fn app_viewer(&self) -> impl Fn(&AppRecord) -> Option<AppView> {
-        let failing = ReportedFailures::of(self);
+        let failing = ReportedFailures::of(&self.state, &self.reports, self.now);
         move |record| self.view(record, &failing)
     }
 

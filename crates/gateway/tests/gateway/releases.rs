@@ -171,7 +171,7 @@ async fn server_errors_of_grpc_count_in_the_head_and_in_the_trailer() {
             let release = Release::start(Split::Watch, ["/script", "/script"]);
             release.count(&format!("POST /\nContent-Type: application/grpc\n{field}: {script}"), 10).await;
             assert_eq!(release.evidence().verdict, verdict, "{field}: {script}");
-            assert_eq!(release.edge.log.lines()[0].ends_with("E0510"), script.starts_with("13"));
+            assert_eq!(release.edge.log.lines()[0].ends_with("E0527"), script.starts_with("13"));
         }
     }
 }

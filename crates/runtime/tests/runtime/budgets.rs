@@ -30,13 +30,19 @@ fn cpu_time_error() -> SandboxError {
 
 const CPU_TIME_LOG_LINE: &str = "CPU time used up: the component computed for 50 ms on one request; the sandbox was terminated; raise `resources.cpuTime` of the component";
 
+/// The lines of the host without their backtraces.
+fn host_headlines(bench: &TestRuntime) -> Vec<String> {
+    bench.lines.of(LogSource::Host).iter().filter_map(|line| line.lines().next()).map(str::to_owned).collect()
+}
+
 #[tokio::test]
 async fn cpu_time_limit_ends_guest_before_response() {
     let bench = TestRuntime::with_background_pool();
     let (program, metrics) = hostile_program(&bench);
     let error = fetch(&program, "/loop").await.unwrap_err();
     assert_eq!((&error, error.code()), (&cpu_time_error(), model::Code::E0310));
-    assert_eq!(bench.lines.of(LogSource::Host), [CPU_TIME_LOG_LINE]);
+    assert_eq!(host_headlines(&bench), [CPU_TIME_LOG_LINE]);
+    assert!(bench.lines.of(LogSource::Host)[0].contains("hostile.wasm!"), "it says where the guest was");
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
     let read = metrics.read();
     assert_eq!((read.requests, read.cpu_exhausted, read.moved_to_background, read.traps), (1, 1, 1, 0));
@@ -53,7 +59,7 @@ async fn cpu_time_limit_ends_guest_inside_body() {
     let mut body = program.handle(get("/loop-in-body"), request_context("request-1")).await.unwrap().into_body();
     assert_eq!(next(&mut body).await.unwrap().unwrap(), "the start of a body\n");
     assert_eq!(next(&mut body).await.unwrap().unwrap_err(), SandboxError::CpuTime { limit });
-    assert_eq!(bench.lines.of(LogSource::Host), [CPU_TIME_LOG_LINE.replace("50 ms", "200 ms")]);
+    assert_eq!(host_headlines(&bench), [CPU_TIME_LOG_LINE.replace("50 ms", "200 ms")]);
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
 }
 
@@ -63,7 +69,7 @@ async fn cpu_time_limit_ends_guest_after_response() {
     let (program, _) = hostile_program(&bench);
     assert_eq!(fetch(&program, "/loop-after-body").await.unwrap().0, 200);
     assert_eq!(bench.live_sandboxes_after_shutdown().await, 0);
-    assert_eq!(bench.lines.of(LogSource::Host), [CPU_TIME_LOG_LINE]);
+    assert_eq!(host_headlines(&bench), [CPU_TIME_LOG_LINE]);
 }
 
 /// Runs `request` with new metrics until its guest stays inline: a busy machine may charge any single turn too much.

@@ -7,9 +7,10 @@ use api::{
     v1::{AppStatus, ComponentStatus, HealthLevel, HealthReason, HealthSubject, NodeState},
 };
 use model::id::{AppId, ComponentId, Timestamp};
+use state::State;
 
 use super::{is_rolled_back, reason};
-use crate::views::{limits::FAILURE_REPORT_DELAY_MS, state_view::StateView};
+use crate::views::{limits::FAILURE_REPORT_DELAY_MS, reports::WorkerReports};
 
 /// What the nodes that report say about each component, with their names.
 #[derive(Default)]
@@ -20,11 +21,11 @@ pub(crate) struct ReportedFailures<'a> {
 }
 
 impl<'a> ReportedFailures<'a> {
-    pub(crate) fn of(view: &'a StateView) -> Self {
+    pub(crate) fn of(state: &'a State, all: &'a WorkerReports, now: Timestamp) -> Self {
         let mut found = Self::default();
-        let reports = view.reports.last.iter().filter(|(_, seen)| !seen.failing.is_empty() || !seen.requests.failures.is_empty());
-        for (node, seen) in reports.filter(|(node, _)| view.reports.node_state(**node, view.now) == NodeState::Ready) {
-            let Some(node) = view.state.node(*node) else { continue };
+        let reports = all.last.iter().filter(|(_, seen)| !seen.failing.is_empty() || !seen.requests.failures.is_empty());
+        for (node, seen) in reports.filter(|(node, _)| all.node_state(**node, now) == NodeState::Ready) {
+            let Some(node) = state.node(*node) else { continue };
             seen.failing.iter().for_each(|component| found.failing.entry(component).or_default().push(node.name.clone()));
             seen.requests.failures.iter().for_each(|one| found.recent.entry(&one.component.app).or_default().push((&node.name, one)));
         }

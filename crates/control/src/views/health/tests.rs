@@ -1,3 +1,5 @@
+//! The health of an app for each kind of trouble.
+
 use std::sync::Arc;
 
 use api::node::{RecentFailures, RequestCounts};
@@ -80,7 +82,7 @@ fn failed_requests_count_for_the_revision_and_the_app_that_had_them() {
         let mut seen = LastReport { at: view.now, ..LastReport::default() };
         seen.requests.failures.push(report.clone());
         Arc::make_mut(&mut view.reports.last).insert(state::FOUNDER, seen);
-        let found = ReportedFailures::of(&view).reasons(&report.component.app, &status(&changes)).pop();
+        let found = ReportedFailures::of(&view.state, &view.reports, view.now).reasons(&report.component.app, &status(&changes)).pop();
         assert_eq!(found.as_ref().map(|reason| reason.level), expected.map(|(level, _)| level), "{changes}");
         assert!(found.zip(expected).is_none_or(|(reason, (_, start))| reason.message.starts_with(start)), "{changes}");
     }
