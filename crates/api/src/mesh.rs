@@ -29,6 +29,9 @@ pub const STATUS_PATH: &str = "/mesh/v1/status";
 /// `GET`, JSON of [`WorkerFigures`].
 pub const FIGURES_PATH: &str = "/mesh/v1/figures";
 
+/// `GET` with a [`SamplingQuery`], a JSON list of [`crate::v1::ProfileStack`].
+pub const PROFILE_PATH: &str = "/mesh/v1/profile";
+
 /// `GET` with a [`crate::v1::TrafficQuery`], a JSON list of [`crate::v1::ComponentTraffic`].
 pub const TRAFFIC_PATH: &str = "/mesh/v1/traffic";
 
@@ -107,6 +110,18 @@ impl CronFailure {
     pub fn lost(why: &str) -> Self {
         Self { message: format!("its result is unknown: {why}"), is_transient: true }
     }
+}
+
+/// The query of [`PROFILE_PATH`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SamplingQuery {
+    /// The component.
+    pub component: ComponentId,
+    /// How long to sample.
+    pub duration_ms: u64,
+    /// The approximate size limit of the answer.
+    pub bytes_max: usize,
 }
 
 /// The query of [`FIGURES_PATH`].

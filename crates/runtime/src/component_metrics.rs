@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
 };
 
-use crate::{limits, node_memory::account::Account};
+use crate::{limits, node_memory::account::Account, profile::Profiles};
 
 /// The counters of one component, shared by all its programs.
 #[derive(Debug, Default)]
@@ -39,6 +39,7 @@ pub struct ComponentMetrics {
     /// Unshared sandboxes that work without a client.
     lingering: AtomicU32,
     pub(crate) account: Arc<Account>,
+    pub(crate) profiles: Arc<Profiles>,
     /// The most of `memory_held_bytes` since it was last taken.
     held_peak_bytes: AtomicU64,
 }

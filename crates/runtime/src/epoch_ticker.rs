@@ -1,11 +1,12 @@
 //! Increments the epoch of the engines when a guest turn lasts longer than a tick, which makes the guest yield. The
-//! ticker thread parks while no guest runs.
+//! ticker thread parks while no guest runs. During a profile a second thread also ticks at random times, so that short turns are sampled.
 
 use std::{
     cell::RefCell,
+    hash::{BuildHasher, RandomState},
     io,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{
             AtomicBool, AtomicU64,
             Ordering::{Relaxed, Release, SeqCst},
@@ -24,7 +25,11 @@ use crate::limits;
 pub(crate) struct EpochTicker {
     state: Arc<TickerState>,
     thread: Thread,
+    sampler: Mutex<Weak<Sampler>>,
 }
+
+/// Ticks for profiles until it is dropped.
+pub(crate) struct Sampler(Arc<TickerState>);
 
 /// Shared by the ticker thread and the threads that run guests.
 struct TickerState {
@@ -36,11 +41,15 @@ struct TickerState {
     ended: AtomicBool,
 }
 
-/// A counter per thread: odd while the thread runs a guest, incremented at each change. On its own cache line, written
-/// only by that thread.
+/// On its own cache line.
 #[derive(Default)]
 #[repr(align(128))]
-struct ThreadActivity(AtomicU64);
+struct ThreadActivity {
+    /// Odd while the thread runs a guest, incremented at each change. Written only by that thread.
+    turn: AtomicU64,
+    /// The turn at the last tick of the sampler.
+    sampled_turn: AtomicU64,
+}
 
 /// A counter and its value at the last tick.
 struct ObservedThread {
@@ -76,7 +85,7 @@ impl EpochTicker {
         });
         let shared = Arc::clone(&state);
         let thread = thread::Builder::new().name("ticker".into()).spawn(move || run(&shared, every))?.thread().clone();
-        Ok(Self { state, thread })
+        Ok(Self { state, thread, sampler: Mutex::default() })
     }
 
     /// Increments the epoch of `engine` too, while it exists.
@@ -84,16 +93,29 @@ impl EpochTicker {
         lock(&self.state.engines).push(engine.weak());
     }
 
+    /// All profiles share one sampler.
+    pub(crate) fn sampler(&self) -> io::Result<Arc<Sampler>> {
+        let mut current = self.sampler.lock();
+        if let Some(sampler) = current.upgrade() {
+            return Ok(sampler);
+        }
+        let sampler = Arc::new(Sampler(Arc::clone(&self.state)));
+        let weak = Arc::downgrade(&sampler);
+        thread::Builder::new().name("sampler".into()).spawn(move || sample(&weak))?;
+        *current = Arc::downgrade(&sampler);
+        Ok(sampler)
+    }
+
     /// Marks this thread as running a guest until the guard is dropped.
     pub(crate) fn enter(&self) -> GuestGuard {
         let activity = self.activity();
-        let turn = activity.0.load(Relaxed);
+        let turn = activity.turn.load(Relaxed);
         if turn % 2 == 1 {
             // A nested guest within a host call: the outer guard is active.
             return GuestGuard(None);
         }
         // Either the ticker sees the new value before it parks, or this thread sees that it has parked.
-        activity.0.store(turn + 1, SeqCst);
+        activity.turn.store(turn + 1, SeqCst);
         if self.state.parked.load(SeqCst) && self.state.parked.swap(false, SeqCst) {
             self.thread.unpark();
         }
@@ -118,7 +140,17 @@ impl EpochTicker {
 
 /// Whether this thread runs a guest, or a host call of one.
 pub(crate) fn is_in_guest_turn() -> bool {
-    ACTIVITIES.with_borrow(|activities| activities.iter().any(|(_, activity)| activity.0.load(Relaxed) % 2 == 1))
+    ACTIVITIES.with_borrow(|activities| activities.iter().any(|(_, activity)| activity.turn.load(Relaxed) % 2 == 1))
+}
+
+/// Whether the sampler has ticked during this turn, once for each tick. A guest also notices a tick during its wait, when it resumes:
+/// sampling that would inflate the functions that wait.
+pub(crate) fn take_sample() -> bool {
+    let is_sampled = |activity: &ThreadActivity| {
+        let turn = activity.turn.load(Relaxed);
+        turn % 2 == 1 && activity.sampled_turn.swap(0, SeqCst) == turn
+    };
+    ACTIVITIES.with_borrow(|activities| activities.iter().any(|(_, activity)| is_sampled(activity)))
 }
 
 impl Drop for EpochTicker {
@@ -131,7 +163,7 @@ impl Drop for EpochTicker {
 impl Drop for GuestGuard {
     fn drop(&mut self) {
         if let Some(activity) = &self.0 {
-            activity.0.store(activity.0.load(Relaxed) + 1, Release);
+            activity.turn.store(activity.turn.load(Relaxed) + 1, Release);
         }
     }
 }
@@ -154,12 +186,29 @@ fn run(state: &TickerState, every: Duration) {
     }
 }
 
+/// The intervals are random, because a fixed one could follow the rhythm of a guest.
+fn sample(sampler: &Weak<Sampler>) {
+    loop {
+        let percent = 50 + RandomState::new().hash_one(()) % 101;
+        thread::sleep(limits::SAMPLE_INTERVAL * percent as u32 / 100);
+        let Some(sampler) = sampler.upgrade() else { return };
+        sampler.0.tick_for_sample();
+    }
+}
+
 impl TickerState {
+    fn tick_for_sample(&self) {
+        for ObservedThread { activity, .. } in lock(&self.activities).iter() {
+            activity.sampled_turn.store(activity.turn.load(SeqCst), SeqCst);
+        }
+        self.tick();
+    }
+
     /// Compares all counters with their last value and removes those of ended threads.
     fn observe_threads(&self) -> ObservedTurns {
         let mut seen = ObservedTurns { turns: false, long_turn: false };
         lock(&self.activities).retain_mut(|ObservedThread { activity, last_value }| {
-            let value = activity.0.load(SeqCst);
+            let value = activity.turn.load(SeqCst);
             let is_inside = value % 2 == 1;
             seen.turns |= is_inside || value != *last_value;
             seen.long_turn |= is_inside && value == *last_value;
@@ -172,7 +221,7 @@ impl TickerState {
     /// Parks until a thread runs a guest.
     fn park(&self) {
         self.parked.store(true, SeqCst);
-        let runs_guest = lock(&self.activities).iter().any(|thread| thread.activity.0.load(SeqCst) % 2 == 1);
+        let runs_guest = lock(&self.activities).iter().any(|thread| thread.activity.turn.load(SeqCst) % 2 == 1);
         while !runs_guest && self.parked.load(SeqCst) && !self.ended.load(SeqCst) {
             thread::park();
         }
@@ -204,7 +253,7 @@ mod tests {
 
     #[test]
     fn advances_epoch_only_for_long_turns() {
-        let ticker = EpochTicker { state: state(), thread: thread::current() };
+        let ticker = EpochTicker { state: state(), thread: thread::current(), sampler: Mutex::default() };
         let look = || {
             let seen = ticker.state.observe_threads();
             (seen.turns, seen.long_turn)
@@ -225,8 +274,25 @@ mod tests {
     }
 
     #[test]
+    fn samples_only_the_turn_of_a_tick() {
+        let ticker = EpochTicker { state: state(), thread: thread::current(), sampler: Mutex::default() };
+        let inside = ticker.enter();
+        assert!(!take_sample());
+        ticker.state.tick_for_sample();
+        assert_eq!((take_sample(), take_sample()), (true, false));
+        ticker.state.tick_for_sample();
+        drop(inside);
+        let inside = ticker.enter();
+        assert!(!take_sample(), "the tick was in an earlier turn");
+        drop(inside);
+        ticker.state.tick_for_sample();
+        let _inside = ticker.enter();
+        assert!(!take_sample(), "the guest was waiting");
+    }
+
+    #[test]
     fn entering_guest_wakes_parked_ticker() {
-        let ticker = EpochTicker { state: state(), thread: thread::current() };
+        let ticker = EpochTicker { state: state(), thread: thread::current(), sampler: Mutex::default() };
         let inside = ticker.enter();
         assert!(!ticker.state.parked.load(SeqCst));
         thread::park();
@@ -237,7 +303,7 @@ mod tests {
 
     #[test]
     fn forgets_threads_that_ended() {
-        let ticker = EpochTicker { state: state(), thread: thread::current() };
+        let ticker = EpochTicker { state: state(), thread: thread::current(), sampler: Mutex::default() };
         thread::scope(|scope| scope.spawn(|| drop(ticker.enter())).join().unwrap());
         assert_eq!(lock(&ticker.state.activities).len(), 1);
         ticker.state.observe_threads();

@@ -305,8 +305,23 @@ pub(crate) const TASK_OUTPUT_PAUSE: Duration = Duration::from_millis(10);
 /// The frames of a backtrace in the log.
 pub(crate) const BACKTRACE_FRAMES_LOGGED_MAX: usize = 20;
 
-/// The frames that are captured. A panic of Rust adds about a dozen.
-pub(crate) const BACKTRACE_FRAMES_MAX: usize = BACKTRACE_FRAMES_LOGGED_MAX + 20;
+/// The frames that are captured. A profile loses the outer callers of a deeper stack.
+pub(crate) const BACKTRACE_FRAMES_MAX: usize = 128;
+
+/// The average time between two samples of a profile. A sample takes less than 100 µs.
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The samples that an interpreter may report for one stack: five seconds in one function.
+pub(crate) const SAMPLES_DUE_MAX: u64 = 499;
+
+/// Concurrent profiles of one component on a node.
+pub(crate) const PROFILES_MAX: usize = 8;
+
+/// A longer function name is cut in a profile.
+pub(crate) const FUNCTION_NAME_BYTES_MAX: usize = 256;
+
+/// A longer name is not demangled, because that reads all of it.
+pub(crate) const MANGLED_NAME_BYTES_MAX: usize = 4096;
 
 /// A guest with less CPU time left records where it is at each tick, which costs about 1 % of that time. It covers a late ticker.
 pub(crate) const POSITION_RECORDED_NANOS: u64 = 100_000_000;

@@ -1,7 +1,7 @@
 //! Splits guest output into log lines and adds lines of the host about the guest.
 
 use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -24,6 +24,7 @@ use crate::{
     failure_log::{FailureDetail, FailureLog},
     lifecycle::start_record::StartRecord,
     limits,
+    profile::{self, Profiles, Stack},
     request::{Trace, TraceId},
     request_mark::RequestMark,
 };
@@ -85,6 +86,7 @@ pub(crate) struct ProgramLog {
     pub(crate) sink: Arc<dyn LogSink>,
     pub(crate) redactor: Redactor,
     pub(crate) failures: FailureLog,
+    pub(crate) profiles: Arc<Profiles>,
 }
 
 /// The log of one sandbox. Cheap to clone, because every capability holds one.
@@ -103,6 +105,8 @@ struct LogContext {
     records_position: AtomicBool,
     /// Where the guest was when it was last interrupted.
     position: Mutex<Option<Box<WasmBacktrace>>>,
+    /// Samples of the host since the guest last asked.
+    samples_due: AtomicU64,
 }
 
 impl SandboxLog {
@@ -125,6 +129,7 @@ impl SandboxLog {
             start: OnceLock::new(),
             records_position: AtomicBool::new(false),
             position: Mutex::default(),
+            samples_due: AtomicU64::new(0),
         }))
     }
 
@@ -163,6 +168,28 @@ impl SandboxLog {
     /// The last recorded position as further lines of a message, or an empty text.
     pub(crate) fn take_position(&self) -> String {
         self.0.position.lock().take().map(|position| format!("\n{}", crate::backtrace::text(&position))).unwrap_or_default()
+    }
+
+    pub(crate) fn is_profiled(&self) -> bool {
+        self.0.source.profiles.is_active()
+    }
+
+    pub(crate) fn add_sample(&self, backtrace: &WasmBacktrace) {
+        self.0.samples_due.fetch_add(1, Relaxed);
+        self.0.source.profiles.add(&Stack::of_backtrace(self.0.source.revision, backtrace), 1);
+    }
+
+    /// `None` unless the component is profiled.
+    pub(crate) fn take_samples_due(&self) -> Option<u64> {
+        let due = self.0.samples_due.swap(0, Relaxed);
+        self.is_profiled().then_some(due)
+    }
+
+    /// A script can compute the name of a function, so the name may contain a secret.
+    fn add_script_sample(&self, mark: &[u8]) {
+        if let Some((stack, samples)) = Stack::of_mark(self.0.source.revision, &self.redact(&String::from_utf8_lossy(mark))) {
+            self.0.source.profiles.add(&stack, samples);
+        }
     }
 
     /// Sets where resource usage is recorded.
@@ -321,6 +348,9 @@ impl LineBuffer {
             self.mark = mark;
             return;
         }
+        if let Some(mark) = profile::mark_content(bytes).filter(|_| !self.log.is_task()) {
+            return self.log.add_script_sample(mark);
+        }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             if self.line.is_empty() {
                 self.line_mark = self.mark.clone();
@@ -401,6 +431,7 @@ mod tests {
             sink: Arc::clone(&captured) as _,
             redactor: Redactor::default(),
             failures: FailureLog::default(),
+            profiles: Arc::default(),
         });
         let mut output = GuestOutput::new(SandboxLog::new(&source, request_id.map(Arc::from)), LogSource::Stdout);
         for bytes in writes {

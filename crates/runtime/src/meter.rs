@@ -339,6 +339,7 @@ mod tests {
             sink: Arc::new(Silent),
             redactor: Default::default(),
             failures: FailureLog::default(),
+            profiles: Arc::default(),
         };
         let metrics = Arc::new(ComponentMetrics::default());
         (CpuMeter::new(limit, Arc::clone(&metrics), SandboxLog::new(&Arc::new(source), None)), metrics)

@@ -103,7 +103,8 @@ impl Program {
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let age_max = config.reuse.as_ref().and_then(|reuse| reuse.max_age.as_ref()).map(|age| age.duration());
         let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, redactor, volume, .. } = config;
-        let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, redactor, failures: FailureLog::default() });
+        let profiles = if is_task { Arc::default() } else { Arc::clone(&metrics.profiles) };
+        let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, redactor, failures: FailureLog::default(), profiles });
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
         let preload = preloadable.map(preload).map(Arc::new).inspect(|preload| shared.images.add(preload));
         let reuse = Arc::new(SandboxPool::new(policy, shared.reuse_idle_timeout, preload.clone(), Arc::clone(&metrics)));

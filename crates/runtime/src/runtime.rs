@@ -3,8 +3,10 @@
 use std::{
     borrow::Cow,
     collections::HashMap,
+    io,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock, Weak},
+    time::Duration,
 };
 
 use antidote::Mutex;
@@ -23,6 +25,7 @@ use crate::{
         http::{cluster::ClusterSockets, target_connector::TargetConnector},
     },
     code_store::{self, FileIdentity, Verified},
+    component_metrics::ComponentMetrics,
     engine::{self, EngineKind},
     epoch_ticker::EpochTicker,
     error::{OpenError, StartError},
@@ -34,6 +37,7 @@ use crate::{
     metrics::{Counters, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics},
     node_memory::{account::Account, pool::NodeMemory},
     preload::{image::Preloadable, node_images::NodeImages},
+    profile::Stack,
     program::{Program, SandboxMemory},
     program_config::ProgramConfig,
     request_mark::REQUEST_MARKS_VARIABLE,
@@ -170,6 +174,15 @@ impl Runtime {
             cluster,
             shared,
         })
+    }
+
+    /// Samples the guests of a component for `length`. Their stacks take about `bytes_max` at most.
+    pub async fn profile(&self, component: &ComponentMetrics, length: Duration, bytes_max: usize) -> io::Result<HashMap<Stack, u64>> {
+        let busy = || io::Error::other(format!("{} profiles of the component are already being recorded", limits::PROFILES_MAX));
+        let recording = component.profiles.record(bytes_max).ok_or_else(busy)?;
+        let _sampler = self.shared.executors.ticker.sampler()?;
+        tokio::time::sleep(length).await;
+        Ok(recording.finish())
     }
 
     /// Blocks the peer sockets of other nodes, each as `HOST:PORT`, for all guests and all rules. Replaces the previous

@@ -10,6 +10,7 @@ use wasmtime_wasi::I32Exit;
 
 use crate::{
     capabilities::host_state::HostState,
+    epoch_ticker,
     error::SandboxError,
     handler::{Handler, HandlerInstance},
     host_limit, limits,
@@ -46,7 +47,11 @@ impl Sandbox {
         store.set_max_component_handles(limits::HANDLES_MAX);
         store.set_epoch_deadline(1);
         store.epoch_deadline_callback(|store| {
-            store.data().log().update_position(|| WasmBacktrace::capture(&store));
+            let log = store.data().log();
+            log.update_position(|| WasmBacktrace::capture(&store));
+            if log.is_profiled() && epoch_ticker::take_sample() {
+                log.add_sample(&WasmBacktrace::capture(&store));
+            }
             Ok(UpdateDeadline::Yield(1))
         });
         Self { store, slot, origin, volume, place: None }

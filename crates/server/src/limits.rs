@@ -155,6 +155,9 @@ pub const WARNINGS_MAX: Duration = Duration::from_secs(1);
 /// Bytes of a worker's answer that is not a stream: the metrics of 10,000 busy components take 40 MiB.
 pub const WORKER_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// The stacks in one answer of `/v1/profile`, divided among the nodes.
+pub const PROFILE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// How long open requests may take after the control plane begins to stop.
 pub const DRAIN_MAX: Duration = Duration::from_secs(30);
 

@@ -6,7 +6,7 @@ use clap::{CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use cli::{
     commands::{
         apply, build, cluster, completions, componentize, convert, data, delete, describe, diff, engines, events, explain, get, http, init,
-        inspect, job, lint, logs, new, plan, push, rollout, run, scale, schema, top, trigger, version, wait, why, wit,
+        inspect, job, lint, logs, new, plan, profile, push, rollout, run, scale, schema, top, trigger, version, wait, why, wit,
     },
     context, dashboard,
     failure::{Exit, Outcome},
@@ -100,6 +100,8 @@ enum Command {
     Events(events::EventsArgs),
     /// Show the current resource usage of nodes, apps and instances.
     Top(top::TopArgs),
+    /// Show the functions that use the CPU time of a running component.
+    Profile(profile::ProfileArgs),
     /// Show the status and history of a rollout, control its release, or undo it.
     Rollout(rollout::RolloutArgs),
     /// Explain why an app, a URL or a request does not work.
@@ -175,6 +177,7 @@ impl Command {
                 | Self::Logs(_)
                 | Self::Events(_)
                 | Self::Top(_)
+                | Self::Profile(_)
                 | Self::Rollout(_)
                 | Self::Why(_)
                 | Self::Http(_)
@@ -225,6 +228,7 @@ impl Command {
             Self::Plan(_) | Self::Diff(_) | Self::Get(_) | Self::Top(_) | Self::Events(_) | Self::Wait(_) | Self::Logs(_) => true,
             #[cfg(feature = "node")]
             Self::Snapshot(_) | Self::Doctor(_) => true,
+            Self::Profile(_) => true,
             Self::Dashboard(_) | Self::Version(_) | Self::Job(job::JobCommand::Logs(_) | job::JobCommand::Wait(_)) => true,
             Self::Store(args) => args.is_non_mutating(),
             Self::Volume(args) => args.is_non_mutating(),
@@ -338,6 +342,7 @@ async fn dispatch(command: Command, session: &Session) -> Outcome {
         Command::Wait(args) => wait::run(args, session).await,
         Command::Logs(args) => logs::run(args, session).await,
         Command::Events(args) => events::run(args, session).await,
+        Command::Profile(args) => profile::run(args, session).await,
         Command::Top(args) => top::run(args, session).await,
         Command::Rollout(args) => rollout::run(args, session).await,
         Command::Why(args) => why::run(args, session).await,

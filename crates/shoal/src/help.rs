@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Develop", &["new", "init", "dev", "build", "componentize", "engines", "wit", "run", "push", "convert"]),
     ("Deploy", &["apply", "plan", "diff", "lint", "rollout", "scale", "wait", "delete", "job", "trigger"]),
-    ("Observe", &["get", "describe", "why", "logs", "events", "top", "http", "dashboard"]),
+    ("Observe", &["get", "describe", "why", "logs", "events", "top", "profile", "http", "dashboard"]),
     ("Data", &["secret", "store", "queue", "volume"]),
     ("Access", &["login", "context", "whoami", "token", "audit"]),
     ("Operate a cluster", &["server", "worker", "node", "member", "join-token", "formation-token", "ca", "snapshot", "recover", "doctor"]),

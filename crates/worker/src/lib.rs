@@ -195,7 +195,7 @@ where
     let opened = watch::Sender::new(false);
     let api = worker.mesh_api(&agent, registry, usage.start(agent.status.clone(), &mut tasks), opened.subscribe(), started_at);
     let (cron, job_tasks) = (triggers::cron_calls::CronCalls::new(server.links()), worker.start_job_tasks(&agent, stores, &mut tasks));
-    let router = api.clone().router().merge(cron.router()).merge(job_tasks.router());
+    let router = api.clone().router(worker.engine.clone()).merge(cron.router()).merge(job_tasks.router());
     tasks.spawn(mesh::server::serve_socket(mesh_socket, router.clone()));
     let port = MeshServer::new(&worker.identity, router, server.mesh(), stop.clone());
     let hops = port.gateway_connections();

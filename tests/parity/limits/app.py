@@ -197,6 +197,24 @@ async def leaked() -> Any:
     return id(bytes(64 << 20)) - before
 
 
+def three_parts(rounds: int) -> None:
+    for _ in itertools.repeat(None, 3 * rounds):
+        pass
+
+
+def one_part(rounds: int) -> None:
+    for _ in itertools.repeat(None, rounds):
+        pass
+
+
+async def short() -> Any:
+    return three_parts(20_000), one_part(20_000)
+
+
+async def long() -> Any:
+    return three_parts(5_000_000), one_part(5_000_000)
+
+
 async def clients() -> Any:
     return left
 

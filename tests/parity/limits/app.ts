@@ -8,10 +8,22 @@ import { setTimeout as sleep } from "node:timers/promises";
 let responses = 0;
 const timers: NodeJS.Timeout[] = [];
 
+function threeParts(rounds: number, sum = 0): number {
+  for (let round = 0; round < 3 * rounds; round++) sum ^= round;
+  return sum;
+}
+
+function onePart(rounds: number, sum = 0): number {
+  for (let round = 0; round < rounds; round++) sum ^= round;
+  return sum;
+}
+
 http
   .createServer({ requestTimeout: 2000 }, async (request, response) => {
     const seen: unknown[] = [];
     if (request.url === "/late") return void response.end(await sleep(2500).then(() => text(request).catch(() => "")));
+    const rounds = { "/short": 10_000, "/long": 3_000_000 }[request.url ?? ""];
+    if (rounds) seen.push(threeParts(rounds), onePart(rounds));
     if (request.url === "/transfer") {
       await Promise.all([fetch(`${process.env.PEER}/debit`), once(response, "close")]);
       await fetch(`${process.env.PEER}/credit`);

@@ -1,4 +1,4 @@
-// Command limits leaves files in /tmp, and sends large responses.
+// Command limits leaves files in /tmp, sends large responses, and computes for a profile.
 package main
 
 import (
@@ -9,7 +9,28 @@ import (
 	"strings"
 )
 
+//go:noinline
+func threeParts(rounds int) (sum int) {
+	for round := range 3 * rounds {
+		sum ^= round
+	}
+	return sum
+}
+
+//go:noinline
+func onePart(rounds int) (sum int) {
+	for round := range rounds {
+		sum ^= round
+	}
+	return sum
+}
+
 func main() {
+	for path, rounds := range map[string]int{"/short": 200_000, "/long": 50_000_000} {
+		http.HandleFunc(path, func(response http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(response, threeParts(rounds), onePart(rounds))
+		})
+	}
 	for path, file := range map[string]string{"/scratch": "/tmp/page.cache", "/upload": "/tmp/photo.png"} {
 		http.HandleFunc(path, func(http.ResponseWriter, *http.Request) {
 			for _, name := range []string{"/tmp/scratch/notes", file} {

@@ -28,8 +28,8 @@ use crate::{
     time::Time,
     v1::{
         AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, List, LogEntry, LogQuery,
-        ObjectAnswer, PlanAnswer, PlanRequest, Principal, ReadyView, RevisionView, ScaleRequest, SteerRequest, Steered, TopQuery, TopView,
-        TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        ObjectAnswer, PlanAnswer, PlanRequest, Principal, ProfileQuery, ProfileView, ReadyView, RevisionView, ScaleRequest, SteerRequest,
+        Steered, TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -258,6 +258,11 @@ impl Client {
     /// Resource usage. Counters start with each process.
     pub async fn top(&self, question: &TopQuery) -> Result<TopView, ClientError> {
         self.get(&query::append("/v1/top", question)).await
+    }
+
+    /// Samples a component on all its nodes.
+    pub async fn profile(&self, question: &ProfileQuery) -> Result<ProfileView, ClientError> {
+        self.get(&query::append("/v1/profile", question)).await
     }
 
     /// Events, oldest first.

@@ -18,6 +18,7 @@ mod member;
 mod objects;
 mod page;
 mod plan;
+mod profile;
 mod queue;
 mod release;
 mod run_output;
@@ -60,6 +61,7 @@ pub use objects::{
 };
 pub use page::{InstanceQuery, NodeQuery, Page};
 pub use plan::{ArtifactFacts, CompileNeed, ConnectionBound, PlanAnswer, PlanRequest, PlannedFile, PlannedObject, PlannedPlacement};
+pub use profile::{ProfileQuery, ProfileStack, ProfileView};
 pub use queue::{
     ConsumerView, DeadLetterView, FailedView, MessageCount, MessageList, MessageQuery, MessageView, PublishAnswer, PublishRequest,
     QueueView, RetryRequest, TopicView,

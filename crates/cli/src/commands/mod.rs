@@ -25,6 +25,7 @@ pub mod logs;
 pub mod new;
 mod output_args;
 pub mod plan;
+pub mod profile;
 mod prune;
 pub mod push;
 mod rename_gate;

@@ -11,6 +11,7 @@ pub mod log_lines;
 pub mod objects;
 pub mod pending;
 pub mod plan_text;
+pub mod profile;
 pub mod progress;
 pub mod queues;
 pub mod release;

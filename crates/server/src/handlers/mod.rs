@@ -22,6 +22,7 @@ pub(crate) mod nodes;
 pub(crate) mod peer;
 mod previous_cli;
 mod private_sites;
+pub(crate) mod profile;
 pub(crate) mod queues;
 pub(crate) mod raft;
 pub(crate) mod rate;

@@ -22,7 +22,7 @@ use crate::{
     context::ServerContext,
     extract::JsonResponse,
     handlers::{
-        apply, apps, artifacts, authority, capacity, cluster, events, findings, health, jobs, login, logs, members, nodes, queues,
+        apply, apps, artifacts, authority, capacity, cluster, events, findings, health, jobs, login, logs, members, nodes, profile, queues,
         snapshot, stores, tokens, top, traffic, triggers, unknown_data, values, volume_data, volumes, votes, watch, why,
     },
 };
@@ -190,6 +190,10 @@ fn cluster_endpoints() -> Vec<Endpoint> {
             .summary("Resource usage as counters since the start of each process; a rate needs two readings")
             .query(shape::<v1::TopQuery>())
             .response(Json(shape::<v1::TopView>())),
+        endpoint(Method::GET, "/v1/profile", DEPLOYER, Read, Live, profile::profile)
+            .summary("Sample the stacks of a component on all its nodes")
+            .query(shape::<v1::ProfileQuery>())
+            .response(Json(shape::<v1::ProfileView>())),
         endpoint(Method::GET, "/v1/traffic", VIEWER, Read, Live, traffic::traffic)
             .summary("Requests, errors and latency of components in the last minutes")
             .query(shape::<v1::TrafficQuery>())

@@ -7,6 +7,7 @@ use rquickjs::{CatchResultExt, Context, Ctx, Function, Runtime, Value, function:
 use crate::{
     allocator::Aborting,
     binding::{Input, Object, export},
+    sampling,
 };
 
 unsafe extern "C" {
@@ -56,10 +57,13 @@ pub fn hook(name: &str) -> Function<'static> {
 
 /// Only sandboxes call this, never the build. The runtime catches all errors of the program.
 pub fn call(name: &str, arguments: impl IntoArgs<'static>) {
-    // Sandboxes that start from a preloaded image keep its keys, which never leave the node.
-    static HASH_KEYS: Once = Once::new();
-    // SAFETY: the context is alive, and no JavaScript is running before the first call.
-    HASH_KEYS.call_once(|| unsafe { shoal_draw_hash_keys(context().as_raw().as_ptr()) });
+    static FIRST_CALL: Once = Once::new();
+    FIRST_CALL.call_once(|| {
+        // Sandboxes that start from a preloaded image keep its keys, which never leave the node.
+        // SAFETY: the context is alive, and no JavaScript is running before the first call.
+        unsafe { shoal_draw_hash_keys(context().as_raw().as_ptr()) };
+        sampling::start(hook("runningFunctions"));
+    });
     if let Err(error) = hook(name).call::<_, ()>(arguments).catch(&context()) {
         panic!("the runtime has failed in `{name}`: {error}");
     }

@@ -9,6 +9,7 @@ mod interpreter;
 mod io;
 mod mounts;
 mod preload;
+mod sampling;
 mod snapshot;
 mod sqlite;
 mod system;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The limit of `blocking-write-and-flush`.
-const PRINT_BYTES_MAX: usize = 4096;
+pub const PRINT_BYTES_MAX: usize = 4096;
 
 unsafe extern "C" {
     /// Closes the preopened directories. The C library opens them again on demand.
@@ -62,7 +62,7 @@ pub fn close_handles() {
     __wasilibc_reset_preopens();
 }
 
-fn print(descriptor: u8, bytes: &[u8]) -> Fallible<()> {
+pub fn print(descriptor: u8, bytes: &[u8]) -> Fallible<()> {
     OUTPUTS.with_borrow_mut(|[output, errors]| {
         let stream = if descriptor == 1 { output.get_or_insert_with(get_stdout) } else { errors.get_or_insert_with(get_stderr) };
         Ok(bytes.chunks(PRINT_BYTES_MAX).try_for_each(|piece| stream.blocking_write_and_flush(piece))?)

@@ -15,7 +15,7 @@ snapshot.prepare()
 
 from asyncio import CancelledError  # noqa: E402
 
-from shoal_sandbox import compiler, futures, program  # noqa: E402
+from shoal_sandbox import compiler, futures, program, sampling  # noqa: E402
 from shoal_sandbox.files.temporary import warn_of_kept_file  # noqa: E402
 from shoal_sandbox.net.listener import may_listen  # noqa: E402
 from shoal_sandbox.serve import django_safety  # noqa: E402
@@ -57,6 +57,7 @@ class IncomingHandler(exports.IncomingHandler):
     def handle(self, request: wasi.IncomingRequest, response_out: wasi.ResponseOutparam) -> None:
         try:
             self.application = self.application or app().serve()
+            sampling.resume()
             futures.catch_up()
             exchange = Exchange(request, response_out)
             try:

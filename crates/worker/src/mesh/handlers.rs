@@ -1,11 +1,11 @@
-//! HTTP handlers for control planes: logs, metrics, traffic, why, status, and the address of a server.
+//! HTTP handlers for control planes: logs, metrics, traffic, profiles, why, status, and the address of a server.
 
 use std::{convert::Infallible, process, sync::Arc, time::Instant};
 
 use api::{
     mesh::{
-        CONTACT_PATH, FIGURES_PATH, FiguresQuery, GatewayWhy, InstanceLoad, LOGS_PATH, METRICS_PATH, RECALL_PATH, STATUS_PATH,
-        TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
+        CONTACT_PATH, FIGURES_PATH, FiguresQuery, GatewayWhy, InstanceLoad, LOGS_PATH, METRICS_PATH, PROFILE_PATH, RECALL_PATH,
+        STATUS_PATH, SamplingQuery, TRAFFIC_PATH, WHY_PATH, WorkerFigures, WorkerStatus,
     },
     peer::ServerAddress,
     v1::{ComponentTraffic, Details, ErrorBody, ErrorDetail, LogQuery, TrafficQuery, WhyAnswer, WhyQuery, WhyState, WhyStep},
@@ -29,6 +29,7 @@ use crate::{
     assignment::state::AgentStatus,
     clock,
     control_plane::connection::ControlPlaneTransport,
+    programs::engine::Engine,
     telemetry::{traffic_history::TrafficHistory, usage::UsageReader},
 };
 
@@ -59,8 +60,9 @@ pub struct MeshApi {
 
 impl MeshApi {
     /// The routes for control planes.
-    pub fn router(self) -> Router {
+    pub fn router<E: Engine>(self, engine: Arc<E>) -> Router {
         Router::new()
+            .route(PROFILE_PATH, get(profile::<E>).with_state(engine))
             .route(LOGS_PATH, get(logs))
             .route(METRICS_PATH, get(async |State(mesh): State<Self>| mesh.metrics_page()))
             .route(WHY_PATH, get(why))
@@ -81,6 +83,13 @@ impl MeshApi {
     /// The routes for Prometheus.
     pub fn metrics_router(self) -> Router {
         Router::new().route("/metrics", get(metrics)).with_state(self)
+    }
+}
+
+async fn profile<E: Engine>(State(engine): State<Arc<E>>, Query(query): Query<SamplingQuery>) -> Response {
+    match engine.profile(&query).await {
+        Ok(stacks) => Json(stacks).into_response(),
+        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, Code::E0405, error.to_string()),
     }
 }
 

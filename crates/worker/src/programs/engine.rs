@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use api::node::{AssignedProgram, FailedTarget};
+use api::{
+    mesh::SamplingQuery,
+    node::{AssignedProgram, FailedTarget},
+    v1::ProfileStack,
+};
 use model::{
     Code,
     health::HttpCheck,
@@ -46,6 +50,11 @@ pub trait Engine: Send + Sync + 'static {
     /// Runs one attempt of a task of a Job. Dropping the future ends the guest.
     fn run_task(_: &Arc<Self::Program>, _: runtime::Task) -> impl Future<Output = TaskOutcome> + Send {
         std::future::ready(TaskOutcome::Failed { how: "cannot run with this engine".to_owned() })
+    }
+
+    /// Samples the guests of a component.
+    fn profile(&self, _: &SamplingQuery) -> impl Future<Output = std::io::Result<Vec<ProfileStack>>> + Send {
+        std::future::ready(Ok(Vec::new()))
     }
 
     /// Denies all guests these addresses (`HOST:PORT`), in place of those of the last call.

@@ -4,14 +4,16 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
     task::Waker,
+    time::Duration,
 };
 
 use antidote::Mutex;
 use api::{
+    mesh::SamplingQuery,
     node::{AssignedProgram, FailedTarget},
     store_client::{QueueLinkClient, StoreClient},
     time::Time,
-    v1::{LogLine, LogStream},
+    v1::{LogLine, LogStream, ProfileStack},
 };
 use bytes::Bytes;
 use http::{
@@ -32,7 +34,7 @@ use model::{
 };
 use runtime::{
     ComponentMetrics, ComponentMetricsSnapshot, Deadline, InstanceMemories, InstanceRoom, LogRecord, LogSink, LogSource, OpenError,
-    ProgramConfig, Purpose, RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, SharedVolume, StartError,
+    ProgramConfig, Purpose, RequestContext, Runtime, SandboxError, SandboxUsage, Scheme, Settings, SharedVolume, Stack, StartError,
     TimeoutSetting, VolumeMounts, code_store::CodeStore,
 };
 use storage::{KeyValue, queue::Topics, wire::Target};
@@ -276,6 +278,13 @@ impl Engine for SandboxEngine {
 
     fn counters(&self) -> Vec<(ComponentId, ComponentMetricsSnapshot)> {
         self.components.lock().iter().map(|(component, common)| (component.clone(), common.figures.read())).collect()
+    }
+
+    async fn profile(&self, query: &SamplingQuery) -> std::io::Result<Vec<ProfileStack>> {
+        let figures = self.components.lock().get(&query.component).map(|shared| shared.figures.clone()).unwrap_or_default();
+        let stacks = self.runtime.profile(&figures, Duration::from_millis(query.duration_ms), query.bytes_max).await?;
+        let view = |(Stack { revision, is_script, functions }, samples)| ProfileStack { revision, script: is_script, functions, samples };
+        Ok(stacks.into_iter().map(view).collect())
     }
 
     fn sandboxes(&self) -> (u32, u32) {

@@ -25,6 +25,7 @@ mod manual;
 mod node_memory;
 mod observability;
 mod placement;
+mod profiles;
 mod release_commands;
 mod releases;
 mod replicas;

@@ -33,6 +33,8 @@ interface Hooks {
   prepare(): void;
   completed(id: number, error: Error | undefined, value: never): void;
   rejected(promise: Promise<unknown>, reason: unknown, isHandled: boolean): void;
+  /** For a profile: the functions on the stack, the innermost first. It may be called between any two steps of the program. */
+  runningFunctions(): string[];
   /** Data that the build adds, by name. */
   assets: Map<string, Bytes>;
   /** The bundle of the user's code, compiled but not run. */

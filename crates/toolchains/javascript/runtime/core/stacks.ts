@@ -3,6 +3,7 @@ import { host } from "./host.ts";
 import { define } from "./support.ts";
 
 const CALLER_FRAMES_MAX = 50;
+const PROFILE_FRAMES_MAX = 100;
 
 let origins: { files: string[]; lines: Uint32Array } | undefined;
 
@@ -98,6 +99,12 @@ export function callerLocation(): string | undefined {
   const innermost = lines.at(0)?.replace(/.*(?=node_modules\/)/, "");
   return own && own !== innermost ? `${innermost}, from ${own}` : innermost;
 }
+
+// It uses no regular expression, which would change `RegExp.lastMatch`.
+host.runningFunctions = () =>
+  currentSites(PROFILE_FRAMES_MAX)
+    .slice(2)
+    .map((site) => `${site.getFunctionName() ?? "(anonymous)"} (${site.getFileName().split("node_modules/").at(-1)})`);
 
 function format(error: Error, raw: NodeJS.CallSite[]): unknown {
   const sites = raw.map((site) => new CallSite(site));

@@ -9,9 +9,12 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use crate::guests::{
-    disconnects::Peer,
-    parity::{self, shoal},
+use crate::{
+    guests::{
+        disconnects::Peer,
+        parity::{self, shoal},
+    },
+    profiles::check_shares,
 };
 
 const HOST: &str = "limits.localhost";
@@ -50,6 +53,7 @@ pub async fn check_python(node: &Node) {
     assert_eq!(get(node, "/recursion").await, r#"[["RecursionError"], 400, 1, 5000]"#);
     assert_eq!(get(node, "/patterns").await, r#"[[1, 1], "LIKE or GLOB pattern too complex"]"#);
     assert_eq!(get(node, "/clients").await, clients, "the sandbox has kept its state");
+    check_shares(node, "limits", ["three_parts (app.py)", "one_part (app.py)"]).await;
     check_kept_files(node).await;
 }
 
@@ -90,6 +94,7 @@ pub async fn check_javascript(node: &Node) {
         let answer = raw::exchange(&node.http, request.as_bytes(), expected.len()).await.unwrap();
         assert!(answer.starts_with(expected), "{answer}");
     }
+    check_shares(node, "limits", ["threeParts (app.ts)", "onePart (app.ts)"]).await;
     check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
 }
@@ -101,6 +106,7 @@ pub async fn check_go(node: &Node) {
     let peer = Peer::start().await;
     deploy(node, project.path(), &format!("{ONE_SANDBOX}, {}", peer.settings()));
     peer.check_transfer(node, "limits", "POST").await;
+    check_shares(node, "limits", ["main.threeParts", "main.onePart"]).await;
     check_sent_bytes_are_freed(node).await;
     check_kept_files(node).await;
 }

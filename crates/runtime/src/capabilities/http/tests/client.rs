@@ -42,6 +42,7 @@ fn guest_traceparent_suppresses_tracestate() {
         sink: std::sync::Arc::new(Silent),
         redactor: Default::default(),
         failures: Default::default(),
+        profiles: Default::default(),
     };
     let log = SandboxLog::new(&program.into(), None);
     let trace = Trace {

@@ -11,6 +11,7 @@ from typing import Any
 from wit_world.imports import monotonic_clock, poll
 from wit_world.imports.poll import Pollable
 
+from .. import sampling
 from ..patching import replace
 
 # The most that one call of the host moves.
@@ -126,18 +127,25 @@ def deadline_after(seconds: float | None) -> float | None:
     return None if seconds is None else time.monotonic() + seconds
 
 
+def wait_for(pollables: list[Pollable]) -> list[int]:
+    """The positions of those that are ready."""
+    positions = poll.poll(pollables)
+    sampling.resume()
+    return positions
+
+
 def sleep(pollables: list[Pollable], deadline: float | None) -> bool:
     """Until one of them is ready or the deadline comes. False if it had passed before."""
     if deadline is None:
         if not pollables:
             raise Deadlock
-        poll.poll(pollables)
+        wait_for(pollables)
         return True
     left = deadline - time.monotonic()
     if left <= 0:
         return False
     with monotonic_clock.subscribe_duration(int(min(left, WAIT_SECONDS_MAX) * 1e9) + 1) as timer:
-        poll.poll([*pollables, timer])
+        wait_for([*pollables, timer])
     return True
 
 

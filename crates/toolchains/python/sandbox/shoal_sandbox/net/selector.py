@@ -4,10 +4,10 @@ import selectors
 import time
 from typing import Any
 
-from wit_world.imports import monotonic_clock, poll
+from wit_world.imports import monotonic_clock
 from wit_world.imports.poll import Pollable
 
-from .channels import WAIT_SECONDS_MAX, channel_of, channels, deadline_after, select_ready
+from .channels import WAIT_SECONDS_MAX, channel_of, channels, deadline_after, select_ready, wait_for
 from .tcp import Tcp
 
 # Up to this many connections, reading each is cheaper than a `poll` that does not wait.
@@ -70,7 +70,7 @@ class Selector(selectors.SelectSelector):
         for descriptor in buffered:
             del watched[descriptor]
         with monotonic_clock.subscribe_duration(0 if buffered else int(seconds * 1e9)) as timer:
-            positions = poll.poll([*watched.values(), *others, timer])
+            positions = wait_for([*watched.values(), *others, timer])
         descriptors = list(watched)
         self.next_poll_at = time.monotonic() + POLL_PAUSE_SECONDS * len(descriptors)
         woken = (descriptors[position] for position in positions if position < len(descriptors))
