@@ -7,10 +7,11 @@ It prints its port, and uses these files in the working directory:
     events       output: a line of JSON per log record and span
 """
 
+import base64
 import json
 import ssl
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -44,9 +45,20 @@ def log_records(body: bytes) -> Iterator[Event]:
             }
 
 
-def spans(body: bytes) -> Iterator[Event]:
-    for resource in json_format.Parse(body, ExportTraceServiceRequest()).resource_spans:
-        yield from ({"span": span.name} for scope in resource.scope_spans for span in scope.spans)
+def spans(request: ExportTraceServiceRequest, digits: Callable[[bytes], str]) -> Iterator[Event]:
+    for resource in request.resource_spans:
+        for span in (span for scope in resource.scope_spans for span in scope.spans):
+            ids = {"trace": digits(span.trace_id), "id": digits(span.span_id), "parent": digits(span.parent_span_id)}
+            yield {"span": span.name, "resource": flatten(resource.resource.attributes), **ids}
+
+
+def json_spans(body: bytes) -> Iterator[Event]:
+    """The library reads the hexadecimal ids of OTLP as Base64."""
+    return spans(json_format.Parse(body, ExportTraceServiceRequest()), lambda parsed: base64.b64encode(parsed).decode())
+
+
+def protobuf_spans(body: bytes) -> Iterator[Event]:
+    return spans(ExportTraceServiceRequest.FromString(body), bytes.hex)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -54,7 +66,11 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers["content-length"]))
-        decoders = {("/v1/logs", "application/x-protobuf"): log_records, ("/v1/traces", "application/json"): spans}
+        decoders = {
+            ("/v1/logs", "application/x-protobuf"): log_records,
+            ("/v1/traces", "application/json"): json_spans,
+            ("/v1/traces", "application/x-protobuf"): protobuf_spans,
+        }
         decode = decoders[self.path, self.headers["content-type"]]
         mode = Path("mode").read_text() if decode is log_records else "200"
         with OUTPUT_LOCK, open("events", "a") as output:

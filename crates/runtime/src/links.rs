@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, pin::Pin};
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::combinators::{BoxBody, UnsyncBoxBody};
 use model::id::{AppId, ComponentId, Name, RevisionNumber};
 
@@ -35,6 +35,9 @@ pub trait LinkClient: Send + Sync {
 
     /// The ready instances of each component of `app`, on all nodes.
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32>;
+
+    /// Answers an OTLP request with the spans of `component`. It never waits for the collector.
+    fn export_spans(&self, component: &ComponentId, headers: &HeaderMap, body: &[u8]) -> Response<Bytes>;
 
     /// Sends `message` to the WebSockets of `app` that have subscribed to `channel`, on all nodes.
     ///

@@ -173,13 +173,13 @@ where
     let (tls, merge) = requests::tls::config(https, settings.advertise_https, (&supervisor, certificates.subscribe()), &mut tasks).await?;
     let traffic = gateway::Metrics::register(&mut registry);
     let exporters = Exporters::start(&settings.otlp, &settings.node, logs.clone(), &mut registry);
-    let spans = exporters.spans.clone();
-    let mesh_client = MeshClient::new(identity.dialer(HOP_CONNECT_MAX));
+    let (mesh_client, spans) = (MeshClient::new(identity.dialer(HOP_CONNECT_MAX)), exporters.spans.clone());
     let service = InstanceService::new(programs.clone(), mesh_client.clone(), spans.clone());
     let (server, gateway) = bind_gateway(Listeners { http, tls }, &settings, &memory, service, logs.clone(), (traffic.clone(), spans))?;
     tasks.spawn(memory_capacity::pause_uploads(memory, engine.clone(), gateway.clone()));
-    let (broadcaster, is_private) = (Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry), settings.is_dev());
-    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster, is_private }));
+    let broadcaster = Broadcaster::new(gateway.clone(), mesh_client.clone(), &mut registry);
+    let (is_private, spans) = (settings.is_dev(), exporters.spans.clone());
+    engine.set_links(Arc::new(GatewayLinks { gateway: server.links(), endpoints: endpoints.subscribe(), broadcaster, is_private, spans }));
     let consumers = ConsumerContext::new((transport, stores.clone()), server.links(), programs.clone(), logs.clone(), &mut registry);
     let usage = UsageSources::new(&settings.node, (traffic.clone(), gateway.clone()), engine.clone(), programs.clone(), logs.clone());
 

@@ -217,6 +217,12 @@ pub const SPAN_BATCH_MAX: usize = 1_024;
 /// How long a batch of spans is collected before it is sent: short enough to look at a live trace.
 pub const SPAN_BATCH_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// The waiting spans of a component at which its further spans are dropped. With the interval above, that is 1 MiB per second.
+pub const GUEST_SPANS_BYTES_MAX: usize = 512 << 10;
+
+/// The same for all components of a node.
+pub const GUEST_SPANS_NODE_BYTES_MAX: usize = 16 << 20;
+
 /// Attempts to send one batch: with the delays below, a collector may restart or throttle for 15 s.
 pub const SPAN_ATTEMPTS_MAX: u32 = 6;
 

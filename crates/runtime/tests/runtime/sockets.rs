@@ -118,6 +118,10 @@ impl LinkClient for Links {
         BTreeMap::new()
     }
 
+    fn export_spans(&self, _: &ComponentId, _: &http::HeaderMap, _: &[u8]) -> http::Response<Bytes> {
+        http::Response::default()
+    }
+
     fn broadcast(&self, _: &AppId, _: &str, _: Option<&http::HeaderValue>, _: Bytes) -> Result<(), BroadcastError> {
         Ok(())
     }

@@ -5,13 +5,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use gateway::{BackendService, Broadcast, Link, Payload};
-use http::{HeaderName, HeaderValue, Request};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::combinators::BoxBody;
 use model::id::{AppId, ComponentId, Name};
 use runtime::{BoxError, BroadcastError, LinkCall, ResponseFuture};
 use tokio::sync::watch;
 
-use crate::{assignment::endpoints::Endpoints, requests::broadcasts::Broadcaster};
+use crate::{
+    assignment::endpoints::Endpoints,
+    requests::broadcasts::Broadcaster,
+    telemetry::spans::{self, Spans},
+};
 
 /// Tells the callee that its response may reach a public host that its own manifest does not show. A forged header only adds checks.
 const INDIRECT_HEADER: HeaderName = HeaderName::from_static("shoal-indirect");
@@ -22,6 +26,7 @@ pub struct GatewayLinks<S> {
     pub broadcaster: Broadcaster,
     /// No client of this node is public.
     pub is_private: bool,
+    pub spans: Option<Spans>,
 }
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
@@ -43,6 +48,10 @@ impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
             return Err(BroadcastError::InvalidChannel);
         }
         self.broadcaster.send(Broadcast { app: app.clone(), channel: channel.to_owned(), payload: Payload::new(content_type, message) })
+    }
+
+    fn export_spans(&self, component: &ComponentId, headers: &HeaderMap, body: &[u8]) -> Response<Bytes> {
+        spans::accept_from_guest(self.spans.as_ref(), component, headers, body)
     }
 
     fn instances_of(&self, app: &AppId) -> BTreeMap<Name, u32> {

@@ -4,6 +4,7 @@ mod bad_input;
 mod balancing;
 mod busy_machine;
 mod chat;
+mod collector;
 mod cron;
 mod dashboard;
 mod data;

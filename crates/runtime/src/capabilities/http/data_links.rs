@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use model::id::AppId;
+use model::id::ComponentId;
 use storage::{
     KeyValue, StoreError,
     http::{DataRequest, bucket, error_response, topic},
@@ -28,8 +28,17 @@ pub(super) const OWN_APP_LINK: &str = "shoal";
 pub(super) enum DataLink {
     Bucket(Arc<dyn KeyValue>),
     Queue(Arc<dyn Topics>),
-    /// Its instances and channels, once the gateway runs.
-    OwnApp(AppId, Option<Arc<dyn LinkClient>>),
+    /// Its instances, channels and spans, once the gateway runs.
+    OwnApp(ComponentId, Option<Arc<dyn LinkClient>>),
+}
+
+const SPANS_PATH: &str = "v1/traces";
+
+impl DataLink {
+    /// Such a request gets no span: there would be one for each span of the guest.
+    pub(super) fn is_span_export(&self, request: &Request<WasiBody>) -> bool {
+        matches!(self, Self::OwnApp(..)) && request.uri().path().strip_prefix('/') == Some(SPANS_PATH)
+    }
 }
 
 /// WASI cannot tell a guest that its client has left before the response, so the JavaScript runtime asks with this request.
@@ -88,7 +97,7 @@ pub(super) async fn call(
         DataLink::Bucket(linked) => bucket::serve(&*linked, request).await,
         DataLink::Queue(linked) => topic::serve(&*linked, request).await,
         DataLink::OwnApp(..) if bytes > VALUE_BYTES_MAX => too_large("message", VALUE_BYTES_MAX),
-        DataLink::OwnApp(app, links) => own_app(&app, links.as_deref(), request),
+        DataLink::OwnApp(component, links) => own_app(&component, links.as_deref(), request),
     };
     let hold_permit = move |never| {
         let _ = &permit;
@@ -97,7 +106,11 @@ pub(super) async fn call(
     Ok((response.map(|body| Full::new(body).map_err(hold_permit).boxed_unsync()), Box::new(async { Ok(()) })))
 }
 
-fn own_app(app: &AppId, links: Option<&dyn LinkClient>, request: DataRequest<'_>) -> Response<Bytes> {
+fn own_app(component: &ComponentId, links: Option<&dyn LinkClient>, request: DataRequest<'_>) -> Response<Bytes> {
+    if let (&Method::POST, SPANS_PATH, Some(links)) = (request.method, request.path, links) {
+        return links.export_spans(component, request.headers, &request.body);
+    }
+    let app = &component.app;
     let (status, kind, body) = if (request.method, request.path) == (&Method::GET, "app") {
         let instances = links.map(|links| links.instances_of(app)).unwrap_or_default();
         // Names need no escaping in JSON.
@@ -118,7 +131,11 @@ fn own_app(app: &AppId, links: Option<&dyn LinkClient>, request: DataRequest<'_>
             ),
         }
     } else {
-        (StatusCode::NOT_FOUND, "text/plain", "only GET /app and POST /channels/NAME are answered at http://shoal.internal\n".to_owned())
+        (
+            StatusCode::NOT_FOUND,
+            "text/plain",
+            "only GET /app, POST /channels/NAME and POST /v1/traces are answered at http://shoal.internal\n".to_owned(),
+        )
     };
     Response::builder().status(status).header(header::CONTENT_TYPE, kind).body(body.into()).expect("its parts are constants")
 }

@@ -113,13 +113,13 @@ impl EgressGrant {
     }
 
     /// What answers `request` in this process.
-    fn data_link(&self, request: &Request<WasiBody>, app: &AppId) -> Option<DataLink> {
+    fn data_link(&self, request: &Request<WasiBody>, component: &ComponentId) -> Option<DataLink> {
         let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
         let destination = suffix.eq_ignore_ascii_case(LINK_DOMAIN).then(|| Destination::from_uri(request.uri()))??;
         let name = links::plain_link_name(&destination).filter(|_| self.links.find(&destination).is_none())?;
         // A link or a rule of the manifest with this name goes first.
         let is_own = || name == OWN_APP_LINK && destination.decide(self.rules()) == Verdict::Denied;
-        self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(app.clone(), self.client.links())))
+        self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(component.clone(), self.client.links())))
     }
 }
 
@@ -274,8 +274,9 @@ impl OutboundHttp {
             *response.status_mut() = http::StatusCode::NOT_FOUND;
             return Box::new(async { Ok((response, Box::new(async { Ok(()) }) as SendCompletion)) });
         }
-        if let Some(link) = egress.data_link(&request, &self.log.component().app) {
-            let span = self.trace.as_ref().and_then(|trace| call_spans::join(trace, &mut request, &self.log));
+        if let Some(link) = egress.data_link(&request, self.log.component()) {
+            let trace = self.trace.as_ref().filter(|_| !link.is_span_export(&request));
+            let span = trace.and_then(|trace| call_spans::join(trace, &mut request, &self.log));
             let queued = self.queued_requests.add(&mut request);
             let permit = Arc::clone(self.counts()).data_permits(self.log.clone());
             return call_spans::until_head(span, note_failure(self.log.clone(), data_links::call(link, request, permit, queued)));

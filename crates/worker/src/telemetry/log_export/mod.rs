@@ -2,7 +2,6 @@
 //! that fresh lines never wait for refused lines.
 
 mod delivery;
-mod protobuf;
 mod records;
 
 use std::{ops::Range, sync::Arc};
@@ -118,7 +117,7 @@ impl BatchSender for Sender<'_> {
         let (entries, position, node) = (self.entries.clone(), self.batch.position(), self.exporter.node.clone());
         let lines = part.len() as u64;
         let body = on_blocking_thread(move || records::request(&entries, part, position, &node, now())).await;
-        let sent = match self.exporter.client.post(body.into(), records::rejected).await {
+        let sent = match self.exporter.client.post(body.into(), crate::telemetry::otlp::common::rejected).await {
             Ok(()) => lines,
             // OTLP forbids a retry after a partial success.
             Err(error @ ExportError::Rejected { .. }) => {

@@ -1,11 +1,14 @@
-//! Encodes log entries as an `ExportLogsServiceRequest` of opentelemetry-proto 1, and reads the response. Pure.
+//! Encodes log entries as an `ExportLogsServiceRequest` of opentelemetry-proto 1. Pure.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use api::v1::{AccessLine, LogEntry, LogLine, LogStream};
 use model::id::{ComponentId, RevisionNumber, Timestamp};
 
-use super::protobuf::{Encoder, Field, find};
+use crate::telemetry::otlp::{
+    common::{Value, any_value, attribute},
+    protobuf::Encoder,
+};
 
 /// Field numbers, as `MESSAGE_FIELD`.
 mod field {
@@ -23,13 +26,6 @@ mod field {
     pub const RECORD_ATTRIBUTES: u32 = 6;
     pub const RECORD_TRACE_ID: u32 = 9;
     pub const RECORD_OBSERVED_TIME: u32 = 11;
-    pub const ATTRIBUTE_KEY: u32 = 1;
-    pub const ATTRIBUTE_VALUE: u32 = 2;
-    pub const VALUE_STRING: u32 = 1;
-    pub const VALUE_INT: u32 = 3;
-    pub const RESPONSE_PARTIAL_SUCCESS: u32 = 1;
-    pub const PARTIAL_SUCCESS_REJECTED: u32 = 1;
-    pub const PARTIAL_SUCCESS_MESSAGE: u32 = 2;
 }
 
 const INFO: (u64, &str) = (9, "INFO");
@@ -44,11 +40,6 @@ struct Source<'a> {
     component: Option<&'a ComponentId>,
     revision: Option<RevisionNumber>,
     is_access: bool,
-}
-
-enum Value<'a> {
-    Text(&'a str),
-    Number(u64),
 }
 
 /// The request body for `part` of the `entries` of `node`, which start at `position` in their queue. A line has the same time in every
@@ -79,16 +70,6 @@ pub(super) fn request(entries: &[LogEntry], part: Range<usize>, position: u64, n
 /// A request with one message of the node, which any working collector accepts.
 pub(super) fn notice(text: String, node: &str, now: Timestamp) -> Vec<u8> {
     request(&[LogEntry::Absent { node: node.to_owned(), reason: text }], 0..1, 0, node, now)
-}
-
-/// How many records of an accepted request the collector rejected, and why.
-pub(super) fn rejected(response: &[u8]) -> Option<(u64, String)> {
-    let Field::Bytes(partial) = find(response, field::RESPONSE_PARTIAL_SUCCESS)? else { return None };
-    let Field::Integer(records @ 1..) = find(partial, field::PARTIAL_SUCCESS_REJECTED)? else { return None };
-    match find(partial, field::PARTIAL_SUCCESS_MESSAGE) {
-        Some(Field::Bytes(message)) => Some((records, String::from_utf8_lossy(message).into_owned())),
-        _ => Some((records, "no reason given".to_owned())),
-    }
 }
 
 fn time_of(entry: &LogEntry) -> Option<Timestamp> {
@@ -164,7 +145,7 @@ fn access_record(out: &mut Encoder, line: &AccessLine) {
 }
 
 fn body(out: &mut Encoder, stream: &str, text: &str) {
-    out.message(field::RECORD_BODY, |out| out.bytes(field::VALUE_STRING, text.as_bytes()));
+    any_value(out, field::RECORD_BODY, Value::Text(text));
     attribute(out, field::RECORD_ATTRIBUTES, "shoal.stream", Value::Text(stream));
 }
 
@@ -180,14 +161,4 @@ fn request_ids(out: &mut Encoder, request_id: Option<&str>, trace_id: Option<&st
     if let Some(id) = trace_id.and_then(|digits| u128::from_str_radix(digits, 16).ok()) {
         out.bytes(field::RECORD_TRACE_ID, &id.to_be_bytes());
     }
-}
-
-fn attribute(out: &mut Encoder, number: u32, key: &str, value: Value<'_>) {
-    out.message(number, |out| {
-        out.bytes(field::ATTRIBUTE_KEY, key.as_bytes());
-        out.message(field::ATTRIBUTE_VALUE, |out| match value {
-            Value::Text(text) => out.bytes(field::VALUE_STRING, text.as_bytes()),
-            Value::Number(number) => out.integer(field::VALUE_INT, number),
-        });
-    });
 }

@@ -1,6 +1,8 @@
 //! What the exporters of spans and logs share: their settings, and requests to a collector.
 
 pub(crate) mod client;
+pub(crate) mod common;
+pub(crate) mod protobuf;
 pub(crate) mod settings;
 
 use model::id::ComponentId;

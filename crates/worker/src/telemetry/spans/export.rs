@@ -12,6 +12,8 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    guest_encoding::Encoding,
+    guest_queue::GuestQueue,
     otlp,
     span::{Span, SpanCounts},
 };
@@ -25,20 +27,76 @@ use crate::{
 
 #[derive(Debug)]
 pub struct Exporter {
-    client: CollectorClient,
+    own: OwnExporter,
+    guests: GuestExporter,
+}
+
+/// Sends the spans of the node.
+#[derive(Debug)]
+struct OwnExporter {
+    delivery: Delivery,
     node: String,
     waiting: mpsc::Receiver<Span>,
+}
+
+#[derive(Debug)]
+struct GuestExporter {
+    json: Delivery,
+    protobuf: Delivery,
+    node: String,
+    waiting: Arc<GuestQueue>,
+}
+
+#[derive(Debug)]
+struct Delivery {
+    client: CollectorClient,
+    encoding: Encoding,
     counts: Arc<SpanCounts>,
 }
 
 impl Exporter {
-    pub(super) fn new(settings: &TraceSettings, node: String, waiting: mpsc::Receiver<Span>, counts: Arc<SpanCounts>) -> Self {
-        let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/traces", "application/json");
-        Self { client, node, waiting, counts }
+    pub(super) fn new(
+        settings: &TraceSettings,
+        node: String,
+        (own, guests): (mpsc::Receiver<Span>, Arc<GuestQueue>),
+        counts: Arc<SpanCounts>,
+    ) -> Self {
+        let delivery = |encoding: Encoding| {
+            let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/traces", encoding.content_type());
+            Delivery { client, encoding, counts: counts.clone() }
+        };
+        Self {
+            own: OwnExporter { delivery: delivery(Encoding::Json), node: node.clone(), waiting: own },
+            guests: GuestExporter { json: delivery(Encoding::Json), protobuf: delivery(Encoding::Protobuf), node, waiting: guests },
+        }
     }
 
     /// Sends spans until `stop`, then those that remain.
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
+        let (Self { own, guests }, guests_stop) = (self, stop.child_token());
+        let own = async {
+            own.run(stop).await;
+            guests_stop.cancel();
+        };
+        tokio::join!(own, guests.run(guests_stop.clone()));
+    }
+}
+
+impl GuestExporter {
+    async fn run(mut self, stop: CancellationToken) {
+        let mut is_last = false;
+        while !is_last {
+            is_last = stop.run_until_cancelled(tokio::time::sleep(SPAN_BATCH_WAIT_MAX)).await.is_none();
+            for ((component, encoding), scopes) in self.waiting.take() {
+                let delivery = if encoding == Encoding::Json { &mut self.json } else { &mut self.protobuf };
+                delivery.send(encoding.request(&scopes, &component, &self.node).into(), scopes.spans, &stop).await;
+            }
+        }
+    }
+}
+
+impl OwnExporter {
+    async fn run(mut self, stop: CancellationToken) {
         let mut batch = Vec::with_capacity(SPAN_BATCH_MAX);
         loop {
             let came = tokio::select! {
@@ -70,14 +128,19 @@ impl Exporter {
         }
     }
 
-    /// Sends `batch` with retries. After `stop` there is no time to wait for another attempt.
     async fn send(&mut self, batch: &mut Vec<Span>, stop: &CancellationToken) {
-        let body: Bytes = otlp::request(batch, &self.node).into();
-        let count = batch.len() as u64;
+        let (body, count) = (otlp::request(batch, &self.node), batch.len() as u64);
         batch.clear();
+        self.delivery.send(body.into(), count, stop).await;
+    }
+}
+
+impl Delivery {
+    /// Sends `count` spans with retries. After `stop` there is no time to wait for another attempt.
+    async fn send(&mut self, body: Bytes, count: u64, stop: &CancellationToken) {
         let mut attempts = 0;
         let error = loop {
-            let Err(error) = self.client.post(body.clone(), otlp::rejected_spans).await else {
+            let Err(error) = self.client.post(body.clone(), self.encoding.rejected()).await else {
                 self.counts.sent.fetch_add(count, Relaxed);
                 return;
             };

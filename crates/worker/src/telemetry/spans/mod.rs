@@ -3,6 +3,8 @@
 
 mod calls;
 mod export;
+mod guest_encoding;
+mod guest_queue;
 mod otlp;
 mod span;
 
@@ -11,8 +13,9 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use bytes::Bytes;
 use gateway::RequestTrace;
-use http::Method;
+use http::{HeaderMap, Method, Response, StatusCode, header};
 use model::{
     Code,
     id::{ComponentId, RevisionNumber},
@@ -24,12 +27,15 @@ pub use export::Exporter;
 pub use span::SpanCounts;
 
 use crate::{limits::SPANS_WAITING_MAX, telemetry::otlp::settings::TraceSettings};
+use guest_encoding::Encoding;
+use guest_queue::GuestQueue;
 use span::{Kind, Span, Value};
 
 /// Records spans. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Spans {
     queue: mpsc::Sender<Span>,
+    guests: Arc<GuestQueue>,
     counts: Arc<SpanCounts>,
 }
 
@@ -47,8 +53,9 @@ impl Spans {
     pub fn new(settings: &TraceSettings, node: &str) -> (Self, Exporter) {
         let (queue, waiting) = mpsc::channel(SPANS_WAITING_MAX);
         let counts = Arc::new(SpanCounts::default());
-        let exporter = Exporter::new(settings, node.to_owned(), waiting, counts.clone());
-        (Self { queue, counts }, exporter)
+        let guests = Arc::<GuestQueue>::default();
+        let exporter = Exporter::new(settings, node.to_owned(), (waiting, guests.clone()), counts.clone());
+        (Self { queue, guests, counts }, exporter)
     }
 
     pub fn counts(&self) -> &Arc<SpanCounts> {
@@ -156,6 +163,28 @@ impl Drop for SandboxSpan {
             });
         }
     }
+}
+
+/// Answers a guest's OTLP request. Spans without a collector or over the rate are dropped with 200, because an SDK would repeat another
+/// answer while its client waits.
+pub fn accept_from_guest(spans: Option<&Spans>, component: &ComponentId, headers: &HeaderMap, body: &[u8]) -> Response<Bytes> {
+    let respond = |status, content_type, body: Bytes| {
+        Response::builder().status(status).header(header::CONTENT_TYPE, content_type).body(body).expect("its parts are constants")
+    };
+    let encoding = headers.get(header::CONTENT_TYPE).and_then(|value| Encoding::of(value.to_str().ok()?));
+    let Some(encoding) = encoding.filter(|_| headers.get(header::CONTENT_ENCODING).is_none_or(|value| value == "identity")) else {
+        let message = "send spans as application/x-protobuf or application/json, without compression\n";
+        return respond(StatusCode::UNSUPPORTED_MEDIA_TYPE, "text/plain", message.into());
+    };
+    let Some(scopes) = encoding.scopes(body) else {
+        return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is not an ExportTraceServiceRequest of OTLP\n".into());
+    };
+    let full = spans.filter(|spans| scopes.spans > 0 && !spans.guests.add(component, encoding, &scopes));
+    let rejected = full.map(|spans| {
+        spans.counts.dropped.fetch_add(scopes.spans, Relaxed);
+        (scopes.spans, "the component sends more than 1 MiB of spans per second, or the collector is too slow")
+    });
+    respond(StatusCode::OK, encoding.content_type(), encoding.response(rejected).into())
 }
 
 /// `GET /api` by the route, or the method of a gRPC call. A client must not be able to create names, which backends index.

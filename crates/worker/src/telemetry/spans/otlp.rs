@@ -13,13 +13,20 @@ pub(super) fn request(spans: &[Span], node: &str) -> Vec<u8> {
     let mut by_component: BTreeMap<Option<&ComponentId>, Vec<Json>> = BTreeMap::new();
     spans.iter().for_each(|one| by_component.entry(one.component.as_ref()).or_default().push(span(one)));
     let resources = by_component.into_iter().map(|(component, spans)| {
-        let resource = service_attributes(component, node).chain([("service.instance.id", node)]);
         json!({
-            "resource": {"attributes": resource.map(|(key, value)| attribute(key, &text(value))).collect::<Vec<_>>()},
+            "resource": resource(component, node),
             "scopeSpans": [{"scope": {"name": "shoal", "version": env!("CARGO_PKG_VERSION")}, "spans": spans}],
         })
     });
     serde_json::to_vec(&json!({"resourceSpans": resources.collect::<Vec<_>>()})).expect("the JSON has string keys only")
+}
+
+pub(super) fn resource_attributes<'a>(component: Option<&'a ComponentId>, node: &'a str) -> impl Iterator<Item = (&'static str, &'a str)> {
+    service_attributes(component, node).chain([("service.instance.id", node)])
+}
+
+pub(super) fn resource(component: Option<&ComponentId>, node: &str) -> Json {
+    json!({"attributes": resource_attributes(component, node).map(|(key, value)| attribute(key, &text(value))).collect::<Vec<_>>()})
 }
 
 fn span(span: &Span) -> Json {

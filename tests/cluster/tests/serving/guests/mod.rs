@@ -13,6 +13,7 @@ mod limits;
 mod listening;
 mod mcp;
 pub(crate) mod native_packages;
+mod own_spans;
 pub(crate) mod parity;
 pub(crate) mod preloading;
 pub(crate) mod python;
