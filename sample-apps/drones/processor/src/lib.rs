@@ -1,7 +1,7 @@
 //! The consumer of the topic `positions`: keeps each drone's record, its track and its alerts.
 //!
 //! Messages come at least once, in any order, and to several instances at the same time. So the record remembers which reports it contains and
-//! changes by compare-and-swap, and every other key is derived from the report alone and is written before the record.
+//! changes by compare-and-swap, and a track point is written before the record. An alert follows the record, so a crash can lose it.
 
 mod merge;
 
@@ -53,12 +53,17 @@ async fn try_update(report: &Report) -> Result<bool, Failure> {
     let previous: Option<Drone> = if stored.status == 404 { None } else { Some(stored.json()?) };
     let condition = if previous.is_some() { ("if-match", etag.as_str()) } else { ("if-none-match", "*") };
     let Some(drone) = merge::merge(previous.as_ref(), report, now_ms()) else { return Ok(true) };
+    let written = http::send(Method::Put, "fleet", &key, &[condition], serde_json::to_vec(&drone)?).await?;
+    if written.status == 412 {
+        return Ok(false);
+    }
+    written.success()?;
+    // Several reports may see the same earlier record, and only the one that has replaced it begins a condition.
     for kind in merge::alerts(previous.as_ref(), report) {
         let alert = json!({"id": report.id, "name": report.name, "kind": kind, "time": report.time});
         put_unless_full("fleet", &format!("/alert/{}-{}-{kind}?ttl=2m", report.time, report.id), &alert).await?;
     }
-    let written = http::send(Method::Put, "fleet", &key, &[condition], serde_json::to_vec(&drone)?).await?;
-    if written.status == 412 { Ok(false) } else { written.success().map(|_| true) }
+    Ok(true)
 }
 
 /// A full bucket costs a track point or an alert, but does not hold up the positions.

@@ -10,7 +10,8 @@ const anyOf = (list) => list[Math.floor(Math.random() * list.length)];
 
 // Starts twenty drones in one city. `landed` resolves when the last one has stopped: on `signal`, or before the token expires.
 export async function takeOff(cities, signal) {
-  const response = await fetch("/v1/flights", { method: "POST" });
+  const response = await fetch("/v1/flights", { method: "POST" }).catch(() => null);
+  if (!response) throw new Error("the server does not answer");
   const flight = await response.json();
   if (!response.ok) throw new Error(flight.error?.message ?? flight.error);
   const end = AbortSignal.any([signal, AbortSignal.timeout((flight.seconds - 10) * 1000)]);

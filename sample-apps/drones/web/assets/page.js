@@ -117,7 +117,7 @@ function showAlerts(added, now) {
 
 function showFollowed() {
   const drone = drones.get(followedId);
-  const hint = followedId ? `${followedId} is not flying.` : "Pick a dot on the map, or use the arrows.";
+  const hint = followedId ? "The drone that you follow is not flying." : "Pick a dot on the map, or use the arrows.";
   setText(element("followed"), drone ? label(drone) : "");
   setText(element("details"), drone ? `${number(drone.speed)} km/h · battery ${drone.battery} % · report ${number(drone.seq)}` : hint);
 }

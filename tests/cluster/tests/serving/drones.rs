@@ -142,7 +142,6 @@ async fn the_page_works_by_keyboard_and_on_a_phone() {
     odd["battery"] = json!(5);
     assert_eq!(post(&node, "/v1/positions", &drone_key(), &odd).await.status, 202);
     assert_eq!(browser.wait_for("document.querySelector('#alerts bdi')?.textContent").await, markup);
-    // The processor writes the alert before the position.
     browser.wait_for(&format!("{} == '1'", text("drones"))).await;
     browser.press(&[TAB, TAB, TAB, ENTER].concat()).await;
     assert_eq!(browser.wait_for(&text("followed")).await, markup);
