@@ -26,7 +26,7 @@ use tokio_util::{
 };
 use wasmtime_wasi_http::{Error, WasiBody, WasiHttpHooks as _};
 
-use super::{EgressGrant, HttpState, OutboundHttp};
+use super::{EgressGrant, HttpState, OutboundHttp, data_links::OWN_APP_LINK};
 use crate::{
     limits::{HEADER_BYTES_MAX, LINK_STREAMS_MAX},
     listen::{limits::STREAM_WINDOW_BYTES, pipe::HostEnd},
@@ -42,19 +42,20 @@ pub(crate) struct LinkServer {
 }
 
 impl EgressGrant {
-    fn link_names(&self) -> impl Iterator<Item = &Name> {
-        self.links.0.keys().chain(self.data_links.keys())
+    fn link_names(&self) -> impl Iterator<Item = &str> {
+        self.links.0.keys().chain(self.data_links.keys()).map(Name::as_str).chain([OWN_APP_LINK])
     }
 
+    /// Whether the manifest has any.
     pub(crate) fn has_links(&self) -> bool {
-        self.link_names().next().is_some()
+        !self.links.0.is_empty() || !self.data_links.is_empty()
     }
 
     /// The address of `host`, if it is a link. A `tcp` rule that names the host goes first, because it means a server with that name.
     pub(crate) fn link_address(&self, host: &str) -> Option<IpAddr> {
         let host = host.trim_end_matches('.');
         let name = host.strip_suffix(LINK_DOMAIN)?.strip_suffix('.')?;
-        let index = self.link_names().position(|link| link.as_str() == name)?;
+        let index = self.link_names().position(|link| link == name)?;
         let rule = format!("tcp://{host}:");
         let is_server = self.rules().allow.iter().any(|allowed| allowed.to_string().starts_with(&rule));
         (!is_server).then(|| Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + index as u32).into())

@@ -1,30 +1,31 @@
 //! The official SDKs of OpenTelemetry send spans through the node. The programs are in tests/parity/tracing.
 
-use cluster_tests::{engines, raw};
+use std::{path::Path, process::Command};
+
+use cluster_tests::{binary, engines, raw};
 use http_body_util::Full;
 use serde_json::json;
 
 use crate::{
     collector::Collector,
-    guests::parity::{self, run, shoal},
+    guests::{
+        parity::{self, run, shoal},
+        rust,
+    },
 };
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
-async fn check_recipe(language: &str, build: &str) {
-    if !engines::available(&[language]) {
-        return;
-    }
+/// `project` has the built program, and `settings` are further fields of its component.
+async fn check_recipe(language: &str, project: &Path, settings: &str) {
     let Some(collector) = Collector::start() else { return };
-    let (project, _turn) = parity::copy_of(&format!("tests/parity/tracing/{language}"));
-    if language == "javascript" {
-        run(std::process::Command::new("npm").args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&project)).expect(0);
-    }
-    shoal(&project, build).expect(0);
     let node = collector.node(tempfile::tempdir().unwrap(), "--otlp URL").await;
     parity::supply_code(&node, language);
     let resources = "{memory: 256Mi, cpuTime: 1m, timeout: 2m}";
-    let web = format!("{{source: {}, resources: {resources}, routes: [{{host: shop.localhost}}]}}", project.join("app.wasm").display());
+    let web = format!(
+        "{{source: {}, resources: {resources}, routes: [{{host: shop.localhost}}], {settings}}}",
+        project.join("app.wasm").display()
+    );
     node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}"))
         .expect(0);
     parity::keep_code(&node, language);
@@ -42,10 +43,28 @@ async fn check_recipe(language: &str, build: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_span_of_javascript_joins_the_trace_as_its_app() {
-    check_recipe("javascript", "componentize app.ts").await;
+    if !engines::available(&["javascript"]) {
+        return;
+    }
+    let (project, _turn) = parity::copy_of("tests/parity/tracing/javascript");
+    run(Command::new("npm").args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&project)).expect(0);
+    shoal(&project, "componentize app.ts").expect(0);
+    check_recipe("javascript", &project, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_span_of_python_joins_the_trace_as_its_app() {
-    check_recipe("python", "componentize app.py").await;
+    if !engines::available(&["python"]) {
+        return;
+    }
+    let (project, _turn) = parity::copy_of("tests/parity/tracing/python");
+    shoal(&project, "componentize app.py").expect(0);
+    check_recipe("python", &project, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_span_of_rust_joins_the_trace_as_its_app() {
+    let (project, _turn) = parity::copy_of("tests/parity/tracing/rust");
+    rust::build(Command::new(binary()).args(["componentize", "."]), &project).expect(0);
+    check_recipe("rust", &project, "listen: {port: 3000}").await;
 }
