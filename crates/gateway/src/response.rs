@@ -18,7 +18,7 @@ use http_body_util::Full;
 use model::{
     Code,
     gate::is_refusal,
-    outcome::{CLIENT_LEFT, Outcome},
+    outcome::{CLIENT_LEFT, Cause, Outcome},
 };
 use pin_project_lite::pin_project;
 use tokio::time::Instant;
@@ -406,10 +406,11 @@ impl Recorder {
         }
     }
 
-    /// A component may fail because its client has broken off the upload. The request then gets the code of that fault.
+    /// A component may fail because its client has broken off the upload, or is too slow. The request then gets the code of that fault.
     fn conclude(&mut self) -> Outcome {
         let outcome = |error| Outcome::of(self.status.as_u16(), error);
-        if self.exchange.has_body_fault() && outcome(self.error).program_has_failed() == Some(true) {
+        let waited_for_client = outcome(self.error) == Outcome::Failed(Cause::Timeout) && self.exchange.is_client_at_fault();
+        if waited_for_client || (self.exchange.has_body_fault() && outcome(self.error).program_has_failed() == Some(true)) {
             self.error = Some(Code::E0507);
         }
         outcome(self.error)

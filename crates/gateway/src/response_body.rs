@@ -88,6 +88,7 @@ pin_project! {
         // Reported one poll later, so that the connection can first send what came before it.
         failed: Option<GuestBodyError>,
         on_failure: Option<OnFailure>,
+        has_length: bool,
     }
 }
 
@@ -110,7 +111,12 @@ impl std::fmt::Debug for OnFailure {
 impl<B> GuestBody<B> {
     pub(crate) fn new(inner: B, permit: Permit, idle: Duration, exchange: Arc<Exchange>) -> Self {
         exchange.activity.record();
-        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), exchange, failed: None, on_failure: None }
+        Self { inner, permit: Some(permit), idle: IdleTimeout::new(idle), exchange, failed: None, on_failure: None, has_length: false }
+    }
+
+    /// A stream may fall silent, but a body with a declared length that does so has failed.
+    pub(crate) fn with_length(self, has_length: bool) -> Self {
+        Self { has_length, ..self }
     }
 
     /// For the body of a WebSocket, which may be silent for days.
@@ -135,6 +141,8 @@ impl<B> GuestBody<B> {
 pub(crate) enum GuestBodyError {
     #[error("no response body data received for {after:?}")]
     Idle { after: Duration },
+    #[error("the rest of the response body did not arrive within {after:?}")]
+    Incomplete { after: Duration },
     #[error("the component's response body was interrupted")]
     Broken(#[source] BoxError),
     #[error("the instance was stopped before the end of the response body")]
@@ -148,6 +156,7 @@ impl GuestBodyError {
     pub(crate) fn code(&self) -> Code {
         match self {
             Self::Idle { .. } => Code::E0511,
+            Self::Incomplete { .. } => Code::E0505,
             Self::Broken(error) => error.downcast_ref::<CallError>().map_or(Code::E0510, |error| error.code),
             Self::InstanceStopped => Code::E0512,
             Self::KeyWithdrawn => Code::E0517,
@@ -201,7 +210,14 @@ where
             Poll::Pending => {
                 ready!(this.idle.poll(cx, &this.exchange.activity));
                 *this.permit = None;
-                Poll::Ready(Some(Err(GuestBodyError::Idle { after: this.idle.limit })))
+                let after = this.idle.limit;
+                if !*this.has_length || this.exchange.is_client_at_fault() {
+                    return Poll::Ready(Some(Err(GuestBodyError::Idle { after })));
+                }
+                if let Some(OnFailure(report)) = this.on_failure.take() {
+                    report(BodyFailure::Trap(Code::E0505));
+                }
+                Poll::Ready(Some(Err(GuestBodyError::Incomplete { after })))
             }
         }
     }

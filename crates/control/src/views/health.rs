@@ -58,6 +58,8 @@ fn status_word(status: &AppStatus, reasons: &[HealthReason], now: Timestamp) -> 
         RolloutPhase::Failed => "failed",
         _ if status.waits.iter().any(|wait| lacks_capacity(status, wait)) => "waiting",
         RolloutPhase::Progressing => match release.map(|release| (release.paused, release.weight)) {
+            // Such a release may last for days.
+            Some((true, _) | (_, Some(_))) if reasons.iter().any(|one| one.subject == HealthSubject::Requests && fails(one)) => "failing",
             Some((true, _)) => "paused",
             _ if status.instances.iter().any(|instance| is_stalled(status, instance, now)) => "stalled",
             Some((_, Some(0))) => "preview",

@@ -402,7 +402,8 @@ where
                 permit.check_response(response.headers(), &exchange.method, exchange.uri.path()).map_err(Refusal::Failed)?;
                 // Reserved headers cannot pass a hop, so a local instance must not send them either.
                 remove_headers(response.headers_mut(), is_internal_header);
-                Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle, exchange.clone()))))
+                let has_length = response.headers().contains_key(http::header::CONTENT_LENGTH);
+                Poll::Ready(Ok(response.map(|body| GuestBody::new(body, permit, *idle, exchange.clone()).with_length(has_length))))
             }
             BalanceProjection::Boxed { call } => call.as_mut().poll(cx),
         }

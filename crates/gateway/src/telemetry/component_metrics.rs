@@ -42,6 +42,8 @@ pub struct ComponentStats {
     pub failures: [u64; Cause::ALL.len()],
     /// Requests whose client has left before the response.
     pub abandoned: u64,
+    /// Requests that the gateway has refused, or their client has broken. They say nothing about the component.
+    pub client_errors: u64,
     /// Upper bound of a bucket in seconds, and the number of requests in it, not cumulative. The last bound is
     /// infinite.
     pub durations: Vec<(f64, u64)>,
@@ -108,6 +110,7 @@ pub(crate) struct ComponentMetrics {
     refused: [AtomicU64; RefusalReason::ALL.len()],
     failures: [AtomicU64; Cause::ALL.len()],
     abandoned: AtomicU64,
+    client_errors: AtomicU64,
     pub(crate) held_us: AtomicU64,
     /// Requests at local instances.
     pub(crate) in_flight: AtomicU64,
@@ -149,6 +152,7 @@ impl ComponentMetrics {
             refused: Default::default(),
             failures: Default::default(),
             abandoned: AtomicU64::new(0),
+            client_errors: AtomicU64::new(0),
             held_us: AtomicU64::new(0),
             in_flight: AtomicU64::new(0),
             at_other_nodes: AtomicU64::new(0),
@@ -181,7 +185,8 @@ impl ComponentMetrics {
 
     pub(crate) fn record_outcome(&self, outcome: Outcome) {
         let counter = match outcome {
-            Outcome::Answered | Outcome::ClientError => return,
+            Outcome::Answered => return,
+            Outcome::ClientError => &self.client_errors,
             Outcome::Abandoned => &self.abandoned,
             Outcome::Failed(cause) => &self.failures[cause as usize],
         };
@@ -201,6 +206,7 @@ impl ComponentMetrics {
             requests: buckets.iter().sum(),
             failures: self.failures.each_ref().map(load),
             abandoned: load(&self.abandoned),
+            client_errors: load(&self.client_errors),
             durations: BUCKETS_S.into_iter().zip(buckets).collect(),
             duration_sum: Duration::from_micros(load(&self.duration_us)),
             in_flight: load(&self.in_flight),

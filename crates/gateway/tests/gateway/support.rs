@@ -135,7 +135,7 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
             dropped.0 = None;
             Response::new(text("waited"))
         }
-        "/stream" | "/stream.txt" => {
+        "/stream" | "/stream.txt" | "/download" => {
             let mut frames = stub.frames.lock().expect("the lock is not poisoned").take().expect("the test gave frames");
             tokio::spawn(body.collect());
             let (mut sender, body) = Channel::<Bytes, BoxError>::new(1);
@@ -146,8 +146,8 @@ async fn answer(stub: Arc<Stub>, local: LocalRequest) -> Result<Response<StubBod
                     }
                 }
             });
-            let head = Response::builder();
-            let head = if parts.uri.path() == "/stream" { head } else { head.header("content-type", "text/plain") };
+            let header = if parts.uri.path() == "/download" { ("content-length", "100") } else { ("content-type", "text/plain") };
+            let head = if parts.uri.path() == "/stream" { Response::builder() } else { Response::builder().header(header.0, header.1) };
             head.body(body.boxed_unsync()).expect("a response")
         }
         "/script" => crate::script::answer(parts.headers, local.target.revision, stub.calls.load(Ordering::SeqCst) == 1).await,

@@ -98,6 +98,16 @@ async fn times_out_an_idle_response_body() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_body_that_stops_before_its_length_has_failed() {
+    let (bench, sender) = streaming(patient(|rule| rule.idle_timeout = LIMIT));
+    sender.send("first".into()).await.expect("the stub reads");
+    let mut raw = bench.begin("/download").await;
+    raw.read_to(b"first").await;
+    assert!(after(LIMIT, raw.read_end()).await.is_empty());
+    bench.log.wait_for("GET hello.localhost /download hello/web.1 200 in=0 out=5 E0505").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_exchange_is_idle_only_if_both_directions_are() {
     let (bench, sender) = streaming(patient(|rule| rule.idle_timeout = LIMIT));
     let mut raw = bench.connect();

@@ -1,13 +1,16 @@
 //! Detects components that fail all requests although their instances are ready. It only reports them and takes no
 //! traffic away.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use gateway::ComponentStats;
 use model::id::{ComponentId, RevisionNumber};
 use tokio::time::Instant;
 
-use crate::limits::{FAILING_AFTER, FAILING_REQUESTS_MIN};
+use crate::limits::{FAILING_AFTER, FAILING_REQUESTS_MIN, FAILURES_WINDOW_MS};
 
 /// The counters of every component at its last successful response.
 #[derive(Debug, Default)]
@@ -24,6 +27,8 @@ struct FailureStreak {
     answered_at: Option<Instant>,
     /// Failures before the first of this streak.
     failed_before: u64,
+    /// All failures, and when the last of them was counted.
+    last_failure: Option<(u64, Instant)>,
 }
 
 impl FailingComponents {
@@ -39,17 +44,21 @@ impl FailingComponents {
         let mut failing = BTreeSet::new();
         for reading in counted.into_iter().filter(|reading| reading.requests > 0) {
             // The counters are not read at one instant.
-            let answered = reading.requests.saturating_sub(reading.errors() + reading.abandoned);
+            let answered = reading.requests.saturating_sub(reading.errors() + reading.abandoned + reading.client_errors);
             let failed = reading.program_errors();
             let serving = serving(&reading.component);
             let mut streak = before.remove(&reading.component).unwrap_or(FailureStreak { serving, ..FailureStreak::default() });
             if answered > streak.answered {
-                streak = FailureStreak { serving, answered, answered_at: Some(now), failed_before: failed };
+                streak = FailureStreak { serving, answered, answered_at: Some(now), failed_before: failed, ..streak };
             } else if serving != streak.serving {
                 streak = FailureStreak { serving, failed_before: failed, ..streak };
             }
             let is_long_ago = streak.answered_at.is_none_or(|at| now.duration_since(at) >= FAILING_AFTER);
-            if is_long_ago && failed.saturating_sub(streak.failed_before) >= FAILING_REQUESTS_MIN {
+            let (_, failed_at) =
+                *streak.last_failure.insert(streak.last_failure.filter(|(count, _)| *count == failed).unwrap_or((failed, now)));
+            // A gateway that gets no further requests cannot see a recovery.
+            let is_current = now.duration_since(failed_at) < Duration::from_millis(FAILURES_WINDOW_MS);
+            if is_long_ago && is_current && failed.saturating_sub(streak.failed_before) >= FAILING_REQUESTS_MIN {
                 failing.insert(reading.component.clone());
             }
             self.0.insert(reading.component, streak);
@@ -60,8 +69,6 @@ impl FailingComponents {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use model::outcome::Cause;
 
     use super::*;
@@ -86,5 +93,7 @@ mod tests {
         assert!(!look(45, 2, (20, 19, 0)), "another revision has the traffic");
         assert!(!look(50, 2, (40, 39, 18)), "requests without capacity do not count");
         assert!(look(55, 2, (43, 42, 18)));
+        assert!(!look(115, 2, (43, 42, 18)), "no request has come for a minute");
+        assert!(look(900, 2, (44, 43, 18)), "a rare request has failed again");
     }
 }

@@ -25,5 +25,15 @@ fn component_stats(component: &str, requests: u64, failed: &[(model::outcome::Ca
     let mut failures = [0; model::outcome::Cause::ALL.len()];
     failed.iter().for_each(|(cause, count)| failures[*cause as usize] = *count);
     let (component, duration_sum) = (component.parse().expect("an id"), std::time::Duration::ZERO);
-    gateway::ComponentStats { component, requests, failures, abandoned: 0, durations: Vec::new(), duration_sum, in_flight: 0, waiting: 0 }
+    gateway::ComponentStats {
+        component,
+        requests,
+        failures,
+        abandoned: 0,
+        client_errors: 0,
+        durations: Vec::new(),
+        duration_sum,
+        in_flight: 0,
+        waiting: 0,
+    }
 }

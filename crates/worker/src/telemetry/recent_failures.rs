@@ -23,7 +23,9 @@ pub struct FailureWindows(BTreeMap<ComponentId, Window>);
 #[derive(Debug, Default)]
 struct Window {
     serving: Option<RevisionNumber>,
-    /// The counters at the last sample.
+    /// All requests at the last sample. It falls only for a new component of the same name.
+    counted: u64,
+    /// The counters at the last sample, without the errors of clients.
     total: Sample,
     /// What they have grown by, the oldest first. Only samples with requests are kept.
     samples: VecDeque<(Timestamp, Sample)>,
@@ -48,9 +50,11 @@ impl FailureWindows {
         let mut before = std::mem::take(&mut self.0);
         for reading in counted.iter().filter(|reading| reading.requests > 0) {
             let serving = serving(&reading.component);
-            let known = before.remove_entry(&reading.component).filter(|(_, window)| window.total.requests <= reading.requests);
+            let requests = reading.requests.saturating_sub(reading.client_errors);
+            let known = before.remove_entry(&reading.component).filter(|(_, window)| window.counted <= reading.requests);
             let (id, mut window) = known.unwrap_or_else(|| (reading.component.clone(), Window { serving, ..Window::default() }));
-            window.add(Sample { requests: reading.requests, abandoned: reading.abandoned, failures: reading.failures }, now);
+            window.counted = reading.requests;
+            window.add(Sample { requests, abandoned: reading.abandoned, failures: reading.failures }, now);
             if std::mem::replace(&mut window.serving, serving) != serving {
                 window.samples.clear();
             }
@@ -117,6 +121,13 @@ mod tests {
         let RecentFailures { minute, latest, cause, .. } = found.pop()?;
         assert_eq!(cause, (minute.failed > 0).then_some(Cause::Trap));
         Some(([minute.requests, minute.failed, minute.abandoned], latest.failed))
+    }
+
+    #[test]
+    fn refused_requests_do_not_dilute_failures() {
+        let reading = ComponentStats { client_errors: 596, ..component_stats("hello/web", 600, &[(Cause::Trap, 4)]) };
+        let found = FailureWindows::default().update(&[reading], |_| None, Timestamp(0));
+        assert_eq!(found[0].minute, RequestCounts { requests: 4, failed: 4, abandoned: 0 });
     }
 
     #[test]
