@@ -348,7 +348,7 @@ impl LineBuffer {
             self.mark = mark;
             return;
         }
-        if let Some(mark) = profile::mark_content(bytes).filter(|_| !self.log.is_task()) {
+        if let Some(mark) = profile::mark_content(bytes).filter(|_| self.stream == LogSource::Stderr && !self.log.is_task()) {
             return self.log.add_script_sample(mark);
         }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {

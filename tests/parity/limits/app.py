@@ -211,6 +211,21 @@ async def short() -> Any:
     return three_parts(20_000), one_part(20_000)
 
 
+def near_the_limit(frames_left: int) -> int:
+    """Computes a few frames below the recursion limit."""
+    try:
+        frames_left = near_the_limit(frames_left) - 1
+    except RecursionError:
+        return frames_left
+    for _ in itertools.repeat(None, 300_000 * (0 < frames_left)):
+        pass
+    return frames_left
+
+
+async def deep() -> Any:
+    return near_the_limit(10) < 0
+
+
 async def long() -> Any:
     return three_parts(5_000_000), one_part(5_000_000)
 

@@ -57,6 +57,10 @@ pub async fn run(args: ProfileArgs, session: &Session) -> Outcome {
         let message = format!("`{}` is an upstream, which does not run in a sandbox", args.target);
         return Err(Failure::new(Exit::Error, message, "use the profiler of its language on its own machine"));
     }
+    if let Some(path) = &args.to {
+        // The samples must not be lost to a wrong path.
+        std::fs::File::options().create(true).append(true).open(path).with_context(|| format!("cannot write {}", path.display()))?;
+    }
     let terminal = &session.terminal;
     terminal.hint(format!("sampling {} for {}", args.target, age::brief(args.length)));
     let mut recording = Recording::default();

@@ -3,6 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
 };
 
 use api::v1::ProfileStack;
@@ -28,11 +29,14 @@ impl Profile {
         }
     }
 
-    /// The functions of a script take the place of those of its interpreter.
+    /// The functions of a script take the place of those of its interpreter. What the script has not reported stays visible.
     fn stacks(&self) -> impl Iterator<Item = (RevisionNumber, &[String], u64)> {
-        self.0.iter().flat_map(|(revision, stacks)| {
-            let shown = if stacks.script.is_empty() { &stacks.compiled } else { &stacks.script };
-            shown.iter().map(|(functions, samples)| (*revision, functions.as_slice(), *samples))
+        static UNATTRIBUTED: LazyLock<[String; 1]> = LazyLock::new(|| ["(not attributed)".to_owned()]);
+        self.0.iter().flat_map(|(revision, Stacks { compiled, script })| {
+            let shown = if script.is_empty() { compiled } else { script };
+            let rest = compiled.values().sum::<u64>().saturating_sub(shown.values().sum());
+            let shown = shown.iter().map(|(functions, samples)| (*revision, functions.as_slice(), *samples));
+            shown.chain((rest > 0).then(|| (*revision, UNATTRIBUTED.as_slice(), rest)))
         })
     }
 
@@ -100,7 +104,7 @@ mod tests {
     #[test]
     fn a_script_hides_only_its_own_interpreter() {
         let profile = profile(&[(1, false, "sum<[u8; 4]", 2), (2, false, "wasm-function[7]", 5), (2, true, "serve>render", 4)]);
-        assert_eq!(profile.folded(), "r1;sum<[u8, 4] 2\nr2;serve;render 4\n");
+        assert_eq!(profile.folded(), "r1;sum<[u8, 4] 2\nr2;serve;render 4\nr2;(not attributed) 1\n");
         assert!(profile.has_names() && !self::profile(&[(1, false, "wasm-function[7]", 1)]).has_names());
     }
 }

@@ -12,7 +12,6 @@ use crate::system::{PRINT_BYTES_MAX, print};
 
 /// During a profile, the resolution of the clock is this number plus the samples that are due.
 const PROFILING_RESOLUTION: u64 = 500;
-const SAMPLES_DUE_MAX: u64 = 499;
 
 const MARK_END: &str = "\x1b\\";
 
@@ -29,12 +28,12 @@ pub fn start(running_functions: Function<'static>) {
 
 /// QuickJS calls this after every 10,000 branches and calls. Another result than 0 would stop the program.
 extern "C" fn sample_if_due(_: *mut qjs::JSContext, _: *mut c_void) -> c_int {
-    // On a full stack the sample is lost.
-    if let due @ 1..=SAMPLES_DUE_MAX = monotonic_clock::get_resolution().saturating_sub(PROFILING_RESOLUTION)
+    // Several samples are due only after a slow built-in function, whose caller may have returned. On a full stack the sample is lost too.
+    if monotonic_clock::get_resolution() == PROFILING_RESOLUTION + 1
         && let Some(hook) = RUNNING_FUNCTIONS.with(|hook| hook.get().cloned())
         && let Ok(functions) = hook.call::<_, Vec<String>>(()).catch(hook.ctx())
     {
-        let mut mark = format!("\x1b_shoal-stack {due}");
+        let mut mark = "\x1b_shoal-stack 1".to_owned();
         for function in functions {
             if mark.len() + function.len() + MARK_END.len() >= PRINT_BYTES_MAX {
                 break;

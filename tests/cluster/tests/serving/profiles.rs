@@ -27,8 +27,8 @@ pub async fn check_shares(node: &Node, app: &str, functions: [&str; 2]) {
     assert!(!node.run(&format!("logs {app}")).out.contains("shoal-stack"));
 }
 
-/// The table and the folded stacks.
-async fn profile_under_load(node: &Node, app: &str, path: &str) -> (String, String) {
+/// The table and the folded stacks. Every request must succeed.
+pub async fn profile_under_load(node: &Node, app: &str, path: &str) -> (String, String) {
     let file = node.write("profile.folded", "");
     let mut command = node.command(&["profile", &format!("{app}/web"), "--for", "3s", "--to", file.to_str().unwrap()]);
     let mut profile = command.stdout(Stdio::piped()).spawn().unwrap();

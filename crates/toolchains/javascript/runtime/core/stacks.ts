@@ -63,19 +63,26 @@ function headline(error: Error): string {
   }
 }
 
-/** The first entry is this function. */
+// The program may replace, wrap or freeze `Error` and its properties.
+const NativeError = Error;
+const frameLimit = Object.getOwnPropertyDescriptor(Error, "stackTraceLimit");
+let wantsSites = false;
+let capturedSites: NodeJS.CallSite[] = [];
+
+/** The first entry is this function. It runs no code of the program. */
 function currentSites(count: number): CallSite[] {
-  const { prepareStackTrace, stackTraceLimit } = Error;
-  const wasPreparing = isPreparing;
-  Reflect.set(Error, "prepareStackTrace", (_: Error, sites: CallSite[]) => sites);
-  Reflect.set(Error, "stackTraceLimit", count);
-  isPreparing = false;
-  const stack: unknown = new Error().stack;
-  isPreparing = wasPreparing;
-  Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
-  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-  // The program may have frozen `Error`.
-  return Array.isArray(stack) ? stack : [];
+  const usualLimit: unknown = frameLimit?.get?.call(NativeError);
+  frameLimit?.set?.call(NativeError, count);
+  wantsSites = true;
+  try {
+    new NativeError();
+  } finally {
+    wantsSites = false;
+    frameLimit?.set?.call(NativeError, usualLimit);
+  }
+  const raw = capturedSites;
+  capturedSites = [];
+  return raw.map((site) => new CallSite(site));
 }
 
 /** `util.getCallSites` */
@@ -129,6 +136,7 @@ function holderOfStack(receiver: Error): Error {
 // The engine makes the result the getter and the setter of `stack`. Most stacks are never read, such as that of a file that is not found.
 // The function must not refer to its error, which only the cycle collector could then free.
 Error.prepareStackTrace = (_error, raw) => {
+  if (wantsSites) capturedSites = raw;
   let unread: NodeJS.CallSite[] | undefined = raw;
   let stack: unknown;
   return function (this: Error, ...assigned: unknown[]): unknown {

@@ -14,7 +14,7 @@ use crate::{
         disconnects::Peer,
         parity::{self, shoal},
     },
-    profiles::check_shares,
+    profiles::{check_shares, profile_under_load},
 };
 
 const HOST: &str = "limits.localhost";
@@ -54,6 +54,7 @@ pub async fn check_python(node: &Node) {
     assert_eq!(get(node, "/patterns").await, r#"[[1, 1], "LIKE or GLOB pattern too complex"]"#);
     assert_eq!(get(node, "/clients").await, clients, "the sandbox has kept its state");
     check_shares(node, "limits", ["three_parts (app.py)", "one_part (app.py)"]).await;
+    profile_under_load(node, "limits", "/deep").await;
     check_kept_files(node).await;
 }
 
