@@ -217,11 +217,21 @@ pub const SPAN_BATCH_MAX: usize = 1_024;
 /// How long a batch of spans is collected before it is sent: short enough to look at a live trace.
 pub const SPAN_BATCH_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The waiting spans of a component at which its further spans are dropped. With the interval above, that is 1 MiB per second.
-pub const GUEST_SPANS_BYTES_MAX: usize = 512 << 10;
+/// A client chooses the host of its request, also an invalid one. This is the longest name of DNS with a port.
+pub const SPAN_HOST_BYTES_MAX: usize = 260;
+
+/// The spans in one request of a guest, without compression.
+pub const GUEST_SPANS_REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// The waiting spans of a component at which its further spans are dropped. With the interval above, that is 4 MiB per second. A batch
+/// stays below the usual limit of a collector, which is 4 MiB too.
+pub const GUEST_SPANS_BYTES_MAX: usize = 2 << 20;
 
 /// The same for all components of a node.
-pub const GUEST_SPANS_NODE_BYTES_MAX: usize = 16 << 20;
+pub const GUEST_SPANS_NODE_BYTES_MAX: usize = 32 << 20;
+
+/// Concurrent requests with the spans of guests, each of another component.
+pub const GUEST_SPANS_SENDS_MAX: usize = 16;
 
 /// Attempts to send one batch: with the delays below, a collector may restart or throttle for 15 s.
 pub const SPAN_ATTEMPTS_MAX: u32 = 6;

@@ -12,7 +12,7 @@ http
   .createServer(async (request, response) => {
     const parent = new W3CTraceContextPropagator().extract(ROOT_CONTEXT, request.headers, defaultTextMapGetter);
     provider.getTracer("shop").startSpan("price the cart", {}, parent).end();
-    await provider.forceFlush();
+    await provider.forceFlush().catch(console.error);
     response.end("ok");
   })
   .listen(3000);

@@ -117,8 +117,9 @@ impl EgressGrant {
         let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
         let destination = suffix.eq_ignore_ascii_case(LINK_DOMAIN).then(|| Destination::from_uri(request.uri()))??;
         let name = links::plain_link_name(&destination).filter(|_| self.links.find(&destination).is_none())?;
-        // A link or a rule of the manifest with this name goes first.
-        let is_own = || name == OWN_APP_LINK && destination.decide(self.rules()) == Verdict::Denied;
+        // A link or a rule of the manifest with this name goes first. A rule for a network or a wildcard does not.
+        let has_rule = || self.rules().allow.iter().any(|rule| rule.to_string().split([':', '/']).any(|part| part == destination.host));
+        let is_own = || name == OWN_APP_LINK && (!has_rule() || destination.decide(self.rules()) == Verdict::Denied);
         self.data_links.get(name).cloned().or_else(|| is_own().then(|| DataLink::OwnApp(component.clone(), self.client.links())))
     }
 }

@@ -6,19 +6,22 @@ use std::{
     time::Duration,
 };
 
+use antidote::Mutex;
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use model::id::ComponentId;
 use outbound::RequestError;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    guest_encoding::Encoding,
+    guest_encoding::{Encoding, Scopes},
     guest_queue::GuestQueue,
     otlp,
     span::{Span, SpanCounts},
 };
 use crate::{
-    limits::{SPAN_ATTEMPTS_MAX, SPAN_BATCH_MAX, SPAN_BATCH_WAIT_MAX},
+    limits::{GUEST_SPANS_SENDS_MAX, SPAN_ATTEMPTS_MAX, SPAN_BATCH_MAX, SPAN_BATCH_WAIT_MAX},
     telemetry::otlp::{
         client::{CollectorClient, ExportError},
         settings::TraceSettings,
@@ -41,8 +44,10 @@ struct OwnExporter {
 
 #[derive(Debug)]
 struct GuestExporter {
-    json: Delivery,
-    protobuf: Delivery,
+    settings: TraceSettings,
+    counts: Arc<SpanCounts>,
+    /// They keep their connections.
+    idle: Mutex<Vec<Delivery>>,
     node: String,
     waiting: Arc<GuestQueue>,
 }
@@ -61,13 +66,9 @@ impl Exporter {
         (own, guests): (mpsc::Receiver<Span>, Arc<GuestQueue>),
         counts: Arc<SpanCounts>,
     ) -> Self {
-        let delivery = |encoding: Encoding| {
-            let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/traces", encoding.content_type());
-            Delivery { client, encoding, counts: counts.clone() }
-        };
         Self {
-            own: OwnExporter { delivery: delivery(Encoding::Json), node: node.clone(), waiting: own },
-            guests: GuestExporter { json: delivery(Encoding::Json), protobuf: delivery(Encoding::Protobuf), node, waiting: guests },
+            own: OwnExporter { delivery: Delivery::new(settings, Encoding::Json, counts.clone()), node: node.clone(), waiting: own },
+            guests: GuestExporter { settings: settings.clone(), counts, idle: Mutex::default(), node, waiting: guests },
         }
     }
 
@@ -83,15 +84,19 @@ impl Exporter {
 }
 
 impl GuestExporter {
-    async fn run(mut self, stop: CancellationToken) {
+    async fn run(self, stop: CancellationToken) {
         let mut is_last = false;
         while !is_last {
             is_last = stop.run_until_cancelled(tokio::time::sleep(SPAN_BATCH_WAIT_MAX)).await.is_none();
-            for ((component, encoding), scopes) in self.waiting.take() {
-                let delivery = if encoding == Encoding::Json { &mut self.json } else { &mut self.protobuf };
-                delivery.send(encoding.request(&scopes, &component, &self.node).into(), scopes.spans, &stop).await;
-            }
+            stream::iter(self.waiting.take()).for_each_concurrent(GUEST_SPANS_SENDS_MAX, |batch| self.send(batch, &stop)).await;
         }
+    }
+
+    async fn send(&self, ((component, encoding), scopes): ((ComponentId, Encoding), Scopes), stop: &CancellationToken) {
+        let idle = self.idle.lock().extract_if(.., |delivery| delivery.encoding == encoding).next();
+        let mut delivery = idle.unwrap_or_else(|| Delivery::new(&self.settings, encoding, self.counts.clone()));
+        delivery.send(encoding.request(&scopes, &component, &self.node).into(), scopes.spans, stop).await;
+        self.idle.lock().push(delivery);
     }
 }
 
@@ -136,6 +141,11 @@ impl OwnExporter {
 }
 
 impl Delivery {
+    fn new(settings: &TraceSettings, encoding: Encoding, counts: Arc<SpanCounts>) -> Self {
+        let client = CollectorClient::new(&settings.collector, &settings.headers, "/v1/traces", encoding.content_type());
+        Self { client, encoding, counts }
+    }
+
     /// Sends `count` spans with retries. After `stop` there is no time to wait for another attempt.
     async fn send(&mut self, body: Bytes, count: u64, stop: &CancellationToken) {
         let mut attempts = 0;

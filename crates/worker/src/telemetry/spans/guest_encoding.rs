@@ -38,11 +38,11 @@ pub(super) struct Scopes {
 #[serde(rename_all = "camelCase")]
 struct Level<'a> {
     #[serde(default, borrow)]
-    resource_spans: Vec<&'a RawValue>,
+    resource_spans: Option<Vec<&'a RawValue>>,
     #[serde(default, borrow)]
-    scope_spans: Vec<&'a RawValue>,
+    scope_spans: Option<Vec<&'a RawValue>>,
     #[serde(default)]
-    spans: Vec<IgnoredAny>,
+    spans: Option<Vec<IgnoredAny>>,
 }
 
 impl Encoding {
@@ -106,9 +106,9 @@ impl Encoding {
 
 fn json_scopes(request: &[u8]) -> serde_json::Result<Scopes> {
     let mut scopes = Scopes::default();
-    for resource in serde_json::from_slice::<Level>(request)?.resource_spans {
-        for scope in serde_json::from_str::<Level>(resource.get())?.scope_spans {
-            scopes.spans += serde_json::from_str::<Level>(scope.get())?.spans.len() as u64;
+    for resource in serde_json::from_slice::<Level>(request)?.resource_spans.unwrap_or_default() {
+        for scope in serde_json::from_str::<Level>(resource.get())?.scope_spans.unwrap_or_default() {
+            scopes.spans += serde_json::from_str::<Level>(scope.get())?.spans.unwrap_or_default().len() as u64;
             scopes.encoded.push(b',');
             scopes.encoded.extend_from_slice(scope.get().as_bytes());
         }
@@ -134,7 +134,7 @@ mod tests {
 
     const JSON: &[u8] =
         br#"{"resourceSpans": [{"resource": {"attributes": [{"key": "forged"}]}, "scopeSpans": [{"spans": [{"name": "pay"}]}]},
-        {"scopeSpans": [{"spans": [{}]}]}]}"#;
+        {"scopeSpans": [{"spans": [{}]}, {"spans": null}]}]}"#;
     const PROTOBUF: &[u8] = b"\x0a\x11\x0a\x06forged\x12\x07\x12\x05\x2a\x03pay\x0a\x04\x12\x02\x12\x00";
 
     #[test]

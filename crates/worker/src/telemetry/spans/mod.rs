@@ -9,11 +9,13 @@ mod otlp;
 mod span;
 
 use std::{
+    io::Read as _,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant, SystemTime},
 };
 
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use gateway::RequestTrace;
 use http::{HeaderMap, Method, Response, StatusCode, header};
 use model::{
@@ -26,7 +28,10 @@ use tokio::sync::mpsc;
 pub use export::Exporter;
 pub use span::SpanCounts;
 
-use crate::{limits::SPANS_WAITING_MAX, telemetry::otlp::settings::TraceSettings};
+use crate::{
+    limits::{GUEST_SPANS_REQUEST_BYTES_MAX, SPAN_HOST_BYTES_MAX, SPANS_WAITING_MAX},
+    telemetry::otlp::settings::TraceSettings,
+};
 use guest_encoding::Encoding;
 use guest_queue::GuestQueue;
 use span::{Kind, Span, Value};
@@ -72,7 +77,7 @@ impl Spans {
             ("http.request.method", Value::Text(record.method.as_str().to_owned())),
             ("http.response.status_code", Value::Number(record.status.as_u16().into())),
             ("url.path", Value::Text(record.path.to_owned())),
-            ("server.address", Value::Text(record.host.to_owned())),
+            ("server.address", Value::Text(record.host[..record.host.floor_char_boundary(SPAN_HOST_BYTES_MAX)].to_owned())),
             ("client.address", Value::Text(record.peer.to_string())),
             ("shoal.request_id", Value::Text(record.request_id.to_owned())),
             ("http.request.body.size", Value::Number(record.bytes_in)),
@@ -171,18 +176,22 @@ pub fn accept_from_guest(spans: Option<&Spans>, component: &ComponentId, headers
     let respond = |status, content_type, body: Bytes| {
         Response::builder().status(status).header(header::CONTENT_TYPE, content_type).body(body).expect("its parts are constants")
     };
-    let encoding = headers.get(header::CONTENT_TYPE).and_then(|value| Encoding::of(value.to_str().ok()?));
-    let Some(encoding) = encoding.filter(|_| headers.get(header::CONTENT_ENCODING).is_none_or(|value| value == "identity")) else {
-        let message = "send spans as application/x-protobuf or application/json, without compression\n";
-        return respond(StatusCode::UNSUPPORTED_MEDIA_TYPE, "text/plain", message.into());
+    let Some(encoding) = headers.get(header::CONTENT_TYPE).and_then(|value| Encoding::of(value.to_str().ok()?)) else {
+        return respond(StatusCode::UNSUPPORTED_MEDIA_TYPE, "text/plain", "send application/x-protobuf or application/json\n".into());
     };
-    let Some(scopes) = encoding.scopes(body) else {
-        return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is not an ExportTraceServiceRequest of OTLP\n".into());
+    let mut inflated = Vec::new();
+    let is_gzip = headers.get(header::CONTENT_ENCODING).is_some_and(|value| value == "gzip");
+    let is_readable = !is_gzip || GzDecoder::new(body).take(GUEST_SPANS_REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut inflated).is_ok();
+    if inflated.len() > GUEST_SPANS_REQUEST_BYTES_MAX {
+        return respond(StatusCode::PAYLOAD_TOO_LARGE, "text/plain", "a request can have 1 MiB of spans: send smaller batches\n".into());
+    }
+    let Some(scopes) = encoding.scopes(if is_gzip { &inflated } else { body }).filter(|_| is_readable) else {
+        return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is not an ExportTraceServiceRequest, plain or in gzip\n".into());
     };
     let full = spans.filter(|spans| scopes.spans > 0 && !spans.guests.add(component, encoding, &scopes));
     let rejected = full.map(|spans| {
         spans.counts.dropped.fetch_add(scopes.spans, Relaxed);
-        (scopes.spans, "the component sends more than 1 MiB of spans per second, or the collector is too slow")
+        (scopes.spans, "the component sends more than 4 MiB of spans per second, or the collector is too slow")
     });
     respond(StatusCode::OK, encoding.content_type(), encoding.response(rejected).into())
 }

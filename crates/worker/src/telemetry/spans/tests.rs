@@ -88,6 +88,15 @@ fn value<'a>(span: &'a Tree, key: &str) -> &'a Tree {
 }
 
 #[tokio::test]
+async fn a_client_cannot_inflate_a_span_with_its_host() {
+    let mut receiver = Receiver::start(StatusCode::OK).await;
+    let (spans, exporter) = Spans::new(&receiver.settings, "one");
+    let _task = tokio::spawn(exporter.run(CancellationToken::new()));
+    spans.request(&AccessRecord { host: &"é".repeat(30_000), ..record(&target(), trace(true), 400, None) });
+    assert!(receiver.request().await.to_string().len() < 4_000);
+}
+
+#[tokio::test]
 async fn sandbox_span_is_child_of_request_span() {
     let mut receiver = Receiver::start(StatusCode::OK).await;
     let (spans, exporter) = Spans::new(&receiver.settings, "one");

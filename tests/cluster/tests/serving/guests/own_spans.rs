@@ -26,13 +26,17 @@ async fn check_recipe(language: &str, project: &Path, settings: &str) {
         "{{source: {}, resources: {resources}, routes: [{{host: shop.localhost}}], {settings}}}",
         project.join("app.wasm").display()
     );
-    node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}"))
-        .expect(0);
+    node.apply_with_permissions(&format!(
+        "{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}"
+    ))
+    .expect(0);
     parity::keep_code(&node, language);
 
     let request = http::Request::get("/").header("host", "shop.localhost").header("traceparent", format!("00-{TRACE}-b7ad6b7169203331-01"));
     let response = raw::send(&node.http, request.body(Full::default()).unwrap()).await.unwrap();
     assert_eq!(response.status, 200, "{}", node.run("logs shop").out);
+    // The last spans must not end with the sandbox.
+    node.run("scale shop/web=0").expect(0);
     let [own, gateway] = ["price the cart", "GET /"].map(|name| json!({"span": name, "trace": TRACE}));
     tokio::join!(collector.wait_for(own.clone()), collector.wait_for(gateway.clone()));
     let [own, gateway] = [own, gateway].map(|fields| collector.events(&fields).remove(0));
@@ -49,7 +53,8 @@ async fn a_span_of_javascript_joins_the_trace_as_its_app() {
     let (project, _turn) = parity::copy_of("tests/parity/tracing/javascript");
     run(Command::new("npm").args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(&project)).expect(0);
     shoal(&project, "componentize app.ts").expect(0);
-    check_recipe("javascript", &project, "").await;
+    let settings = "env: {OTEL_EXPORTER_OTLP_COMPRESSION: gzip}, egress: {allow: ['http://127.0.0.0/8']}";
+    check_recipe("javascript", &project, settings).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
