@@ -140,7 +140,8 @@ async fn reaches_links_by_their_address_within_the_limit_of_sockets() {
             assert!(answer.contains("hello/orders http://api.internal/path x") && answer.contains("xend"), "{version} {:.200}", answer);
         }
         assert_eq!(outcome(&program, format!("{version}flood/api.internal:80")).await, "32 open", "{version}");
-        for target in ["api.internal:81", "other.internal:80", "240.1.0.2:80"] {
+        // `shoal.internal` has the address after the links.
+        for target in ["api.internal:81", "other.internal:80", "240.1.0.3:80"] {
             assert!(outcome(&program, format!("{version}get/{target}")).await.starts_with("error"), "{version} {target}");
         }
     }
