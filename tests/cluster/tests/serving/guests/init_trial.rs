@@ -48,7 +48,7 @@ fn check(needs: &str) -> (TempDir, CommandOutput, String) {
         ("needs.txt", needs),
         ("web/pages/home.txt", "home"),
         ("state/.gitkeep", ""),
-        (".env", "MAIL_PASSWORD=hunter2"),
+        (".env", if needs.contains("secret") { "MAIL_PASSWORD=hunter2" } else { "" }),
         (".gitignore", "draft.txt"),
         ("draft.txt", "unpublished"),
     ]);
@@ -66,8 +66,9 @@ fn shoal(node: &Node, project: &Path, words: &str) -> CommandOutput {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_manifest_follows_from_what_the_program_does() {
-    let (project, output, manifest) = check("port write");
-    assert_eq!((output.code, output.out.as_str()), (0, "runs: GET / answers 200 OK\n"), "{output:?}");
+    let (project, output, manifest) = check("port write secret");
+    // The secret of `.env` does not reach the cluster by itself.
+    assert_eq!((output.code, output.out.as_str()), (2, "needs settings: GET / answers 200 OK in the trial\n"), "{output:?}");
     assert!(manifest.contains("port: 4321") && manifest.contains("kind: Volume") && manifest.contains("# secrets: {MAIL_"), "{manifest}");
 
     let (project, node) = (project.path(), Node::start().await);
