@@ -29,7 +29,7 @@ impl Profile {
         }
     }
 
-    /// The functions of a script take the place of those of its interpreter. What the script has not reported stays visible.
+    /// Script stacks replace the interpreter stacks. Samples without a script stack are shown as `(not attributed)`.
     fn stacks(&self) -> impl Iterator<Item = (RevisionNumber, &[String], u64)> {
         static UNATTRIBUTED: LazyLock<[String; 1]> = LazyLock::new(|| ["(not attributed)".to_owned()]);
         self.0.iter().flat_map(|(revision, Stacks { compiled, script })| {
