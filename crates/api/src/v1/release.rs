@@ -39,6 +39,9 @@ pub struct ReleaseView {
     pub paused: bool,
     /// The gate has failed, and `autoRollback` is off or the old revision cannot return.
     pub gate_failed: bool,
+    /// The stage cannot end, because the new revision seems to hang, to fail one path or to lack room.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stalled: bool,
     /// The new revision has answered `gate.requests` requests.
     pub proven: bool,
     /// An address that leads to the new revision during steps.

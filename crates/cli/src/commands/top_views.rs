@@ -195,9 +195,9 @@ pub fn summary(usage: &ComponentUsage, rates: &ComponentRates) -> Vec<(&'static 
 /// The counted errors; none when there are none.
 pub fn error_summary(counts: &ComponentCounts) -> Option<String> {
     let troubles = [
-        (counts.errors, "failed requests"),
-        (counts.traps, "traps"),
-        (counts.timeouts, "timeouts"),
+        (counts.errors, if counts.errors == 1 { "failed request" } else { "failed requests" }),
+        (counts.traps, if counts.traps == 1 { "trap" } else { "traps" }),
+        (counts.timeouts, if counts.timeouts == 1 { "timeout" } else { "timeouts" }),
         (counts.cpu_exhausted, "out of CPU time"),
         (counts.memory_denials, "memory denials"),
         (counts.egress_denials, "egress denials"),

@@ -109,8 +109,9 @@ fn rollout_reasons(status: &AppStatus) -> impl Iterator<Item = HealthReason> {
         }
         None => reason(HealthLevel::Critical, rollout.code.clone(), rollout.message.clone()),
     });
-    let gate = status.release.iter().filter(|release| release.gate_failed && is_releasing(status));
-    failed.into_iter().chain(gate.map(move |release| reason(HealthLevel::Critical, None, release.message.clone())))
+    let gate = status.release.iter().filter(|release| (release.gate_failed || release.stalled) && is_releasing(status));
+    let level = |release: &api::v1::ReleaseView| if release.gate_failed { HealthLevel::Critical } else { HealthLevel::Warning };
+    failed.into_iter().chain(gate.map(move |release| reason(level(release), None, release.message.clone())))
 }
 
 fn instance_reason(status: &AppStatus, instance: &InstanceView, now: Timestamp) -> Option<HealthReason> {

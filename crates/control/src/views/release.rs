@@ -48,6 +48,7 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         }
         () => one.is_stalled.then(|| format!("; {name} does not answer")),
     });
+    let stalled: String = stalled.collect();
     Some(ReleaseView {
         revision: app.wanted,
         previous: result.previous,
@@ -60,12 +61,13 @@ pub(crate) fn view(state: &State, observed: &ObservedState, app: &AppRecord, url
         awaits_promotion: step.is_some_and(|step| step.hold.is_none()) && !release.is_promoted,
         paused: release.is_paused,
         gate_failed: release.has_failed_gate,
+        stalled: !stalled.is_empty(),
         proven: is_proven(spec, &result),
         preview_url: url.zip(preview_token.as_ref()).map(|(url, token)| format!("{url}?shoal-preview={token}")),
         preview_token,
         warning,
         standby: state.placements_of(&app.id).filter(|placement| app.is_standby(placement)).count() as u32,
-        message: sentence(app, release, (stage, step), spec, &result) + &stalled.collect::<String>(),
+        message: sentence(app, release, (stage, step), spec, &result) + &stalled,
         components: result.components.into_iter().map(counts).collect(),
         failure: result.failure.map(|one| FailedRequestView {
             component: one.component,

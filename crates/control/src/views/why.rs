@@ -207,8 +207,8 @@ fn release(app: &AppView) -> Option<WhyStep> {
     let release = app.status.release.as_ref().filter(|one| !matches!(one.stage, ReleaseStage::Stable | ReleaseStage::RolledBack))?;
     let state = match &release.failure {
         _ if release.gate_failed => WhyState::Blocks,
-        Some(_) => WhyState::Warns,
-        None => WhyState::Passes,
+        None if !release.stalled => WhyState::Passes,
+        _ => WhyState::Warns,
     };
     let (name, within) = (&app.metadata.name, app.metadata.namespace.within());
     let help = release.failure.as_ref().map(|failure| {

@@ -34,7 +34,13 @@ fn the_status_and_the_level_follow_from_the_rollout_and_the_instances() {
     let (rolling, sick) = (json!({"phase": "progressing", "message": ""}), instance("starting", "waits for the health check"));
     let failed = |code| json!({"phase": "failed", "code": code, "message": "it has failed"});
     let wait = |cause| json!([{"instance": "hello/web.2", "reason": "waits", "cause": cause}]);
+    let watch = |stalled| {
+        json!({"revision": 1, "previous": 1, "stage": "watch", "steps": 0, "since": START, "awaitsPromotion": false, "paused": false,
+            "gateFailed": false, "stalled": stalled, "proven": false, "standby": 1, "components": [], "message": "web does not answer"})
+    };
     for (changes, seconds, expected) in [
+        (json!({"release": watch(false)}), 99, ("ready", Changing, "")),
+        (json!({"release": watch(true)}), 99, ("degraded", Warning, "does not answer")),
         (json!({}), 99, ("ready", Healthy, "")),
         (json!({"idle": true}), 99, ("idle", Healthy, "")),
         (json!({"size": 0, "ready": 0, "instances": []}), 99, ("stopped", Inactive, "")),
