@@ -4,7 +4,10 @@
 use std::{
     hash::{Hash, Hasher},
     num::NonZeroUsize,
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use sha2::{Digest, Sha256};
@@ -49,6 +52,20 @@ pub enum Threads {
     EveryCore,
 }
 
+/// A setting of the whole process, because it is a part of the [`compatibility_key`].
+static HAS_SOURCE_LINES: AtomicBool = AtomicBool::new(false);
+
+/// Gives backtraces the files and lines from the debug information of guests, which this process then parses. Only for a node whose guests
+/// are its user's own. Every process of the node must call it before it uses any code.
+pub fn enable_source_lines() {
+    HAS_SOURCE_LINES.store(true, Relaxed);
+}
+
+/// See [`enable_source_lines`].
+pub fn has_source_lines() -> bool {
+    HAS_SOURCE_LINES.load(Relaxed)
+}
+
 /// All settings that affect code generation. Engines that differ here reject each other's code.
 fn codegen_config(kind: EngineKind) -> Config {
     let mut config = Config::new();
@@ -59,9 +76,8 @@ fn codegen_config(kind: EngineKind) -> Config {
         .epoch_interruption(true)
         // Without it a WASI 0.2 request costs a third less.
         .concurrency_support(kind == EngineKind::Wasi03)
-        // Function names come from the name section. File and line numbers would require parsing debug information of
-        // hostile guests in this process.
-        .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+        // Function names come from the name section in either case.
+        .wasm_backtrace_details(if has_source_lines() { WasmBacktraceDetails::Enable } else { WasmBacktraceDetails::Disable })
         .wasm_backtrace_max_frames(NonZeroUsize::new(limits::BACKTRACE_FRAMES_MAX))
         .max_wasm_stack(limits::GUEST_STACK_BYTES + kind.extra_stack_bytes())
         .async_stack_size(limits::STACK_BYTES + kind.extra_stack_bytes())

@@ -28,6 +28,9 @@ use super::{
 /// The environment variable with the configuration of a child as JSON.
 pub const CHILD_CONFIG: &str = "SHOAL_CHILD_CONFIG";
 
+/// Set for the children of a supervisor that [has source lines](runtime::enable_source_lines).
+pub const SOURCE_LINES: &str = "SHOAL_SOURCE_LINES";
+
 /// The environment variables that a child inherits: those for logging, trusted certificates, and the proxy to issuers.
 const INHERITED_VARIABLES: [&str; 11] = [
     FILTER_VARIABLE,
@@ -206,6 +209,7 @@ pub fn child_command(node: &Node, command: &str, config: &str, mut lent: PassedD
     process.arg0("shoal").args(["internal", command]).current_dir(&node.directory.path).process_group(0);
     // The environment may contain secrets, which a process that runs guests must not have.
     process.env_clear().envs(INHERITED_VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+    process.envs(runtime::has_source_lines().then_some((SOURCE_LINES, "1")));
     process.env(CHILD_CONFIG, config).env("LISTEN_FDS", count).env("LISTEN_FDNAMES", names);
     process.stdin(Stdio::null()).stdout(Stdio::null());
     process.fd_mappings(mappings).map_err(io::Error::other)?;

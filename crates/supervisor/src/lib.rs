@@ -76,6 +76,7 @@ pub use options::{
     FormOptions, InternalCommand, JoinOptions, JoinTokens, LogFormat, LogOptions, NodeAttributes, NodeKind, ReadyInfo, RetentionOptions,
     ServerOptions,
 };
+pub use runtime::enable_source_lines;
 
 use limits::STOPPED_WAIT_MAX;
 use node::Node;
@@ -212,6 +213,9 @@ pub fn internal(command: InternalCommand) -> anyhow::Result<ExitCode> {
     let config = std::env::var(child::CHILD_CONFIG).context("only the supervisor starts this command")?;
     // SAFETY: `main` has only parsed its arguments, so no other code owns a descriptor above 2.
     let inherited = unsafe { InheritedDescriptors::take() };
+    if std::env::var_os(child::SOURCE_LINES).is_some() {
+        enable_source_lines();
+    }
     match command {
         InternalCommand::ControlPlane => {
             let config: control_plane_process::ControlPlaneConfig = serde_json::from_str(&config)?;

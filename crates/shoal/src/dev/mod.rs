@@ -125,6 +125,7 @@ pub async fn run(args: DevArgs, session: &Session) -> Outcome {
     if args.fresh {
         data::wipe(&data)?;
     }
+    supervisor::enable_source_lines();
     let start = Instant::now();
     // Registered before the ready file is written, because its reader may stop this process at once.
     let mut interrupted = pin!(interrupt::requested());
