@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     cron::CronTrigger,
+    dependency::{Composition, Group, Wiring},
     egress::Egress,
     health::Health,
     id::{AppId, Digest, Name},
     job::JobSpec,
     kinds::Kind,
     limits::{TIMEOUT_DEFAULT, VOLUME_QUEUE_WAIT_DEFAULT},
-    links::Links,
+    links::{LinkTarget, Links, NEXT_LINK},
     listen::Listen,
     placement::Constraints,
     quantity::{Bytes, CpuMillis, Millis},
@@ -47,8 +48,31 @@ impl App {
     /// The artifacts it names: the sources of components and of files, as far as they are digests.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
         let components = self.spec.components.values();
-        let sources = components.flat_map(|one| std::iter::once(&one.source).chain(one.files.iter().map(|file| &file.source)));
+        let sources = components.flat_map(|one| one.parts().map(|part| part.source).chain(one.files.iter().map(|file| &file.source)));
         sources.filter_map(Source::digest).collect()
+    }
+
+    /// `component`, and then each component that its requests pass through `next`. It also ends for a cycle.
+    pub fn chain<'a>(&'a self, component: &'a Component) -> impl Iterator<Item = &'a Component> + Clone {
+        let components = &self.spec.components;
+        std::iter::successors(Some(component), |one| components.get(one.next.as_ref()?)).take(components.len().max(1))
+    }
+
+    /// The end of the [`Self::chain`] of `component`.
+    pub fn behind<'a>(&'a self, component: &'a Component) -> &'a Component {
+        self.chain(component).last().unwrap_or(component)
+    }
+
+    /// The name of the component [`Self::behind`] a middleware; none for any other `component`.
+    pub fn name_behind<'a>(&'a self, component: &'a Component) -> Option<&'a Name> {
+        self.chain(component).filter_map(|one| one.next.as_ref()).last()
+    }
+
+    /// [`Component::effective_timeout`], which at its default also follows the middleware in front of `component`.
+    pub fn effective_timeout(&self, component: &Component) -> Millis {
+        let follows = component.resources.timeout == TIMEOUT_DEFAULT;
+        let fronts = self.spec.components.values().filter(|front| follows && self.chain(front).any(|one| std::ptr::eq(one, component)));
+        fronts.map(Component::effective_timeout).fold(component.effective_timeout(), Millis::max)
     }
 
     /// The routes of all components, each with its component and its index there.
@@ -72,6 +96,26 @@ impl App {
         let [before, after] = [other, self].map(|app| app.routes().map(|(.., route)| route).collect::<Vec<_>>());
         let opened: Vec<&Route> = crate::routing::protection::lost_among(Protection::Auth, &before, &after).collect();
         self.routes().filter(move |(.., route)| opened.contains(route))
+    }
+
+    /// The routes that get requests which pass more middleware in `other`, another revision. Any middleware may be a login.
+    pub fn routes_bypassing_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Route> {
+        let is_bypassing = move |(name, _, route): &(&Name, usize, &Route)| {
+            let earlier = other.routes().filter(|(own, _, earlier)| other.layers(own) > self.layers(name) && earlier.redirect.is_none());
+            let is_moved = |own: &Name, earlier: &Route| {
+                other.name_behind(&other.spec.components[own]) == Some(self.name_behind(&self.spec.components[*name]).unwrap_or(name))
+                    && self.routes().all(|(.., kept)| kept.host != earlier.host)
+                    && other.routes().all(|(.., known)| known != *route)
+            };
+            route.redirect.is_none()
+                && earlier.into_iter().any(|(own, _, earlier)| self.takes_over(route, other, earlier) || is_moved(own, earlier))
+        };
+        self.routes().filter(is_bypassing).map(|(.., route)| route)
+    }
+
+    /// How many middleware a request to the component `name` passes.
+    pub fn layers(&self, name: &Name) -> usize {
+        self.spec.components.get(name).map_or(0, |component| self.chain(component).count() - 1)
     }
 
     /// `App` or `Job`.
@@ -165,12 +209,105 @@ pub struct Component {
     /// The persistent files of the guest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<VolumeMount>,
+    /// The component of its app to which it passes requests, as a middleware.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Name>,
+    /// The libraries that satisfy its imports, by package, interface or label.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub uses: BTreeMap<String, Dependency>,
+}
+
+/// An entry of `uses`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Dependency {
+    /// Where its bytes come from.
+    pub source: Source,
+    /// How the bytes are made on the developer's machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build: Option<Build>,
+    /// The exported interface, if its name differs from that of the import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub export: Option<String>,
+    /// What it may use of the component's access.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub inherit: BTreeSet<Group>,
+}
+
+/// The program of a component, or one of its dependencies.
+#[derive(Debug, Clone, Copy)]
+pub struct Part<'a> {
+    /// The key in `uses`; none for the program.
+    pub key: Option<&'a str>,
+    /// Where its bytes come from.
+    pub source: &'a Source,
+    /// How they are made.
+    pub build: Option<&'a Build>,
+}
+
+/// `web`, or `web.uses.acme:geo` for the dependency `key`: its path below `spec.components`.
+pub fn part_name(component: impl std::fmt::Display, key: Option<&str>) -> String {
+    key.map_or_else(|| component.to_string(), |key| format!("{component}.uses.{key}"))
+}
+
+/// A part as the subject of a sentence.
+pub fn part_title(component: &Name, key: Option<&str>) -> String {
+    key.map_or_else(|| format!("component `{component}`"), |key| format!("the dependency `{key}` of component `{component}`"))
+}
+
+/// The path of the `source` of a part.
+pub fn source_path(component: &Name, key: Option<&str>) -> String {
+    format!("spec.components.{}.source", part_name(component, key))
+}
+
+/// `None` without dependencies, or until all sources are resolved.
+pub(crate) fn composition_of(main: &Source, uses: &BTreeMap<String, Dependency>) -> Option<Composition> {
+    let wiring = |(key, one): (&String, &Dependency)| {
+        Some((key.clone(), Wiring { digest: one.source.digest()?, export: one.export.clone(), inherit: one.inherit.clone() }))
+    };
+    Some(Composition { main: main.digest().filter(|_| !uses.is_empty())?, uses: uses.iter().map(wiring).collect::<Option<_>>()? })
 }
 
 impl Component {
-    /// The digest that revisions and assignments have for it, once the source is resolved.
+    /// The digest that revisions and assignments have for it, once the sources are resolved.
     pub fn digest(&self) -> Option<Digest> {
-        if self.upstream.is_some() { Some(UPSTREAM_DIGEST) } else { self.source.digest() }
+        match &self.upstream {
+            Some(_) => Some(UPSTREAM_DIGEST),
+            None if self.uses.is_empty() => self.source.digest(),
+            None => self.composition().as_ref().map(Composition::digest),
+        }
+    }
+
+    /// `None` without dependencies, or until all sources are resolved.
+    pub fn composition(&self) -> Option<Composition> {
+        composition_of(&self.source, &self.uses)
+    }
+
+    /// Its program, and then its dependencies.
+    pub fn parts(&self) -> impl Iterator<Item = Part<'_>> {
+        let dependencies = self.uses.iter().map(|(key, one)| Part { key: Some(key), source: &one.source, build: one.build.as_ref() });
+        [Part { key: None, source: &self.source, build: self.build.as_ref() }].into_iter().chain(dependencies)
+    }
+
+    /// The key and the source of each of its [`Self::parts`].
+    pub fn part_sources_mut(&mut self) -> impl Iterator<Item = (Option<&str>, &mut Source)> {
+        [(None, &mut self.source)].into_iter().chain(self.uses.iter_mut().map(|(key, one)| (Some(key.as_str()), &mut one.source)))
+    }
+
+    /// Replaces the text that each resolved source was read from by its digest, so that equal content compares equal.
+    pub fn forget_written_sources(&mut self) {
+        let files = self.files.iter_mut().map(|file| &mut file.source);
+        for source in files.chain(self.uses.values_mut().map(|one| &mut one.source)).chain([&mut self.source]) {
+            if let Source::Digest { digest, from } = source {
+                *from = digest.to_string();
+            }
+        }
+    }
+
+    /// The components that it calls, by the name of the link: `links.http` and `next`.
+    pub fn http_links(&self) -> impl Iterator<Item = (Name, LinkTarget)> {
+        let link = |component| (NEXT_LINK.parse().expect("it is a name"), LinkTarget { app: None, component });
+        self.links.http.iter().map(|(name, link)| (name.clone(), link.to.clone())).chain(self.next.clone().map(link))
     }
 
     /// What it may reach outside: its targets, or `egress`. Permissions, ceilings and workers all use these rules.

@@ -73,6 +73,7 @@ codes! {
     E0214 "a transfer with a registry or web server has failed"
     E0215 "a Spin app needs what Shoal lacks"
     E0216 "a component is older than its sources"
+    E0217 "a dependency does not fit"
     E0301 "compilation failed"
     E0302 "code cannot be opened"
     E0303 "sandbox does not start"

@@ -15,9 +15,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::{derived::Derived, known_fields::KnownFields, outline::Outline};
 use crate::{
-    app::{App, Component, Resources, Route, Source},
+    app::{App, Component, Resources, Route},
     booking::BookingRange,
     cron::CronTrigger,
+    dependency::Composition,
     egress::EgressRule,
     id::{Digest, Name},
     job::JobSpec,
@@ -63,15 +64,26 @@ impl Frozen {
 
     /// The artifacts it names: the sources of components and of files. Other texts that look like a digest, in a variable for example, are not artifacts.
     pub fn artifacts(&self) -> BTreeSet<Digest> {
+        let components = self.read::<Outline>().into_iter().flat_map(|outline| outline.spec.components.into_values());
+        let sources = components.flat_map(|one| std::iter::once(one.source).chain(one.files.into_iter().map(|file| file.source)));
+        self.programs().chain(sources.filter_map(|source| source.digest())).collect()
+    }
+
+    /// The artifacts that run: the sources of components and of their dependencies.
+    pub fn programs(&self) -> impl Iterator<Item = Digest> {
         // The spec is readable also when the JSON is of a newer release.
-        let mut digests: BTreeSet<Digest> = self.spec.components.iter().map(|component| component.digest).collect();
-        if let Some(outline) = self.read::<Outline>() {
-            let components = outline.spec.components.into_values();
-            let sources = components.flat_map(|one| std::iter::once(one.source).chain(one.files.into_iter().map(|file| file.source)));
-            digests.extend(sources.filter_map(|source| source.digest()));
-        }
-        digests.remove(&UPSTREAM_DIGEST);
-        digests
+        let plain = self.spec.components.iter().filter(|one| !one.is_upstream() && !self.compositions().contains_key(&one.digest));
+        plain.map(|component| component.digest).chain(self.compositions().values().flat_map(Composition::parts))
+    }
+
+    /// The code of the components with `uses`, by the digest that the spec has for them.
+    pub fn compositions(&self) -> &BTreeMap<Digest, Composition> {
+        &self.derived().compositions
+    }
+
+    /// Whether a component has `next`.
+    pub fn has_middleware(&self) -> bool {
+        self.derived().has_middleware
     }
 
     /// The constraints of `component`, if it selects nodes.
@@ -179,20 +191,30 @@ impl Frozen {
         self.has_auth() && both().is_none_or(|(own, other)| other.routes_opened_since(&own).next().is_some())
     }
 
+    /// Whether going from this revision to `other` would serve requests without a middleware that they pass now.
+    pub fn loses_middleware_in(&self, other: &Self) -> bool {
+        let both = || self.app().zip(other.app());
+        self.has_middleware() && both().is_none_or(|(own, other)| other.routes_bypassing_since(&own).next().is_some())
+    }
+
     /// Whether the revision `other` may serve the files that `component` has in this one: none of them is easier to get there.
     pub fn may_lend_files(&self, other: &Self, component: &Name) -> bool {
-        if !self.has_auth() {
+        if !self.has_auth() && !self.has_middleware() {
             return true;
         }
-        let routes = |frozen: &Self| Some(frozen.parsed_component(component)?.routes);
-        let Some((own, others)) = routes(self).zip(routes(other)) else { return false };
-        let access = |route: &Route| {
-            let Route { host, path, exact, parameters, methods, headers, rewrite, .. } = route.clone();
-            (host, path, exact, parameters, methods, headers, rewrite, route.auth().cloned())
+        let entrances = |frozen: &Self| {
+            let app = frozen.app().filter(|app| app.spec.components.contains_key(component))?;
+            let leads_there = |name: &Name| app.name_behind(&app.spec.components[name]).unwrap_or(name) == component;
+            let routes = app.routes().filter(|(name, _, route)| leads_there(name) && route.redirect.is_none());
+            let access = |(name, _, route): (&Name, usize, &Route)| {
+                let Route { host, path, exact, parameters, methods, headers, rewrite, .. } = route.clone();
+                (route.auth().cloned(), app.layers(name), (host, path, exact, parameters, methods, headers, rewrite))
+            };
+            Some(routes.map(access).collect::<Vec<_>>())
         };
-        let is_known =
-            |route: &Route| route.redirect.is_some() || own.iter().any(|known| known.redirect.is_none() && access(known) == access(route));
-        !self.loses_auth_in(other) && (own.iter().all(|route| route.auth().is_none()) || others.iter().all(is_known))
+        let Some((own, others)) = entrances(self).zip(entrances(other)) else { return false };
+        let is_open = own.iter().all(|(auth, layers, _)| auth.is_none() && *layers == 0);
+        !self.loses_auth_in(other) && (is_open || others.iter().all(|entrance| own.contains(entrance)))
     }
 
     /// The `resources` of `component`.
@@ -450,11 +472,7 @@ pub fn freeze(app: &App) -> Result<Frozen, Name> {
     app.metadata.resource_version = None;
     for component in app.spec.components.values_mut() {
         component.scale = Scale::Unset;
-        for source in std::iter::once(&mut component.source).chain(component.files.iter_mut().map(|file| &mut file.source)) {
-            if let Source::Digest { digest, from } = source {
-                *from = digest.to_string();
-            }
-        }
+        component.forget_written_sources();
     }
     let components = app
         .spec

@@ -8,7 +8,7 @@ use crate::{
     cron::CronTrigger,
     id::Name,
     kinds::{
-        app::{BUILD, VAR},
+        app::{BUILD, DEPENDENCY, VAR},
         grants::{EGRESS, FILE, SECRET_REFERENCE},
         shape::{Shape, record, record_of},
     },
@@ -32,6 +32,8 @@ record! {
         "source": Shape::Source; required(),
         /// How the component is built on the developer's machine.
         "build": record_of!(BUILD),
+        /// Libraries that satisfy its WIT imports, by package, interface or the label of an import.
+        "uses": Shape::Map(&Shape::SourceOr(&DEPENDENCY)),
         /// Environment variables of the guest.
         "env": Shape::Map(&Shape::Raw),
         /// Values for `wasi:config/store`, or only `{config: NAME}` to refer to a Config.

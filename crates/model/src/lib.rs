@@ -12,6 +12,7 @@ pub mod cluster;
 mod codes;
 pub mod cron;
 pub mod data_parts;
+pub mod dependency;
 pub mod difference;
 pub mod egress;
 pub mod frozen;

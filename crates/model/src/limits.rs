@@ -32,6 +32,12 @@ pub const REPLICAS_MAX: u32 = 1_000;
 /// Most bytes of a component's environment, configuration and arguments together. They travel in every assignment and are copied into every sandbox.
 pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 
+/// Most entries of `uses`. A sandbox has eight memories, and each part needs one.
+pub const DEPENDENCIES_MAX: usize = 7;
+
+/// Longest key of `uses` in bytes. It becomes a part of import names, which have at most 512.
+pub const DEPENDENCY_KEY_BYTES_MAX: usize = 128;
+
 /// Most bytes of all labels and annotations of an object: they travel with every listing.
 pub const METADATA_BYTES_MAX: usize = 16 << 10;
 

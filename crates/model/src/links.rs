@@ -14,6 +14,9 @@ use crate::{
 /// Guests reach their links below this domain: `http://NAME.internal/`.
 pub const LINK_DOMAIN: &str = "internal";
 
+/// The link that `next` gives a middleware.
+pub const NEXT_LINK: &str = "next";
+
 record! {
     /// What the guest may reach inside the cluster.
     #[derive(Default)]

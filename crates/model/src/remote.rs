@@ -7,6 +7,9 @@ use crate::id::Digest;
 /// With the name of a component, the annotation that records where its bytes came from.
 pub const ORIGIN_ANNOTATION: &str = "shoal.dev/source.";
 
+/// With the name of a part, the annotation that has its [`Remote::followed`]. `shoal rollout refresh` updates only such parts.
+pub const FOLLOWS_ANNOTATION: &str = "shoal.dev/follows.";
+
 /// Where the bytes of a component are fetched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Remote {
@@ -50,6 +53,31 @@ pub fn is_remote(text: &str) -> bool {
 pub fn is_loopback(authority: &str) -> bool {
     let host = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(authority, |(host, _)| host);
     host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// The value of a [`FOLLOWS_ANNOTATION`]. It holds only while the part has the `artifact`, so a digest written by hand ends it.
+pub fn follows(followed: &str, artifact: Digest) -> String {
+    format!("{followed} to {artifact}")
+}
+
+impl Remote {
+    /// The tag or URL in one spelling. `None` if a digest pins it, and for a URL with a query, which is never stored.
+    pub fn followed(&self) -> Option<String> {
+        let (Self::Oci(Reference { digest, .. }) | Self::Web { digest, .. }) = self;
+        let has_query = matches!(self, Self::Web { url, .. } if url.contains('?'));
+        (digest.is_none() && !has_query).then(|| self.without_digest())
+    }
+
+    /// As [`Self::followed`], whether it is pinned or not.
+    pub fn without_digest(&self) -> String {
+        let unpinned = match self.clone() {
+            Self::Oci(reference) => {
+                Self::Oci(Reference { tag: reference.tag.or_else(|| Some("latest".to_owned())), digest: None, ..reference })
+            }
+            Self::Web { url, .. } => Self::Web { url, digest: None },
+        };
+        unpinned.to_string()
+    }
 }
 
 impl FromStr for Remote {
@@ -130,6 +158,18 @@ impl fmt::Display for Remote {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_tag_or_a_plain_url_is_followed() {
+        for (text, expected) in [
+            ("oci://r.example/web", Some("oci://r.example/web:latest")),
+            ("https://a.example/web.wasm", Some("https://a.example/web.wasm")),
+            ("https://a.example/get?file=web.wasm", None),
+            (&format!("oci://r.example/web:1@{}", Digest::of(b"")), None),
+        ] {
+            assert_eq!(text.parse::<Remote>().unwrap().followed().as_deref(), expected);
+        }
+    }
 
     #[test]
     fn reads_and_shows_sources() {

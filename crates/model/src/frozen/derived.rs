@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::outline::{Outline, OutlineComponent};
 use crate::{
-    app::{App, Component},
+    app::{App, Component, composition_of},
     cron::CronTrigger,
+    dependency::Composition,
     id::{Digest, Name},
     job::JobSpec,
     links::LinkTarget,
@@ -19,6 +20,9 @@ use crate::{
 pub(super) struct Derived {
     pub(super) has_links: bool,
     pub(super) listens: bool,
+    pub(super) has_middleware: bool,
+    /// By their digests.
+    pub(super) compositions: BTreeMap<Digest, Composition>,
     pub(super) has_files_in_volume: bool,
     pub(super) has_triggers: bool,
     pub(super) cron: Vec<(Name, CronTrigger)>,
@@ -56,6 +60,7 @@ impl Derived {
     }
 
     fn add_outlined(&mut self, name: Name, component: OutlineComponent) {
+        self.compositions.extend(composition_of(&component.source, &component.uses).map(|one| (one.digest(), one)));
         for auth in component.routes.into_iter().filter_map(|route| route.auth) {
             self.has_auth = true;
             self.issuers.extend(auth.jwt.map(|jwt| jwt.key_source()));
@@ -86,7 +91,8 @@ impl Derived {
             mounts.any(|path| component.files.iter().any(|file| std::path::Path::new(&file.to).starts_with(path)))
         });
         self.with_data = components_with_data(app);
-        self.has_links = app.spec.components.values().any(|component| !component.links.is_empty());
+        self.has_middleware = app.spec.components.values().any(|component| component.next.is_some());
+        self.has_links = self.has_middleware || app.spec.components.values().any(|component| !component.links.is_empty());
         for (name, _, route) in app.routes() {
             self.redirect_hosts.extend(route.redirect.as_deref().and_then(Url::parse).map(|url| url.host.to_lowercase()));
             self.acme_hosts.extend(route.orders_certificate().then(|| route.host.clone()));
@@ -104,10 +110,7 @@ pub(super) fn components_with_data(app: &App) -> BTreeSet<Name> {
         };
         let has_data = |one: &Component| {
             let has_own = !one.links.store.is_empty() || !one.links.queue.is_empty() || one.message_trigger().is_some();
-            has_own
-                || one.volume.is_some()
-                || !one.effective_egress().allow.is_empty()
-                || one.links.http.values().any(|link| stays(&link.to))
+            has_own || one.volume.is_some() || !one.effective_egress().allow.is_empty() || one.http_links().any(|(_, to)| stays(&to))
         };
         let next: BTreeSet<Name> = components.iter().filter(|(_, one)| has_data(one)).map(|(name, _)| name.clone()).collect();
         if next == found {
@@ -122,7 +125,6 @@ pub(super) fn components_with_data(app: &App) -> BTreeSet<Name> {
 fn work_of(app: &App) -> Option<Digest> {
     let (job, task) = (app.spec.job.as_ref()?, app.spec.components.values().next()?);
     let files: BTreeMap<_, _> = task.files.iter().map(|file| (&file.to, file.source.digest())).collect();
-    let work =
-        (task.source.digest(), &task.args, &task.env, &task.config, &task.config_from, &task.secrets, files, &task.links, job.completions);
+    let work = (task.digest(), &task.args, &task.env, &task.config, &task.config_from, &task.secrets, files, &task.links, job.completions);
     serde_json::to_vec(&(work, &task.volume)).ok().map(|bytes| Digest::of(&bytes))
 }

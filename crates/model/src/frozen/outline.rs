@@ -4,7 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::{app::Source, cron::CronTrigger, id::Name, job::JobSpec, placement::Constraints, policy::Auth, rollout::RolloutSpec};
+use crate::{
+    app::{Dependency, Source},
+    cron::CronTrigger,
+    id::Name,
+    job::JobSpec,
+    placement::Constraints,
+    policy::Auth,
+    rollout::RolloutSpec,
+};
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Outline {
@@ -25,6 +33,8 @@ pub(super) struct OutlineComponent {
     pub(super) source: Source,
     #[serde(default)]
     pub(super) files: Vec<OutlineFile>,
+    #[serde(default)]
+    pub(super) uses: BTreeMap<String, Dependency>,
     #[serde(default)]
     pub(super) placement: Constraints,
     #[serde(default)]

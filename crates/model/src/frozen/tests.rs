@@ -4,6 +4,7 @@ use expect_test::expect;
 
 use super::*;
 use crate::{
+    app::Source,
     id::Index,
     manifest::{Document, parse},
 };

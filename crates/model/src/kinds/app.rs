@@ -46,6 +46,10 @@ record! {
         "build": record_of!(BUILD),
         /// Runs a command-line program that listens on a port as a service. `reuse` then defaults to one long-lived sandbox per instance, which takes `maxInFlight` requests at once.
         "listen": record_of!(LISTEN),
+        /// Makes it a middleware in front of this component of the app, which it calls through `wasi:http/handler` or as `http://next.internal/`.
+        "next": Shape::Name,
+        /// Libraries that satisfy its WIT imports, by package (`acme:geo`), interface (`acme:geo/lookup`) or the label of an import.
+        "uses": Shape::Map(&Shape::SourceOr(&DEPENDENCY)),
         /// Environment variables of the guest.
         "env": Shape::Map(&Shape::Raw),
         /// Values for `wasi:config/store`, or only `{config: NAME}` to refer to a Config.
@@ -78,6 +82,20 @@ record! {
         "placement": record_of!(PLACEMENT),
         /// What a component that was written for Spin expects of its host.
         "spin": record_of!(SPIN),
+    }
+}
+
+record! {
+    /// A library in the sandbox of the component. A plain `SOURCE` stands for `{source: SOURCE}`.
+    pub DEPENDENCY "Dependency" {
+        /// The component that exports the interfaces: a file relative to the manifest, `oci://…`, `https://…`, or `sha256:…` already stored.
+        "source": Shape::Source; required(),
+        /// How the library is built on the developer's machine.
+        "build": Shape::Record(&BUILD),
+        /// The exported interface, if its name differs from that of the import.
+        "export": Shape::Text,
+        /// What the library may use of the component's access. By default it gets nothing.
+        "inherit": Shape::List(&Shape::Word(&["egress", "env", "files", "stores"])),
     }
 }
 

@@ -46,6 +46,8 @@ pub enum Shape {
     WordOr(&'static [&'static str], &'static Record),
     /// Text, or a record with the source of the text.
     RawOr(&'static Record),
+    /// A record, or only its `source`.
+    SourceOr(&'static Record),
     /// Fields.
     Record(&'static Record),
     /// Fields, none of them required: missing ones are set elsewhere.
@@ -160,7 +162,9 @@ impl Shape {
     /// The record inside, through lists and maps, when there is one.
     pub fn record(self) -> Option<&'static Record> {
         match self {
-            Self::Record(record) | Self::Partial(record) | Self::WordOr(_, record) | Self::RawOr(record) => Some(record),
+            Self::Record(record) | Self::Partial(record) | Self::WordOr(_, record) | Self::RawOr(record) | Self::SourceOr(record) => {
+                Some(record)
+            }
             Self::Map(inner) | Self::Names(inner) | Self::List(inner) | Self::OneOrList(inner) => inner.record(),
             _ => None,
         }
@@ -191,6 +195,7 @@ impl Shape {
             Self::Word(words) => format!("one of {}", words.join(", ")),
             Self::WordOr(words, record) => format!("{}, or a map of {}", words.join(", "), names(record)),
             Self::RawOr(record) => format!("text, or a map of {}", names(record)),
+            Self::SourceOr(record) => format!("the path of a file, or a map of {}", names(record)),
             Self::Record(record) | Self::Partial(record) => format!("a map of {}", names(record)),
             Self::Settings | Self::Map(_) | Self::Names(_) => "a map".into(),
             Self::List(_) => "a list".into(),

@@ -14,13 +14,13 @@ use super::{
     walk::{default_of, entries},
 };
 use crate::{
-    app::{App, AppSpec, Component, FileMount, Resources, Source},
+    app::{App, AppSpec, Component, Dependency, FileMount, Resources, Source},
     cluster::{CLUSTER, Cluster},
     egress::EgressRule,
     id::Digest,
     job::{JOB, task_component},
     kinds::{
-        COMPONENT, METADATA, Metadata, QUOTA, RESOURCES, SECRET,
+        BUILD, COMPONENT, METADATA, Metadata, QUOTA, RESOURCES, SECRET,
         shape::{Record, Shape},
     },
     object::{Config, ConfigSpec, Limits, Namespace, NamespaceSpec, Secret, SecretSpec, ValueSource},
@@ -46,6 +46,7 @@ pub(super) fn app(values: &Json) -> App {
         rollout.auto_rollback = false;
     }
     let mut app = App { metadata: metadata(values), spec: AppSpec { components, rollout, job: None } };
+    upstream::fill_in_max_body(&mut app, &values["spec"]["components"]);
     super::plain_http::fill_in(&mut app, &values["spec"]["components"]);
     app
 }
@@ -81,6 +82,7 @@ fn component(values: &Json) -> Component {
     let config_from = fields.get("config").filter(|config| config.is_string()).cloned();
     fields.remove("source");
     fields.insert("files".into(), json!(files));
+    fields.insert("uses".into(), entries(&values["uses"]).map(|(key, one)| (key.clone(), json!(dependency(one)))).collect());
     fields.insert("scale".into(), json!(scale(&values["scale"])));
     fields.insert("resources".into(), json!(resources(&values["resources"])));
     if let Some(name) = config_from {
@@ -90,11 +92,6 @@ fn component(values: &Json) -> Component {
     let mut component: Component = parse(fields);
     if component.upstream.is_some() {
         component.resources = upstream::limits(&limits(&values["resources"])).resources();
-        for (index, route) in component.routes.iter_mut().enumerate() {
-            if values["routes"][index].get("maxBody").is_none() {
-                route.max_body = upstream::MAX_BODY_DEFAULT;
-            }
-        }
     } else {
         component.source = values["source"].as_str().map(source).unwrap_or_default();
     }
@@ -151,6 +148,15 @@ fn source(text: &str) -> Source {
         Ok(digest) => Source::Digest { digest, from: text.to_owned() },
         Err(_) if crate::remote::is_remote(text) => Source::Remote(text.to_owned()),
         Err(_) => Source::File(text.to_owned()),
+    }
+}
+
+fn dependency(values: &Json) -> Dependency {
+    Dependency {
+        source: source(values["source"].as_str().unwrap_or_default()),
+        build: values.get("build").map(|build| read(&BUILD, build)),
+        export: values["export"].as_str().map(str::to_owned),
+        inherit: serde_json::from_value(values["inherit"].clone()).unwrap_or_default(),
     }
 }
 

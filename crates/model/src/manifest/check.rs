@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Code,
-    app::{App, Component, FileMount, Source},
+    app::{App, Component, FileMount, Source, part_title, source_path},
     frozen::RouteKeyV1,
     id::Name,
     limits,
@@ -52,6 +52,8 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
     for (name, component) in components {
         check.component(name.as_str(), component);
         check.keep_running(name.as_str(), component, app);
+        check.next(name.as_str(), component, app);
+        check.dependencies(name, component);
     }
     check.rollout(&app.spec.rollout);
     check.volumes(app);
@@ -80,12 +82,12 @@ pub(super) fn canonical(app: &App) -> Vec<Problem> {
             let problem = Problem::new(Code::E0105, format!("component `{name}` has no `source`"));
             problems.push(problem.at(path("source")).help("send the digest of an uploaded file, or an `upstream`"));
         }
-        if let Source::File(file) | Source::Remote(file) = &component.source {
-            let problem = Problem::new(
-                Code::E0106,
-                format!("the source of component `{name}` is the file `{file}`, but a server cannot read local files"),
-            );
-            problems.push(problem.at(path("source")).help("upload the file and send its digest: sha256:…"));
+        for part in component.parts() {
+            let (Source::File(file) | Source::Remote(file)) = part.source else { continue };
+            let message =
+                format!("the source of {} is the file `{file}`, but a server cannot read local files", part_title(name, part.key));
+            let problem = Problem::new(Code::E0106, message).at(source_path(name, part.key));
+            problems.push(problem.help("upload the file and send its digest: sha256:…"));
         }
         for (index, file) in component.files.iter().enumerate() {
             if let Source::File(from) | Source::Remote(from) = &file.source {

@@ -78,6 +78,7 @@ impl Check {
         let foreign = [
             ("upstream", task.upstream.is_some()),
             ("listen", task.listen.is_some()),
+            ("next", task.next.is_some()),
             ("routes", !task.routes.is_empty()),
             ("reuse", task.reuse.is_some()),
             ("health", task.health.is_some()),

@@ -4,6 +4,7 @@
 mod alternatives;
 mod build;
 mod check;
+mod composition;
 mod data;
 mod document;
 mod field_path;

@@ -10,12 +10,12 @@ use super::{
     walk::default_of,
 };
 use crate::{
-    app::{App, Component, FileMount, Source},
+    app::{App, Component, Dependency, FileMount, Source},
     cluster::{CLUSTER, Cluster},
     id::Name,
     job::{JOB, TASK_COMPONENT},
     kinds::{
-        API_VERSION, COMPONENT, Kind, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
+        API_VERSION, COMPONENT, DEPENDENCY, Kind, METADATA, Metadata, QUEUE, QUOTA, RESOURCES,
         shape::{Field, Record, Shape},
     },
     object::{Config, Limits, Namespace, NamespaceSpec},
@@ -35,7 +35,7 @@ pub fn to_yaml(app: &App) -> String {
 
 /// The same as [`to_yaml`], as JSON in the shape of a manifest that means this also in a namespace with `limits`.
 pub fn to_value(app: &App, limits: &Limits) -> Json {
-    let component = |(name, component): (&Name, &Component)| (name.to_string(), self::component(component, limits));
+    let component = |(name, component): (&Name, &Component)| (name.to_string(), self::component(app, component, limits));
     let components: Map<String, Json> = app.spec.components.iter().map(component).collect();
     if let (Some(job), Some(Json::Object(task))) = (&app.spec.job, components.get(TASK_COMPONENT)) {
         return document(Kind::Job, &app.metadata, printed_spec(task.clone(), printed(&JOB, &json!(job)), job));
@@ -131,13 +131,13 @@ fn metadata(metadata: &Metadata) -> Json {
     Json::Object(printed(&METADATA, &json!(metadata)))
 }
 
-fn component(component: &Component, limits: &Limits) -> Json {
+fn component(app: &App, component: &Component, limits: &Limits) -> Json {
     let canonical = json!(component);
     let value = |field: &'static Field| match field.name {
         // These have another form in a manifest.
         "source" => component.upstream.is_none().then(|| source(&component.source).into()),
         // An upstream has its own default for `maxBody`, so a plan must show the value.
-        "routes" if component.upstream.is_some() => {
+        "routes" if app.behind(component).upstream.is_some() => {
             let mut routes = printed_value(field, &canonical["routes"])?;
             for (index, route) in component.routes.iter().enumerate() {
                 routes[index]["maxBody"] = route.max_body.to_string().into();
@@ -154,12 +154,19 @@ fn component(component: &Component, limits: &Limits) -> Json {
             let file = |file: &FileMount| json!({"from": source(&file.source), "to": file.to});
             (!component.files.is_empty()).then(|| component.files.iter().map(file).collect())
         }
+        "uses" => (!component.uses.is_empty()).then(|| component.uses.iter().map(|(key, one)| (key.clone(), dependency(one))).collect()),
         "config" if component.config_from.is_some() => Some(json!({"config": component.config_from})),
         "scale" => scale(&component.scale),
         "resources" => Some(self::limits(&set(component, limits))).filter(|fields| !fields.is_empty()).map(Json::Object),
         _ => printed_value(field, canonical.get(field.name)?),
     };
     Json::Object(COMPONENT.fields.iter().filter_map(|field| Some((field.name.to_owned(), value(field)?))).collect())
+}
+
+fn dependency(dependency: &Dependency) -> Json {
+    let mut fields = Json::Object(printed(&DEPENDENCY, &json!(dependency)));
+    fields["source"] = source(&dependency.source).into();
+    fields
 }
 
 fn source(source: &Source) -> String {

@@ -104,7 +104,9 @@ fn guards_by_alias<'a>(app: &'a App, component: &Component, route: &Route) -> (V
         let renamed = Route { path, host: if guarded.path == "/" { &guarded.host } else { &route.host }.clone(), ..(*guarded).clone() };
         shared_requests(route, &renamed).iter().any(|probe| app.route_for(probe) == Some(route))
     };
-    let same_source = app.spec.components.values().filter(|other| std::ptr::eq(*other, component) || has_same_content(other, component));
+    let program = app.behind(component);
+    let is_same = |other: &Component| std::ptr::eq(other, program) || has_same_content(other, program);
+    let same_source = app.spec.components.values().filter(|other| is_same(app.behind(other)));
     let guarded = same_source
         .flat_map(|other| &other.routes)
         .filter(|other| route.redirect.is_none() && other.auth().is_some() && other.auth() != route.auth());
@@ -116,7 +118,7 @@ fn guards_by_alias<'a>(app: &'a App, component: &Component, route: &Route) -> (V
 
 /// An open `/index.php/admin` is an exception to a guard on `/admin`.
 fn open_by_script(app: &App, component: &Component, route: &Route) -> Option<Remark> {
-    let script = Script::find(&route.path).filter(|_| route.is_open_by_omission() && component.upstream.is_some())?;
+    let script = Script::find(&route.path).filter(|_| route.is_open_by_omission() && app.behind(component).upstream.is_some())?;
     let short = Route { path: script.remove_from(&route.path)?, ..route.clone() };
     let is_bypassed = |guarded: &&Route| shared_requests(&short, guarded).iter().any(|probe| app.route_for(probe) == Some(guarded));
     let depth = |route: &Route| path_pattern::elements(&route.path).count();
@@ -125,7 +127,7 @@ fn open_by_script(app: &App, component: &Component, route: &Route) -> Option<Rem
 
 /// An open `/admin/users` or `/app.php/admin` is an exception to a guard on `/index.php/admin`.
 fn open_without_index(app: &App, component: &Component, route: &Route) -> Option<Remark> {
-    if !route.is_open_by_omission() || component.upstream.is_none() {
+    if !route.is_open_by_omission() || app.behind(component).upstream.is_none() {
         return None;
     }
     let path = route.rewrite.as_ref().unwrap_or(&route.path);
@@ -153,7 +155,7 @@ fn hidden_header(route: &Route) -> Option<Remark> {
 fn unguarded_alias(app: &App, route: &Route) -> Option<Remark> {
     let (path, help) = route.auth().and_then(|_| possible_alias(route))?;
     let alias = Route { path, exact: true, ..route.clone() };
-    let upstreams = app.spec.components.values().filter(|component| component.upstream.is_some());
+    let upstreams = app.spec.components.values().filter(|component| app.behind(component).upstream.is_some());
     let mut others =
         upstreams.flat_map(|component| &component.routes).filter(|other| other.redirect.is_none() && other.auth() != route.auth());
     let receives = |other: &Route| shared_requests(&alias, other).iter().any(|probe| app.route_for(probe) == Some(other));

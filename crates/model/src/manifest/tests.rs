@@ -65,6 +65,7 @@ fn routed(routes: &str) -> String {
 }
 
 mod alternatives;
+mod composition;
 mod egress_warnings;
 mod form;
 mod jobs;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The default of `maxBody`. Bodies are streamed, and the server has its own limit.
-pub(super) const MAX_BODY_DEFAULT: Bytes = Bytes(1 << 30);
+const MAX_BODY_DEFAULT: Bytes = Bytes(1 << 30);
 
 /// The default of `maxInFlight`. A request holds no sandbox, and many requests are long streams.
 const MAX_IN_FLIGHT_DEFAULT: u32 = 1024;
@@ -35,7 +35,9 @@ const RUNS_ELSEWHERE: &str = "remove it: Shoal forwards requests to the server, 
 type IsSet = fn(&Component) -> bool;
 
 /// The fields that only a guest uses.
-const GUEST_FIELDS: [(&str, IsSet); 17] = [
+const GUEST_FIELDS: [(&str, IsSet); 19] = [
+    ("next", |component| component.next.is_some()),
+    ("uses", |component| !component.uses.is_empty()),
     ("listen", |component| component.listen.is_some()),
     ("build", |component| component.build.is_some()),
     ("env", |component| !component.env.is_empty()),
@@ -54,6 +56,21 @@ const GUEST_FIELDS: [(&str, IsSet); 17] = [
     ("resources.cpu", |component| component.resources.cpu != Resources::default().cpu),
     ("resources.cpuTime", |component| component.resources.cpu_time != Resources::default().cpu_time),
 ];
+
+/// Gives every route that ends at an upstream the default of an upstream. `written` has the components as the manifest writes them.
+pub(super) fn fill_in_max_body(app: &mut App, written: &serde_json::Value) {
+    let names: Vec<_> =
+        app.spec.components.iter().filter(|(_, one)| app.behind(one).upstream.is_some()).map(|(name, _)| name.clone()).collect();
+    for (name, component) in app.spec.components.iter_mut().filter(|(name, _)| names.contains(name)) {
+        let is_omitted = |index: usize| written[name.as_str()]["routes"][index].get("maxBody").is_none();
+        component
+            .routes
+            .iter_mut()
+            .enumerate()
+            .filter(|(index, _)| is_omitted(*index))
+            .for_each(|(_, route)| route.max_body = MAX_BODY_DEFAULT);
+    }
+}
 
 /// `limits` as they apply to an upstream: only the limits of requests can be chosen.
 pub(super) fn limits(limits: &Limits) -> Limits {

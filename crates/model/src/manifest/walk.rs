@@ -49,7 +49,9 @@ impl Walk {
             (Shape::WordOr(_, record), Value::Map(entries)) if entries.iter().all(|entry| entry.node.is_null()) => {
                 self.refuse_empty(record, node, path)
             }
-            (Shape::WordOr(_, record) | Shape::RawOr(record), Value::Map(_)) => Some(self.record(record, node, &node.place, path, true)),
+            (Shape::WordOr(_, record) | Shape::RawOr(record) | Shape::SourceOr(record), Value::Map(_)) => {
+                Some(self.record(record, node, &node.place, path, true))
+            }
             (Shape::Settings, Value::Map(entries)) => self.settings(entries, path),
             (Shape::Map(inner), Value::Map(entries)) => Some(self.map(*inner, entries, path)),
             (Shape::Names(inner), Value::Map(entries)) => Some(self.names(*inner, entries, path)),
@@ -156,6 +158,9 @@ impl Walk {
             Shape::Text if scalar.resolve() == Resolved::Text => Some(text.into()),
             Shape::Name if scalar.resolve() == Resolved::Text => self.name(text, node, path),
             Shape::Source if scalar.resolve() == Resolved::Text => self.source(text, node, path),
+            Shape::SourceOr(_) if scalar.resolve() == Resolved::Text => {
+                self.source(text, node, &join(path, "source")).map(|source| serde_json::json!({"source": source}))
+            }
             Shape::Egress if scalar.resolve() == Resolved::Text => self.egress(text, node, path),
             Shape::UpstreamTarget if scalar.resolve() == Resolved::Text => {
                 self.parsed(host::destination(text).parse::<UpstreamTarget>().map(|target| target.to_string().into()), node, path)

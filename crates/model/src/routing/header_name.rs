@@ -39,6 +39,17 @@ pub fn is_internal_header(name: &str) -> bool {
     name.starts_with("x-shoal-")
 }
 
+/// Whether a header says who has sent a request, or what its route has decided. It passes a middleware unchanged.
+pub fn describes_origin(name: &str) -> bool {
+    let of_gateway = |rest| {
+        matches!(rest, "caller" | "claims" | "attempt" | "directory" | "guarded" | "allowed" | "spin" | "no-fallback" | "no-404-page")
+    };
+    let of_proxy = |rest| matches!(rest, "for" | "proto" | "host" | "port");
+    name.strip_prefix("x-shoal-").is_some_and(of_gateway)
+        || name.strip_prefix("x-forwarded-").is_some_and(of_proxy)
+        || matches!(name, "forwarded" | "x-real-ip" | "shoal-indirect")
+}
+
 /// Whether the gateway sets or checks a request header, so that a client must not be able to pass it by another way.
 #[inline]
 pub fn is_controlled(name: &str) -> bool {

@@ -11,12 +11,13 @@ use crate::{
 /// The paths that `route` of `component` must not pass on, as the component receives them. For `/`, this concerns only POST.
 pub fn hidden(app: &App, component: &Component, route: &Route) -> Vec<String> {
     // One program often runs twice: with the routes, and with the triggers.
-    let is_same_program = |other: &&Component| match (component.source.digest(), other.source.digest()) {
+    let is_same_program = |own: &Component, other: &Component| match (own.source.digest(), other.source.digest()) {
         (Some(own), Some(other)) => own == other,
-        _ => std::ptr::eq(*other, component) || component.upstream.is_none() && component.source == other.source,
+        _ => std::ptr::eq(other, own) || own.upstream.is_none() && own.source == other.source,
     };
+    let is_reached = |other: &&Component| app.chain(component).any(|own| is_same_program(own, other));
     let paths =
-        app.spec.components.values().filter(is_same_program).flat_map(|one| {
+        app.spec.components.values().filter(is_reached).flat_map(|one| {
             one.cron_triggers().iter().map(|trigger| &trigger.path).chain(one.message_trigger().map(|trigger| &trigger.path))
         });
     let unnamed = paths.filter(|target| route.redirect.is_none() && !names(route, target));

@@ -132,6 +132,7 @@ fn shape(shape: Shape) -> Value {
         Shape::Word(words) => json!({"type": "string", "enum": words}),
         Shape::WordOr(words, record) => json!({"oneOf": [{"type": "string", "enum": words}, reference(record)]}),
         Shape::RawOr(record) => json!({"oneOf": [{"type": ["string", "number", "boolean"]}, reference(record)]}),
+        Shape::SourceOr(record) => json!({"oneOf": [self::shape(Shape::Source), reference(record)]}),
         Shape::Record(record) => reference(record),
         Shape::Partial(record) => json!({"$ref": format!("#/$defs/{}Defaults", record.name)}),
         Shape::Settings => json!({"type": "object", "additionalProperties": self::shape(Shape::Raw)}),

@@ -160,6 +160,8 @@ fn component(index: usize) -> impl Strategy<Value = Component> {
     (source, build, texts(), texts(), collection::vec(text(), 0..3), routes, (memory, scale()), abilities(), operation()).prop_map(
         |(source, build, env, config, args, routes, (memory, scale), (files, reuse, egress), (health, placement))| Component {
             spin: None,
+            next: None,
+            uses: BTreeMap::new(),
             listen: None,
             volume: None,
             upstream: None,

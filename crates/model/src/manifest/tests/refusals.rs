@@ -33,7 +33,7 @@ fn unknown_field_error_suggests_similar_name() {
               |
             6 |     web: {source: ./a.wasm, rotues: [], replicas: 2, image: x, quux: 1}
               |                                                                ^^^^ unknown field
-              = help: the fields are source, upstream, build, listen, env, config, secrets, args, files, volume, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
+              = help: the fields are source, upstream, build, listen, next, uses, env, config, secrets, args, files, volume, routes, scale, resources, reuse, health, links, triggers, egress, placement, spin
         "#]],
     );
     check(
