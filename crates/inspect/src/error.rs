@@ -1,6 +1,11 @@
 //! Errors for files that are not components, with help. Does not know what the host offers.
 
-use model::{Code, id::Name, problem::Problem};
+use model::{
+    Code,
+    app::{part_title, source_path},
+    id::Name,
+    problem::Problem,
+};
 
 use crate::limits;
 
@@ -133,9 +138,14 @@ impl InspectError {
 
     /// The error as a problem of the source of `component`.
     pub fn problem(&self, component: &Name) -> Problem {
+        self.problem_of_part(component, None)
+    }
+
+    /// The same for its dependency `key`, if there is a key.
+    pub fn problem_of_part(&self, component: &Name, key: Option<&str>) -> Problem {
         let problem = |code, label: &str, help: String| {
-            let message = format!("the source of component `{component}` {self}");
-            Problem::new(code, message).at(format!("spec.components.{component}.source")).label(label).help(help)
+            let message = format!("the source of {} {self}", part_title(component, key));
+            Problem::new(code, message).at(source_path(component, key)).label(label).help(help)
         };
         match self {
             Self::NotWasm(NotWasm::Text) => {

@@ -4,13 +4,15 @@ use wasmparser::{BinaryReader, FunctionBody, Operator, WasmFeatures};
 
 use crate::error::InspectError;
 
-/// WebAssembly 3.0 and the component model with async. A sandbox has one thread, and 64-bit memories would require bounds
+/// WebAssembly 3.0 and the component model with async, maps and labeled imports. A sandbox has one thread, and 64-bit memories would require bounds
 /// checks. The list is part of the compatibility key: after a change, nodes compile all code again.
 pub const WASM_FEATURES: WasmFeatures = WasmFeatures::WASM3
     .difference(WasmFeatures::THREADS)
     .difference(WasmFeatures::MEMORY64)
     .union(WasmFeatures::COMPONENT_MODEL)
-    .union(WasmFeatures::CM_ASYNC);
+    .union(WasmFeatures::CM_ASYNC)
+    .union(WasmFeatures::CM_MAP)
+    .union(WasmFeatures::CM_IMPLEMENTS);
 
 /// Rejects instructions of other features. The compile process reports all other faults of a function: checking its types
 /// can take gigabytes of memory.

@@ -99,6 +99,12 @@ pub fn is_offered(name: &str) -> bool {
     Interface::parse(name).is_some_and(|interface| is_interface_offered(&interface))
 }
 
+/// True for the import through which a middleware calls its `next`.
+pub fn is_next_handler(name: &str) -> bool {
+    let is_released = |version: Version| version.is_compatible_with(&WASI_03);
+    Interface::parse(name).is_some_and(|one| (one.package, one.name) == ("wasi:http", "handler") && one.version.is_some_and(is_released))
+}
+
 /// True for an interface with which a guest opens a bucket.
 pub fn is_key_value(name: &str) -> bool {
     Interface::parse(name).is_some_and(|interface| interface.package == "wasi:keyvalue" || interface.name == "key-value")
@@ -112,7 +118,7 @@ pub fn is_stubbed(name: &str) -> bool {
 }
 
 /// True for a component of one of these SDKs.
-fn imports_all_of_spin(inspection: &Inspection) -> bool {
+pub(crate) fn imports_all_of_spin(inspection: &Inspection) -> bool {
     inspection.imports.iter().any(|import| import.interface().is_some_and(|one| is_of_spin(&one)) && inspection.is_runtime_import(import))
 }
 
@@ -123,7 +129,8 @@ pub fn is_always_linked(name: &str) -> bool {
     Interface::parse(name).is_some_and(|interface| of(&interface))
 }
 
-/// Everything that prevents `component`, named `name` in its manifest, from running on this host.
+/// Everything that prevents `component`, named `name` in its manifest, from running on this host. With `uses`, see
+/// [`crate::dependencies::problems`].
 pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &Name) -> Vec<Problem> {
     if inspection.is_site() {
         return site_problem(component, name).into_iter().collect();
@@ -133,16 +140,18 @@ pub fn incompatibilities(inspection: &Inspection, component: &Component, name: &
     }
     let mut problems = Vec::new();
     let has_stubs = imports_all_of_spin(inspection);
-    let is_linked = |import: &Import| is_import_offered(import) || has_stubs && is_stubbed(&import.name);
+    let is_linked = |import: &Import| {
+        is_import_offered(import) || has_stubs && is_stubbed(&import.name) || component.next.is_some() && is_next_handler(&import.name)
+    };
     let mut missing: Vec<&Import> = inspection.imports.iter().filter(|import| !is_linked(import)).collect();
     while let Some(first) = missing.first().copied() {
         // One change of the manifest or one rebuild fixes all imports of a package.
         let (same, others) = missing.into_iter().partition(|import| package_of(import) == package_of(first));
         missing = others;
-        problems.push(imports_problem(&same, component, name));
+        problems.push(imports_problem(&same, name));
     }
-    let field =
-        [("routes", !component.routes.is_empty()), ("triggers", component.triggers.is_some())].into_iter().find(|(_, is_set)| *is_set);
+    let fields = [("routes", !component.routes.is_empty()), ("triggers", component.triggers.is_some()), ("next", component.next.is_some())];
+    let field = fields.into_iter().find(|(_, is_set)| *is_set);
     if component.listen.is_some() {
         problems.extend(crate::listen::problem(inspection, name));
     } else {
@@ -271,11 +280,11 @@ fn reuse_problem(inspection: &Inspection, component: &Component, name: &Name) ->
 }
 
 /// `imports` belong to one package and are not empty.
-fn imports_problem(imports: &[&Import], component: &Component, name: &Name) -> Problem {
+fn imports_problem(imports: &[&Import], name: &Name) -> Problem {
     let first = imports.first().expect("a group has at least one import");
     let message = format!("component `{name}` imports `{first}`, and nothing provides it");
     let others: Vec<String> = imports.iter().skip(1).map(|import| format!("`{import}`")).collect();
-    let (mut label, help) = explain_missing_import(first, component);
+    let (mut label, help) = explain_missing_import(first);
     if !others.is_empty() {
         label = format!("{label}; it also imports {}", others.join(", "));
     }
@@ -283,11 +292,8 @@ fn imports_problem(imports: &[&Import], component: &Component, name: &Name) -> P
 }
 
 /// Label and help for a missing import.
-fn explain_missing_import(import: &Import, component: &Component) -> (String, String) {
-    let compose = || {
-        let source = component.source.written();
-        format!("compose it with the component that exports it: `wac plug {source} --plug other.wasm -o composed.wasm`")
-    };
+fn explain_missing_import(import: &Import) -> (String, String) {
+    let compose = || format!("name the library that exports it:   uses: {{\"{}\": ./library.wasm}}", package_of(import));
     let Some(interface) = import.interface() else {
         let what = if import.kind == ExternKind::Function { "a function outside any interface" } else { "not an interface" };
         return (what.to_owned(), compose());
@@ -305,8 +311,12 @@ fn explain_missing_import(import: &Import, component: &Component) -> (String, St
     if is_of_spin(&interface) {
         return ("the only supported Spin interfaces are variables and key-value".to_owned(), without_interface(&interface));
     }
-    if (*package, *name) == ("wasi:http", "incoming-handler") || (*package, *name) == ("wasi:http", "handler") {
-        return ("a middleware: it forwards requests to another component, which the host does not provide".to_owned(), compose());
+    if is_next_handler(&import.name) {
+        return ("a middleware without `next`".to_owned(), "name the component behind it:   next: COMPONENT".to_owned());
+    }
+    if (*package, *name) == ("wasi:http", "incoming-handler") {
+        let help = "build it for `wasi:http/handler@0.3.0` and set `next`, or name the program behind it in `uses`".to_owned();
+        return ("a middleware of WASI 0.2".to_owned(), help);
     }
     let newer = version.as_ref().is_some_and(|version| version.is_compatible_with(&WASI_03));
     let (release, offered): (_, &[(&str, &[&str])]) = if newer { (&WASI_03, &WASI_03_INTERFACES) } else { (&WASI_02, &WASI_02_INTERFACES) };
@@ -363,6 +373,10 @@ fn site_problem(component: &Component, name: &Name) -> Option<Problem> {
         ("files", "`files` outside /www")
     } else if component.listen.is_some() {
         ("listen", "`listen`")
+    } else if component.next.is_some() {
+        ("next", "`next`")
+    } else if !component.uses.is_empty() {
+        ("uses", "`uses`")
     } else {
         component.triggers.as_ref().map(|_| ("triggers", "`triggers`"))?
     };

@@ -3,7 +3,10 @@
 //!
 //! Start at [`inspect`] for the metadata of a file and at [`host_interfaces::incompatibilities`] for what prevents it from running.
 
+pub mod compose;
 mod concurrency;
+pub mod dependencies;
+pub mod dependency_access;
 mod error;
 pub mod estimate;
 mod features;

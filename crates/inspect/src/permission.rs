@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt};
 
 use model::{
     app::{Component, ReuseMode},
+    dependency::Group,
     egress::EgressRule,
     id::Name,
     links::LinkTarget,
@@ -18,12 +19,13 @@ use crate::{
 
 /// Interfaces that need no permission: they reach nothing outside the sandbox, or only what the manifest configures.
 /// Egress rules control destinations.
-const UNRESTRICTED_INTERFACES: [&str; 10] = [
+const UNRESTRICTED_INTERFACES: [&str; 11] = [
     "wasi:io/",
     "wasi:clocks/",
     "wasi:random/",
     "wasi:cli/",
     "wasi:http/types",
+    "wasi:http/handler",
     "wasi:filesystem/",
     "wasi:config/",
     "wasi:logging/",
@@ -63,6 +65,13 @@ pub enum Permission {
     },
     /// Read and write the files of a Volume.
     Mount(Name),
+    /// Share a group of its access with a dependency.
+    Inherit {
+        /// The key in `uses`.
+        dependency: String,
+        /// What the dependency gets.
+        group: Group,
+    },
     /// Keep state in memory between requests.
     ReuseSandbox,
     /// Call an interface (without version) that the user's code imports, not only its language runtime.
@@ -92,6 +101,7 @@ impl fmt::Display for Permission {
             Self::Publish { queue, topic } => write!(out, "publish to the topic {queue}/{topic}"),
             Self::Consume { queue, topic } => write!(out, "consume the topic {queue}/{topic}"),
             Self::Mount(volume) => write!(out, "read and write the Volume {volume}"),
+            Self::Inherit { dependency, group } => write!(out, "let {dependency} use its {}", group.access()),
             Self::ReuseSandbox => out.write_str("keep a sandbox for several requests"),
             Self::CallInterface(interface) => write!(out, "call {interface}"),
         }
@@ -101,7 +111,7 @@ impl fmt::Display for Permission {
 /// The permissions of `component`. Without an inspection, only those in its manifest.
 pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTreeSet<Permission> {
     let reach = component.effective_egress().into_owned().allow.into_iter().map(Permission::Egress);
-    let links = component.links.http.values().map(|link| Permission::Link(link.to.clone()));
+    let links = component.http_links().map(|(_, to)| Permission::Link(to));
     let buckets = component.links.store.values();
     let buckets = buckets.map(|link| Permission::Bucket { store: link.to.clone(), bucket: link.bucket.clone(), access: link.access });
     let trigger = component.message_trigger();
@@ -117,7 +127,9 @@ pub fn required(component: &Component, inspection: Option<&Inspection>) -> BTree
             .map(Permission::CallInterface)
     });
     let mount = component.volume.as_ref().map(|mount| Permission::Mount(mount.to.clone()));
-    reach.chain(links).chain(buckets).chain(topics).chain(mount).chain(shares).chain(calls).collect()
+    let groups = component.uses.iter().flat_map(|(key, dependency)| dependency.inherit.iter().map(move |group| (key, *group)));
+    let inherited = groups.map(|(key, group)| Permission::Inherit { dependency: key.clone(), group });
+    reach.chain(links).chain(buckets).chain(topics).chain(mount).chain(inherited).chain(shares).chain(calls).collect()
 }
 
 /// Permissions of `after` that no permission of `before` covers.

@@ -39,7 +39,7 @@ pub struct SandboxRequirements {
 }
 
 impl SandboxRequirements {
-    fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         let sum = |one: &mut u64, other: u64| *one = one.saturating_add(other);
         sum(&mut self.core_instances, other.core_instances);
         sum(&mut self.memories, other.memories);

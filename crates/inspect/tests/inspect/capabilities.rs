@@ -56,7 +56,7 @@ fn rejects_interfaces_missing_in_wasi_03() {
     let report: String =
         problems.iter().map(|problem| format!("{} {}: {}; {}\n", problem.code, problem.message, problem.label, problem.help)).collect();
     expect![[r#"
-        E0204 component `web` imports `wasi:http/handler@0.3.0`, and nothing provides it: a middleware: it forwards requests to another component, which the host does not provide; compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
+        E0204 component `web` imports `wasi:http/handler@0.3.0`, and nothing provides it: a middleware without `next`; name the component behind it:   next: COMPONENT
         E0204 component `web` imports `wasi:sockets/tcp@0.3.0`, and nothing provides it: `wasi:sockets@0.3.0` has no `tcp` here; the host has types, ip-name-lookup of `wasi:sockets@0.3.0`
     "#]].assert_eq(&report);
 }

@@ -99,7 +99,7 @@ fn rejects_unknown_imports_with_help() {
             Http02
             E0204 component `web` imports `acme:billing/ledger@1.2.0`, and nothing provides it
               spec.components.web: `acme:billing` is not a package of this host
-              help: compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
+              help: name the library that exports it:   uses: {"acme:billing": ./library.wasm}
         "#]],
     );
     check(
@@ -131,8 +131,8 @@ fn rejects_unknown_imports_with_help() {
         expect![[r#"
             Http02
             E0204 component `web` imports `wasi:http/incoming-handler@0.2.0`, and nothing provides it
-              spec.components.web: a middleware: it forwards requests to another component, which the host does not provide
-              help: compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
+              spec.components.web: a middleware of WASI 0.2
+              help: build it for `wasi:http/handler@0.3.0` and set `next`, or name the program behind it in `uses`
             E0204 component `web` imports `wasi:io/poll`, and nothing provides it
               spec.components.web: an import without a version, and the host has 0.2.12 and 0.3.0
               help: build the component against `wasi:io/poll@0.2.12`
@@ -141,11 +141,11 @@ fn rejects_unknown_imports_with_help() {
     check(
         r#"(component (import "log" (func)) (instance $i) (export "wasi:http/incoming-handler@0.2.0" (instance $i)))"#,
         expect![[r#"
-        Http02
-        E0204 component `web` imports `log`, and nothing provides it
-          spec.components.web: a function outside any interface
-          help: compose it with the component that exports it: `wac plug ./web.wasm --plug other.wasm -o composed.wasm`
-    "#]],
+            Http02
+            E0204 component `web` imports `log`, and nothing provides it
+              spec.components.web: a function outside any interface
+              help: name the library that exports it:   uses: {"log": ./library.wasm}
+        "#]],
     );
 }
 

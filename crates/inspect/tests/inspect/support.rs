@@ -27,6 +27,8 @@ pub fn component() -> Component {
         links: Links::default(),
         triggers: None,
         spin: None,
+        next: None,
+        uses: BTreeMap::new(),
         listen: None,
         volume: None,
         upstream: None,
