@@ -307,6 +307,9 @@ pub struct AssignedProgram {
     /// Linked components, by the name that the guest uses.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<Name, ComponentId>,
+    /// It is a middleware, and its link `next` keeps the caller and the host of a request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_next: bool,
     /// The names of its links to buckets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stores: Vec<Name>,
@@ -508,6 +511,9 @@ pub struct AssignedRoute {
     /// The component has `listen` in this revision, so it takes WebSockets itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub listens: bool,
+    /// For a middleware, the component at the end of its chain. `site` and `targets` describe that component.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub behind: Option<Name>,
     /// The targets of an upstream. A gateway closes the tunnels to a target that was removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
@@ -543,6 +549,7 @@ impl AssignedRoute {
             site: None,
             upstream: false,
             listens: false,
+            behind: None,
             targets: Vec::new(),
             privacy: Privacy::default(),
         }

@@ -82,7 +82,7 @@ pub use limits::Limits;
 pub use links::LinkService;
 pub use mesh::{MeshBody, MeshService};
 pub use policy::{Policy, auth::Credentials, header_names::keep_for_target, issuer_keys::IssuerKeys};
-pub use request::{DeliveryAttempt, Link, LocalOnly, LocalRequest, MessageBody, TunnelInput, TunnelTarget};
+pub use request::{DeliveryAttempt, FromMiddleware, Link, LocalOnly, LocalRequest, MessageBody, TunnelInput, TunnelTarget};
 pub use route_limits::take_timeout;
 pub use table::{Endpoint, Instances, RouteRule, RoutingTable, TableError, builder::TableBuilder};
 pub use target::{EndpointLocation, Target};

@@ -10,7 +10,7 @@ use http::{
     request::Parts,
     uri::{PathAndQuery, Scheme},
 };
-use model::routing::path;
+use model::routing::{header_name::describes_origin, path};
 use tower::Service;
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     limits::{HEADERS_MAX, URI_BYTES_MAX},
     policy::header_names,
     refusal::{BadRequest, Refusal},
-    request::{DeliveryAttempt, HostAndPath, NormalizedRequest, ReceivedRequest, SocketPhase},
+    request::{DeliveryAttempt, FromMiddleware, HostAndPath, NormalizedRequest, ReceivedRequest, SocketPhase},
 };
 
 #[derive(Debug, Clone)]
@@ -74,7 +74,8 @@ pub(crate) fn normalize(parts: &mut Parts, facts: HeadFacts) -> Result<HostAndPa
     check_lengths(parts)?;
     let host = normalize_host(parts)?;
     let path = check_target(parts)?;
-    remove_headers(&mut parts.headers, is_internal_header);
+    let is_passed_on = |name: &str| describes_origin(name) && parts.extensions.get::<FromMiddleware>().is_some();
+    remove_headers(&mut parts.headers, |name| is_internal_header(name) && !is_passed_on(name));
     header_names::set_aside(parts);
     if let Some(DeliveryAttempt(attempt)) = parts.extensions.get() {
         parts.headers.insert(DeliveryAttempt::HEADER, (*attempt).into());

@@ -238,6 +238,11 @@ pub struct Link {
     pub from: Option<(AppId, RevisionNumber)>,
 }
 
+/// Marks a call over a [`Link`] as one that a middleware passes on. The caller of the gateway has restored the headers that
+/// [describe its origin](model::routing::header_name::describes_origin). An extension of the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FromMiddleware;
+
 /// Marks a request as the delivery of a message, with the number of its attempt. An extension of the request, which becomes the header
 /// `x-shoal-attempt`; neither a client nor a guest can set that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

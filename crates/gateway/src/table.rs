@@ -80,8 +80,22 @@ pub struct RouteRule {
     pub is_upstream: bool,
     /// The component has `listen` in this revision.
     pub listens: bool,
+    /// For a middleware, the component at the end of its chain. `site` and `targets` describe that component.
+    pub behind: Option<model::id::Name>,
     /// The targets of an upstream. A tunnel ends when its target is no longer listed.
     pub targets: Vec<String>,
+}
+
+impl RouteRule {
+    /// Whether its requests end at the targets of an upstream, directly or behind middleware.
+    pub(crate) fn reaches_upstream(&self) -> bool {
+        self.is_upstream || self.behind.is_some() && !self.targets.is_empty()
+    }
+
+    /// The app and the name of the component at which its requests end.
+    pub(crate) fn program(&self) -> (&AppId, &model::id::Name) {
+        (&self.component.app, self.behind.as_ref().unwrap_or(&self.component.component))
+    }
 }
 
 /// The local instances of one component at one revision, and its queue settings.

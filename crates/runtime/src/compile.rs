@@ -1,8 +1,11 @@
 //! Compiles components to machine code. Runs in its own process, never in one that serves requests: hostile input can
 //! use unlimited time and memory.
 
-use inspect::shared_modules;
-use model::{Code, id::Digest};
+use inspect::{
+    compose::{ComposeError, compose},
+    shared_modules,
+};
+use model::{Code, dependency::Composition, id::Digest};
 
 use crate::{
     code_store::CodeStore,
@@ -33,6 +36,9 @@ pub enum CompileError {
     /// A core module instead of a component.
     #[error("the artifact is a core module, not a component; wrap it with `wasm-tools component new`")]
     CoreModule,
+    /// A dependency does not fit its component.
+    #[error(transparent)]
+    Compose(#[from] ComposeError),
     /// The component is valid, but the compiler failed.
     #[error("compiling the component: {reason}")]
     Failed {
@@ -47,6 +53,7 @@ impl CompileError {
         match self {
             Self::Invalid { .. } => Code::E0201,
             Self::CoreModule => Code::E0202,
+            Self::Compose(_) => Code::E0217,
             Self::Failed { .. } => Code::E0301,
         }
     }
@@ -74,6 +81,18 @@ pub fn compile(wasm: &[u8], threads: Threads, store: &CodeStore) -> Result<Compi
     let kept_bytes = needs.records.saturating_mul(limits::RECORD_BYTES);
     let host_bytes = u32::try_from(kept_bytes.saturating_sub(limits::METADATA_BYTES_FREE)).unwrap_or(u32::MAX);
     Ok(Compiled { kind, bytes, host_bytes, shared })
+}
+
+/// Composes and compiles a component with its dependencies. `parts` are the artifacts of [`Composition::parts`].
+pub fn compile_composition(
+    composition: &Composition,
+    parts: Vec<Vec<u8>>,
+    threads: Threads,
+    store: &CodeStore,
+) -> Result<Compiled, CompileError> {
+    let wasm = compose(composition, &parts)?;
+    drop(parts);
+    compile(&wasm, threads, store)
 }
 
 /// Compiles a [`SharedModule`] for the engine of its component.
@@ -133,8 +152,8 @@ mod tests {
             ("(core module (type (struct)) (func (drop (struct.new 0))))", None),
             ("(core module (tag) (func (try_table (throw 0))))", None),
             ("(type (stream u8))", None),
-            ("(type (map string u8))", Some("map")),
-            (r#"(import "a" (implements "b:c/d") (instance))"#, Some("implements")),
+            ("(type (map string u8))", None),
+            (r#"(import "a" (implements "b:c/d") (instance))"#, None),
             ("(type (list u8 4))", Some("fixed-length")),
             ("(type (list error-context))", Some("error-context")),
             ("(core module (memory i64 1))", Some("memory64")),

@@ -97,7 +97,11 @@ impl Program {
             trace.deadline = Some(deadline.at);
         }
         if let Some(spin) = &self.spin {
-            crate::capabilities::http::spin::add_headers(&spin.routes, &mut request, context.scheme);
+            crate::capabilities::http::spin::add_headers(&spin.routes, self.has_next, &mut request, context.scheme);
+        }
+        if self.has_next {
+            context.trace.get_or_insert_with(crate::request::Trace::empty).passage =
+                Some(Arc::new(crate::passage::Passage::begin(&mut request)));
         }
         let begun = match self.attempt_to_await(context.ordinal) {
             None => self.begin(request, context, deadline),

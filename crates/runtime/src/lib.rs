@@ -37,6 +37,7 @@ mod memory_limit;
 mod meter;
 mod metrics;
 mod node_memory;
+mod passage;
 mod pending_response;
 mod preload;
 mod profile;
@@ -59,7 +60,7 @@ pub use capabilities::http::{
     target_connector::{TargetConnector, TargetError},
 };
 pub use component_metrics::{ComponentMetrics, ComponentMetricsSnapshot, RequestUsage};
-pub use engine::EngineKind;
+pub use engine::{EngineKind, enable_source_lines, has_source_lines};
 pub use error::{OpenError, SandboxError, StartError};
 pub use lifecycle::start_check::StartFailure;
 pub use links::{BoxError, BroadcastError, LinkCall, LinkClient, ResponseFuture};
@@ -67,6 +68,7 @@ pub use listen::websocket::{WebSocketHandshake, WebSocketInput};
 pub use logs::{LogRecord, LogSink, LogSource, TaskOutput};
 pub use memory_budget::InstanceMemories;
 pub use metrics::{Histogram, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics};
+pub use passage::Passage;
 pub use profile::Stack;
 pub use program::Program;
 pub use program_config::ProgramConfig;

@@ -362,6 +362,9 @@ pub(crate) const EVENT_STREAM_UNREPORTED_MAX: Duration = Duration::from_secs(3);
 /// A longer wait for a limit of outgoing requests is logged. Many quick calls wait less, and few programs have a shorter timeout.
 pub(crate) const EGRESS_WAIT_UNREPORTED_MAX: Duration = Duration::from_millis(400);
 
+/// Open calls to `next` for one request. They take the place of the limits of the sandbox and the component, which streams would exhaust.
+pub(crate) const NEXT_CALLS_OF_REQUEST_MAX: usize = 8;
+
 /// Nested calls between components for one client request. More indicate a loop.
 pub(crate) const LINK_DEPTH_MAX: u8 = 8;
 

@@ -22,6 +22,8 @@ pub struct LinkCall {
     pub depth: u8,
     /// The app and revision of the caller.
     pub from: (AppId, RevisionNumber),
+    /// A middleware passes on a request, whose host and origin the runtime has restored.
+    pub is_next: bool,
 }
 
 /// Sends requests of guests to other components.

@@ -131,19 +131,19 @@ pub(crate) struct Counters {
 
 /// Holds one sandbox slot until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Slot(Arc<Counters>);
+pub(crate) struct Slot(Arc<Counters>, u32);
 
 impl Counters {
     pub(crate) fn new(slots: u32) -> Self {
         Self { slots, ..Self::default() }
     }
 
-    /// Takes a slot; none when all but `left_free` are in use.
-    pub(crate) fn take_slot(self: &Arc<Self>, left_free: u32) -> Option<Slot> {
-        if self.live.fetch_add(1, Relaxed) < self.slots - left_free {
-            return Some(Slot(Arc::clone(self)));
+    /// Takes the `count` slots of one sandbox; none unless `left_free` remain.
+    pub(crate) fn take_slots(self: &Arc<Self>, count: u32, left_free: u32) -> Option<Slot> {
+        if self.live.fetch_add(count, Relaxed) + count <= self.slots - left_free {
+            return Some(Slot(Arc::clone(self), count));
         }
-        self.live.fetch_sub(1, Relaxed);
+        self.live.fetch_sub(count, Relaxed);
         None
     }
 
@@ -198,8 +198,8 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let before = self.0.live.fetch_sub(1, Relaxed);
-        assert!(before > 0, "a slot is released once");
+        let before = self.0.live.fetch_sub(self.1, Relaxed);
+        assert!(before >= self.1, "a slot is released once");
     }
 }
 
@@ -210,11 +210,11 @@ mod tests {
     #[test]
     fn limits_and_releases_slots() {
         let counters = Arc::new(Counters::new(2));
-        let first = counters.take_slot(0);
-        let second = counters.take_slot(0);
-        assert!(first.is_some() && second.is_some() && counters.take_slot(0).is_none());
+        let first = counters.take_slots(1, 0);
+        let second = counters.take_slots(1, 0);
+        assert!(first.is_some() && second.is_some() && counters.take_slots(1, 0).is_none());
         drop(first);
-        assert!(counters.take_slot(0).is_some());
+        assert!(counters.take_slots(1, 0).is_some());
         drop(second);
         let metrics = counters.snapshot(0, None);
         assert_eq!(metrics.sandboxes_live, 0);

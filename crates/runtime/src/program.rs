@@ -40,6 +40,8 @@ pub(crate) struct SandboxMemory {
     /// The part that holds the host's metadata.
     pub(crate) host_bytes: usize,
     pub(crate) extra_stack_bytes: usize,
+    /// One for each part of a composed component.
+    pub(crate) slots: u32,
 }
 
 /// A component that is ready to handle requests.
@@ -64,6 +66,7 @@ pub struct Program {
     pub(crate) event_streams: Arc<EventStreams>,
     share: Arc<GuestShare>,
     log: Arc<ProgramLog>,
+    pub(crate) has_next: bool,
     pub(crate) spin: Option<model::spin::Spin>,
     pub(crate) volume: Option<Arc<ProgramVolume>>,
 }
@@ -102,7 +105,7 @@ impl Program {
         let share = GuestShare::new(&shared.executors, config.cpu, config.is_task);
         let after_response = Arc::new(Semaphore::new(after_response_permits(config.max_in_flight, shared.counters.slots)));
         let age_max = config.reuse.as_ref().and_then(|reuse| reuse.max_age.as_ref()).map(|age| age.duration());
-        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, spin, redactor, volume, .. } = config;
+        let ProgramConfig { component: name, revision, is_task, timeout, cpu_time, metrics, has_next, spin, redactor, volume, .. } = config;
         let profiles = if is_task { Arc::default() } else { Arc::clone(&metrics.profiles) };
         let log = Arc::new(ProgramLog { component: name, revision, is_task, sink, redactor, failures: FailureLog::default(), profiles });
         let preload = |component| Preload::new(component, age_max, SandboxLog::new(&log, None), Arc::clone(&shared.images.changed));
@@ -127,6 +130,7 @@ impl Program {
             event_streams: Arc::default(),
             share,
             log,
+            has_next,
             spin,
             volume,
         })
@@ -204,7 +208,7 @@ impl Program {
     fn take_slot(&self) -> Result<Slot, SandboxError> {
         let counters = &self.shared.counters;
         loop {
-            if let Some(slot) = counters.take_slot(self.memory_budget.tenant.slots_to_leave(counters.slots)) {
+            if let Some(slot) = counters.take_slots(self.memory.slots, self.memory_budget.tenant.slots_to_leave(counters.slots)) {
                 return Ok(slot);
             }
             if !self.shared.idle.evict_oldest(|_| true) {

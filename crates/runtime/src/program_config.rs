@@ -50,6 +50,8 @@ pub struct ProgramConfig {
     pub egress: Egress,
     /// Linked components by link name.
     pub links: BTreeMap<Name, ComponentId>,
+    /// It is a middleware, and its link `next` keeps the caller and the host of a request.
+    pub has_next: bool,
     /// The port of a program that is its own server.
     pub listen: Option<model::listen::Listen>,
     /// What a component of Spin expects.

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::component_metrics::RequestUsage;
+use crate::{component_metrics::RequestUsage, passage::Passage};
 
 /// The context of a request.
 #[derive(Debug, Clone)]
@@ -139,6 +139,8 @@ pub struct Trace {
     pub deadline: Option<Instant>,
     /// Set if the trace is recorded.
     pub calls: Option<Arc<dyn CallTracer>>,
+    /// Set by the runtime if a middleware handles the request.
+    pub passage: Option<Arc<Passage>>,
 }
 
 /// Records the outgoing HTTP requests of one request as spans.
@@ -157,6 +159,12 @@ pub trait CallSpan: Send {
 pub type TraceId = [u8; 32];
 
 impl Trace {
+    /// For a request of the node itself. The gateway starts a new trace for each of its calls.
+    pub(crate) fn empty() -> Self {
+        let parent = HeaderValue::from_static("");
+        Self { parent, state: None, request_id: None, depth: 0, client_left: None, deadline: None, calls: None, passage: None }
+    }
+
     /// Whether `headers` carry its trace id or its request id.
     pub(crate) fn is_named_in(&self, headers: &HeaderMap) -> bool {
         let has_trace = headers.get("traceparent").is_some_and(|parent| parent.as_bytes().get(3..35) == self.parent.as_bytes().get(3..35));
@@ -184,6 +192,9 @@ pub(crate) trait TraceLookup: Send + Sync {
 
     /// For a listening program, which has no task per request: the trace that the `headers` of its call belong to.
     fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace>;
+
+    /// For a middleware: the trace of the request whose ticket is in `headers`.
+    fn trace_of_ticket(&self, headers: &HeaderMap) -> Option<Trace>;
 }
 
 #[cfg(test)]

@@ -313,6 +313,7 @@ impl Runtime {
             limit_bytes: memory_bytes,
             host_bytes: code.host_bytes as usize,
             extra_stack_bytes: code.kind.extra_stack_bytes(),
+            slots: code.component.resources_required().map_or(1, |needs| needs.num_memories.max(1)),
         };
         // A program may end before the runtime.
         let shared = SharedState { ending: self.shared.ending.child_token(), ..self.shared.clone() };

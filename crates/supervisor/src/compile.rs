@@ -1,7 +1,7 @@
 //! The compile process: compiles a component or one shared module, with limits for memory and time.
 //!
 //! Its input may take it over, so it can write nothing but the open file that the supervisor stores under the digest of that input.
-//! It verifies this digest before it parses a byte, because the worker, or the process that named a module, may be compromised.
+//! It verifies this digest before it parses any code, because the worker, or the process that named a module, may be compromised.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -12,7 +12,7 @@ use std::{
     process::ExitCode,
 };
 
-use model::{Code, id::Digest};
+use model::{Code, dependency::Composition, id::Digest};
 use runtime::{
     EngineKind,
     code_store::CodeStore,
@@ -105,6 +105,13 @@ pub enum CompileOutput {
     },
 }
 
+/// What a compile process reads before it gives up its access to files.
+struct Input {
+    wasm: Vec<u8>,
+    /// Set if `wasm` is a composition, with the bytes of its parts.
+    composed: Option<(Composition, Vec<Vec<u8>>)>,
+}
+
 pub fn run(config: &CompileConfig, mut inherited: InheritedDescriptors) -> anyhow::Result<ExitCode> {
     let code_file = File::from(inherited.fd(CODE_DESCRIPTOR)?);
     set_resource_limits()?;
@@ -127,23 +134,26 @@ pub fn run(config: &CompileConfig, mut inherited: InheritedDescriptors) -> anyho
     Ok(ExitCode::SUCCESS)
 }
 
-fn compile_source(config: &CompileConfig, wasm: io::Result<Vec<u8>>, data: &Path, code_file: &File) -> CompileOutput {
+fn compile_source(config: &CompileConfig, wasm: io::Result<Input>, data: &Path, code_file: &File) -> CompileOutput {
     let failed = |code: Code, message: String, passing| CompileOutput::Failed { code: code.into(), message, passing };
-    let wasm = match wasm {
-        Ok(wasm) => wasm,
+    let Input { wasm, composed } = match wasm {
+        Ok(input) => input,
         Err(error) => return failed(Code::E0301, format!("reading artifact {}: {error}", config.artifact), true),
     };
     // Not earlier: the artifact belongs to the user of the worker.
     if let Err(error) = capabilities::drop_all() {
         return failed(Code::E0301, format!("dropping the capabilities of the compile process: {error}"), true);
     }
-    if Digest::of(&wasm) != config.digest() {
+    let is_intact = |(composition, parts): &(Composition, Vec<Vec<u8>>)| composition.parts().eq(parts.iter().map(|part| Digest::of(part)));
+    if Digest::of(&wasm) != config.digest() || !composed.as_ref().is_none_or(is_intact) {
         return failed(Code::E0209, format!("the file of artifact {} does not match its digest", config.artifact), true);
     }
     let threads = if config.every_core { Threads::EveryCore } else { Threads::One };
-    let compiled = match &config.module {
-        Some(module) => compile::compile_module(&wasm, module.kind, threads),
-        None => compile::compile(&wasm, threads, &CodeStore::new(worker::Directories::new(data).code())),
+    let store = CodeStore::new(worker::Directories::new(data).code());
+    let compiled = match (&config.module, composed) {
+        (Some(module), _) => compile::compile_module(&wasm, module.kind, threads),
+        (None, Some((composition, parts))) => compile::compile_composition(&composition, parts, threads, &store),
+        (None, None) => compile::compile(&wasm, threads, &store),
     };
     let code = match compiled {
         Ok(code) => code,
@@ -159,15 +169,27 @@ fn compile_source(config: &CompileConfig, wasm: io::Result<Vec<u8>>, data: &Path
     CompileOutput::Compiled { kind, missing }
 }
 
-/// Reads the artifact, or only the module, from a directory whose owner may be hostile: follows no link and limits the size.
-fn read_source(config: &CompileConfig, data: &Path) -> io::Result<Vec<u8>> {
+/// Reads the artifact with its parts, or only the module.
+fn read_source(config: &CompileConfig, data: &Path) -> io::Result<Input> {
+    let directories = worker::Directories::new(data);
+    let wasm = read_file(&directories.artifact(config.artifact), config.module.as_ref().map(|module| module.range.clone()))?;
+    let Some(composition) = Composition::from_bytes(&wasm).filter(|_| config.module.is_none()) else {
+        return Ok(Input { wasm, composed: None });
+    };
+    let parts = composition.parts().enumerate().map(|(index, _)| read_file(&directories.part(config.artifact, index), None));
+    let parts = parts.collect::<io::Result<_>>()?;
+    Ok(Input { wasm, composed: Some((composition, parts)) })
+}
+
+/// The owner of the directory may be hostile, so this follows no link and limits the size.
+fn read_file(path: &Path, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
     let flags = (rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK).bits().cast_signed();
-    let mut file = OpenOptions::new().read(true).custom_flags(flags).open(worker::Directories::new(data).artifact(config.artifact))?;
+    let mut file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > api::limits::ARTIFACT_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it is not a regular file within the artifact size limit"));
     }
-    let Range { start, end } = config.module.as_ref().map_or(0..metadata.len(), |module| module.range.clone());
+    let Range { start, end } = range.unwrap_or(0..metadata.len());
     file.seek(SeekFrom::Start(start))?;
     let mut bytes = Vec::new();
     file.take(end.min(metadata.len()).saturating_sub(start)).read_to_end(&mut bytes)?;

@@ -5,6 +5,7 @@
 
 mod authorities;
 mod cache;
+pub mod core_module;
 pub mod engines;
 mod error;
 pub mod go;

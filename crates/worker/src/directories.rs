@@ -77,6 +77,11 @@ impl Directories {
         self.incoming().join(format!("{}.wasm", digest.hex()))
     }
 
+    /// The download path of the part at `index` of the composition `digest`.
+    pub fn part(&self, digest: Digest, index: usize) -> PathBuf {
+        self.incoming().join(format!("{}-{index}.wasm", digest.hex()))
+    }
+
     /// Compiled code, written by the supervisor only.
     pub fn code(&self) -> PathBuf {
         self.root.join("code")

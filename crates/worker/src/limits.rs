@@ -15,6 +15,9 @@ pub const CERTIFICATES_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Interval between checks of the expiry of route certificates: warnings count in days.
 pub const CERTIFICATE_CHECK_EVERY: Duration = Duration::from_secs(3600);
 
+/// The bytes of an artifact that are read to find a composition. The largest one has under 4 KiB.
+pub const COMPOSITION_BYTES_MAX: u64 = 8 << 10;
+
 /// Longest `tracestate` that is forwarded: the minimum that W3C Trace Context asks every system to forward, because
 /// clients choose it.
 pub const TRACESTATE_BYTES_MAX: usize = 512;

@@ -186,7 +186,8 @@ where
         record_failure(&routed, &endpoint, &error, is_client_fault);
         let is_replayable = body.as_ref().is_none_or(|body| body.rewind().is_some());
         let may_wait = routed.waiting_since.elapsed() < routed.backend.queue_wait();
-        let is_repeatable = body.as_ref().is_none_or(ReplayBody::is_empty) && is_idempotent(routed.request.method(), is_upstream);
+        let is_repeatable =
+            body.as_ref().is_none_or(ReplayBody::is_empty) && is_idempotent(routed.request.method(), routed.route.rule.reaches_upstream());
         let failed = FailedRequest { is_repeatable, is_replayable, may_wait, is_new_endpoint, was_probe };
         if !attempts.should_retry(error.kind, error.retry, failed) {
             return Err(Refusal::Failed(error));

@@ -80,6 +80,7 @@ fn table(revision: u64, ready: Option<u32>) -> Arc<RoutingTable> {
         site: None,
         is_upstream: false,
         listens: false,
+        behind: None,
         targets: Vec::new(),
     };
     builder.route(rule).expect("a valid route");

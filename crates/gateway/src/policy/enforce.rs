@@ -121,6 +121,10 @@ fn before_auth(routed: &mut RoutedRequest) -> Result<Option<Arc<Policy>>, Refusa
         answer_without_component(routed, policy, has_gzip_tag)?;
         limit_rate(routed, policy, false)?;
     }
+    // A middleware may be a login.
+    if routed.route.rule.behind.is_some() {
+        routed.exchange.is_guarded.store(true, Ordering::Relaxed);
+    }
     let live = routed.exchange.connection.gateway.publisher.live();
     find_guard(&live.table, routed)
 }
@@ -183,16 +187,16 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
         return Ok(None);
     }
     let is_socket = address.is_socket || route.takes_sockets() && normalize::is_websocket(request);
-    let may_reach_upstream = route.rule.is_upstream
-        || choice.as_ref().and_then(|choice| choice.other.as_ref()).is_some_and(|other| other.route.rule.is_upstream);
+    let may_reach_upstream = route.rule.reaches_upstream()
+        || choice.as_ref().and_then(|choice| choice.other.as_ref()).is_some_and(|other| other.route.rule.reaches_upstream());
     let methods = if may_reach_upstream { overrides::methods(request)? } else { Vec::new() };
     let access = guard::Access { is_socket, overrides: &methods, ..address.access(request) };
     let mut required = guard::required(table, route, access)?.cloned();
-    if route.rule.is_upstream && request.method().as_str().eq_ignore_ascii_case("POST") {
+    if route.rule.reaches_upstream() && request.method().as_str().eq_ignore_ascii_case("POST") {
         guard_form(table, route, access, request, exchange, &mut required)?;
     }
     let is_upload_beside_guards =
-        route.rule.is_upstream && !http_body::Body::is_end_stream(request.body()) && guard::has_guards(table, route, access);
+        route.rule.reaches_upstream() && !http_body::Body::is_end_stream(request.body()) && guard::has_guards(table, route, access);
     let other = choice.as_mut().and_then(|choice| {
         // The other revision gets the request only if it needs no other check, and would serve it at all.
         let is_alike = |other: &Route| {
@@ -274,6 +278,9 @@ pub(crate) fn recheck(live: &LiveTable, routed: &mut RoutedRequest, before: &Rou
     if let Some(policy) = &rule.policy {
         answer_without_component(routed, policy, false)?;
     }
-    Caller::default().set_headers(routed.request.headers_mut());
+    // A request from a middleware keeps its caller.
+    if routed.request.extensions().get::<Link>().is_none() {
+        Caller::default().set_headers(routed.request.headers_mut());
+    }
     find_guard(&live.table, routed)?.map_or(Ok(()), |guard| authenticate(routed, &guard))
 }

@@ -103,7 +103,7 @@ pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access:
 
 /// Also without `auth`, because `/public/..;/internal` would leave the paths that the routes publish.
 fn check_dot_elements(route: &Route, access: Access<'_>) -> Result<(), PathError> {
-    if route.rule.is_upstream && readings::hides_dot_element(access.sent_path) { Err(PathError::DotElement) } else { Ok(()) }
+    if route.rule.reaches_upstream() && readings::hides_dot_element(access.sent_path) { Err(PathError::DotElement) } else { Ok(()) }
 }
 
 /// The methods for which a POST may have another guard: all that the competing routes name, and all that Rack accepts.
@@ -145,7 +145,7 @@ pub(crate) fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) ->
 /// The guarded routes that other apps have on `host`, if `route` leads to an upstream. As within an app, the guard of a revision that
 /// does not serve applies only where there is no other guard.
 fn guards_of_other_apps<'a>(table: &'a RoutingTable, route: &Route, host: &str) -> Vec<&'a Arc<Route>> {
-    if !route.rule.is_upstream {
+    if !route.rule.reaches_upstream() {
         return Vec::new();
     }
     let releases = table.releases.values().filter(|_| route.guard().is_none()).map(|release| &release.second);
@@ -156,7 +156,7 @@ fn guards_of_other_apps<'a>(table: &'a RoutingTable, route: &Route, host: &str) 
 /// First the revision of `route`, then each other revision that has guards. Empty if no guard competes.
 fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
     let (id, own) = (&route.rule.component.app, route.rule.revision);
-    let is_upstream = route.rule.is_upstream;
+    let is_upstream = route.rule.reaches_upstream();
     let foreign = guards_of_other_apps(table, route, access.query.host);
     let app = table.apps.get(id).filter(|app| !app.guarded.is_empty() || !foreign.is_empty());
     app.map(|app| (app, foreign)).into_iter().flat_map(move |(app, foreign)| {
@@ -393,7 +393,7 @@ impl<'a> Contest<'a> {
     /// Components with the same site serve the same files, and upstreams with a common target are the same server.
     fn is_same_program(&self, route: &Route) -> bool {
         let (taken, rule) = (&self.taken.rule, &route.rule);
-        taken.component == rule.component
+        taken.program() == rule.program()
             || taken.targets.iter().any(|target| rule.targets.contains(target))
             || taken.site.as_ref().zip(rule.site.as_ref()).is_some_and(|(one, other)| one.digest == other.digest)
     }

@@ -21,7 +21,7 @@ use crate::{
 /// User-defined metadata of object stores, which the signature of a request covers.
 const METADATA_PREFIXES: [&str; 4] = ["x-amz-meta-", "x-goog-meta-", "x-ms-meta-", "x-object-meta-"];
 
-/// Tells the proxy which names with an underscore the route allows.
+/// Tells the proxy, or the link behind a middleware, which names with an underscore the route allows.
 const ALLOWED_HEADER: HeaderName = HeaderName::from_static("x-shoal-allowed");
 
 /// Precedes the name of gRPC metadata that has no underscore. The prefix has one, so an HTTP/1 target never gets the header.
@@ -74,8 +74,17 @@ pub(crate) fn keep_allowed(routed: &mut RoutedRequest) {
         matched.any(|(own, _)| collides(name, own.as_str()))
             || policy.is_some_and(|policy| policy.key_headers().any(|key| collides(name, &key)))
     };
-    let listed = policy.map(|policy| policy.allow_headers.as_slice()).unwrap_or_default();
-    Filter { sender, is_upstream: route.rule.is_upstream, listens: route.rule.listens, listed }.apply(request, evades_policy);
+    let passed_on = (sender == Sender::Component).then(|| listed_in_front(request.headers()));
+    let listed = passed_on.as_deref().or(policy.map(|policy| policy.allow_headers.as_slice())).unwrap_or_default();
+    Filter { sender, is_upstream: route.rule.reaches_upstream(), listens: route.rule.listens, listed }.apply(request, evades_policy);
+    if route.rule.behind.is_some() && !listed.is_empty() {
+        request.headers_mut().extend(HeaderValue::try_from(listed.join(" ")).ok().map(|names| (ALLOWED_HEADER, names)));
+    }
+}
+
+/// `allowHeaders` of the route of a middleware that has passed the request on.
+fn listed_in_front(headers: &HeaderMap) -> Vec<String> {
+    headers.get(ALLOWED_HEADER).and_then(|names| names.to_str().ok()).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
 
 /// For the proxy of an upstream: leaves gRPC metadata only to a target with HTTP/2. Any client can label a request as gRPC, but an HTTP/1

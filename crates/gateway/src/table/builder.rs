@@ -119,6 +119,7 @@ impl TableBuilder {
             site: None,
             is_upstream,
             listens: false,
+            behind: None,
             targets: Vec::new(),
         };
         let target = self.target(component, revision);

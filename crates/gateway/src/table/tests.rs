@@ -16,6 +16,7 @@ pub(crate) fn rule(component: &str, route: &str) -> RouteRule {
         site: None,
         is_upstream: false,
         listens: false,
+        behind: None,
         targets: Vec::new(),
         component: component.parse().expect("a valid id"),
         revision: RevisionNumber(1),

@@ -366,6 +366,7 @@ pub fn rule(component: &str, revision: u64) -> RouteRule {
         site: None,
         is_upstream: false,
         listens: false,
+        behind: None,
         targets: Vec::new(),
     }
 }

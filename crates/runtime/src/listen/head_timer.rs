@@ -49,6 +49,7 @@ mod tests {
             let (begin, limit, left) = (Instant::now(), Duration::from_secs(seconds), CancellationToken::new());
             let parent = http::HeaderValue::from_static("");
             let trace = Some(Trace {
+                passage: None,
                 calls: None,
                 parent,
                 state: None,

@@ -351,6 +351,11 @@ impl TraceLookup for SharedSandbox {
         self.request_of_running_task()?.trace.clone()
     }
 
+    fn trace_of_ticket(&self, headers: &HeaderMap) -> Option<Trace> {
+        let is_named = |trace: &&Trace| trace.passage.as_ref().is_some_and(|passage| passage.is_named_in(headers));
+        self.tasks.lock().iter().find_map(|(_, request)| request.trace.as_ref().filter(is_named).cloned())
+    }
+
     fn trace_of_call(&self, headers: &HeaderMap) -> Option<Trace> {
         self.has_connections.then_some(())?;
         let requests = self.tasks.lock();

@@ -326,8 +326,16 @@ async fn with_writes_without_a_client(count: usize) -> (Service, Vec<impl Future
     for _ in 0..count {
         let client_left = CancellationToken::new();
         let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".parse().unwrap();
-        let trace =
-            Trace { calls: None, parent, state: None, request_id: None, depth: 0, client_left: Some(client_left.clone()), deadline: None };
+        let trace = Trace {
+            passage: None,
+            calls: None,
+            parent,
+            state: None,
+            request_id: None,
+            depth: 0,
+            client_left: Some(client_left.clone()),
+            deadline: None,
+        };
         let context = RequestContext { trace: Some(trace), ..request_context("request-2") };
         let mut write = Box::pin(service.program.handle(get("/sleep?ms=500000"), context));
         assert!(timeout(MOMENT, &mut write).await.is_err());

@@ -114,6 +114,7 @@ async fn propagates_trace_context() {
     let state = Some(Box::new("vendor=1".parse().unwrap()));
     let call = RequestContext {
         trace: Some(Trace {
+            passage: None,
             calls: None,
             parent: trace.parse().unwrap(),
             state,
@@ -143,6 +144,7 @@ async fn propagates_trace_per_request_in_shared_sandbox() {
         let ask = async |name: &str| {
             let call = RequestContext {
                 trace: Some(Trace {
+                    passage: None,
                     calls: None,
                     parent: trace(name).parse().unwrap(),
                     state: None,

@@ -120,6 +120,7 @@ pub fn config() -> ProgramConfig {
         component: "hello/web".parse().unwrap(),
         revision: RevisionNumber(7),
         is_task: false,
+        has_next: false,
         spin: None,
         listen: None,
         env: BTreeMap::new(),

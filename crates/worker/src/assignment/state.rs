@@ -461,6 +461,7 @@ pub fn is_same_program(one: &AssignedProgram, other: &AssignedProgram) -> bool {
         health: None,
         idle_health: None,
         has_known_targets: false,
+        has_next: false,
         checks_start: false,
         start_retries: None,
         earlier: Vec::new(),

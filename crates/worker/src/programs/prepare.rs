@@ -4,14 +4,16 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Instant};
 
 use api::node::{AssignedFile, AssignedProgram};
 use http::StatusCode;
-use model::{Code, id::Digest, problem::chain};
-use tokio::sync::Semaphore;
+use model::{Code, dependency::Composition, id::Digest, problem::chain};
+use tokio::{io::AsyncReadExt as _, sync::Semaphore};
 
 use crate::{
     assignment::{next_step::StartObstacle, state::ProgramKey},
     control_plane::{ControlPlaneClient, ControlPlaneError},
     directories::Directories,
-    limits::{COMPILES_ASKED_MAX, EARLIER_SITES_WAIT_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX, retry_backoff},
+    limits::{
+        COMPILES_ASKED_MAX, COMPOSITION_BYTES_MAX, EARLIER_SITES_WAIT_MAX, FETCHES_MAX, RECOMPILE_WAIT_MAX, STARTS_MAX, retry_backoff,
+    },
     programs::{
         engine::{Engine, JobError, RetryPolicy},
         guest_files::{GuestFiles, GuestFilesError},
@@ -195,9 +197,29 @@ impl<E: Engine> Jobs<E> {
         }
     }
 
+    /// The parts of a composition are on disk only while it is compiled.
     async fn compile_now(&self, digest: Digest) -> Result<(), JobError> {
-        let bytes = tokio::fs::metadata(self.directories.artifact(digest)).await.ok().map(|metadata| metadata.len());
-        let compilation = self.metrics.events.begin_compilation(digest, bytes);
+        let artifact = self.directories.artifact(digest);
+        let composition = read_composition(&artifact).await;
+        let parts = composition.iter().flat_map(Composition::parts).enumerate();
+        let parts: Vec<_> = parts.map(|(index, part)| (part, self.directories.part(digest, index))).collect();
+        let compile = async {
+            let mut bytes = size_of_file(&artifact).await;
+            for (part, path) in &parts {
+                self.download(*part, path).await?;
+                bytes += size_of_file(path).await;
+            }
+            self.compile_downloaded(digest, bytes).await
+        };
+        let result = compile.await;
+        for (_, path) in &parts {
+            remove_artifact(path).await;
+        }
+        result
+    }
+
+    async fn compile_downloaded(&self, digest: Digest, bytes: u64) -> Result<(), JobError> {
+        let compilation = self.metrics.events.begin_compilation(digest, Some(bytes).filter(|bytes| *bytes > 0));
         let result = self.supervisor.compile(digest).await;
         let path = self.directories.artifact(digest);
         match result {
@@ -218,6 +240,17 @@ impl<E: Engine> Jobs<E> {
             Err(error @ CompileError::SupervisorGone) => Err(JobError::new(RetryPolicy::Always, Code::E0407, error)),
         }
     }
+}
+
+/// `None` for any other artifact. The compiler reports one that cannot be read.
+async fn read_composition(path: &Path) -> Option<Composition> {
+    let mut start = Vec::new();
+    tokio::fs::File::open(path).await.ok()?.take(COMPOSITION_BYTES_MAX).read_to_end(&mut start).await.ok()?;
+    Composition::from_bytes(&start)
+}
+
+async fn size_of_file(path: &Path) -> u64 {
+    tokio::fs::metadata(path).await.map_or(0, |metadata| metadata.len())
 }
 
 fn shutting_down() -> JobError {

@@ -244,6 +244,7 @@ impl RequestHandler for Program {
             depth,
             client_left,
             deadline: None,
+            passage: None,
         });
         let call = RequestContext {
             request_id: request_id.text().clone(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use gateway::{BackendService, Broadcast, Link, Payload};
+use gateway::{BackendService, Broadcast, FromMiddleware, Link, Payload};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::combinators::BoxBody;
 use model::id::{AppId, ComponentId, Name};
@@ -31,9 +31,12 @@ pub struct GatewayLinks<S> {
 
 impl<S: BackendService> runtime::LinkClient for GatewayLinks<S> {
     fn call(&self, call: LinkCall, mut request: Request<BoxBody<Bytes, BoxError>>) -> ResponseFuture {
-        let LinkCall { to, depth, from } = call;
+        let LinkCall { to, depth, from, is_next } = call;
+        if is_next {
+            request.extensions_mut().insert(FromMiddleware);
+        }
         // The first call of a chain may have come from another app.
-        if !self.is_private && (from.0 != to.app || depth > 1) {
+        if !self.is_private && (from.0 != to.app || depth > u8::from(!is_next)) {
             request.headers_mut().insert(INDIRECT_HEADER, HeaderValue::from_static("1"));
         }
         Box::pin(self.gateway.call(Link { to, depth, from: Some(from) }, request))

@@ -170,6 +170,7 @@ fn rule(route: &AssignedRoute, exceptions: PrivacyExceptions, credentials: impl 
         site: route.site.clone(),
         is_upstream: route.upstream,
         listens: route.listens,
+        behind: route.behind.clone(),
         targets: route.targets.clone(),
     }
 }

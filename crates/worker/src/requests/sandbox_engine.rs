@@ -333,6 +333,7 @@ impl Engine for SandboxEngine {
             reuse: assigned.reuse.clone().map(|reuse| Reuse { keep_running: Some(assigned.keeps_running), ..reuse }),
             egress: assigned.egress.clone(),
             links: assigned.links.clone(),
+            has_next: assigned.has_next,
             spin: assigned.spin.clone(),
             listen: assigned.listen.clone(),
             buckets: self.buckets(assigned),

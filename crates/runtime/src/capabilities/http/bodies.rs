@@ -41,8 +41,11 @@ pub(super) struct Download<B> {
     /// Limit for the time between two frames.
     read_timeout: Duration,
     timer: Option<Pin<Box<Sleep>>>,
-    _permits: [OwnedSemaphorePermit; 2],
+    _permits: Permits,
 }
+
+/// The place of a request within the limit of its sandbox, and of its component if that applies.
+pub(super) type Permits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl RequestBody {
     pub(super) fn new(body: WasiBody) -> Self {
@@ -109,7 +112,7 @@ impl Body for Upload {
 }
 
 impl<B> Download<B> {
-    pub(super) fn new(incoming: B, read_timeout: Duration, permits: [OwnedSemaphorePermit; 2]) -> Self {
+    pub(super) fn new(incoming: B, read_timeout: Duration, permits: Permits) -> Self {
         Self { incoming, read_timeout, timer: None, _permits: permits }
     }
 }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::OptionFuture};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -33,7 +33,7 @@ use tokio::{
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody};
 
 use super::{
-    bodies::{Download, RequestBody, Upload},
+    bodies::{Download, Permits, RequestBody, Upload},
     cluster::ClusterSockets,
     connector::{ConnectError, Connector},
     destination::EgressDenial,
@@ -186,9 +186,10 @@ impl EgressClient {
         report_wait: impl FnOnce() + Send,
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let connect_by = Instant::now() + timeouts.connect;
-        let [head, body] = waiting;
+        let ([head, body], is_next) = (waiting, link.as_ref().is_some_and(|call| call.is_next));
         let acquire = async {
-            let permits = async { [of_sandbox.await, super::sandbox_egress::acquire(&self.in_flight, report_wait).await] };
+            let of_component = (!is_next).then(|| super::sandbox_egress::acquire(&self.in_flight, report_wait));
+            let permits = async { (of_sandbox.await, OptionFuture::from(of_component).await) };
             timeout_at(connect_by, permits).await.map_err(|_| Error::ConnectionLimitReached)
         };
         let bodiless = async {
@@ -242,7 +243,7 @@ impl EgressClient {
         response: Result<Response<Incoming>, legacy::Error>,
         connection: &CaptureConnection,
         timeouts: RequestTimeouts,
-        permits: [OwnedSemaphorePermit; 2],
+        permits: Permits,
     ) -> Result<Response<WasiBody>, EgressFailure> {
         let response = response.map_err(|error| EgressFailure::from_client_error(&error))?;
         // Closes the connection after use, so that idle connections leave room for other destinations.

@@ -11,7 +11,7 @@ use wasmtime_wasi_http::{
     p3::bindings::http as wasi03,
 };
 
-use super::{Http, caller_trace, leniency, progress_hooks};
+use super::{Http, caller_trace, leniency, next, progress_hooks};
 use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
 
 /// The WASI 0.2 interface name that wasmtime links. A test verifies it.
@@ -37,5 +37,6 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
 
 pub(crate) fn link_wasi_03(linker: &mut Linker<HostState>) -> wasmtime::Result<()> {
     wasi03::types::add_to_linker::<_, Http>(linker, HostState::http_for_guest)?;
+    next::link_wasi_03(linker)?;
     caller_trace::link_wasi_03(linker)
 }

@@ -16,6 +16,7 @@ mod leniency;
 mod link_server;
 pub(super) mod linker;
 mod links;
+mod next;
 mod progress_hooks;
 pub(super) mod resolver;
 pub(super) mod response_progress;
@@ -27,6 +28,7 @@ pub(crate) mod target_connector;
 use std::{collections::BTreeMap, sync::Arc};
 
 use antidote::Mutex;
+use futures_util::future::Either;
 use http::{HeaderName, Method, Request, Response};
 use http_body_util::BodyExt as _;
 use model::{
@@ -58,6 +60,7 @@ use crate::{
     limits,
     links::LinkCall,
     logs::SandboxLog,
+    passage::Passage,
     program_config::ProgramConfig,
     request::{Trace, TraceLookup},
     volumes::gated_body::GatedBody,
@@ -69,6 +72,7 @@ pub(super) struct Http;
 pub(super) struct EgressGrant {
     client: EgressClient,
     links: LinkTable,
+    has_next: bool,
     /// The link for each route of a Spin app.
     self_routes: BTreeMap<String, Name>,
     caller: (AppId, RevisionNumber),
@@ -144,6 +148,14 @@ struct OutboundHttp {
     queued_requests: QueuedRequests,
 }
 
+/// Where an allowed request goes.
+struct CallTarget {
+    destination: Destination,
+    link: Option<LinkCall>,
+    /// The request that a middleware passes on.
+    passage: Option<Arc<Passage>>,
+}
+
 impl Capability for Http {
     type Grant = Arc<EgressGrant>;
     type State = HttpState;
@@ -156,6 +168,7 @@ impl Capability for Http {
             client,
             caller: (config.component.app.clone(), config.revision),
             links: LinkTable(config.links.clone()),
+            has_next: config.has_next,
             self_routes: config.spin.iter().flat_map(|spin| spin.self_routes.clone()).collect(),
             data_links: buckets.chain(queues).collect(),
             metrics: Arc::clone(&config.metrics),
@@ -284,13 +297,13 @@ impl OutboundHttp {
         }
         egress.count_call();
         let refused = match self.check_request(&request) {
-            Ok((destination, link)) => {
+            Ok(target) => {
                 let span = self.trace.as_ref().and_then(|trace| call_spans::join(trace, &mut request, &self.log));
-                if let Some(id) = self.trace.as_ref().and_then(|trace| trace.request_id.as_ref()).filter(|_| link.is_some()) {
+                if let Some(id) = self.trace.as_ref().and_then(|trace| trace.request_id.as_ref()).filter(|_| target.link.is_some()) {
                     request.headers_mut().entry(X_REQUEST_ID).or_insert_with(|| id.clone());
                 }
+                target.passage.iter().for_each(|passage| passage.restore(&mut request));
                 let waiting = self.queued_requests.add(&mut request);
-                let target = (destination, link);
                 let call = send(egress, Arc::clone(self.counts()), self.log.clone(), target, (request, waiting), options);
                 return call_spans::until_head(span, note_failure(self.log.clone(), call));
             }
@@ -301,7 +314,7 @@ impl OutboundHttp {
     }
 
     /// Checks everything that is known before name resolution.
-    fn check_request(&mut self, request: &Request<WasiBody>) -> Result<(Destination, Option<LinkCall>), Error> {
+    fn check_request(&mut self, request: &Request<WasiBody>) -> Result<CallTarget, Error> {
         let destination = Destination::from_uri(request.uri()).ok_or(Error::HttpRequestUriInvalid)?;
         let link = self.egress.links.find(&destination).cloned();
         if link.is_none() && destination.decide(self.egress.client.egress()) == Verdict::Denied {
@@ -314,8 +327,10 @@ impl OutboundHttp {
         if request.method() == Method::CONNECT {
             return Err(Error::HttpRequestMethodInvalid);
         }
-        let depth = self.trace.as_ref().map_or(0, |trace| trace.depth).saturating_add(1);
-        let link = link.map(|to| LinkCall { to, depth, from: self.egress.caller.clone() });
+        let passage = self.passage_of(request, &destination)?;
+        // A chain of middleware has no cycle, so it need not count.
+        let depth = self.trace.as_ref().map_or(0, |trace| trace.depth).saturating_add(u8::from(passage.is_none()));
+        let link = link.map(|to| LinkCall { to, depth, from: self.egress.caller.clone(), is_next: passage.is_some() });
         if let Some(call) = link.as_ref().filter(|call| call.depth > limits::LINK_DEPTH_MAX) {
             let counts = Arc::clone(self.counts());
             counts.denials.log(&self.log, || {
@@ -327,7 +342,7 @@ impl OutboundHttp {
             });
             return Err(Error::LoopDetected);
         }
-        Ok((destination, link))
+        Ok(CallTarget { destination, link, passage })
     }
 
     fn counts(&mut self) -> &Arc<SandboxEgress> {
@@ -339,12 +354,15 @@ async fn send(
     egress: Arc<EgressGrant>,
     counts: Arc<SandboxEgress>,
     log: SandboxLog,
-    (destination, link): (Destination, Option<LinkCall>),
+    CallTarget { destination, link, passage }: CallTarget,
     (request, waiting): (Request<WasiBody>, [QueuedBytes; 2]),
     options: Option<RequestOptions>,
 ) -> Result<(Response<WasiBody>, SendCompletion), Error> {
     let cause = || "the component has reached its limit on this node; run it on more nodes".to_owned();
-    let permit = Arc::clone(&counts).permit(log.clone());
+    let permit = match passage {
+        Some(passage) => Either::Left(passage.permit()),
+        None => Either::Right(Arc::clone(&counts).permit(log.clone())),
+    };
     match egress.client.send((request, link), options, permit, waiting, || counts.report_wait(&log, cause)).await {
         // The connection runs in its own task, so there is nothing to wait for.
         Ok(response) => Ok((response, Box::new(async { Ok(()) }))),

@@ -46,6 +46,7 @@ fn guest_traceparent_suppresses_tracestate() {
     };
     let log = SandboxLog::new(&program.into(), None);
     let trace = Trace {
+        passage: None,
         calls: None,
         client_left: None,
         deadline: None,

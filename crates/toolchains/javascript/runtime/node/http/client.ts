@@ -184,8 +184,8 @@ export class ClientRequest extends OutgoingMessage {
     if (whole?.length === 0 && /^(POST|PUT|PATCH)$/.test(this.method) && !this.hasHeader("content-length"))
       headers.push(["content-length", "0"]);
     const { origin, hostname } = new URL(this.#origin);
-    // The node sends the host of the URL, which may be another site of the same server.
-    if (this.hasHeader("host") && URL.parse(`http://${this.getHeader("host")}`)?.hostname !== hostname) {
+    // The node sends the host of the URL, which may be another site of the same server. For `next`, it restores the client's host.
+    if (this.hasHeader("host") && hostname !== "next.internal" && URL.parse(`http://${this.getHeader("host")}`)?.hostname !== hostname) {
       this.destroy(unsupported("a `Host` header other than the host of the URL", "remove the header; for http-proxy, set `changeOrigin`"));
       return undefined;
     }
