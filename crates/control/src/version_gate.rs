@@ -15,7 +15,9 @@ struct Feature {
 }
 
 /// A worker that lacks one of these would run the program wrongly, so it gets no instances while a stored revision uses it.
-const OF_WORKERS: [Feature; 2] = [
+const OF_WORKERS: [Feature; 4] = [
+    Feature { name: "`next`", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::has_middleware },
+    Feature { name: "`uses`", path: "spec.components", schema: LISTEN_SCHEMA, is_used: |frozen| !frozen.compositions().is_empty() },
     Feature { name: "`listen`", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::listens },
     Feature { name: "`files` below a mount", path: "spec.components", schema: LISTEN_SCHEMA, is_used: Frozen::has_files_in_volume },
 ];

@@ -330,8 +330,11 @@ impl<'a> ReleasePlanner<'a> {
 
     fn fail(&self, message: String) -> Action {
         let obstacle = match self.state.refuse_rollback(self.app) {
-            Ok(()) if self.spec.auto_rollback && self.would_lose_auth() => {
-                "the old revision would serve a route without `auth`, so the rollback waits for   shoal rollout abort".to_owned()
+            Ok(())
+                if self.spec.auto_rollback
+                    && let Some(lost) = self.protection_lost_by_rollback() =>
+            {
+                format!("the old revision would serve a route without {lost}, so the rollback waits for   shoal rollout abort")
             }
             Ok(()) if self.spec.auto_rollback => {
                 return Action::Step(ReleaseStep::RollBack { result: self.result(), code: Code::E0435.into(), message });
@@ -343,11 +346,12 @@ impl<'a> ReleasePlanner<'a> {
     }
 
     /// During the trial `apply` still waits, and reports the rollback. After that, only a person opens a route again.
-    fn would_lose_auth(&self) -> bool {
+    fn protection_lost_by_rollback(&self) -> Option<&'static str> {
         let frozen = |number| self.state.revision(&self.app.id, number).map(|revision| &revision.frozen);
         let is_trial = self.app.release.as_ref().is_some_and(|release| release.stage == Stage::Trial);
         let fallback = self.app.fallback().filter(|_| !is_trial).and_then(frozen);
-        frozen(self.app.wanted).zip(fallback).is_some_and(|(wanted, fallback)| wanted.loses_auth_in(fallback))
+        let (wanted, fallback) = frozen(self.app.wanted).zip(fallback)?;
+        wanted.loses_auth_in(fallback).then_some("`auth`").or_else(|| wanted.loses_middleware_in(fallback).then_some("its middleware"))
     }
 
     fn result(&self) -> ReleaseResult {

@@ -4,10 +4,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use api::v1::{API_VERSION, ArtifactFacts, ErrorDetail, put_scale};
-use inspect::{InspectError, Inspection, host_interfaces};
+use inspect::{InspectError, Inspection, dependencies, host_interfaces};
 use model::{
     Code,
-    app::App,
+    app::{App, Component, Part, part_title, source_path},
     id::{Digest, Index, Name},
     kinds::{self, Kind},
     limits::{FILE_BYTES_MAX, FILES_BYTES_MAX},
@@ -96,7 +96,7 @@ impl ParsedRequest {
     }
 
     pub fn component_artifacts(&self) -> impl Iterator<Item = Digest> {
-        self.apps().flat_map(|app| app.spec.components.values()).filter_map(|component| component.source.digest())
+        self.apps().flat_map(|app| app.spec.components.values()).flat_map(Component::parts).filter_map(|part| part.source.digest())
     }
 
     pub fn file_artifacts(&self) -> impl Iterator<Item = Digest> {
@@ -198,34 +198,19 @@ fn validate_components(
             }
             continue;
         }
-        let at = format!("spec.components.{name}.source");
-        let Some(digest) = component.source.digest() else {
-            let problem =
-                Problem::new(Code::E0206, format!("the source of component `{name}` is a file path, and a server accepts only digests"))
-                    .at(at);
-            refuse(problem.help("upload the file, and send its digest"));
-            continue;
-        };
-        let facts = find_inspection(&digest, sources);
-        match facts.as_deref() {
-            Some(Ok(inspection)) => {
-                let of_job = app.spec.job.as_ref().and_then(|_| host_interfaces::task_problem(inspection, name));
-                host_interfaces::incompatibilities(inspection, component, name).into_iter().chain(of_job).for_each(&mut refuse);
-                if component.volume.is_some() && inspection.is_site() {
-                    let problem = Problem::new(Code::E0106, format!("component `{name}` is a site, which cannot mount a Volume"));
-                    refuse(problem.at(format!("spec.components.{name}.volume")).help("remove `volume`, or serve the files with a program"));
-                }
+        let parts: BTreeMap<Digest, ArtifactInspection> =
+            component.parts().filter_map(|part| inspect_part(name, part, sources, &mut refuse)).collect();
+        let find = |digest| parts.get(&digest)?.as_ref().as_ref().ok();
+        let mut facts = component.source.digest().and_then(|digest| parts.get(&digest).cloned());
+        if let Some(main) = component.source.digest().and_then(find) {
+            let of_job = app.spec.job.as_ref().and_then(|_| host_interfaces::task_problem(main, name));
+            dependencies::problems(main, component, name, find).into_iter().chain(of_job).for_each(&mut refuse);
+            if component.volume.is_some() && main.is_site() {
+                let problem = Problem::new(Code::E0106, format!("component `{name}` is a site, which cannot mount a Volume"));
+                refuse(problem.at(format!("spec.components.{name}.volume")).help("remove `volume`, or serve the files with a program"));
             }
-            Some(Err(error)) => refuse(error.problem(name)),
-            None if sources.declared.is_some() => {}
-            None => {
-                let message = format!("the source of component `{name}` is {digest}, which was never uploaded");
-                refuse(
-                    Problem::new(Code::E0206, message)
-                        .at(at)
-                        .label("unknown artifact")
-                        .help("name the file, so that `shoal apply` uploads it"),
-                );
+            if !component.uses.is_empty() {
+                facts = Some(Arc::new(Ok(dependencies::combined(main, component, find))));
             }
         }
         known.push((name.clone(), facts));
@@ -234,8 +219,30 @@ fn validate_components(
     known
 }
 
+/// `None` if the artifact is unknown, which only a plan accepts.
+fn inspect_part(
+    name: &Name,
+    part: Part<'_>,
+    sources: ArtifactSources<'_>,
+    refuse: &mut impl FnMut(Problem),
+) -> Option<(Digest, ArtifactInspection)> {
+    // A source that is still a path was rejected by the parser.
+    let digest = part.source.digest()?;
+    let facts = find_inspection(&digest, sources);
+    match facts.as_deref() {
+        Some(Err(error)) => refuse(error.problem_of_part(name, part.key)),
+        None if sources.declared.is_none() => {
+            let message = format!("the source of {} is {digest}, which was never uploaded", part_title(name, part.key));
+            let problem = Problem::new(Code::E0206, message).at(source_path(name, part.key)).label("unknown artifact");
+            refuse(problem.help("name the file, so that `shoal apply` uploads it"));
+        }
+        Some(Ok(_)) | None => {}
+    }
+    Some((digest, facts?))
+}
+
 /// Validates that files exist and do not exceed the size limits. Their content is not read.
-fn validate_files(name: &Name, component: &model::app::Component, sources: ArtifactSources<'_>, refuse: &mut impl FnMut(Problem)) {
+fn validate_files(name: &Name, component: &Component, sources: ArtifactSources<'_>, refuse: &mut impl FnMut(Problem)) {
     let mut total = 0;
     for (index, file) in component.files.iter().enumerate() {
         let at = format!("spec.components.{name}.files[{index}]");

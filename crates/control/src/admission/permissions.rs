@@ -4,7 +4,10 @@
 use std::collections::BTreeSet;
 
 use api::v1::{Direction, ErrorDetail, PermissionChange};
-use inspect::permission::{self, Permission};
+use inspect::{
+    dependencies,
+    permission::{self, Permission},
+};
 use model::{
     Code,
     app::App,
@@ -65,17 +68,20 @@ pub fn check(
 }
 
 /// The artifacts of the components that `asked` replaces. They must be inspected before permissions are compared.
-pub fn replaced_artifacts(state: &State, asked: &[ValidatedApp], parsed: ParseRevision<'_>) -> BTreeSet<Digest> {
+pub fn replaced_artifacts(state: &State, asked: &[ValidatedApp]) -> BTreeSet<Digest> {
     let wanted = asked.iter().filter_map(|one| state.app(&one.app.id())).filter_map(|record| state.revision(&record.id, record.wanted));
-    wanted
-        .filter_map(parsed)
-        .flat_map(|app| app.spec.components.values().filter_map(|component| component.source.digest()).collect::<Vec<_>>())
-        .collect()
+    wanted.flat_map(|revision| revision.frozen.programs()).collect()
 }
 
 fn refusal(app: &App, component: &Name, gained: &Permission) -> Problem {
+    let inherit;
     let field = match gained {
         Permission::Egress(_) => app.spec.components[component].egress_field(),
+        Permission::Inherit { dependency, .. } => {
+            inherit = format!("uses.{dependency}.inherit");
+            &inherit
+        }
+        Permission::Link(to) if to.app.is_none() && app.spec.components[component].next.as_ref() == Some(&to.component) => "next",
         Permission::Link(_) => "links.http",
         Permission::Bucket { .. } => "links.store",
         Permission::Publish { .. } => "links.queue",
@@ -103,8 +109,9 @@ fn compare(
     for name in names {
         let had = match before.and_then(|app| app.spec.components.get(name)) {
             Some(component) => {
-                let known = component.source.digest().and_then(|digest| stored.inspections.get(&digest));
-                permission::required(component, known.map(AsRef::as_ref).and_then(|facts| facts.as_ref().ok()))
+                let find = |digest| stored.inspections.get(&digest)?.as_ref().as_ref().ok();
+                let known = component.source.digest().and_then(find).map(|main| dependencies::combined(main, component, find));
+                permission::required(component, known.as_ref())
             }
             None => BTreeSet::new(),
         };

@@ -171,7 +171,7 @@ fn artifacts_to_compile(state: &State, stored: &StoredArtifacts, observed: &Obse
         })
         .collect();
     let needs = checked.app.spec.components.iter().filter_map(|(name, component)| {
-        let digest = component.source.digest().filter(|digest| !running.contains(digest))?;
+        let digest = component.source.digest().filter(|_| component.digest().is_some_and(|code| !running.contains(&code)))?;
         let inspection = checked.inspections.iter().find(|(known, _)| known == name).and_then(|(_, facts)| facts.as_deref()?.as_ref().ok());
         let known = stored.sizes.get(&digest).copied();
         let size = known.or(inspection.map(|facts| facts.size));

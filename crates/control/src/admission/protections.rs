@@ -114,6 +114,9 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
                     replacement::lost(protection, &earlier, &app).map(|(.., route)| format!("the route {}{}", route.host, route.path));
                 effects.extend(routes.map(|object| removed(object, protection.field())));
             }
+            effects.extend(
+                app.routes_bypassing_since(&earlier).map(|route| removed(format!("the route {}{}", route.host, route.path), "next")),
+            );
             earlier_urls.extend(trigger_paths::hidden_urls(&earlier).into_iter().map(|(_, url)| (url, before.is_exempt(revision))));
             // Unlike the own path of a new trigger, the path of a route has clients.
             earlier_urls.extend(earlier.routes().map(|(.., route)| (format!("{}{}", route.host, route.path), true)));
@@ -150,6 +153,7 @@ pub fn of_abort(state: &State, id: &AppId) -> Vec<Effect> {
     for protection in Protection::ALL.into_iter().filter(|one| has_switched || *one == Protection::Auth) {
         effects.extend(replacement::lost(protection, &aborted, &restored).map(|(.., route)| of_route(route, protection.field())));
     }
+    effects.extend(restored.routes_bypassing_since(&aborted).filter(|_| has_switched).map(|route| of_route(route, "next")));
     if has_switched && !state.is_exempt(new) {
         let mut paths = trigger_paths::uncovered_urls(&aborted, &restored);
         if state.is_exempt(old) {

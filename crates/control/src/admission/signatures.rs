@@ -6,6 +6,7 @@ use api::v1::ErrorDetail;
 use data_encoding::BASE64;
 use model::{
     Code,
+    app::{part_title, source_path},
     id::{Digest, Name},
     manifest::near,
     problem::Problem,
@@ -47,18 +48,20 @@ pub fn check(state: &State, request: &ValidatedRequest, signatures: &[Signature]
         let (id, namespace) = (app.id(), &app.metadata.namespace);
         let keys: Vec<&Signer> = signers.iter().filter(|signer| signer.covers(namespace)).collect();
         let kept = || state.revisions(&id).flat_map(|revision| &revision.frozen.spec.components);
-        let is_kept = |digest| kept().any(|one| one.digest == digest);
+        let is_kept = |digest| state.revisions(&id).flat_map(|revision| revision.frozen.programs()).any(|one| one == digest);
         for (name, component) in app.spec.components.iter().filter(|_| !keys.is_empty()) {
             let mut targets = component.upstream.iter().flat_map(|upstream| &upstream.targets);
             let has_new_target = targets.any(|target| !kept().any(|one| one.is_upstream() && one.egress.contains(target.rule())));
             if has_new_target && egress_ceiling(state, request, namespace).is_none() {
                 problems.push((*document, unapproved_upstream(name, namespace)));
             }
-            let Some(digest) = component.source.digest().filter(|digest| !is_kept(*digest)) else { continue };
-            let mut about_it = claims.iter().filter(|claim| claim.layers.contains(&digest)).peekable();
-            let is_signed = about_it.peek().is_some();
-            if !about_it.any(|claim| keys.iter().any(|key| claim.is_made_by(key))) {
-                problems.push((*document, unsigned(name, namespace, is_signed)));
+            for part in component.parts() {
+                let Some(digest) = part.source.digest().filter(|digest| !is_kept(*digest)) else { continue };
+                let mut about_it = claims.iter().filter(|claim| claim.layers.contains(&digest)).peekable();
+                let is_signed = about_it.peek().is_some();
+                if !about_it.any(|claim| keys.iter().any(|key| claim.is_made_by(key))) {
+                    problems.push((*document, unsigned(name, part.key, namespace, is_signed)));
+                }
             }
         }
     }
@@ -85,12 +88,12 @@ pub fn unused_namespaces(state: &State) -> Vec<Problem> {
     listed.iter().filter(|name| !known.contains(name.as_str())).map(warning).collect()
 }
 
-fn unsigned(component: &Name, namespace: &Name, is_signed: bool) -> Problem {
+fn unsigned(component: &Name, key: Option<&str>, namespace: &Name, is_signed: bool) -> Problem {
     let fault = if is_signed { "is signed with another key" } else { "has no signature" };
-    let message =
-        format!("component `{component}` {fault}, and the Cluster requires a signature by one of its keys in namespace `{namespace}`");
+    let title = part_title(component, key);
+    let message = format!("{title} {fault}, and the Cluster requires a signature by one of its keys in namespace `{namespace}`");
     let help = "`shoal push` it, sign it with `cosign sign --key KEY`, and write its oci:// reference as `source`";
-    Problem::new(Code::E0440, message).at(format!("spec.components.{component}.source")).label("not admitted").help(help)
+    Problem::new(Code::E0440, message).at(source_path(component, key)).label("not admitted").help(help)
 }
 
 fn unapproved_upstream(component: &Name, namespace: &Name) -> Problem {

@@ -68,7 +68,7 @@ fn rename_problem(state: &State, app: &AppRecord) -> Option<Problem> {
         let target = app.id.component(old.clone());
         let is_stopped = |name: &Name| app.scaled_replicas(name.as_str()) == Some(0) && !app.is_idle(name);
         let mut callers = components.iter().filter(|(name, _)| *name != old && !is_stopped(name) && !is_stopped(old));
-        let (caller, _) = callers.find(|(_, one)| one.links.http.values().any(|link| link.to.of(&app.id) == target))?;
+        let (caller, _) = callers.find(|(_, one)| one.http_links().any(|(_, to)| to.of(&app.id) == target))?;
         let message = format!("the Volume `{volume}` cannot move from component `{old}` to `{new}` while `{caller}` calls `{old}`");
         let help = format!("keep the name, or stop it first:   shoal scale {}/{old}=0{}", app.id.name, app.id.namespace.within());
         Some(Problem::new(Code::E0417, message).at(format!("spec.components.{new}.volume.to")).help(help))

@@ -155,14 +155,16 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         old_app.spec.components.get(*name).and_then(|old| old.volume.as_ref()).is_some_and(|mount| mount.to == **volume)
     };
     let old_serves_alone = state.revision(&record.id, old)?.frozen.serves_alone();
+    // After the switch, the old revision is no way around a new middleware.
+    let is_old_open = split == Split::Watch && new.frozen.loses_middleware_in(&state.revision(&record.id, old)?.frozen);
     let rule = ReleaseRule {
         id: release.map_or(record.version, |release| release.id),
         new: new.number,
         old,
         split,
         gate: spec.gate,
-        falls_back: new.frozen.falls_back() && !old_serves_alone,
-        serves_alone: new.frozen.serves_alone() || old_serves_alone,
+        falls_back: new.frozen.falls_back() && !old_serves_alone && !is_old_open,
+        serves_alone: new.frozen.serves_alone() || old_serves_alone || is_old_open,
         preview: release.map(|release| release.preview.clone()).filter(|token| !token.is_empty() && split != Split::Watch),
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
         same_volumes: new.frozen.volumes().iter().filter(has_same_volume).map(|(name, _)| name.clone()).collect(),
@@ -178,15 +180,21 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
 /// Whether gateways must know `new` before it is ready: its `auth` holds from the start, and its health checks may call its own components.
 /// If a route moves, the switch also waits for the health checks of another app, which may call the new holder of a Volume.
 fn is_needed_early(new: &Revision, old: &Revision, sources: &impl AssignmentSources) -> bool {
-    let checks_over_link = |component: &Component| component.health.is_some() && !component.links.http.is_empty();
+    let checks_over_link = |component: &Component| component.health.is_some() && component.http_links().next().is_some();
     let routes = |revision: &Revision| revision.frozen.spec.components.iter().flat_map(|one| one.routes.clone()).collect::<BTreeSet<_>>();
     new.frozen.loses_auth_in(&old.frozen)
         || !new.frozen.volumes().is_empty() && routes(new) != routes(old)
         || new.frozen.has_links() && sources.app(new).is_some_and(|app| app.spec.components.values().any(checks_over_link))
 }
 
-/// Whether `node` is a spare for a component with the artifact `digest`.
+/// Whether `node` is a spare for a component that needs the artifact `digest`.
 pub fn is_precompiled(state: &State, node: NodeId, digest: &Digest) -> bool {
+    let compositions = state.all_revisions().flat_map(|revision| revision.frozen.compositions());
+    let composed = compositions.filter(|(_, one)| one.parts().any(|part| part == *digest)).map(|(code, _)| code);
+    [digest].into_iter().chain(composed).any(|code| is_spare_for(state, node, code))
+}
+
+fn is_spare_for(state: &State, node: NodeId, digest: &Digest) -> bool {
     state.revisions_running(digest).filter_map(|revision| Some((state.app(&revision.app)?, revision))).any(|(record, revision)| {
         let mut components = revision.frozen.spec.components.iter();
         components.any(|component| component.digest == *digest && Spares::of(state, record, revision, component).contains(node))
@@ -211,7 +219,7 @@ pub fn client_host(app: &App, name: &Name) -> Option<String> {
         }
         // A component that links to it may pass its responses on.
         let id = app.id().component(callee.clone());
-        let linking = app.spec.components.iter().filter(|(_, one)| one.links.http.values().any(|link| link.to.of(&id.app) == id));
+        let linking = app.spec.components.iter().filter(|(_, one)| one.http_links().any(|(_, to)| to.of(&id.app) == id));
         callers.extend(linking.map(|(caller, _)| caller).filter(|caller| known.insert(*caller)));
     }
     local.cloned()
@@ -368,7 +376,7 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
             Some(job) => Resources { timeout: job.timeout, cpu_time: job.cpu_time.unwrap_or(job.timeout), ..spec.resources.clone() },
             // Workers get the booking with each placement, and older ones refuse `reserve`.
             None => Resources {
-                timeout: spec.effective_timeout(),
+                timeout: app.effective_timeout(spec),
                 queue_wait: spec.effective_queue_wait(),
                 reserve: None,
                 ..spec.resources.clone()
@@ -377,7 +385,8 @@ fn program(state: &State, component: &ComponentId, revision: &Revision, sources:
         reuse: reuse(&app, spec),
         keeps_running: spec.reuse.as_ref().is_some_and(Reuse::keeps_running),
         egress: if state.is_drill() { Default::default() } else { spec.effective_egress().into_owned() },
-        links: spec.links.http.iter().map(|(name, link)| (name.clone(), link.to.of(&component.app))).collect(),
+        links: spec.http_links().map(|(name, to)| (name, to.of(&component.app))).collect(),
+        has_next: spec.next.is_some(),
         stores: spec.links.store.keys().cloned().collect(),
         local_stores: spec.links.store.iter().filter(|(_, link)| link.local_age_max().is_some()).map(|(name, _)| name.clone()).collect(),
         queues: spec.links.queue.keys().cloned().collect(),
@@ -500,12 +509,16 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     let app = &*app;
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
-        let site = has_auth.then(|| site_facts(state, &record.id, component, sources)).flatten();
+        let program = app.behind(component);
+        let site = has_auth.then(|| site_facts(state, &record.id, program, sources)).flatten();
+        // A middleware may read a path in more ways than its site does.
+        let site = site.map(|facts| SiteFacts { is_packed: facts.is_packed && component.next.is_none(), ..facts });
         component.routes.iter().map(move |from| AssignedRoute {
             site: site.clone(),
             upstream: component.upstream.is_some(),
             listens: component.listen.is_some(),
-            targets: component.upstream.iter().flat_map(|upstream| &upstream.targets).map(ToString::to_string).collect(),
+            behind: app.name_behind(component).cloned(),
+            targets: program.upstream.iter().flat_map(|upstream| &upstream.targets).map(ToString::to_string).collect(),
             certificate: certificate(from),
             https: if acme::serves_plain(state, &record.id, from) { Https::Both } else { from.https() },
             api_keys: from.api_keys().and_then(|secret| newest(secret, SecretKind::ApiKeys)),

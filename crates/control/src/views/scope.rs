@@ -58,7 +58,7 @@ fn callees(state: &State, app: &AppId, revision: RevisionNumber, parse: &impl Pa
     let Some(parsed) = state.revision(app, revision).filter(|revision| revision.frozen.has_links()).and_then(parse) else {
         return Vec::new();
     };
-    parsed.spec.components.values().flat_map(|component| component.links.http.values()).map(|link| link.to.of(app).app).collect()
+    parsed.spec.components.values().flat_map(|component| component.http_links()).map(|(_, to)| to.of(app).app).collect()
 }
 
 impl Default for Recipients {

@@ -188,7 +188,7 @@ async fn compute_plan(context: Arc<ServerContext>, caller: Caller, text: Bytes) 
     let change_request = ChangeRequest::from_documents(&caller, "", now, change_set.changes.clone());
     let decision = proposal::prepare(&before, &change_request).map_err(ApiError::problems)?;
     let plan = scheduler::plan(&decision.state, &observed, now);
-    add_inspections(&context, &mut stored, permissions::replaced_artifacts(&before, &validated.apps, &parsed)).await;
+    add_inspections(&context, &mut stored, permissions::replaced_artifacts(&before, &validated.apps)).await;
     let mut warnings = warnings::warnings_by_app(
         &context.worker_client,
         &context.apps,
@@ -233,7 +233,7 @@ async fn check_permissions(
 ) -> Result<Vec<Option<RevisionNumber>>, ApiError> {
     let parsed = |revision: &_| context.apps.get(revision);
     let state = context.state();
-    add_inspections(context, stored, permissions::replaced_artifacts(&state, &validated.apps, &parsed)).await;
+    add_inspections(context, stored, permissions::replaced_artifacts(&state, &validated.apps)).await;
     if let Ok(revisions) = permissions::check(stored, &state, &validated.apps, &parsed, &BTreeSet::new()) {
         return Ok(revisions);
     }
@@ -246,7 +246,7 @@ async fn check_permissions(
     }
     let done =
         ChangeRequest::from_documents(caller, by, clock::now(), change_set::deploy_changes(&state, validated)).applied_documents(&state);
-    add_inspections(context, stored, permissions::replaced_artifacts(&state, &validated.apps, &parsed)).await;
+    add_inspections(context, stored, permissions::replaced_artifacts(&state, &validated.apps)).await;
     Ok(permissions::check(stored, &state, &validated.apps, &parsed, &done)?)
 }
 

@@ -119,6 +119,10 @@ pub(crate) async fn send_to_worker(
         let message = format!("artifact {digest} is not assigned to {node} in the state of this server");
         return Err(ApiError::new(Code::E0407, message, "the worker retries automatically"));
     }
+    // No server stores a composition: it follows from its revision.
+    if let Some(composition) = context.state().revisions_running(&digest).find_map(|revision| revision.frozen.compositions().get(&digest)) {
+        return Ok(composition.to_bytes().into_response());
+    }
     match context.artifacts.fetch(&digest).await {
         Ok(search) => search.check_complete(&digest)?,
         Err(error) if error.is_storage_fault() => {

@@ -72,8 +72,9 @@ fn links(state_view: &StateView, name: &Name, namespace: &Name) -> Vec<(Componen
     let apps = linking.filter_map(|revision| state_view.apps.get(revision));
     let of_app = |app: &model::app::App| {
         let id = app.id();
-        let links = app.spec.components.iter().filter_map(|(from, component)| Some((from, component.links.http.get(name)?)));
-        links.map(|(from, link)| (id.component(from.clone()), link.to.of(&id))).collect::<Vec<_>>()
+        let links =
+            app.spec.components.iter().filter_map(|(from, component)| Some((from, component.http_links().find(|(own, _)| own == name)?.1)));
+        links.map(|(from, to)| (id.component(from.clone()), to.of(&id))).collect::<Vec<_>>()
     };
     apps.flat_map(|app| of_app(&app)).collect()
 }
