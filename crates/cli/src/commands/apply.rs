@@ -367,7 +367,12 @@ fn next_command(exit: Exit, app: &AppId, usual: &Name) -> String {
 
 /// Waits for the rollouts of `answer` and prints each result. Returns the worst exit code.
 pub async fn wait_for_rollouts(answer: &ApplyAnswer, session: &Session) -> Outcome {
-    Ok(worst(&wait_and_print(answer, None, session).await?.0))
+    wait_and_print_results(answer, None, session).await
+}
+
+/// The same within `timeout`.
+pub async fn wait_and_print_results(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Outcome {
+    Ok(worst(&wait_and_print(answer, timeout, session).await?.0))
 }
 
 async fn wait_and_print(answer: &ApplyAnswer, timeout: Option<Duration>, session: &Session) -> Result<(Exits, Vec<Continuation>), Failure> {

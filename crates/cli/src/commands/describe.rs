@@ -7,9 +7,10 @@ use api::v1::{AppView, EventQuery, EventView, InstanceView, TopKind, TopQuery, T
 use clap::Args;
 use model::{
     Code,
-    app::{AppSpec, Component},
+    app::{AppSpec, Component, Part, Source, part_name},
     kinds::Kind,
     quantity::Millis,
+    remote::ORIGIN_ANNOTATION,
 };
 
 use super::{
@@ -181,15 +182,20 @@ fn component_text(app: &AppView, name: &str, component: &Component, used: Option
         field("ready:", views::component_ready_count(app, status));
         status.failed_targets.iter().for_each(|failure| field("failed target:", format!("[{}] {}", failure.code, failure.sentence())));
     }
-    let from = match &component.source {
-        model::app::Source::Digest { digest, from } if *from != digest.to_string() => format!("{digest} from {from}"),
-        source => source.written().to_owned(),
-    };
-    let origin = app.metadata.annotations.get(&format!("{}{name}", model::remote::ORIGIN_ANNOTATION));
-    match &component.upstream {
-        Some(upstream) => upstream.targets.iter().for_each(|target| field("target:", target.to_string())),
-        None => field("source:", origin.map_or_else(|| from.clone(), |origin| format!("{from} from {origin}"))),
+    let source =
+        |part: Part<'_>| match (part.source, app.metadata.annotations.get(&format!("{ORIGIN_ANNOTATION}{}", part_name(name, part.key)))) {
+            (source, Some(origin)) => format!("{} from {origin}", source.written()),
+            (Source::Digest { digest, from }, None) if *from != digest.to_string() => format!("{digest} from {from}"),
+            (source, None) => source.written().to_owned(),
+        };
+    component.upstream.iter().flat_map(|upstream| &upstream.targets).for_each(|target| field("target:", target.to_string()));
+    for part in component.parts().filter(|_| component.upstream.is_none()) {
+        match part.key {
+            Some(key) => field("uses:", format!("{key}, {}; inherits {}", source(part), views::inherited(&component.uses[key]))),
+            None => field("source:", source(part)),
+        }
     }
+    component.next.iter().for_each(|next| field("next:", next.to_string()));
     for route in &component.routes {
         let methods = if route.methods.is_empty() { String::new() } else { format!(" [{}]", route.methods.join(", ")) };
         let exact = if route.exact { " exactly" } else { "" };

@@ -279,7 +279,7 @@ mod tests {
         let lines = error_lines(&used, &all, |app| format!(" -n {}", app.namespace));
         let expected = [
             "hello/web: 4 failed requests in 3m12s; next: shoal why hello -n default",
-            "cart/api: 1 failed requests in 3m12s; next: shoal why cart -n team",
+            "cart/api: 1 failed request in 3m12s; next: shoal why cart -n team",
         ];
         assert_eq!(lines, expected);
         let one = apps(json!([{"metadata": {"name": "shop", "namespace": "team"}}]));

@@ -1,4 +1,6 @@
-//! `shoal inspect`: describes a .wasm file without running or compiling it.
+//! `shoal inspect`: describes a .wasm file without running or compiling it, or lists the parts of a manifest.
+
+mod parts;
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +10,7 @@ use model::{Code, problem::Problem};
 
 use crate::{
     failure::{Exit, Failure, Outcome, io_error_text},
-    input::{manifests::shell_quoted, temporary_app},
+    input::{manifests::shell_quoted, sources, temporary_app},
     output::{
         style::{Style, paint},
         views::bytes,
@@ -18,8 +20,8 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub struct InspectArgs {
-    /// The component.
-    #[arg(value_name = "FILE.wasm")]
+    /// The component, or a manifest (.yaml, .yml or .toml).
+    #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Print JSON.
     #[arg(short, long, value_name = "FORMAT", value_parser = ["json"])]
@@ -34,6 +36,7 @@ pub(super) fn read(file: &Path) -> Result<(Vec<u8>, Inspection), Failure> {
         Failure::from_problem(Problem::new(Code::E0207, format!("cannot read `{shown}`: {}", io_error_text(&error))))
     };
     let content = std::fs::read(file).map_err(unreadable)?;
+    let content = sources::converted(&content).map_or(content, Vec::from);
     let inspection = inspect(&content).map_err(|error| {
         // The problem text names a component of an app; here there is only a file.
         let problem = error.problem(&temporary_app::name_for_file(file));
@@ -43,6 +46,9 @@ pub(super) fn read(file: &Path) -> Result<(Vec<u8>, Inspection), Failure> {
 }
 
 pub fn run(args: &InspectArgs, session: &Session) -> Outcome {
+    if args.file.extension().is_some_and(|ending| ["yaml", "yml", "toml"].iter().any(|known| ending == *known)) {
+        return parts::run(&args.file, args.output.is_some(), session);
+    }
     let (shown, (_, inspection)) = (args.file.display(), read(&args.file)?);
     let terminal = &session.terminal;
     if args.output.is_some() {
@@ -89,6 +95,8 @@ fn text(file: &str, inspection: &Inspection, color: bool) -> String {
 fn import(import: &Import, color: bool) -> String {
     let missing = if host_interfaces::is_offered(&import.name) {
         String::new()
+    } else if host_interfaces::is_next_handler(&import.name) {
+        "  (needs `next`)".to_owned()
     } else {
         format!("  {}", paint(color, Style::Error, "(nothing provides it)"))
     };

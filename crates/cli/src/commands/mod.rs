@@ -28,6 +28,7 @@ pub mod plan;
 pub mod profile;
 mod prune;
 pub mod push;
+mod refresh;
 mod rename_gate;
 pub mod rollout;
 mod route_handover;

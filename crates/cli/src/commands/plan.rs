@@ -215,6 +215,8 @@ impl PlanFile {
     pub async fn desired_objects(self, session: &Session) -> Result<DesiredObjects, Failure> {
         let mut desired = DesiredObjects { canonical: self.documents, directories: self.directories, ..DesiredObjects::default() };
         let mut add = |digest: Digest, path: PathBuf, bytes: &[u8], packed: Option<Bytes>, change: &str| {
+            let packed = sources::converted(bytes).or(packed);
+            let bytes = packed.as_deref().unwrap_or(bytes);
             if Digest::of(bytes) != digest {
                 let message = format!("`{}` is not the component that was planned: it {change} since", path.display());
                 return Err(Failure::from_problem(Problem::new(Code::E0209, message).help("plan again")));

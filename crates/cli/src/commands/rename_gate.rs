@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use api::v1::{AppView, Outcome, PlanRequest};
 use model::{
-    app::{App, Component, Source},
+    app::{App, Component},
     id::{AppId, Name},
     manifest::Document,
 };
@@ -96,11 +96,7 @@ fn changed_component(serving: &[App], successors: &[&App]) -> Option<String> {
 /// The fields that decide how `component` answers, without local paths and without the names of the `renamed` apps.
 fn behavior(component: &Component, renamed: &BTreeSet<&Name>) -> Map<String, Value> {
     let mut component = component.clone();
-    for source in component.files.iter_mut().map(|file| &mut file.source).chain([&mut component.source]) {
-        if let Source::Digest { from, .. } = source {
-            from.clear();
-        }
-    }
+    component.forget_written_sources();
     for link in component.links.http.values_mut() {
         link.to.app.take_if(|app| renamed.contains(&*app));
     }
@@ -134,6 +130,7 @@ async fn changed_value(successors: &[&App], desired: &DesiredObjects, session: &
 
 #[cfg(test)]
 mod tests {
+    use model::app::Source;
     use std::collections::BTreeMap;
 
     use model::id::Digest;

@@ -6,7 +6,7 @@ use api::v1::{ApplyAnswer, RevisionView, RolloutAction, UndoRequest};
 use clap::{Args, Subcommand};
 use model::{Code, id::RevisionNumber, problem::Problem};
 
-use super::{apply, data::announce, steer};
+use super::{apply, data::announce, refresh, steer};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::target::Target,
@@ -121,6 +121,8 @@ enum RolloutCommand {
         #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_span)]
         timeout: Duration,
     },
+    /// Release what a tag or URL has now in every app that uses it, without the sources of those apps.
+    Refresh(refresh::RefreshArgs),
 }
 
 fn parse_revision(text: &str) -> Result<RevisionNumber, String> {
@@ -140,6 +142,7 @@ pub async fn run(args: RolloutArgs, session: &Session) -> Outcome {
         RolloutCommand::Abort { app, detach, yes, timeout } => {
             steer::abort(&app, (!detach).then(|| Deadline::after(timeout)), yes, session).await
         }
+        RolloutCommand::Refresh(args) => refresh::run(&args, session).await,
         RolloutCommand::Undo { app, to, detach, yes, timeout } => undo(&app, to, (!detach).then_some(timeout), yes, session).await,
     }
 }

@@ -11,7 +11,7 @@ use model::id::Digest;
 pub struct Artifact {
     pub path: PathBuf,
     pub facts: ArtifactFacts,
-    /// Its bytes, where `path` is the directory of a site, or a remote source.
+    /// Its bytes, where `path` is the directory of a site, a core module, or a remote source.
     pub packed: Option<Bytes>,
     /// For a site, the files from outside its directory.
     pub added: AddedFiles,

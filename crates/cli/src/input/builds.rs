@@ -5,13 +5,13 @@ use std::{
     io,
     path::{Path, PathBuf},
     process::Stdio,
-    time::{Instant, SystemTime},
+    time::Instant,
 };
 
 use clap::Args;
 use model::{
     Code,
-    app::{Component, Source},
+    app::{Component, Part, Source},
     id::ComponentId,
     problem::Problem,
 };
@@ -20,12 +20,13 @@ use tokio::process::Command;
 use super::{
     build_record::{self, Difference, Product, Runs},
     documents::Documents,
-    output_scan, project_files,
+    output_scan::OutputScan,
+    project_files,
     watch_list::{WatchList, mistake},
 };
 use crate::{
     failure::{Exit, Failure},
-    output::style::Style,
+    output::{sanitize::sanitize_line, style::Style},
     terminal::Terminal,
 };
 
@@ -79,22 +80,24 @@ impl From<PrebuiltArgs> for Builds {
 /// The builds of `documents`.
 pub fn of(documents: &Documents) -> impl Iterator<Item = (ComponentId, BuildCommand)> {
     documents.apps.iter().flat_map(|loaded| {
-        let components = loaded.app.spec.components.iter();
-        components.filter_map(|(name, component)| Some((loaded.app.id().component(name.clone()), build_of(component, &loaded.directory)?)))
+        loaded.app.spec.components.iter().flat_map(|(name, component)| {
+            let builds = component.parts().filter_map(|part| build_of(component, part, &loaded.directory));
+            builds.map(|build| (loaded.app.id().component(name.clone()), build))
+        })
     })
 }
 
-fn build_of(component: &Component, manifest_directory: &Path) -> Option<BuildCommand> {
-    let build = component.build.as_ref()?;
+fn build_of(component: &Component, part: Part<'_>, manifest_directory: &Path) -> Option<BuildCommand> {
+    let build = part.build?;
     let directory = manifest_directory.join(&build.dir);
     let watch = WatchList::new(&build.watch, |entry| resolved(&directory.join(entry)));
-    let product = output_of(component, manifest_directory).map(|output| Product { output, watch });
+    let product = output_of(part, manifest_directory).map(|output| Product { output, watch });
     let project = project_files::is_used_by(component).then(|| manifest_directory.to_owned());
     Some(BuildCommand { command: build.command.clone(), directory, product, project })
 }
 
-fn output_of(component: &Component, manifest_directory: &Path) -> Option<PathBuf> {
-    let Source::File(from) = &component.source else { return None };
+fn output_of(part: Part<'_>, manifest_directory: &Path) -> Option<PathBuf> {
+    let Source::File(from) = part.source else { return None };
     Some(resolved(&manifest_directory.join(from)))
 }
 
@@ -111,14 +114,24 @@ fn resolved(path: &Path) -> PathBuf {
 /// # Errors
 /// The first command that cannot start or fails. It has printed the reason itself.
 pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal) -> Result<(), Failure> {
-    let (records, start) = (build_record::directory(), SystemTime::now());
-    run_recorded(builds, records.as_deref(), terminal).await?;
-    for (project, records) in builds.iter().filter_map(|(_, work)| work.project.as_ref().zip(records.as_ref())) {
-        if let Err(error) = output_scan::record(project, start, records) {
-            terminal.hint(format!(
-                "cannot record the outputs of the build in {}, so only `dist` and the like count: {error}",
-                records.display()
-            ));
+    let Some(records) = build_record::directory() else { return run_recorded(builds, None, terminal).await };
+    let projects: BTreeSet<&PathBuf> = builds.iter().filter_map(|(_, work)| work.project.as_ref()).collect();
+    let mut scans: Vec<_> = projects.into_iter().map(|project| OutputScan::begin(project, &records)).collect();
+    run_recorded(builds, Some(&records), terminal).await?;
+    scans.iter_mut().for_each(OutputScan::observe);
+    if let Some(name) = scans.iter().find_map(|scan| scan.doubtful().next()) {
+        terminal.hint(format!("the ignored file {} has changed; building again to see whether the build writes it", sanitize_line(name)));
+        scans.iter_mut().for_each(OutputScan::restart);
+        run_recorded(builds, Some(&records), terminal).await?;
+        scans.iter_mut().for_each(OutputScan::observe);
+    }
+    for scan in scans {
+        for name in scan.doubtful() {
+            terminal.hint(format!("note: {} is left out; if the program needs it, give it an entry in `files`", sanitize_line(name)));
+        }
+        if let Err(error) = scan.record() {
+            let records = records.display();
+            terminal.hint(format!("cannot record the outputs of the build in {records}, so only `dist` and the like count: {error}"));
         }
     }
     Ok(())
@@ -179,8 +192,9 @@ async fn run(name: &ComponentId, work: &BuildCommand, terminal: &Terminal) -> Re
 /// E0216 for each component that was not built from its present sources, or a `watch` list that cannot tell.
 pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
     for loaded in &documents.apps {
-        for (name, component) in &loaded.app.spec.components {
-            let build = component.build.as_ref().filter(|_| matches!(component.source, Source::File(_)));
+        for (name, part) in loaded.app.spec.components.iter().flat_map(|(name, component)| component.parts().map(move |part| (name, part)))
+        {
+            let build = part.build.filter(|_| matches!(part.source, Source::File(_)));
             if let Some((what, help)) = build.and_then(|build| mistake(&build.watch, &loaded.directory.join(&build.dir))) {
                 let id = loaded.app.id().component(name.clone());
                 return Err(Failure::new(Exit::Error, format!("in `build.watch` of {id}, {what}"), help));

@@ -12,7 +12,7 @@ use api::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
-    app::Source,
+    app::{Component, Source},
     id::{AppId, Digest, Index, Name},
     object::Limits,
 };
@@ -114,7 +114,7 @@ impl DesiredObjects {
         let written =
             |from: &String| downloads.iter().find(|(_, fetched)| fetched.pinned.to_string() == *from).map(|(text, _)| text.clone());
         let components = documents.apps.iter().flat_map(|loaded| loaded.app.spec.components.values());
-        let remote = components.filter_map(|component| match &component.source {
+        let remote = components.flat_map(Component::parts).filter_map(|part| match part.source {
             Source::Digest { digest, from } => Some((*digest, written(from)?)),
             Source::File(_) | Source::Remote(_) | Source::Absent => None,
         });

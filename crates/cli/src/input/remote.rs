@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::limits::ARTIFACT_BYTES_MAX;
 use model::{
     Code,
-    app::Source,
+    app::{Source, part_name},
     id::Digest,
     problem::Problem,
     remote::{ORIGIN_ANNOTATION, Reference, Remote},
@@ -39,18 +39,21 @@ pub async fn fetch_all(documents: &mut Documents, terminal: &Terminal) -> Result
     let mut downloads = Downloads::new();
     for index in 0..documents.apps.len() {
         let app = &mut documents.apps[index].app;
-        for (name, component) in &app.spec.components {
-            let Source::Remote(source) = &component.source else { continue };
+        let parts = app.spec.components.iter().flat_map(|(name, component)| component.parts().map(move |part| (name, part)));
+        for (name, part) in parts.collect::<Vec<_>>() {
+            let part_name = part_name(name, part.key);
+            let Source::Remote(source) = part.source else { continue };
             if !downloads.contains_key(source) {
                 match fetch(source, terminal).await {
                     Ok(fetched) => drop(downloads.insert(source.clone(), fetched)),
                     Err(problem) => {
-                        let path = if app.spec.job.is_some() { "spec.source".to_owned() } else { format!("spec.components.{name}.source") };
-                        return Err(documents.failure(vec![(documents.objects.len() + index, problem.at(path))]));
+                        let problem = problem.at(model::app::source_path(name, part.key));
+                        let problem = if app.spec.job.is_some() { model::manifest::for_job(problem) } else { problem };
+                        return Err(documents.failure(vec![(documents.objects.len() + index, problem)]));
                     }
                 }
             }
-            app.metadata.annotations.insert(format!("{ORIGIN_ANNOTATION}{name}"), downloads[source].pinned.to_string());
+            app.metadata.annotations.insert(format!("{ORIGIN_ANNOTATION}{part_name}"), downloads[source].pinned.to_string());
         }
     }
     Ok(downloads)

@@ -1,17 +1,21 @@
 //! Reads, hashes and inspects component files, and uploads those that the server lacks.
 
-use std::{cmp::Reverse, path::PathBuf};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use ::inspect::{Inspection, host_interfaces};
+use ::inspect::{Inspection, compose::compose, dependencies, host_interfaces};
 use api::{limits::ARTIFACT_BYTES_MAX, v1::ArtifactFacts};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use model::{
     Code,
-    app::Source,
-    id::{AppId, Name},
+    app::{Component, Source, part_name, part_title, source_path},
+    id::{AppId, Digest, Name},
     problem::Problem,
-    remote::Remote,
+    remote::{FOLLOWS_ANNOTATION, ORIGIN_ANNOTATION, Remote},
 };
 use registry::Fetched;
 
@@ -39,11 +43,18 @@ const PROJECT_REMEDY: &str = "private files, and what Git or Docker ignores, nee
 const UPLOADS_SHOWN_MAX: usize = 5;
 const CONCURRENT_UPLOADS_MAX: usize = 4;
 
+/// A component file that was read.
+pub struct LoadedPart {
+    pub artifact: Artifact,
+    inspection: Inspection,
+    bytes: Bytes,
+}
+
 /// Reads all sources and files, replaces them by their digests and checks the imports. A remote source that is not among `downloads`
 /// stays as it is.
 ///
 /// # Errors
-/// E0201 to E0212 for all components together, located in the manifest.
+/// E0201 to E0217 for all components together, located in the manifest.
 pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artifacts, Failure> {
     let mut artifacts = Artifacts::new();
     let mut problems = Vec::new();
@@ -60,36 +71,76 @@ pub fn resolve(documents: &mut Documents, downloads: &Downloads) -> Result<Artif
                     .map(|omitted| documents.notes.extend(omission_note("project", name, &omitted, PROJECT_REMEDY))),
             };
             problems.extend(expanded.err().into_iter().flatten().map(|problem| (number, problem)));
-            let (file, read) = match &component.source {
-                // Removes the `./` that joining leaves in the middle.
-                Source::File(file) => (file.clone(), read(&loaded.directory.join(file).components().collect::<PathBuf>(), file, name)),
-                Source::Remote(source) if downloads.contains_key(source) => {
-                    let Fetched { bytes, pinned, .. } = &downloads[source];
-                    (pinned.to_string(), inspected(pinned.to_string().into(), bytes, name, Some(bytes.clone())))
-                }
-                Source::Remote(_) | Source::Digest { .. } | Source::Absent => continue,
-            };
-            match read {
-                Ok((artifact, inspection)) => {
-                    let of_job = host_interfaces::task_problem(&inspection, name).filter(|_| is_job);
-                    problems.extend(
-                        host_interfaces::incompatibilities(&inspection, component, name)
-                            .into_iter()
-                            .chain(of_job)
-                            .map(|problem| (number, problem)),
-                    );
-                    let digest = artifact.facts.digest;
-                    component.source = Source::Digest { digest, from: file };
-                    artifacts.insert(digest, artifact);
-                }
-                Err(problem) => problems.push((number, *problem)),
-            }
+            let written: Vec<Source> = component.parts().map(|part| part.source.clone()).collect();
+            let (parts, unread) = read_parts(component, name, &loaded.directory, downloads);
+            record_followed(component, name, &written, &mut loaded.app.metadata.annotations);
+            let found = if unread.is_empty() { check_parts(component, name, is_job, &parts) } else { unread };
+            problems.extend(found.into_iter().map(|problem| (number, problem)));
+            artifacts.extend(parts.into_iter().map(|(digest, part)| (digest, part.artifact)));
         }
         for (_, problem) in problems[first..].iter_mut().filter(|_| is_job) {
             *problem = model::manifest::for_job(problem.clone());
         }
     }
     if problems.is_empty() { Ok(artifacts) } else { Err(documents.failure(problems)) }
+}
+
+/// Notes which parts follow a tag or URL. A printed manifest has such notes already, and its sources may have been replaced since.
+fn record_followed(component: &Component, name: &Name, written: &[Source], annotations: &mut BTreeMap<String, String>) {
+    for (part, written) in component.parts().zip(written) {
+        let [follows, origin] = [FOLLOWS_ANNOTATION, ORIGIN_ANNOTATION].map(|prefix| format!("{prefix}{}", part_name(name, part.key)));
+        let Some(digest) = part.source.digest() else { continue };
+        if let Source::Remote(text) = written {
+            annotations.remove(&follows);
+            let followed = text.parse().ok().as_ref().and_then(Remote::followed);
+            annotations.extend(followed.map(|followed| (follows, model::remote::follows(&followed, digest))));
+        } else if annotations.get(&follows).is_some_and(|note| !note.ends_with(&digest.to_string())) {
+            annotations.retain(|key, _| ![&follows, &origin].contains(&key));
+        }
+    }
+}
+
+/// Replaces the source of each part that can be read by its digest. Returns those parts, and the problems of the others.
+fn read_parts(
+    component: &mut Component,
+    name: &Name,
+    directory: &Path,
+    downloads: &Downloads,
+) -> (BTreeMap<Digest, LoadedPart>, Vec<Problem>) {
+    let (mut parts, mut problems) = (BTreeMap::new(), Vec::new());
+    for (key, source) in component.part_sources_mut() {
+        let (from, loaded) = match &*source {
+            // Removes the `./` that joining leaves in the middle.
+            Source::File(file) => (file.clone(), read(&directory.join(file).components().collect::<PathBuf>(), file, name, key)),
+            Source::Remote(remote) if downloads.contains_key(remote) => {
+                let loaded = LoadedPart::of_download(&downloads[remote]).map_err(|error| Box::new(error.problem_of_part(name, key)));
+                (downloads[remote].pinned.to_string(), loaded)
+            }
+            Source::Remote(_) | Source::Digest { .. } | Source::Absent => continue,
+        };
+        match loaded {
+            Ok(part) => {
+                *source = Source::Digest { digest: part.inspection.digest, from };
+                parts.insert(part.inspection.digest, part);
+            }
+            Err(problem) => problems.push(*problem),
+        }
+    }
+    (parts, problems)
+}
+
+/// A node composes the parts again. Here it only finds a mismatch of types before anything is uploaded.
+fn check_parts(component: &Component, name: &Name, is_job: bool, parts: &BTreeMap<Digest, LoadedPart>) -> Vec<Problem> {
+    let find = |digest| parts.get(&digest).map(|part| &part.inspection);
+    let Some(main) = component.source.digest().and_then(find) else { return Vec::new() };
+    let mut problems = dependencies::problems(main, component, name, find);
+    problems.extend(host_interfaces::task_problem(main, name).filter(|_| is_job));
+    if let Some(composition) = component.composition().filter(|_| problems.is_empty())
+        && let Some(bytes) = composition.parts().map(|digest| Some(&parts.get(&digest)?.bytes)).collect::<Option<Vec<_>>>()
+    {
+        problems.extend(compose(&composition, &bytes).err().map(|error| error.problem(name)));
+    }
+    problems
 }
 
 fn omission_note(whole: &str, component: &Name, omitted: &[String], remedy: &str) -> Option<String> {
@@ -152,14 +203,14 @@ pub fn facts(artifacts: &Artifacts) -> Vec<ArtifactFacts> {
     artifacts.values().map(|artifact| artifact.facts.clone()).collect()
 }
 
-fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, Inspection), Box<Problem>> {
-    let at = format!("spec.components.{name}.source");
+fn read(path: &Path, shown: &str, name: &Name, key: Option<&str>) -> Result<LoadedPart, Box<Problem>> {
+    let at = source_path(name, key);
     let unreadable = |error: std::io::Error| {
         let help = match as_reference(shown) {
             Some(reference) => format!("for a component in a registry write `source: {reference}`"),
             None => "build the component first, or correct the path: it is relative to the manifest".to_owned(),
         };
-        let message = format!("cannot read `{shown}`, the source of component `{name}`: {}", io_error_text(&error));
+        let message = format!("cannot read `{shown}`, the source of {}: {}", part_title(name, key), io_error_text(&error));
         Box::new(Problem::new(Code::E0207, message).at(&at).label(io_error_text(&error)).help(help))
     };
     let size = std::fs::metadata(path).map_err(unreadable)?.len();
@@ -170,7 +221,7 @@ fn read(path: &std::path::Path, shown: &str, name: &Name) -> Result<(Artifact, I
         return Err(Box::new(problem.help("strip debug information: `wasm-tools strip x.wasm -o y.wasm`")));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    inspected(path.to_owned(), &bytes, name, None)
+    LoadedPart::new(path.to_owned(), bytes.into(), true).map_err(|error| Box::new(error.problem_of_part(name, key)))
 }
 
 /// `text` with `oci://`, if it looks like what `docker pull` takes.
@@ -179,7 +230,22 @@ fn as_reference(text: &str) -> Option<Remote> {
     format!("oci://{text}").parse().ok().filter(|_| host.contains(['.', ':']) || host == "localhost")
 }
 
-fn inspected(path: PathBuf, bytes: &[u8], name: &Name, packed: Option<Bytes>) -> Result<(Artifact, Inspection), Box<Problem>> {
-    let inspection = ::inspect::inspect(bytes).map_err(|error| Box::new(error.problem(name)))?;
-    Ok((Artifact { path, facts: static_site::facts(&inspection), packed, added: AddedFiles::new() }, inspection))
+/// The component that Shoal runs for the file `bytes`, if that differs from the file.
+pub fn converted(bytes: &[u8]) -> Option<Bytes> {
+    toolchains::core_module::to_component(bytes).map(Bytes::from)
+}
+
+impl LoadedPart {
+    /// # Errors
+    /// It is no component.
+    pub fn of_download(fetched: &Fetched) -> Result<Self, ::inspect::InspectError> {
+        Self::new(fetched.pinned.to_string().into(), fetched.bytes.clone(), false)
+    }
+
+    fn new(path: PathBuf, bytes: Bytes, is_on_disk: bool) -> Result<Self, ::inspect::InspectError> {
+        let (bytes, is_on_disk) = converted(&bytes).map_or((bytes, is_on_disk), |component| (component, false));
+        let inspection = ::inspect::inspect(&bytes)?;
+        let (facts, packed) = (static_site::facts(&inspection), (!is_on_disk).then(|| bytes.clone()));
+        Ok(Self { artifact: Artifact { path, facts, packed, added: AddedFiles::new() }, inspection, bytes })
+    }
 }

@@ -109,6 +109,16 @@ pub fn apps(apps: &[AppView], shape: TableShape) -> Table {
     table
 }
 
+/// The groups of `inherit`.
+pub fn inherited(dependency: &model::app::Dependency) -> String {
+    dependency
+        .inherit
+        .iter()
+        .map(ToString::to_string)
+        .reduce(|list, group| format!("{list}, {group}"))
+        .unwrap_or_else(|| "nothing".to_owned())
+}
+
 /// The digest of a component in `format`, or `upstream`.
 pub fn artifact(digest: &Digest, format: fn(&Digest) -> String) -> String {
     if *digest == UPSTREAM_DIGEST { "upstream".to_owned() } else { format(digest) }

@@ -19,15 +19,15 @@ const NO_SQL: &str = "keep the data in `key_value_stores`, or reach a database s
 const RANGE_PORTS_MAX: usize = 8;
 
 /// Fields that cannot work, each with the way around it.
-const REFUSED: [(&str, &str); 4] = [
+const REFUSED: [(&str, &str); 3] = [
     ("sqlite_databases", NO_SQL),
     ("ai_models", "call a model over HTTP, and add its host to `allowed_outbound_hosts`"),
-    ("dependencies", "compose them into the component with `wac plug`, and name the result as `source`"),
     ("allowed_http_hosts", "write `allowed_outbound_hosts`, with a scheme for each host"),
 ];
 
 /// Fields that are translated, or that say nothing about how the component runs.
-const KNOWN: [&str; 13] = [
+const KNOWN: [&str; 14] = [
+    "dependencies",
     "source",
     "variables",
     "environment",
@@ -43,6 +43,14 @@ const KNOWN: [&str; 13] = [
     "dependencies_inherit_configuration",
 ];
 
+/// A middleware of a trigger, as a component of its own.
+pub(super) struct Layer {
+    pub(super) name: String,
+    pub(super) next: String,
+    /// The component at the end of its chain.
+    pub(super) behind: String,
+}
+
 /// What the components of an app share, and what they add to it.
 pub(super) struct App<'a> {
     pub(super) name: String,
@@ -55,6 +63,10 @@ pub(super) struct App<'a> {
     pub(super) components: Vec<String>,
     /// Each public route with its component.
     pub(super) routes: Vec<(String, String)>,
+    /// The chains of middleware.
+    pub(super) layers: Vec<Layer>,
+    /// For each trigger of a component, its first middleware or else the component.
+    pub(super) entrances: BTreeMap<String, Vec<String>>,
     pub(super) buckets: BTreeSet<String>,
     /// The template of each key of the Secret.
     pub(super) secrets: BTreeMap<String, String>,
@@ -70,7 +82,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn texts(list: &Value) -> Vec<&str> {
+pub(super) fn texts(list: &Value) -> Vec<&str> {
     items(list).iter().chain([list]).filter_map(Value::as_str).collect()
 }
 
@@ -91,11 +103,12 @@ impl App<'_> {
         if let Some(site) = self.site(id, given) {
             return site;
         }
-        let own: Vec<&String> = self.routes.iter().filter(|(_, to)| to == id).map(|(route, _)| route).collect();
+        let own: Vec<&String> = self.routes.iter().filter(|(_, to)| self.is_in_chain(id, to)).map(|(route, _)| route).collect();
         let env: Map<_, _> = entries(&given["environment"]).map(|(key, value)| (key.clone(), text_of(value).into())).collect();
         let mut out =
             json!({"source": null, "build": self.build(&given["build"]), "env": env, "routes": self.routes(id), "spin": {"routes": own}});
-        out["source"] = self.source(id, &given["source"]);
+        out["source"] = self.source(&format!("component.{id}.source"), &given["source"]);
+        out["next"] = json!(self.next_of(id));
         out["files"] = self.files(id, given);
         for (key, value) in entries(&given["variables"]) {
             self.setting(id, key, value.as_str().unwrap_or_default(), &mut out);
@@ -110,18 +123,32 @@ impl App<'_> {
         without_empty(out)
     }
 
-    fn source(&mut self, id: &str, source: &Value) -> Value {
+    fn next_of(&self, id: &str) -> Option<&str> {
+        self.layers.iter().find(|layer| layer.name == id).map(|layer| layer.next.as_str())
+    }
+
+    /// Whether the requests of the component `first` pass the component `id`.
+    fn is_in_chain(&self, id: &str, first: &str) -> bool {
+        std::iter::successors(Some(first), |name| self.next_of(name)).take(self.layers.len() + 1).any(|name| name == id)
+    }
+
+    /// Where calls to `component` enter. As in Spin, there is no such place if it has several triggers, and all have middleware.
+    fn entry_of<'a>(&'a self, component: &'a str) -> Option<&'a str> {
+        match self.entrances.get(component).map(Vec::as_slice) {
+            Some([only]) => Some(only),
+            Some(all) if all.iter().all(|entry| entry != component) => None,
+            _ => Some(component),
+        }
+    }
+
+    pub(super) fn source(&mut self, field: &str, source: &Value) -> Value {
         let text = |field: &str| source[field].as_str();
         match (source.as_str(), text("url").zip(text("digest")), text("registry").zip(text("package")).zip(text("version"))) {
             (Some(path), ..) => literal(path).into(),
             (_, Some((url, digest)), _) => literal(&format!("{url}@{digest}")).into(),
             (.., Some(((registry, package), version))) => format!("oci://{registry}/{}:{version}", package.replace(':', "/")).into(),
             _ => {
-                self.refuse(
-                    &format!("component.{id}.source"),
-                    "names no file",
-                    "write a path, {url, digest} or {registry, package, version}",
-                );
+                self.refuse(field, "names no file", "write a path, {url, digest} or {registry, package, version}");
                 Value::Null
             }
         }
@@ -130,7 +157,9 @@ impl App<'_> {
     /// Nodes serve files themselves, in place of Spin's file server.
     fn site(&self, id: &str, given: &Value) -> Option<Value> {
         given["source"]["url"].as_str().filter(|url| url.ends_with("/spin_static_fs.wasm"))?;
-        let [mount] = items(&given["files"]) else { return None };
+        // The routes of a site need a rewrite, which a middleware in front of it would see.
+        let is_behind_middleware = self.layers.iter().any(|layer| layer.behind == id);
+        let ([mount], false) = (items(&given["files"]), is_behind_middleware) else { return None };
         let directory = mount["source"]
             .as_str()
             .filter(|path| !path.starts_with("..") && mount["destination"] == "/" && is_empty(&given["exclude_files"]))?;
@@ -162,7 +191,7 @@ impl App<'_> {
         paths.into_iter().map(route).collect()
     }
 
-    fn build(&self, build: &Value) -> Option<Value> {
+    pub(super) fn build(&self, build: &Value) -> Option<Value> {
         let (commands, dir) = (texts(&build["command"]), build["workdir"].as_str());
         let directory = self.directory.join(dir.unwrap_or("."));
         let watch: BTreeSet<String> = texts(&build["watch"]).iter().flat_map(|pattern| files::watched(pattern, &directory)).collect();
@@ -226,10 +255,12 @@ impl App<'_> {
         let (host, port) = authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).unwrap_or((authority, ""));
         let called = host.strip_suffix(".spin.internal");
         for other in self.components.iter().filter(|other| host == "*" || called == Some("*") || called == Some(other.as_str())) {
-            link_to(other, out);
+            if let Some(entry) = self.entry_of(other) {
+                link_to(other, entry, out);
+            }
         }
         for (route, other) in self.routes.iter().filter(|_| ["self", "self.alt", "*"].contains(&host)) {
-            out["spin"]["selfRoutes"][route] = link_to(other, out).into();
+            out["spin"]["selfRoutes"][route] = link_to(other, other, out).into();
         }
         let (ports, is_whole) = ports_of(port);
         let schemes = match scheme {
@@ -259,11 +290,11 @@ fn lacks_host(url: &str) -> bool {
     url.split_once("://").is_some_and(|(_, rest)| rest.trim().is_empty() || rest.starts_with([':', '/']) && !rest.starts_with("::"))
 }
 
-/// Adds a link to `component` to `out`, and returns its name.
-fn link_to(component: &str, out: &mut Value) -> String {
-    let is_taken = out.pointer(&format!("/links/store/{component}")).is_some();
+/// Adds a link for `component` to `out`, which leads `to` it or its middleware. Returns the name of the link.
+fn link_to(component: &str, to: &str, out: &mut Value) -> String {
+    let is_taken = component == model::links::NEXT_LINK || out.pointer(&format!("/links/store/{component}")).is_some();
     let name = if is_taken { model::spin::second_link_name(component) } else { component.to_owned() };
-    out["links"]["http"][&name] = json!({"to": component});
+    out["links"]["http"][&name] = json!({"to": to});
     name
 }
 

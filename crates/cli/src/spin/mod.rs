@@ -3,6 +3,7 @@
 //! Start with [`convert`]. `translation` has the app and `component` its parts; [`registry_app`] fetches one that was pushed.
 
 mod component;
+mod dependencies;
 mod files;
 pub mod registry_app;
 #[cfg(test)]

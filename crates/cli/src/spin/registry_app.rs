@@ -18,7 +18,7 @@ use model::{
 use registry::Image;
 use serde_json::{Value, json};
 
-use super::component::{items, without_empty};
+use super::component::{entries, items, without_empty};
 use crate::{
     failure::{Exit, Failure},
     progress_bar::ProgressBar,
@@ -102,7 +102,8 @@ pub(super) fn unlocked(locked: &Value, pinned: &Reference) -> Value {
             "source": Reference { component: Some(id.to_owned()), ..pinned.clone() }.to_string(),
             "environment": component["env"],
             "variables": component["config"],
-            "dependencies": component["dependencies"].as_object().map(|all| all.keys().collect::<Vec<_>>()),
+            // Spin moves the middleware of a trigger to its component.
+            "dependencies": entries(&component["dependencies"]).chain(entries(&component["trigger_dependencies"])).map(|(key, _)| key).collect::<Vec<_>>(),
             "allowed_outbound_hosts": metadata["allowed_outbound_hosts"],
             "key_value_stores": metadata["key_value_stores"],
             "sqlite_databases": metadata["databases"],

@@ -213,6 +213,87 @@ build.command = "make"
 }
 
 #[test]
+fn dependencies_become_uses_and_middleware_becomes_a_chain() {
+    let root = project(
+        r#"
+[[trigger.http]]
+route = "/..."
+component = "web"
+dependencies.middleware = [{ component = "login", inherit_configuration = ["allowed_outbound_hosts"] }, { path = "log.wasm" }]
+[component.login]
+source = "login.wasm"
+[component.web]
+source = "web.wasm"
+environment = { KEY = "k" }
+allowed_outbound_hosts = ["https://id.example"]
+dependencies."acme:geo/lookup" = { path = "geo.wasm", export = "other:geo/lookup", inherit_configuration = ["allowed_outbound_hosts"] }
+dependencies."acme:markdown" = { version = "1.0.0", registry = "r.example" }
+"#,
+    );
+    let file = root.path().join("spin.toml");
+    expect![[r#"
+        apiVersion: shoal.dev/v1
+        kind: App
+        metadata:
+          name: my-shop
+        spec:
+          vars:
+            host:
+              default: my-shop.localhost
+          components:
+            web:
+              source: web.wasm
+              env:
+                KEY: k
+              spin:
+                routes:
+                - /...
+              egress:
+                allow:
+                - https://id.example
+              uses:
+                "acme:geo/lookup":
+                  source: geo.wasm
+                  export: other:geo/lookup
+                  inherit:
+                  - egress
+                "acme:markdown":
+                  source: oci://r.example/acme/markdown:1.0.0
+            web-login:
+              source: login.wasm
+              routes:
+              - host: ${var.host}
+                path: /
+              spin:
+                routes:
+                - /...
+              next: web-middleware
+              egress:
+                allow:
+                - https://id.example
+            web-middleware:
+              source: log.wasm
+              spin:
+                routes:
+                - /...
+              next: web"#]]
+    .assert_eq(&convert(&file, &fs::read_to_string(&file).expect("read")).expect("it can run").manifest);
+    Documents::load(&FileArgs::single(file), None).expect("the manifest is valid");
+}
+
+#[test]
+fn a_middleware_that_cannot_be_translated_is_never_left_out() {
+    let root = project("[[trigger.http]]\nroute = '/'\ncomponent = { source = 'a.wasm' }\ndependencies.middleware = { path = 'b.wasm' }\n");
+    let file = root.path().join("spin.toml");
+    let refusal = convert(&file, &fs::read_to_string(&file).expect("read")).expect_err("it is no list").render(false);
+    assert!(refusal.contains("`trigger.http[0].dependencies` is not supported"), "{refusal}");
+
+    let locked = serde_json::json!({"components": [{"id": "web", "trigger_dependencies": {"middleware": [{}]}}]});
+    let Ok(model::remote::Remote::Oci(pinned)) = "oci://r.example/shop:1".parse() else { panic!("a reference") };
+    assert_eq!(super::registry_app::unlocked(&locked, &pinned)["component"]["web"]["dependencies"][0], "middleware");
+}
+
+#[test]
 fn a_route_may_have_any_letters() {
     let root = project("[[trigger.http]]\nroute = '/u/:id/é'\ncomponent = { source = 'a.wasm' }\n");
     let documents = Documents::load(&FileArgs::single(root.path().join("spin.toml")), None).expect("it can run");

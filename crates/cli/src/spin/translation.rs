@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     component::{App, entries, is_empty, items, without_empty},
+    dependencies,
     variables::{self, Variables, environment_name, literal},
 };
 use crate::{input::temporary_app, output::yaml};
@@ -84,12 +85,33 @@ pub(super) fn translate(given: &Value, directory: &Path, values: &BTreeMap<Strin
     let name: Name = temporary_app::name_for_file(Path::new(&format!("{}.toml", name.replace('/', "-"))));
     let variables = variables::declared(&given["variables"]);
     let host = if variables.contains_key("host") { "route-host" } else { "host" };
-    let (components, routes, buckets, secrets, notes, problems) = Default::default();
-    let mut app = App { name: name.to_string(), directory, variables, values, host, components, routes, buckets, secrets, notes, problems };
+    let (components, routes, layers, entrances, buckets, secrets, notes, problems) = Default::default();
+    let mut app = App {
+        name: name.to_string(),
+        directory,
+        variables,
+        values,
+        host,
+        components,
+        routes,
+        layers,
+        entrances,
+        buckets,
+        secrets,
+        notes,
+        problems,
+    };
     let mut specs: Map<String, Value> = entries(&given["component"]).map(|(id, spec)| (id.clone(), spec.clone())).collect();
     read_triggers(&mut app, given, &mut specs);
-    app.components = specs.keys().cloned().collect();
-    let components: Map<String, Value> = specs.iter().map(|(id, spec)| (id.clone(), app.component(id, spec))).collect();
+    let libraries = dependencies::libraries(given, &specs);
+    let running = || specs.iter().filter(|(id, _)| !libraries.contains(*id));
+    app.components = running().map(|(id, _)| id.clone()).filter(|id| app.layers.iter().all(|layer| layer.name != *id)).collect();
+    let translate = |(id, spec): (&String, &Value)| {
+        let mut component = app.component(id, spec);
+        component["uses"] = dependencies::uses(&mut app, id, &specs);
+        (id.clone(), without_empty(component))
+    };
+    let components: Map<String, Value> = running().map(translate).collect();
     if !app.problems.is_empty() {
         return Err(app.problems);
     }
@@ -108,10 +130,16 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
     }
     let base = given["application"]["trigger"]["http"]["base"].as_str().unwrap_or_default().trim_end_matches('/');
     for (index, trigger) in items(&given["trigger"]["http"]).iter().enumerate() {
-        let is_usual =
-            |field: &str, value: &Value| ["id", "route", "component"].contains(&field) || is_empty(value) || value["type"] == "http";
+        let has_only_middleware = entries(&trigger["dependencies"]).all(|(kind, list)| kind == "middleware" && list.is_array());
+        let is_usual = |field: &str, value: &Value| {
+            ["id", "route", "component"].contains(&field)
+                || is_empty(value)
+                || value["type"] == "http"
+                || field == "dependencies" && value.is_object() && has_only_middleware
+        };
         for (field, _) in entries(trigger).filter(|(field, value)| !is_usual(field, value)) {
-            app.refuse(&format!("trigger.http[{index}].{field}"), "is not supported", "use a `wasi:http` component");
+            let help = if field == "dependencies" { "write   dependencies.middleware = [{ … }]" } else { "use a `wasi:http` component" };
+            app.refuse(&format!("trigger.http[{index}].{field}"), "is not supported", help);
         }
         let id =
             trigger["component"].as_str().or_else(|| trigger["id"].as_str()).map_or_else(|| format!("http-{}", index + 1), str::to_owned);
@@ -120,6 +148,9 @@ fn read_triggers(app: &mut App<'_>, given: &Value, specs: &mut Map<String, Value
         } else if !specs.contains_key(&id) && trigger["static_response"].is_null() {
             app.refuse(&format!("trigger.http[{index}].component"), "names no component of the app", "correct the name");
         }
+        let entry = dependencies::add_middleware(app, specs, (index, trigger), &id).unwrap_or_else(|| id.clone());
+        app.entrances.entry(id).or_default().push(entry.clone());
+        let id = entry;
         let Some(route) = trigger["route"].as_str().map(|route| format!("{base}/{}", route.trim_start_matches('/'))) else { continue };
         let route = model::spin::encoded(&route);
         let key = |route| (path_pattern::shape(without_wildcard(route).0), without_wildcard(route).1);

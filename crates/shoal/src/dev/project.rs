@@ -31,7 +31,7 @@ pub struct Project {
     args: FileArgs,
     /// As last read; empty until the manifest can be read.
     documents: Documents,
-    last_builds: BTreeMap<ComponentId, BuildCommand>,
+    last_builds: Vec<(ComponentId, BuildCommand)>,
     /// Path and digest of the components as last read.
     digests: BTreeMap<ComponentId, (PathBuf, Digest)>,
     applied: BTreeSet<AppId>,
@@ -63,7 +63,7 @@ impl Project {
             args: FileArgs { files: vec![file.clone()], ..values }.buffer_pipes()?,
             file,
             documents: Documents::default(),
-            last_builds: BTreeMap::new(),
+            last_builds: Vec::new(),
             digests: BTreeMap::new(),
             applied: BTreeSet::new(),
             logged: BTreeSet::new(),
@@ -99,12 +99,13 @@ impl Project {
         let inputs = self.documents.input_files().into_iter().chain(sources::project_inputs(&self.documents));
         watched.extend(inputs.map(|(name, path)| (WatchedPath::Other(name), path)));
         for loaded in &self.documents.apps {
-            for (name, component) in &loaded.app.spec.components {
+            for (name, part) in loaded.app.spec.components.iter().flat_map(|(name, one)| one.parts().map(move |part| (name, part))) {
                 let id = loaded.app.id().component(name.clone());
-                if let Source::File(file) = &component.source {
-                    watched.push((WatchedPath::Component(id.clone()), loaded.directory.join(file)));
+                if let Source::File(file) = part.source {
+                    let what = if part.key.is_some() { WatchedPath::Other(file.clone()) } else { WatchedPath::Component(id.clone()) };
+                    watched.push((what, loaded.directory.join(file)));
                 }
-                if let Some(build) = &component.build {
+                if let Some(build) = part.build {
                     let directory = loaded.directory.join(&build.dir);
                     let list = WatchList::new(&build.watch, |entry| directory.join(entry));
                     watched.extend(list.expand().into_iter().map(|path| (WatchedPath::Sources(id.clone()), path)));
@@ -124,11 +125,12 @@ impl Project {
             self.documents = documents;
         }
         // A build may write among its own sources.
-        let is_due = |(id, work): &(ComponentId, BuildCommand)| {
-            changes.sources.contains(id) && !work.is_current() || self.last_builds.get(id) != Some(work)
+        let is_due = |build: &&(ComponentId, BuildCommand)| {
+            changes.sources.contains(&build.0) && !build.1.is_current() || !self.last_builds.contains(build)
         };
-        let due: Vec<_> = builds::of(&self.documents).filter(is_due).collect();
-        self.last_builds.extend(due.iter().cloned());
+        let all: Vec<_> = builds::of(&self.documents).collect();
+        let due = all.iter().filter(is_due).cloned().collect();
+        self.last_builds = all;
         due
     }
 
