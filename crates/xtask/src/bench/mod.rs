@@ -51,7 +51,7 @@ Cost (most need wrk):
   headline    the default: the main figures at the top of docs/benchmarks.md, and their chart (needs nginx and openssl)
   calls       CPU time per request on three nodes, with a hop, a link, a Store or a Queue (some rows need npm, wasmtime or nginx)
               --only: hello, hop, link-local, link-remote, read, read-keyvalue, write, write-keyvalue, message, each also with -js;
-              hello-reused, allocate, read-spread, read-equal,
+              hello-reused, allocate, dependency, dependency-calls, read-spread, read-equal,
               idle, hop-nginx, hello-wasmtime, hello-reused-wasmtime, hello-js-wasmtime,
               link-remote-wasmtime, link-remote-js-wasmtime; hello-proxied, hello-reused-proxied (nginx in front of wasmtime)
   change      CPU time of one more `apply` on a worker and on the leader, with 100 and 2,000 apps and --workers (30)

@@ -68,7 +68,7 @@ pub fn probes(stem: &str, external: &str) -> Vec<Probe> {
         "p2_cli_serve_keyvalue" => vec![get("/", 200, "world")],
         "p3_http_middleware" => vec![refused("a middleware")],
         // It forwards requests through an import of its own, which its authors compose first.
-        "p3_http_middleware_with_chain" => vec![refused("`local:local` is not a package of this host"), refused("wac plug")],
+        "p3_http_middleware_with_chain" => vec![refused("`local:local` is not a package of this host"), refused("uses:")],
         // It returns the response of the called server.
         "p2_api_proxy_forward_request" => vec![get("/a", 200, "from afar"), get("/", 200, "x-wasmtime-test-method: GET")],
         // It calls a host that does not exist.

@@ -88,7 +88,7 @@ pub fn respond(stream: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Resu
     stream.write_all(body)
 }
 
-fn layer(media_type: &str, bytes: &[u8]) -> Value {
+pub fn layer(media_type: &str, bytes: &[u8]) -> Value {
     json!({"mediaType": media_type, "digest": Digest::of(bytes).to_string(), "size": bytes.len()})
 }
 
@@ -229,7 +229,7 @@ async fn a_bad_download_is_an_error_and_deploys_nothing() {
 }
 
 /// A Cluster that demands signatures of `key`.
-fn demand(key: &rcgen::KeyPair, namespaces: &[&str]) -> String {
+pub fn demand(key: &rcgen::KeyPair, namespaces: &[&str]) -> String {
     let spec = json!({"signatures": [{"key": key.public_key_pem(), "namespaces": namespaces}]});
     json!({"apiVersion": "shoal.dev/v1", "kind": "Cluster", "metadata": {"name": "cluster"}, "spec": spec}).to_string()
 }

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use super::{
     load::{self, HELLO, KEYS, Sample},
-    row::{Guests, Interface, Language, Row, Work},
+    row::{DEPENDENCY_CALLS, Guests, Interface, Language, Row, Work},
 };
 use crate::bench::{
     server::Bench,
@@ -107,6 +107,8 @@ impl Deployment {
             Work::Hop => self.get(1, &hello, "/", HELLO, seconds),
             Work::LocalLink => self.get(0, &web, "/call/near.internal", HELLO, seconds),
             Work::RemoteLink => self.get(0, &web, "/call/far.internal", HELLO, seconds),
+            Work::Dependency => self.get(0, &format!("parts.{web}"), "/short", "short", seconds),
+            Work::DependencyCalls => self.get(0, &format!("parts.{web}"), &format!("/short?{DEPENDENCY_CALLS}"), "short", seconds),
             Work::Read(interface) => self.get(0, &web, &format!("/{}/read-%d", segment(interface)), &load::value(), seconds),
             Work::Write(interface) => load::after_warm_up(seconds, |seconds| self.write(&web, interface, seconds)),
             Work::Message => load::after_warm_up(seconds, |seconds| self.publish(&web, &app, seconds)),
@@ -144,6 +146,11 @@ impl Deployment {
         if works.contains(&Work::RemoteLink) {
             components += &component("far", hello, 1, "");
             http += ", far: {to: far}";
+        }
+        if works.contains(&Work::Dependency) || works.contains(&Work::DependencyCalls) {
+            let [host, library] = &guests.parts;
+            let fields = format!("routes: [{{host: parts.{app}.localhost}}], uses: {{\"acme:markdown\": \"{}\"}}", library.display());
+            components += &component("parts", host, 0, &fields);
         }
         if works.contains(&Work::ReusedHello) {
             components += &component("reused", hello, 0, &format!("reuse: {{mode: serial}}, routes: [{{host: reused.{app}.localhost}}]"));
@@ -266,6 +273,7 @@ pub fn request(work: Work) -> Option<Request> {
     let app = app(Language::Rust);
     let (method, path, body) = match work {
         Work::Hello | Work::ReusedHello | Work::Allocation | Work::Hop | Work::SpreadRead | Work::EqualRead | Work::Idle => return None,
+        Work::Dependency | Work::DependencyCalls => return None,
         Work::LocalLink => ("GET", "/call/near.internal".to_owned(), String::new()),
         Work::RemoteLink => ("GET", "/call/far.internal".to_owned(), String::new()),
         Work::Read(interface) => ("GET", format!("/{}/read-0", segment(interface)), String::new()),

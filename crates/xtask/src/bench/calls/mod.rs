@@ -85,11 +85,11 @@ pub fn with_each_call(root: &Path, bench: &Bench, send: impl Fn(Request, &[&str]
 }
 
 fn build_guests(root: &Path, rows: &[Row]) -> Result<Guests> {
-    let [hello, calls, notes] =
-        guests::build_named(root, &["hello", "calls", "notes"])?.try_into().ok().context("a component for each guest")?;
+    let built = guests::build_named(root, &["hello", "calls", "notes", "parts-host", "parts-plain"])?;
+    let [hello, calls, notes, host, library] = built.try_into().ok().context("a component for each guest")?;
     let needs_javascript = rows.iter().any(|row| row.language == Language::JavaScript);
     let javascript = if needs_javascript { guests::try_build_language(root, "calls-js")? } else { None };
-    Ok(Guests { hello, calls, notes, javascript })
+    Ok(Guests { hello, calls, notes, parts: [host, library], javascript })
 }
 
 /// Why `row` cannot run on this machine.

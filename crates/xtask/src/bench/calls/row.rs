@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+/// So many that a difference between sandboxes does not count.
+pub const DEPENDENCY_CALLS: u32 = 10_000;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Row {
     pub work: Work,
@@ -19,6 +22,10 @@ pub enum Work {
     Hop,
     LocalLink,
     RemoteLink,
+    /// One call to a dependency.
+    Dependency,
+    /// [`DEPENDENCY_CALLS`] of them.
+    DependencyCalls,
     Read(Interface),
     /// By an app that runs on every node, so that requests and reads take several ways.
     SpreadRead,
@@ -56,6 +63,8 @@ pub struct Guests {
     pub hello: PathBuf,
     pub calls: PathBuf,
     pub notes: PathBuf,
+    /// A component and its dependency.
+    pub parts: [PathBuf; 2],
     /// `calls-js`, which also stands for `hello`.
     pub javascript: Option<PathBuf>,
 }
@@ -72,6 +81,8 @@ pub fn all() -> Vec<Row> {
             Hop,
             LocalLink,
             RemoteLink,
+            Dependency,
+            DependencyCalls,
             Read(Http),
             Read(KeyValue),
             SpreadRead,
@@ -80,10 +91,9 @@ pub fn all() -> Vec<Row> {
             Write(KeyValue),
             Message,
         ];
-        for work in works
-            .into_iter()
-            .filter(|work| language == Language::Rust || !matches!(work, ReusedHello | Allocation | SpreadRead | EqualRead))
-        {
+        for work in works.into_iter().filter(|work| {
+            language == Language::Rust || !matches!(work, ReusedHello | Allocation | Dependency | DependencyCalls | SpreadRead | EqualRead)
+        }) {
             let row = Row { work, language, program: Program::Shoal };
             rows.push(row);
             rows.extend(row.baseline().filter(|baseline| !rows.contains(baseline)));
@@ -108,6 +118,8 @@ impl Row {
             Work::Hop => "hop",
             Work::LocalLink => "link-local",
             Work::RemoteLink => "link-remote",
+            Work::Dependency => "dependency",
+            Work::DependencyCalls => "dependency-calls",
             Work::Read(Interface::Http) => "read",
             Work::Read(Interface::KeyValue) => "read-keyvalue",
             Work::Write(Interface::Http) => "write",
@@ -141,6 +153,8 @@ impl Row {
             (Work::Hop, _) => "`hello` through another node",
             (Work::LocalLink, _) => "a call over a link to `hello` on the same node",
             (Work::RemoteLink, _) => "a call over a link to `hello` on another node",
+            (Work::Dependency, _) => "a request with one call to a dependency",
+            (Work::DependencyCalls, _) => "a request with 10,000 such calls, each with a short string",
             (Work::Read(Interface::Http), _) => "a linearizable Store read by HTTP",
             (Work::Read(Interface::KeyValue), _) => "a linearizable Store read by `wasi:keyvalue`",
             (Work::Write(Interface::Http), _) => "a Store write by HTTP",
@@ -158,6 +172,8 @@ impl Row {
             Work::Hop => Some(Self { work: Work::Hop, language: Language::Rust, program: Program::Nginx }),
             Work::Allocation
             | Work::LocalLink
+            | Work::Dependency
+            | Work::DependencyCalls
             | Work::Read(_)
             | Work::Write(_)
             | Work::SpreadRead

@@ -5,7 +5,7 @@ use harness::statistics::median;
 
 use super::{
     load::{Sample, VALUE_BYTES},
-    row::{Program, Row, Work},
+    row::{DEPENDENCY_CALLS, Program, Row, Work},
 };
 use crate::bench::{report::Section, wrk::CONNECTIONS};
 
@@ -26,6 +26,7 @@ enum Share {
     Whole,
     AskedNode,
     AddedToHello,
+    OneCall,
 }
 
 /// The most that a figure may be, as a multiple.
@@ -33,6 +34,7 @@ enum Goal {
     Hello(f64),
     Baseline(f64),
     PercentOfCore(f64),
+    Micros(f64),
 }
 
 impl Outcome {
@@ -75,6 +77,7 @@ fn lines(outcomes: &[Outcome]) -> Vec<Vec<String>> {
         _ if outcome.excuse.is_some() => &[Share::Whole][..],
         (Program::Shoal, Work::Hop) => &[Share::Whole, Share::AskedNode],
         (Program::Shoal, Work::LocalLink | Work::RemoteLink) => &[Share::Whole, Share::AddedToHello],
+        (_, Work::DependencyCalls) => &[Share::Whole, Share::OneCall],
         _ => &[Share::Whole],
     };
     outcomes.iter().flat_map(|outcome| shares(outcome).iter().map(move |share| line(outcomes, outcome, *share))).collect()
@@ -88,6 +91,7 @@ fn line(outcomes: &[Outcome], outcome: &Outcome, share: Share) -> Vec<String> {
         Share::Whole => whole(row, is_old),
         Share::AskedNode => outcome.median(is_old, |sample| sample.asked_micros),
         Share::AddedToHello => Some(whole(row, is_old)? - whole(hello, is_old)?),
+        Share::OneCall => Some((whole(row, is_old)? - whole(hello, is_old)?) / f64::from(DEPENDENCY_CALLS)),
     };
     let micros = figure(false);
     let ratio = |base: Option<f64>| Some(micros? / base?);
@@ -100,6 +104,7 @@ fn line(outcomes: &[Outcome], outcome: &Outcome, share: Share) -> Vec<String> {
         Some(Goal::Hello(max)) => (format!("≤ {max} × `hello`"), to_hello.map(|ratio| ratio <= max)),
         Some(Goal::Baseline(max)) => (format!("≤ {max} × nginx"), to_baseline.map(|ratio| ratio <= max)),
         Some(Goal::PercentOfCore(max)) => (format!("≤ {max} % of a core"), percent.map(|percent| percent <= max)),
+        Some(Goal::Micros(max)) => (format!("≤ {max} µs"), micros.map(|micros| micros <= max)),
         None => (String::new(), None),
     };
     let met = is_met.map_or(if goal.is_empty() { "" } else { "not measured" }, |is_met| if is_met { "yes" } else { "**no**" });
@@ -107,9 +112,11 @@ fn line(outcomes: &[Outcome], outcome: &Outcome, share: Share) -> Vec<String> {
         Share::Whole => (format!("`{}`", row.name()), row.title()),
         Share::AskedNode => (String::new(), "of that, the forwarding node alone".to_owned()),
         Share::AddedToHello => (String::new(), "of that, added by the call".to_owned()),
+        Share::OneCall => (String::new(), "of that, added by one call".to_owned()),
     };
     let number = |number: Option<f64>, digits: usize| number.map_or_else(String::new, |number| format!("{number:.digits$}"));
-    let measured = percent.map_or_else(|| number(micros, 1), |percent| format!("{percent:.2} % of a core"));
+    let measured =
+        percent.map_or_else(|| number(micros, if share == Share::OneCall { 2 } else { 1 }), |percent| format!("{percent:.2} % of a core"));
     let rate = outcome.median(false, |sample| sample.per_second).filter(|_| share == Share::Whole && row.work != Work::Idle);
     vec![
         name,
@@ -127,7 +134,8 @@ fn line(outcomes: &[Outcome], outcome: &Outcome, share: Share) -> Vec<String> {
 fn goal(row: Row, share: Share) -> Option<Goal> {
     match (row.program, row.work, share) {
         (Program::Shoal, Work::Read(_) | Work::SpreadRead, _) => Some(Goal::Hello(3.0)),
-        (Program::Shoal, Work::LocalLink, Share::AddedToHello) => Some(Goal::Hello(1.5)),
+        (Program::Shoal, Work::LocalLink, Share::AddedToHello) | (_, Work::Dependency, _) => Some(Goal::Hello(1.5)),
+        (_, _, Share::OneCall) => Some(Goal::Micros(0.5)),
         (Program::Shoal, Work::Hop, Share::AskedNode) => Some(Goal::Baseline(1.5)),
         (Program::Shoal, Work::Idle, _) => Some(Goal::PercentOfCore(0.5)),
         _ => None,
@@ -155,6 +163,7 @@ mod tests {
             outcome("hop", &[240.0]),
             outcome("hop-nginx", &[64.0]),
             outcome("link-local", &[190.0, 380.0]),
+            outcome("dependency-calls", &[2_100.0]),
             outcome("read", &[300.1]),
             outcome("hello-wasmtime", &[]),
             outcome("read-js", &[900.0]),
@@ -168,6 +177,8 @@ mod tests {
             `hop-nginx`|64.0||||9||
             `link-local`|190.0|1.90||0.50|9||
             |90.0|0.90||0.50||≤ 1.5 × `hello`|yes
+            `dependency-calls`|2100.0|21.00|||9||
+            |0.20|0.00||||≤ 0.5 µs|yes
             `read`|300.1|3.00|||9|≤ 3 × `hello`|**no**
             `hello-wasmtime`|skipped, needs it||||||
             `read-js`|900.0||||9|≤ 3 × `hello`|not measured
