@@ -10,7 +10,7 @@ mod kind;
 mod namespace;
 pub(crate) mod shape;
 
-pub use app::{APP_SPEC, Build, COMPONENT, DEPENDENCY, QUEUE, RESOURCES};
+pub use app::{APP_SPEC, BUILD, Build, COMPONENT, DEPENDENCY, QUEUE, RESOURCES};
 pub use common::{METADATA, Metadata};
 pub use data::SECRET;
 pub use grants::SecretReference;
