@@ -1,6 +1,6 @@
 //! What components of Spin expect of HTTP: headers about their route, and requests to their own app.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use http::{HeaderName, HeaderValue, Request, header};
 use model::{
@@ -61,12 +61,9 @@ fn replace_headers<B>(routes: &[String], request: &mut Request<B>, scheme: Schem
     }
 }
 
-/// `path` as the gateway matches it with routes: in its normal form, and without empty elements.
-fn as_routed(path: &str) -> String {
-    let normal = model::routing::path::normal(path).unwrap_or(path.into());
-    let mut routed: String = normal.split('/').filter(|element| !element.is_empty()).flat_map(|element| ["/", element]).collect();
-    routed.extend(normal.ends_with('/').then_some('/'));
-    routed
+/// `path` as the gateway matches it with routes.
+fn as_routed(path: &str) -> Cow<'_, str> {
+    model::routing::path::normal(path).unwrap_or(path.into())
 }
 
 fn is_route_of(routes: &[String], path: &str, route: &str) -> bool {
