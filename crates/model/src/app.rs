@@ -226,7 +226,7 @@ pub struct Dependency {
     /// How the bytes are made on the developer's machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<Build>,
-    /// The exported interface, if its name differs from that of the import.
+    /// The exported interface, if its name differs from the name of the import.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub export: Option<String>,
     /// What it may use of the component's access.

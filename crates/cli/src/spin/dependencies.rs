@@ -1,4 +1,4 @@
-//! The dependencies of a Spin app: those of a component become `uses`, and the middleware of a trigger becomes components with `next`.
+//! Translates the dependencies of a Spin component into `uses`, and the middleware of a trigger into components with `next`.
 
 use std::collections::BTreeSet;
 

@@ -92,7 +92,7 @@ record! {
         "source": Shape::Source; required(),
         /// How the library is built on the developer's machine.
         "build": Shape::Record(&BUILD),
-        /// The exported interface, if its name differs from that of the import.
+        /// The exported interface, if its name differs from the name of the import.
         "export": Shape::Text,
         /// What the library may use of the component's access. By default it gets nothing.
         "inherit": Shape::List(&Shape::Word(&["egress", "env", "files", "stores"])),
