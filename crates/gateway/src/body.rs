@@ -59,6 +59,9 @@ pub enum BodyError {
     /// Its field `_method` needs an `auth` that the request has not passed.
     #[error("the form may specify a method that requires authentication")]
     MethodOverride,
+    /// An upstream could read it as another request.
+    #[error("the request body starts like an HTTP request")]
+    HiddenRequest,
     /// The calling component aborted it.
     #[error("the calling component aborted the request body")]
     Component(#[source] BoxError),
@@ -212,6 +215,10 @@ impl RequestBody {
         if !self.exchange.admits_chunk(data) {
             self.exchange.fail_body(BodyFault::MethodOverride);
             return Err(BodyError::MethodOverride);
+        }
+        if self.exchange.body_start.get().is_some_and(|start| !start.lock().admits(data)) {
+            self.exchange.fail_body(BodyFault::HiddenRequest);
+            return Err(BodyError::HiddenRequest);
         }
         self.taken_bytes += data.len() as u64;
         if self.taken_bytes > self.max_bytes {

@@ -23,7 +23,7 @@ use crate::{
     host,
     idle_timeout::Activity,
     limits::SOCKET_RECHECK_AFTER,
-    policy::{ResponsePolicy, form::FormScanner},
+    policy::{ResponsePolicy, form::FormScanner, hidden_request::BodyStart},
     protocol::grpc,
     readmission::{self, Running},
     refusal::{BadRequest, Refusal, Unauthorized},
@@ -80,6 +80,8 @@ pub(crate) struct Exchange {
     pub(crate) key: OnceLock<[u8; 32]>,
     /// Set for a form that must not name a guarded method.
     pub(crate) form: OnceLock<Box<Mutex<Option<FormScanner>>>>,
+    /// Set for a body that an upstream must not be able to read as a request.
+    pub(crate) body_start: OnceLock<Box<Mutex<BodyStart>>>,
     /// The route of a request of a client.
     pub(crate) route: OnceLock<Arc<Route>>,
     /// The endpoint of the first attempt, which is read without a lock.
@@ -110,6 +112,8 @@ pub(crate) enum BodyFault {
     KeyWithdrawn = 5,
     /// It is a form that may name a method whose `auth` the request has not passed.
     MethodOverride = 6,
+    /// It starts like a request.
+    HiddenRequest = 7,
 }
 
 impl Exchange {
@@ -144,6 +148,7 @@ impl Exchange {
             key: OnceLock::new(),
             route: OnceLock::new(),
             form: OnceLock::new(),
+            body_start: OnceLock::new(),
             first_endpoint: OnceLock::new(),
             retry_endpoint: OnceLock::new(),
             upstream_target: Mutex::default(),
@@ -243,6 +248,7 @@ impl Exchange {
             3 => Some(BadRequest::Chunk.into()),
             5 => Some(Unauthorized::Withdrawn.into()),
             6 => Some(Unauthorized::MethodOverride.into()),
+            7 => Some(BadRequest::HiddenRequest.into()),
             _ => None,
         }
     }

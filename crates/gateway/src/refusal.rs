@@ -159,6 +159,8 @@ pub(crate) enum BadRequest {
     Path(#[from] PathError),
     #[error("the request can be read as a request for another route with `auth`; spell its method and path as that route does")]
     AmbiguousPath,
+    #[error("the body starts like an HTTP request, which an upstream could execute without `auth`; send it as JSON or as a form")]
+    HiddenRequest,
     #[error("a chunk of the body is malformed")]
     Chunk,
     #[error("Expect is not `100-continue`")]

@@ -215,6 +215,9 @@ fn find_guard(table: &RoutingTable, routed: &mut RoutedRequest) -> Result<Option
     }
     withheld.into_iter().for_each(|(page, scope)| page.withhold(scope, request.headers_mut()));
     if is_upload_beside_guards {
+        if exchange.bytes_in.load(Ordering::Relaxed) == 0 {
+            exchange.body_start.get_or_init(Box::default);
+        }
         request.headers_mut().insert(crate::headers::GUARDED_HEADER, http::HeaderValue::from_static("1"));
     }
     Ok(required)

@@ -10,6 +10,7 @@ pub(crate) mod enforce;
 pub(crate) mod form;
 pub(crate) mod guard;
 pub(crate) mod header_names;
+pub(crate) mod hidden_request;
 pub(crate) mod issuer_keys;
 mod json_form;
 pub(crate) mod jwt;
