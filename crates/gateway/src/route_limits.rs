@@ -101,6 +101,9 @@ where
         if has_body && (rule.is_upstream || rule.listens && routed.exchange.is_grpc) {
             routed.request.headers_mut().insert(TIMEOUT_HEADER, (after.as_millis() as u64).into());
             routed.deadline += UPLOAD_TIME_MAX;
+        } else if has_body && rule.reaches_upstream() {
+            // The middleware and the upstream behind it have their own timeouts.
+            routed.deadline += UPLOAD_TIME_MAX;
         }
         let deadline = routed.deadline;
         DeadlineFuture { call: self.inner.call(routed), deadline, sleep: None, after, exchange, max_bytes, idle }

@@ -16,7 +16,7 @@ use crate::{
     id::{AppId, Digest, Name},
     job::JobSpec,
     kinds::Kind,
-    limits::{TIMEOUT_DEFAULT, VOLUME_QUEUE_WAIT_DEFAULT},
+    limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX, VOLUME_QUEUE_WAIT_DEFAULT},
     links::{LinkTarget, Links, NEXT_LINK},
     listen::Listen,
     placement::Constraints,
@@ -68,9 +68,13 @@ impl App {
         self.chain(component).filter_map(|one| one.next.as_ref()).last()
     }
 
-    /// [`Component::effective_timeout`], which at its default also follows the middleware in front of `component`.
+    /// [`Component::effective_timeout`], which at its default also follows the middleware in front of `component`. A middleware in front of
+    /// an upstream may wait for a long upload: the upstream has a timeout that follows its progress, and the route limits other requests.
     pub fn effective_timeout(&self, component: &Component) -> Millis {
         let follows = component.resources.timeout == TIMEOUT_DEFAULT;
+        if follows && component.next.is_some() && self.behind(component).upstream.is_some() {
+            return TIMEOUT_MAX;
+        }
         let fronts = self.spec.components.values().filter(|front| follows && self.chain(front).any(|one| std::ptr::eq(one, component)));
         fronts.map(Component::effective_timeout).fold(component.effective_timeout(), Millis::max)
     }

@@ -49,3 +49,18 @@ fn a_route_is_bypassing_if_its_requests_pass_fewer_middleware_than_before() {
         assert_eq!(found, expected, "{web} {others}");
     }
 }
+
+#[test]
+fn a_middleware_has_the_upload_limits_of_the_upstream_behind_it() {
+    let upstream = "{upstream: {targets: ['http://127.0.0.1:3000']}}";
+    for (fields, behind, expected) in [
+        ("", upstream, [3_600_000, 30_000, 1 << 30]),
+        ("resources: {timeout: 5s}", upstream, [5_000, 30_000, 1 << 30]),
+        ("", "{source: ./b.wasm}", [30_000, 30_000, 10 << 20]),
+    ] {
+        let text = hello(&format!("{{source: ./a.wasm, routes: [{{host: a.test}}], next: api, {fields}}}\n    api: {behind}"));
+        let Document::App(app) = parse(&text, "", &vars(&[])).unwrap().remove(0) else { panic!("an app") };
+        let [web, api] = ["web", "api"].map(|name| &app.spec.components[name]);
+        assert_eq!([app.effective_timeout(web).0, app.effective_timeout(api).0, web.routes[0].max_body.0], expected, "{text}");
+    }
+}
