@@ -1,7 +1,7 @@
 //! Finds the ignored files that a build has written, and records them.
 //!
-//! The file system does not say who has written a file, and a user may save one while a build runs. A file that was there before therefore
-//! becomes an output only if it changes in two builds in a row.
+//! The file system does not say who has written a file, and a user may save one while a build runs. A file therefore becomes an output
+//! only if it changes in two builds in a row. Incremental builds write a file once, so a new file counts at once where only builds put one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,19 +17,27 @@ use super::{
     watch_list,
 };
 
+/// Stylesheets, scripts, source maps and translations.
+const GENERATED_EXTENSIONS: [&str; 4] = ["css", "js", "map", "mo"];
+
 /// The ignored files of one project during its builds.
 pub(super) struct OutputScan {
     directory: PathBuf,
     records: PathBuf,
-    before: BTreeMap<PathBuf, Stamp>,
+    before: BTreeMap<PathBuf, Ignored>,
     /// Earlier outputs remain, because an incremental build may not touch them.
     outputs: BTreeSet<String>,
-    /// The files that were there before, and have changed in one build.
+    /// The files that have changed in one build.
     doubtful: BTreeSet<String>,
 }
 
-/// The last change of the inode and the size. A copy may keep the modification time of its original.
-type Stamp = (i64, i64, u64);
+#[derive(PartialEq, Eq)]
+struct Ignored {
+    /// The last change of the inode, and the size. A copy may keep the modification time of its original.
+    stamp: (i64, i64, u64),
+    /// The ignored directory that contains it.
+    directory: Option<PathBuf>,
+}
 
 impl OutputScan {
     /// Call it before a build.
@@ -45,10 +53,17 @@ impl OutputScan {
 
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
-        for (path, _) in ignored_files(&self.directory).into_iter().filter(|(path, stamp)| self.before.get(path) != Some(stamp)) {
+        let others = self.before.iter().filter(|(path, _)| path.to_str().is_none_or(|name| !self.outputs.contains(name)));
+        let shared: BTreeSet<&PathBuf> = others.filter_map(|(_, file)| file.directory.as_ref()).collect();
+        for (path, file) in ignored_files(&self.directory).into_iter().filter(|(path, file)| self.before.get(path) != Some(file)) {
+            let is_generated = match &file.directory {
+                Some(directory) => !shared.contains(directory),
+                None => path.extension().is_some_and(|own| GENERATED_EXTENSIONS.iter().any(|known| own == *known)),
+            };
+            let is_new_output = is_generated && !self.before.contains_key(&path);
             let whole = path.ancestors().skip(1).find(|above| is_output_directory(above));
             let Some(name) = whole.unwrap_or(&path).to_str() else { continue };
-            if whole.is_some() || !self.before.contains_key(&path) || self.outputs.contains(name) || self.doubtful.remove(name) {
+            if whole.is_some() || is_new_output || self.outputs.contains(name) || self.doubtful.remove(name) {
                 self.outputs.insert(name.to_owned());
             } else {
                 self.doubtful.insert(name.to_owned());
@@ -69,12 +84,17 @@ impl OutputScan {
 }
 
 /// By their paths relative to `directory`.
-fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Stamp> {
+fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
     let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();
-    let files = watch_list::walk(ignored.iter().map(|name| directory.join(name)).collect(), may_be_read).into_iter();
+    let mut files = BTreeMap::new();
+    for top in ignored.iter().map(PathBuf::from) {
+        for (path, file) in watch_list::walk(vec![directory.join(&top)], may_be_read) {
+            let Ok(path) = path.strip_prefix(directory) else { continue };
+            let stamp = (file.ctime(), file.ctime_nsec(), file.len());
+            files.insert(path.to_owned(), Ignored { stamp, directory: (path != top).then(|| top.clone()) });
+        }
+    }
     files
-        .filter_map(|(path, file)| Some((path.strip_prefix(directory).ok()?.to_owned(), (file.ctime(), file.ctime_nsec(), file.len()))))
-        .collect()
 }
 
 #[cfg(test)]
@@ -89,7 +109,7 @@ mod tests {
         let write = |name: &str| {
             fs::create_dir_all(project.path().join(name).parent().unwrap()).unwrap();
             let mut file = fs::File::options().create(true).append(true).open(project.path().join(name)).unwrap();
-            file.write_all(b"dist\ndata\nuploads\n*.css\nlocal.json\n").unwrap();
+            file.write_all(b"dist\ndata\nuploads\n*.css\nlocal.json\nsaved.json\n").unwrap();
         };
         let outputs_after = |builds: &[&str]| {
             let mut scan = OutputScan::begin(project.path(), records.path());
@@ -103,8 +123,9 @@ mod tests {
         };
         [".gitignore", "dist/a.js", "old.css", "local.json", "uploads/a.png"].into_iter().for_each(write);
         assert_eq!(outputs_after(&[""]), "");
-        let first = "dist/a.js public/a.css public/a.html data/app.db data/index.json old.css local.json";
+        let first = "dist/a.js public/a.css public/a.html data/app.db data/index.json old.css local.json saved.json uploads/b.png";
         assert_eq!(outputs_after(&[first, "old.css"]), "data/index.json dist old.css public/a.css");
         assert_eq!(outputs_after(&["old.css uploads/a.png", ""]), "data/index.json dist old.css public/a.css");
+        assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.css public/a.css");
     }
 }
