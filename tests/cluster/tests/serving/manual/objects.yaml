@@ -9,7 +9,7 @@ kind: App
 metadata: {name: hello}
 spec:
   components:
-    web: {source: ./hello.wasm, routes: [{host: hello.localhost}, {host: notes.localhost}]}
+    web: {source: ./hello.wasm, routes: [{host: hello.localhost}]}
 ---
 apiVersion: shoal.dev/v1
 kind: Store
