@@ -96,15 +96,16 @@ impl Cache {
         }
     }
 
-    /// Registers a fetch of the missing block `first` and of some blocks after it. Returns their indexes.
-    pub(crate) fn begin_fetch(&mut self, first: BlockId) -> (FetchId, Range<u64>) {
-        let inode = first.inode;
-        let is_sequential = first.index.checked_sub(1).is_some_and(|previous| self.blocks.contains_key(&inode.block(previous)));
-        let count = (if is_sequential { SEQUENTIAL_FETCH_BLOCKS } else { FETCH_BLOCKS }).min(self.blocks_max as u64);
-        let end = (first.index + count).min(self.holes_from(inode));
-        let wanted: BTreeSet<_> =
-            (first.index..end).map(|index| inode.block(index)).take_while(|id| !self.blocks.contains_key(id)).collect();
-        let indexes = first.index..first.index + wanted.len() as u64;
+    /// Registers a fetch of the block `missing` and of the blocks that are probably read next. Returns their indexes.
+    pub(crate) fn begin_fetch(&mut self, missing: BlockId) -> (FetchId, Range<u64>) {
+        let (inode, index) = (missing.inode, missing.index);
+        let is_cached = |index: u64| self.blocks.contains_key(&inode.block(index));
+        let (ascends, descends) = (index.checked_sub(1).is_some_and(is_cached), is_cached(index + 1));
+        let count = (if ascends || descends { SEQUENTIAL_FETCH_BLOCKS } else { FETCH_BLOCKS }).min(self.blocks_max as u64);
+        let below = (0..index).rev().take_while(|at| descends && index - at < count && !is_cached(*at));
+        let start = below.last().unwrap_or(index);
+        let end = (start..(start + count).min(self.holes_from(inode))).take_while(|at| !is_cached(*at)).last().map_or(start, |at| at + 1);
+        let (wanted, indexes) = ((start..end).map(|at| inode.block(at)).collect(), start..end);
         self.last_fetch += 1;
         self.fetches.insert(self.last_fetch, wanted);
         (self.last_fetch, indexes)
@@ -140,5 +141,23 @@ mod tests {
         cache.end_fetch(fetch, indexes.clone().map(|index| (file.block(index), block(1))).collect(), indexes.end);
         let first_bytes = [0, 1, 2].map(|index| cache.get(file.block(index)).map(|data| data[0]));
         assert_eq!(first_bytes, [Some(1), None, Some(0)]);
+    }
+
+    #[test]
+    fn a_scan_in_either_direction_takes_few_fetches() {
+        let file = InodeId::FIRST;
+        for order in [Vec::from_iter(0..25_000), Vec::from_iter((0..25_000).rev())] {
+            let (mut cache, mut fetches) = (Cache::new(8_192, [(file, 25_000)].into_iter()), 0);
+            for index in order {
+                cache.evict(0);
+                while cache.get(file.block(index)).is_none() {
+                    let (fetch, indexes) = cache.begin_fetch(file.block(index));
+                    assert!(indexes.contains(&index) && indexes.end - indexes.start <= SEQUENTIAL_FETCH_BLOCKS);
+                    cache.end_fetch(fetch, BTreeMap::new(), indexes.end);
+                    fetches += 1;
+                }
+            }
+            assert!(fetches <= 25_000 / 150, "{fetches}");
+        }
     }
 }

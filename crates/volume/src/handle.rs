@@ -218,7 +218,7 @@ impl Handle {
         }
         let query = ListQuery {
             prefix: first.inode.block_prefix(),
-            cursor: first.index.checked_sub(1).map(|previous| first.inode.block(previous).key()),
+            cursor: indexes.start.checked_sub(1).map(|previous| first.inode.block(previous).key()),
             since: None,
             limit: u32::try_from(indexes.end - indexes.start).ok(),
             with_values: true,

@@ -32,7 +32,7 @@ pub(crate) const READ_BYTES_MAX: u64 = 256 << 10;
 /// Blocks that one fetch asks for. A larger answer would slow down the point queries of a database.
 pub(crate) const FETCH_BLOCKS: u64 = 16;
 
-/// The same if the preceding block is cached. The answer fits into one page of the bucket.
+/// The same if a neighboring block is cached. The answer fits into one page of the bucket.
 pub(crate) const SEQUENTIAL_FETCH_BLOCKS: u64 = 192;
 
 /// How long a change that no output waits for stays uncommitted.
