@@ -14,7 +14,7 @@ mod server;
 
 pub use archive::{MountedFile, Site, SiteError, has_index, is_site};
 pub use limits::{BYTES_MAX, FILES_MAX};
-pub use pack::{PackError, pack};
+pub use pack::{PackError, is_pack_of, pack};
 pub use server::{Server, SiteRequest, Substitute};
 
 #[cfg(test)]

@@ -91,6 +91,22 @@ pub fn pack(files: &[(String, Vec<u8>)]) -> Result<Vec<u8>, PackError> {
     Ok(out)
 }
 
+/// Whether `packed` is an intact result of [`pack`] for exactly these `files`. Comparing is much faster than packing them again.
+pub fn is_pack_of(packed: &[u8], files: &[(String, Vec<u8>)]) -> bool {
+    let by_path: BTreeMap<_, _> = files.iter().map(|(path, bytes)| (normalized(path), bytes)).collect();
+    let header = [MAGIC, &(files.len() as u32).to_le_bytes()].concat();
+    let Some((body, checksum)) = packed.split_last_chunk::<CHECKSUM_BYTES>() else { return false };
+    let Some(index) = body.strip_prefix(&header[..]).and_then(|rest| rest.get(..files.len() * ENTRY_BYTES)) else { return false };
+    let stored = |field: &[u8]| {
+        let field = u64::from_le_bytes(*field.first_chunk()?);
+        body.get(field as u32 as usize..)?.get(..(field >> 32) as usize)
+    };
+    let mut entries = index.as_chunks::<ENTRY_BYTES>().0.iter().zip(&by_path);
+    by_path.len() == files.len()
+        && entries.all(|(entry, (path, bytes))| stored(entry) == Some(path.as_bytes()) && stored(&entry[8..]) == Some(bytes))
+        && Sha256::digest(body)[..] == checksum[..]
+}
+
 /// Returns the offset and the length of `bytes`.
 fn append(out: &mut Vec<u8>, bytes: &[u8]) -> Result<[u8; 8], PackError> {
     if out.len() + bytes.len() + CHECKSUM_BYTES > BYTES_MAX {

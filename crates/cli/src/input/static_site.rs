@@ -80,7 +80,9 @@ pub fn expand(
         return Err(refusal(FileError { message, help: "give the entry of `files` another `to`" }));
     }
     let files = site_directory::read(files).map_err(refusal)?;
-    let packed = Bytes::from(site::pack(&files).map_err(|error| refusal(site_directory::too_much(&error)))?);
+    let cache = registry::cache_directory().map(|cache| cache.join("sites"));
+    let packed =
+        Bytes::from(super::site_cache::pack(&files, &root, cache.as_deref()).map_err(|error| refusal(site_directory::too_much(&error)))?);
     let facts = facts(&Inspection::of_site(packed.len() as u64, Digest::of(&packed), site::has_index(&packed)));
     component.source = Source::Digest { digest: facts.digest, from };
     artifacts.insert(facts.digest, Artifact { path, facts, packed: Some(packed), added });
