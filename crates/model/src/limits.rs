@@ -23,8 +23,8 @@ pub const PROBLEMS_MAX: usize = 100;
 /// Most components of an app: all of them are rolled out together and shown on one page.
 pub const COMPONENTS_PER_APP_MAX: usize = 64;
 
-/// Most routes of a component; a gateway looks through the routes of one host in order.
-pub const ROUTES_PER_COMPONENT_MAX: usize = 256;
+/// Most routes of an app; a gateway looks through the routes of one host in order.
+pub const ROUTES_PER_APP_MAX: usize = 256;
 
 /// Most instances of a component: what one cell of 5,000 workers still places within a second.
 pub const REPLICAS_MAX: u32 = 1_000;

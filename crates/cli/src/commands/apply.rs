@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use api::{
     client::ClientError,
-    limits::JSON_BYTES_MAX,
     v1::{ApplyAnswer, ApplyRequest, DocumentProblem, ObjectAnswer, Outcome as Written},
 };
 use clap::Args;
@@ -20,6 +19,7 @@ use tokio::time::Instant;
 
 use self::rounds::Applied;
 use super::{
+    batches::batches,
     data::{announce, provider_check},
     job,
     plan::PlanFile,
@@ -47,9 +47,6 @@ use crate::{
     terminal::Terminal,
     verdict::Verdict,
 };
-
-/// The most documents that a server accepts in one request.
-const DOCUMENTS_PER_REQUEST_MAX: usize = 500;
 
 /// Rollouts watched at the same time.
 const CONCURRENT_WATCHES_MAX: usize = 16;
@@ -216,7 +213,7 @@ async fn write_documents(desired: &DesiredObjects, numbers: &[usize], session: &
         // Only a plan tells whether a default would become part of a value.
         super::plan::request_plan(desired, session).await?;
     }
-    for (first, batch) in batches(&documents) {
+    for (first, batch) in batches(&documents, &[]) {
         let mut request = ApplyRequest {
             documents: batch.to_vec(),
             expect: desired.expected_version,
@@ -275,23 +272,6 @@ fn report(answer: &ApplyAnswer, session: &Session) {
     for (app, change) in answer.permissions.iter().flat_map(|(app, changes)| changes.iter().map(move |change| (app, change))) {
         session.terminal.hint(format!("{app}: {}", sanitize_line(&plan_text::permission(change, false))));
     }
-}
-
-/// Splits the documents into requests, each with the number of its first document.
-fn batches(documents: &[serde_json::Value]) -> Vec<(usize, &[serde_json::Value])> {
-    let mut batches = Vec::new();
-    let mut first = 0;
-    let mut bytes = 0;
-    for (number, document) in documents.iter().enumerate() {
-        let size = document.to_string().len();
-        if number - first >= DOCUMENTS_PER_REQUEST_MAX || (number > first && bytes + size > JSON_BYTES_MAX / 2) {
-            batches.push((first, &documents[first..number]));
-            (first, bytes) = (number, 0);
-        }
-        bytes += size;
-    }
-    batches.push((first, &documents[first..]));
-    batches
 }
 
 /// Calls `send` with whether permissions are accepted. When gained permissions are the only problem, asks `accept`
@@ -496,15 +476,5 @@ mod tests {
     fn refused(gained: &[&str]) -> ClientError {
         let problems = gained.iter().map(|gained| (0, Problem::new(Code::E0211, *gained))).collect();
         ClientError::Refused { status: http::StatusCode::CONFLICT, error: Box::new(ErrorDetail::problems(problems)) }
-    }
-
-    #[test]
-    fn splits_documents_into_batches_by_count_and_size() {
-        let sizes =
-            |documents: &[serde_json::Value]| batches(documents).iter().map(|(first, batch)| (*first, batch.len())).collect::<Vec<_>>();
-        assert_eq!(sizes(&vec![serde_json::json!({}); 3]), [(0, 3)]);
-        assert_eq!(sizes(&vec![serde_json::json!({}); 1_001]), [(0, 500), (500, 500), (1_000, 1)]);
-        let large = serde_json::json!({ "a": "x".repeat(JSON_BYTES_MAX / 3) });
-        assert_eq!(sizes(&vec![large; 3]), [(0, 1), (1, 1), (2, 1)]);
     }
 }

@@ -1,6 +1,7 @@
 //! One module per command, with its arguments and its `run`, and what several commands share.
 
 pub mod apply;
+mod batches;
 pub mod build;
 pub mod cluster;
 pub mod completions;

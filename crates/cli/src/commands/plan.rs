@@ -18,7 +18,7 @@ use model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{data::announce, prune::PruneArgs, rename_gate};
+use super::{batches, data::announce, prune::PruneArgs, rename_gate};
 use crate::{
     failure::{Exit, Failure, Outcome},
     globals::Globals,
@@ -159,18 +159,34 @@ fn accept_flag(answer: &PlanAnswer) -> &'static str {
 /// # Errors
 /// The problems that the server reports, located in the user's files.
 pub async fn request_plan(desired: &DesiredObjects, session: &Session) -> Result<PlanAnswer, Failure> {
-    let request = PlanRequest {
-        documents: desired.canonical.clone(),
+    let mut request = PlanRequest {
+        documents: Vec::new(),
         expect: desired.expected_version,
         artifacts: sources::facts(&desired.artifacts),
         signatures: desired.signatures.found.clone(),
         defaults: desired.defaults(),
     };
-    let mut answer = session.client().await?.plan(&request).await.map_err(|error| desired.failure(error))?;
+    let mut parts = Vec::new();
+    for numbers in batches::of_plan(&desired.canonical) {
+        request.documents = numbers.iter().map(|number| desired.canonical[*number].clone()).collect();
+        parts.push(session.client().await?.plan(&request).await.map_err(|error| desired.failure_of(error, &numbers))?);
+    }
+    let mut answer = parts.into_iter().reduce(merge).expect("a plan has at least one request");
     answer.objects.retain(|object| !desired.replaced.contains(&object.app));
     desired.refuse_partial_defaults(&answer.effects)?;
     desired.add_origins(&mut answer.effects);
     Ok(answer)
+}
+
+/// Both answers may describe the same shared objects.
+fn merge(mut whole: PlanAnswer, mut part: PlanAnswer) -> PlanAnswer {
+    part.values.retain(|value| !whole.values.contains(value));
+    part.effects.retain(|effect| !whole.effects.contains(effect));
+    whole.objects.extend(part.objects);
+    whole.values.extend(part.values);
+    whole.waits.extend(part.waits);
+    whole.effects.extend(part.effects);
+    whole
 }
 
 impl PlanFile {

@@ -17,6 +17,7 @@ use model::{
     Code,
     app::{App, Metadata, Source},
     id::{AppId, Name},
+    limits::MANIFEST_BYTES_MAX,
     manifest::{self, Document, File, Parsed, Places},
     object::{Limits, Namespace, ValueSource},
     problem::{Problem, Problems},
@@ -413,12 +414,17 @@ fn parse_vars(vars: &[String]) -> Result<Vec<(String, String)>, Failure> {
 
 /// Decodes UTF-8, UTF-16 and byte order marks.
 pub(crate) fn read(path: &Path) -> Result<String, Box<Problem>> {
+    // UTF-16 takes twice the bytes, and a byte order mark.
+    const BYTES_MAX: u64 = 2 * MANIFEST_BYTES_MAX as u64 + 2;
     let mut bytes = Vec::new();
     let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().read_to_end(&mut bytes),
-        false => std::fs::File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)),
+        true => std::io::stdin().take(BYTES_MAX + 1).read_to_end(&mut bytes),
+        false => std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)),
     };
-    read.map_err(|error| unreadable(path, &error))?;
+    if read.map_err(|error| unreadable(path, &error))? as u64 > BYTES_MAX {
+        let problem = Problem::new(Code::E0108, format!("{} is longer than the limit of {MANIFEST_BYTES_MAX} bytes", path.display()));
+        return Err(problem.help("split it into several files; data belongs in files next to the manifest").into());
+    }
     text::decode(bytes).map_err(|error| error.problem(&display_path(path)).into())
 }
 

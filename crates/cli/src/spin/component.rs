@@ -182,7 +182,7 @@ impl App<'_> {
     fn routes(&self, id: &str) -> Vec<Value> {
         let own = self.routes.iter().filter(|(_, to)| to == id);
         // With very many routes there is no room for the forms with a last slash.
-        let forms = if own.clone().count() * 2 > model::limits::ROUTES_PER_COMPONENT_MAX { 1 } else { 2 };
+        let forms = if own.clone().count() * 2 > model::limits::ROUTES_PER_APP_MAX { 1 } else { 2 };
         let paths: BTreeSet<_> = own.flat_map(|(route, _)| paths_of(route).into_iter().take(forms)).collect();
         let route = |(path, exact): (String, bool)| {
             let (host, parameters) = (format!("${{var.{}}}", self.host), path.contains("/:").then_some(true));

@@ -49,6 +49,11 @@ pub(super) fn app(app: &App) -> Vec<Finding> {
         );
         check.add(Problem::new(Code::E0106, message).help("split it into several apps"), "spec.components".to_owned());
     }
+    let routes = app.routes().count();
+    if routes > limits::ROUTES_PER_APP_MAX {
+        let message = format!("the App `{}` has {routes} routes, and the limit is {}", app.metadata.name, limits::ROUTES_PER_APP_MAX);
+        check.add(Problem::new(Code::E0106, message).help("use a shorter path prefix or a wildcard host"), "spec.components".to_owned());
+    }
     for (name, component) in components {
         check.component(name.as_str(), component);
         check.keep_running(name.as_str(), component, app);
@@ -196,11 +201,6 @@ impl Check {
         self.schedules(name, component);
         self.placement(name, component);
         self.local_reads(name, component);
-        if component.routes.len() > limits::ROUTES_PER_COMPONENT_MAX {
-            let message =
-                format!("component `{name}` has {} routes, and the limit is {}", component.routes.len(), limits::ROUTES_PER_COMPONENT_MAX);
-            self.add(Problem::new(Code::E0106, message).help("use a shorter path prefix or a wildcard host"), path("routes"));
-        }
         for (index, route) in component.routes.iter().enumerate() {
             self.route(name, &path(&format!("routes[{index}]")), route);
         }

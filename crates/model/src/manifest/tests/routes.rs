@@ -226,3 +226,15 @@ fn the_other_routes_of_a_host_with_tls_redirect_too() {
     check("host: a.test, path: /.well-known/acme-challenge", Https::Both);
     check("host: b.test", Https::Both);
 }
+
+#[test]
+fn the_limit_of_routes_is_for_the_whole_app() {
+    let component = |host: &str, count: usize| {
+        let routes: String = (0..count).map(|number| format!("{{host: {host}{number}.test}}, ")).collect();
+        format!("{{source: ./a.wasm, routes: [{routes}]}}")
+    };
+    for (count, is_refused) in [(128, false), (129, true)] {
+        let output = outcome(&hello(&format!("{}\n    api: {}", component("a", 128), component("b", count))), None, &[]);
+        assert_eq!(output.contains("has 257 routes, and the limit is 256"), is_refused);
+    }
+}

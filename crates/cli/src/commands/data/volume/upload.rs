@@ -209,9 +209,12 @@ impl Upload<'_> {
     }
 
     async fn stage(&self, root: &Handle, total_bytes: u64, session: &Session) -> Result<(), Failure> {
-        let failure = |error: FileError| self.location.failure(&error);
         let (bar, mut sent_bytes) = (ProgressBar::new(&session.terminal, &format!("writing {}", self.location)), 0);
         for entry in self.entries {
+            let failure = |error: FileError| match error {
+                FileError::NameTooLong => Failure::new(Exit::Error, format!("{}: {error}", self.shown(&entry.path)), "rename the file"),
+                _ => self.location.failure(&error),
+            };
             let path = format!("{STAGING}/new/{}", entry.path);
             let Some(extent) = &entry.contents else {
                 create_directories(root, &path).await.map_err(failure)?;
