@@ -35,6 +35,7 @@ const CASES: Parameters<typeof same>[] = [
   ["/redirect", 302],
   ["/empty", 204],
   ["/stream", 200],
+  ["/rows", 200],
   ["/gzip", 200],
   ["/fail", 500],
   ["/files/missing", 404],

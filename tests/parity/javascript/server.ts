@@ -25,11 +25,12 @@ import * as passwords from "./probes/passwords.ts";
 import { deepComponents, nestedComponents } from "./probes/react.ts";
 import * as recent from "./probes/recent.ts";
 import { messageSignals, signals } from "./probes/signals.ts";
+import * as sizes from "./probes/sizes.ts";
 import * as tls from "./probes/tls.ts";
 import * as web from "./probes/web.ts";
 
 const probes: Record<string, () => unknown> = { ...crypto, ...databases, ...http, ...node, ...tls, ...web, nestedComponents };
-Object.assign(probes, engine, files, modules, monitoring, ownPort, passwords, recent, { messageSignals });
+Object.assign(probes, engine, files, modules, monitoring, ownPort, passwords, recent, sizes, { messageSignals });
 const atTopLevel = { stage: process.env.NODE_ENV, secret: process.env.SECRET ?? "dev" };
 const users = new AsyncLocalStorage<unknown>();
 const sum = (bytes: Uint8Array): string => createHash("md5").update(bytes).digest("hex");
@@ -61,6 +62,12 @@ app.get("/gzip", (_, response) => response.set("content-encoding", "gzip").send(
 app.get("/empty", (_, response) => response.sendStatus(204));
 app.get("/never", () => {});
 app.get("/stream", (_, response) => Readable.from(Array.from({ length: 200 }, (_, at) => `${at} `.repeat(500))).pipe(response));
+app.get("/rows", (_, response) => {
+  let written = 0;
+  for (let at = 0; at < 20_000; at++) response.write(at % 5_000 === 0 ? Buffer.from("é") : `${at},`, () => written++);
+  for (const half of ["\ud83d", "\ude00"]) response.write(half);
+  response.write(";", () => response.end(`${written}`));
+});
 app.get("/broken", (_, response) => response.write("half", () => response.destroy()));
 app.get("/headers", (request, response) => response.json(request.headers));
 app.get("/body", async (request, response) => response.send(await text(request)));

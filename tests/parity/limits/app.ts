@@ -34,6 +34,10 @@ http
     if (request.url === "/poll/patient") return;
     if (request.url === "/large") timers.splice(0).forEach(clearInterval);
     if (request.url === "/large") seen.push(`${responses++}`.padEnd(4 << 20));
+    if (request.url === "/digits") {
+      const bytes = Buffer.alloc((8 << 20) + 2, "abcde");
+      for (const digits of ["base64", "hex"] as const) seen.push(Buffer.from(bytes.toString(digits), digits).equals(bytes));
+    }
     if (request.url === "/scratch") for (const file of ["/tmp/page.cache", "/tmp/scratch/notes"]) fs.writeFileSync(file, "");
     if (request.url === "/upload") fs.writeFileSync("/tmp/photo.png", "png");
     if (request.url === "/calls") seen.push(...(await Promise.all([1, 2, 3].map(async () => (await fetch(`${process.env.PEER}`)).text()))));

@@ -87,11 +87,19 @@ fn encode_into(text: &str, target: &TypedArray<'_, u8>) -> (usize, usize) {
 fn decode(bytes: &[u8], encoding: &str) -> String {
     match encoding {
         "latin1" => from_latin1(bytes),
-        "hex" => HEXLOWER.encode(bytes),
-        "base64" => BASE64.encode(bytes),
-        "base64url" => BASE64URL_NOPAD.encode(bytes),
+        "hex" => to_digits(&HEXLOWER, bytes),
+        "base64" => to_digits(&BASE64, bytes),
+        "base64url" => to_digits(&BASE64URL_NOPAD, bytes),
         _ => encoding_rs::UTF_8.decode_without_bom_handling(bytes).0.into_owned(),
     }
+}
+
+fn to_digits(digits: &data_encoding::Encoding, bytes: &[u8]) -> String {
+    // With 32 bits, the library takes less than 8 MiB at a time. A multiple of three bytes needs no padding.
+    const PIECE_BYTES: usize = 3 << 20;
+    let mut text = String::with_capacity(bytes.chunks(PIECE_BYTES).map(|piece| digits.encode_len(piece.len())).sum());
+    bytes.chunks(PIECE_BYTES).for_each(|piece| digits.encode_append(piece, &mut text));
+    text
 }
 
 fn decode_part(decoder: &mut Decoder, bytes: &[u8], is_last: bool, is_fatal: bool) -> Option<String> {

@@ -1,10 +1,11 @@
 /** One request that the component answers, and one that it sends. Both kinds of HTTP API are built on these. */
 
 import { type Cause, type Handle, host, type Input, type Pairs } from "./host.ts";
-import { addTimer, isEmpty, loop, operate, release, removeTimer, type Timer } from "./loop.ts";
+import { isEmpty, loop, operate, release } from "./loop.ts";
 import { type Destination, Reader, type Source, Writer } from "./pipes.ts";
 import { preparation } from "./preload.ts";
 import { coded, type Failure } from "./support.ts";
+import { addTimer, removeTimer, type Timer } from "./timer-queue.ts";
 
 /** A whole body up to this length counts as sent at once, as it does in Node.js when it fits into the buffer of the socket. */
 const BUFFERED_LENGTH_MAX = 16 << 10;

@@ -4,15 +4,10 @@
  */
 import { host, type Scope } from "./host.ts";
 import { type AnyFunction, coded, type Failure, takeCallback } from "./support.ts";
+import { nextReferencedAt, nextTimer, removeTimer } from "./timer-queue.ts";
 
 /** The host ends a sandbox that works for 30 s without a client. */
 const AFTER_REQUESTS_MS_MAX = 25_000;
-
-export interface Timer {
-  dueAt: number;
-  hasRef(): boolean;
-  fire(): void;
-}
 
 /** Something that waits without an end, like the read of a socket. */
 export interface Watcher {
@@ -50,8 +45,6 @@ export const loop = {
 
 const operations = new Map<number, Operation>();
 const rejections = new Map<Promise<unknown>, unknown>();
-/** By their time, the next one last. */
-const timers: Timer[] = [];
 let ticks: [AnyFunction, unknown[], Scope | undefined][] = [];
 let lastId = 0;
 let workCount = 0;
@@ -130,27 +123,9 @@ export function hasOperations(): boolean {
   return operations.size > (alarm ? 1 : 0);
 }
 
-export function isPending(timer: object): boolean {
-  return timers.includes(timer as Timer);
-}
-
 export function hasDueTimers(): boolean {
-  return timers.length > 0 && timers[timers.length - 1].dueAt <= host.now();
-}
-
-export function addTimer(timer: Timer): void {
-  let [low, high] = [0, timers.length];
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (timers[middle].dueAt > timer.dueAt) low = middle + 1;
-    else high = middle;
-  }
-  timers.splice(low, 0, timer);
-}
-
-export function removeTimer(timer: Timer): void {
-  const at = timers.indexOf(timer);
-  if (at >= 0) timers.splice(at, 1);
+  const timer = nextTimer();
+  return timer !== undefined && timer.dueAt <= host.now();
 }
 
 /** One entry from the engine. */
@@ -175,11 +150,7 @@ function reportIdle(): void {
 
 /** Whether nothing would keep a process of Node.js alive, apart from timers after `limit`. */
 export function isEmpty(limit = Infinity): boolean {
-  return (
-    workCount === 0 &&
-    !timers.some((timer) => timer.hasRef() && timer.dueAt < limit) &&
-    ![...loop.watchers].some((watcher) => watcher.hasRef())
-  );
+  return workCount === 0 && nextReferencedAt() >= limit && ![...loop.watchers].some((watcher) => watcher.hasRef());
 }
 
 function guarded(scope: Scope | undefined, work: AnyFunction, values?: unknown[]): boolean {
@@ -211,10 +182,12 @@ export function drain(): void {
 
 /** Fires the timers that are due, each followed by its ticks and promise reactions. */
 export function fireTimers(): void {
-  if (timers.length === 0) return;
+  if (!nextTimer()) return;
   const now = host.now();
-  while (timers.length > 0 && timers[timers.length - 1].dueAt < now) {
-    const timer = timers.pop() as Timer;
+  for (;;) {
+    const timer = nextTimer();
+    if (!timer || timer.dueAt >= now) return;
+    removeTimer(timer);
     guarded(undefined, () => timer.fire());
     drain();
   }
@@ -231,10 +204,11 @@ function restTime(now: number): number {
 
 /** Sets the one alarm of the engine, or rests. */
 function plan(): void {
-  if (!alarm && timers.length === 0 && loop.watchers.size === 0) return;
+  const timer = nextTimer();
+  if (!alarm && !timer && loop.watchers.size === 0) return;
   const now = host.now();
   const restAt = restTime(now);
-  const at = restAt <= now ? Infinity : Math.min(restAt, timers.at(-1)?.dueAt ?? Infinity);
+  const at = restAt <= now ? Infinity : Math.min(restAt, timer?.dueAt ?? Infinity);
   if (restAt <= now && !loop.isResting) rest();
   if (restAt > now && loop.isResting) {
     loop.isResting = false;
@@ -259,7 +233,7 @@ function rest(): void {
   loop.restedAt = host.now();
   for (const watcher of loop.watchers) watcher.rest();
   reportIdle();
-  if (hasWarnedOfTimer || !timers.some((timer) => timer.hasRef())) return;
+  if (hasWarnedOfTimer || nextReferencedAt() === Infinity) return;
   hasWarnedOfTimer = true;
   host.print(2, "warning: timers are suspended until the next request; to keep them running, set `reuse.keepRunning`\n");
 }

@@ -5,6 +5,9 @@ import { type Callback, coded, concat, type Failure } from "./support.ts";
 
 const UNREAD_LENGTH_MAX = 64 << 10;
 
+/** Joining more would only copy bytes. */
+const JOINED_LENGTH_MAX = 64 << 10;
+
 export interface Source {
   /** Undefined at the end. One call at a time. */
   next(): Promise<Bytes | undefined>;
@@ -73,6 +76,11 @@ export abstract class Destination {
   }
 }
 
+/** The halves of a surrogate pair stay apart, as they do in separate writes. */
+function joined(parts: Input[]): Input {
+  return parts.every((part) => typeof part === "string" && part.isWellFormed()) ? parts.join("") : concat(parts);
+}
+
 export class Writer extends Destination {
   #handle: Handle<"writer">;
   #queue: [Input | undefined, Callback | undefined][] = [];
@@ -96,9 +104,22 @@ export class Writer extends Destination {
     host.closeWriter(this.#handle, false);
   }
 
+  /** Joins the small writes that have waited, because each operation of the host costs far more than its bytes. */
   #next(): void {
-    const entry = this.#running === undefined && this.#queue.shift();
-    if (entry) this.#start(entry[0], entry[1]);
+    const queue = this.#queue;
+    if (this.#running !== undefined || queue.length === 0) return;
+    let count = 0;
+    for (let length = 0; count < queue.length; count++) {
+      length += queue[count][0]?.length ?? Infinity;
+      if (length > JOINED_LENGTH_MAX) break;
+    }
+    const taken = queue.splice(0, count || 1);
+    if (taken.length === 1) this.#start(taken[0][0], taken[0][1]);
+    else {
+      this.#start(joined(taken.map((entry) => entry[0] as Input)), (error) => {
+        for (const entry of taken) entry[1]?.(error);
+      });
+    }
   }
 
   #start(bytes: Input | undefined, done: Callback | undefined): void {

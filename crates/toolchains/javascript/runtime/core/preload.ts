@@ -4,8 +4,9 @@
  * they if a timer might refresh data from the network: the first requests of every sandbox would get the data of the image, however old.
  */
 import { type Bytes, host } from "./host.ts";
-import { addTimer, drain, hasDueTimers, hasOperations, hold, isPending, loop, release, removeTimer, suspend, type Timer } from "./loop.ts";
+import { drain, hasDueTimers, hasOperations, hold, loop, release, suspend } from "./loop.ts";
 import { callerLocation } from "./stacks.ts";
+import { addTimer, isPending, removeTimer, type Timer } from "./timer-queue.ts";
 
 /** How long work of the top level may go on after the program is ready for requests. */
 const SETTLE_MS_MAX = 1000;

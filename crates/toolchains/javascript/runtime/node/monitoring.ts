@@ -1,7 +1,8 @@
 /** `node:perf_hooks` and the heap statistics of `node:v8`. What a sandbox cannot measure is NaN or absent. */
 import { host } from "../core/host.ts";
-import { addTimer, loop, removeTimer, type Timer } from "../core/loop.ts";
+import { loop } from "../core/loop.ts";
 import { coded, warnOnce } from "../core/support.ts";
+import { addTimer, removeTimer, type Timer } from "../core/timer-queue.ts";
 import { performance } from "./process.ts";
 
 /** As in Node.js, this bounds the number of buckets. */

@@ -1,8 +1,9 @@
 /** `node:timers` and `node:timers/promises`. */
 import { host, type Scope } from "../core/host.ts";
-import { addTimer, isPending, removeTimer, requireFunction, type Timer } from "../core/loop.ts";
+import { requireFunction } from "../core/loop.ts";
 import { preparation } from "../core/preload.ts";
 import { type AnyFunction, coded } from "../core/support.ts";
+import { addTimer, isPending, removeTimer, type Timer, updateTimer } from "../core/timer-queue.ts";
 
 /** The timers that the program has turned into a number. */
 const numbered = new Map<number, Timeout>();
@@ -57,10 +58,12 @@ class Timeout implements Timer {
   }
   ref(): this {
     this.#hasRef = true;
+    updateTimer(this);
     return this;
   }
   unref(): this {
     this.#hasRef = false;
+    updateTimer(this);
     return this;
   }
 

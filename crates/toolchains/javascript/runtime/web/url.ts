@@ -60,6 +60,7 @@ export class URL {
   declare hash: string;
   [VALUES]: string[];
   #query: URLSearchParams | undefined;
+  #isQueryDeferred = false;
 
   constructor(text: unknown, base?: unknown) {
     this[VALUES] = parse(text, base);
@@ -75,11 +76,22 @@ export class URL {
   get searchParams(): URLSearchParams {
     if (!this.#query) {
       this.#query = new URLSearchParams(this[VALUES][PARTS.indexOf("search")]);
-      this.#query[CHANGED] = () => {
-        this[VALUES] = host.changeUrl(this[VALUES][0], "search", `${this.#query}`);
-      };
+      this.#query[CHANGED] = () => this.#deferQuery();
     }
     return this.#query;
+  }
+
+  /** Writes the query into the URL at the next read, so that many changes cost one. */
+  #deferQuery(): void {
+    if (this.#isQueryDeferred) return;
+    const [href] = this[VALUES];
+    const set = (value: string[]): string[] => {
+      this.#isQueryDeferred = false;
+      Object.defineProperty(this, VALUES, { value, writable: true });
+      return value;
+    };
+    Object.defineProperty(this, VALUES, { get: () => set(host.changeUrl(href, "search", `${this.#query}`)), set });
+    this.#isQueryDeferred = true;
   }
 
   toString(): string {

@@ -83,6 +83,7 @@ pub async fn check_javascript(node: &Node) {
         assert_eq!(node.run("logs limits").out.contains("E0316: outgoing requests wait, because the sandbox has"), limit < 3);
     }
     assert_eq!(get(node, "/order").await, r#"["end","close"]"#);
+    assert_eq!(get(node, "/digits").await, "[true,true]");
     let peer = Peer::start().await;
     deploy(node, project.path(), &format!("{}, {}", ONE_SANDBOX.replace("maxRequests", "maxConcurrent: 4, maxRequests"), peer.settings()));
     // The program continues only after the event `close`.
