@@ -31,6 +31,8 @@ pub struct Call {
     pub protocol: Protocol,
     pub is_tunnel: bool,
     pub is_head: bool,
+    /// A route of its app has `auth`.
+    pub has_guards: bool,
     /// It is a GET, HEAD or OPTIONS request without a body.
     pub is_repeatable: bool,
     /// The least available server that may get it.

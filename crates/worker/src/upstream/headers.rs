@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use gateway::DIRECTORY_HEADER;
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Request, Response, Uri,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri,
     header::{ACCEPT, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE, USER_AGENT, VIA},
     uri::{Authority, Scheme},
 };
@@ -60,11 +60,13 @@ pub fn prepare(request: &mut Request<Upload>, protocol: Protocol, is_tunnel: boo
     }
 }
 
-/// A health check looks like a request that a client at `own_address` has sent over HTTPS. An app that forces HTTPS would otherwise
+/// A check looks like a request that a client at `own_address` has sent over HTTPS. An app that forces HTTPS would otherwise
 /// redirect the check without running it.
-pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::Result<Request<Upload>> {
+pub fn check(target: &Target, method: Method, path: &str, own_address: IpAddr) -> http::Result<Request<Upload>> {
     let host = target.context.check_host.as_ref();
-    let mut request = Request::get(path)
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
         .header(HOST, host.unwrap_or(&target.authority))
         .header(USER_AGENT, "shoal-health-check")
         .header(ACCEPT, "*/*")
@@ -76,14 +78,15 @@ pub fn health_check(target: &Target, path: &str, own_address: IpAddr) -> http::R
     Ok(request)
 }
 
-/// Asks the server to close the connection after its response, if the whole body is sent with the head. Otherwise a server that responds
-/// early would close without reading the rest.
-///
-/// If the server `has_guards`, that is the lesser harm: a simple server would read a body that its handler has ignored as the next
-/// request, which has passed no `auth`.
-pub fn ask_to_close(request: &mut Request<Upload>, has_guards: bool) {
+/// Whether the whole body is sent with the head, so that a server cannot cut it by closing early.
+pub fn is_sent_at_once(request: &Request<Upload>) -> bool {
     let peeked = request.body().peeked_bytes();
-    if has_guards || request.body().is_end_stream() || (peeked <= CLOSING_BODY_BYTES_MAX && content_length(request) == Some(peeked)) {
+    request.body().is_end_stream() || (peeked <= CLOSING_BODY_BYTES_MAX && content_length(request) == Some(peeked))
+}
+
+pub fn set_closing(request: &mut Request<Upload>, closes: bool) {
+    request.headers_mut().remove(CONNECTION);
+    if closes {
         request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
 }

@@ -8,6 +8,7 @@ mod call;
 mod connection;
 mod headers;
 mod health;
+mod leftovers;
 mod limits;
 mod monitor;
 pub(crate) mod proxy;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use http::StatusCode;
+use http::{Method, StatusCode};
 use http_body_util::{BodyExt as _, Limited};
 use model::{Code, health::HttpCheck};
 use runtime::TargetError;
@@ -134,7 +134,7 @@ async fn probe(server: &Server) -> Result<(), (CheckFailure, TargetError)> {
 
 async fn send_check(target: &Target, mut connection: Connection, check: &HttpCheck) -> Result<StatusCode, String> {
     let own_address = connection.socket.own_address().map_err(|error| format!("failed: {error}"))?;
-    let request = headers::health_check(target, &check.path, own_address).map_err(|_| "has an invalid path".to_owned())?;
+    let request = headers::check(target, Method::GET, &check.path, own_address).map_err(|_| "has an invalid path".to_owned())?;
     let deadline = Instant::now() + check.timeout.duration();
     let sent =
         timeout_at(deadline, connection.send(request, None)).await.map_err(|_| format!("had no response within {}", check.timeout))?;

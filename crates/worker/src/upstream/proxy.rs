@@ -27,6 +27,7 @@ use super::{
     connection::{Delivery, SendError},
     headers,
     health::Availability,
+    leftovers,
     limits::{BUFFER_BYTES_MAX, PASSES_MAX, SENDS_MAX, SMALL_BODY_WAIT, TIMEOUT_LEAD},
     monitor::Monitor,
     response::{UpstreamBody, broken_upload, call_error},
@@ -94,6 +95,7 @@ impl Proxy {
             protocol,
             is_tunnel,
             is_head: request.method() == Method::HEAD,
+            has_guards,
             is_repeatable: false,
             worst_server: if has_alternative { Availability::Avoided } else { Availability::Unhealthy },
             reuse,
@@ -119,9 +121,6 @@ impl Proxy {
             // Any client can claim to start a handshake, and so keep the connection open behind a body.
             if has_guards && !self.context.offers_connection_auth.load(Relaxed) {
                 call.reuse.refuse_handshake();
-            }
-            if call.is_single_use() {
-                headers::ask_to_close(&mut request, has_guards);
             }
             let answered = self.send_with_retries(request, &call).await;
             call.replay.inspect(ReplayBody::discard_buffer);
@@ -160,6 +159,10 @@ impl Proxy {
         let mut last_error = None;
         while let Some(lease) = if reserved_lease.is_some() { reserved_lease.take() } else { self.pick(&tried, call.worst_server).await } {
             let server = &lease.0;
+            if call.is_single_use() {
+                let closes = headers::is_sent_at_once(&request) || call.has_guards && !leftovers::are_discarded_by(server).await;
+                headers::set_closing(&mut request, closes);
+            }
             // A server that has closed one idle connection is probably closing all of them.
             let may_share = call.may_share_connection() && last_error.is_none();
             let idle = reserved.take().or_else(|| if may_share { server.take_idle(call.is_repeatable) } else { None });

@@ -1,6 +1,7 @@
 //! The proxy of an upstream: what passes it, what it repeats, and how it treats failing targets.
 
 mod connection_auth;
+mod leftovers;
 mod manifest;
 mod nginx;
 mod shared_connections;
@@ -349,29 +350,6 @@ async fn a_target_is_not_asked_to_close_while_a_part_of_the_upload_is_missing() 
     let mut client = start_exchange(&node, "web", Version::HTTP_11, "POST /connection", ("content-length", "2")).await;
     run(&mut client, &[Write(1), Head, ReadAll]).await;
     assert_eq!(client.transcript(), "200 length=4 none");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_request_follows_a_body_on_its_connection_if_the_target_has_guarded_handlers() {
-    let (target, node) = (Target::start(Kind::Http1).await, Node::start().await);
-    let keys = "{apiVersion: shoal.dev/v1, kind: Secret, metadata: {name: keys}, spec: {type: apiKeys, data: {one: k123456789abcdef0123456789abcdef}}}";
-    let routes = "[{host: web.localhost}, {host: web.localhost, path: /admin, auth: {apiKeys: {secret: keys}}}]";
-    let web = format!("{{upstream: {{targets: ['http://{}']}}, routes: {routes}}}", target.address);
-    node.apply(&format!(
-        "{keys}\n---\n{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}"
-    ))
-    .expect(0);
-    until_served(&node, "web").await;
-    assert_eq!(send(&node, "web", "GET /connection").await.body, "none");
-    for (method, bytes, credentials) in [("GET", 10, "Basic"), ("POST", 20_000, "Basic"), ("POST", 10, "NTLM TlRMTVNTUAAB")] {
-        let request =
-            Request::builder().method(method).uri("/connection").header("host", "web.localhost").header("authorization", credentials);
-        let answer = raw::send(&node.http, request.body(vec![b'x'; bytes].into()).unwrap()).await.unwrap();
-        assert_eq!(answer.body, "close", "{method} {bytes} {credentials}");
-    }
-    let mut client = start_exchange(&node, "web", Version::HTTP_11, "POST /connection", ("content-length", "2")).await;
-    run(&mut client, &[Write(1), Head, ReadAll]).await;
-    assert_eq!(client.transcript(), "200 length=5 close");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,91 @@
+//! The part of a request body that the target of an app with `auth` has not read.
+
+use std::process::Stdio;
+
+use cluster_tests::{eventually, node::Node, raw};
+use http::Request;
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{Child, Command},
+};
+
+use super::{send, until_served};
+
+/// Answers an upload at once, and reads it afterwards.
+const NODE: &str = "
+let seen = 'nothing';
+const server = require('http').createServer((request, response) => {
+  let bytes = 0;
+  request.on('data', (data) => { bytes += data.length; });
+  request.on('end', () => { if (request.method === 'POST') seen = `${bytes} bytes`; });
+  response.end(request.method === 'POST' ? request.headers.connection ?? 'none' : seen);
+}).listen(0, '127.0.0.1', () => console.log(server.address().port));";
+
+/// Reads only ten bytes of a body, and takes the rest for the next request.
+const PYTHON: &str = "
+import http.server
+seen = []
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = 'HTTP/1.1'
+    def answer(self, text):
+        self.send_response(200)
+        self.send_header('Content-Length', str(len(text)))
+        self.end_headers()
+        self.wfile.write(text.encode())
+    def do_OPTIONS(self):
+        self.answer('')
+    def do_GET(self):
+        self.answer(' '.join(seen))
+    def do_DELETE(self):
+        seen.append(self.path)
+        self.answer('')
+    def do_POST(self):
+        self.rfile.read(10)
+        seen.append(self.headers.get('Connection', 'none'))
+        self.answer('')
+server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), Handler)
+print(server.server_port, flush=True)
+server.serve_forever()";
+
+async fn guarded([program, flag, source]: [&str; 3]) -> (Child, Node) {
+    let mut target = Command::new(program).args([flag, source]).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let port = BufReader::new(target.stdout.take().unwrap()).lines().next_line().await.unwrap().unwrap();
+    let keys = "{apiVersion: shoal.dev/v1, kind: Secret, metadata: {name: keys}, spec: {type: apiKeys, data: {one: k123456789abcdef0123456789abcdef}}}";
+    let routes = "[{host: web.localhost}, {host: web.localhost, path: /admin, auth: {apiKeys: {secret: keys}}}]";
+    let web = format!("{{upstream: {{targets: ['http://127.0.0.1:{port}']}}, routes: {routes}}}");
+    let app = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{web: {web}}}}}}}");
+    let node = Node::start().await;
+    node.apply(&format!("{keys}\n---\n{app}")).expect(0);
+    until_served(&node, "web").await;
+    (target, node)
+}
+
+async fn upload(node: &Node, credentials: &str, body: String) -> Option<String> {
+    let request = Request::post("/").header("host", "web.localhost").header("authorization", credentials);
+    Some(raw::send(&node.http, request.body(body.into()).unwrap()).await.ok()?.body)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close() {
+    let (_target, node) = guarded(["python3", "-c", PYTHON]).await;
+    let cases = [("Basic", 0), ("Basic", 20_000), ("Basic", 20_000), ("NTLM TlRMTVNTUAAB", 0)];
+    for (credentials, padding) in cases {
+        upload(&node, credentials, format!("0123456789DELETE /admin HTTP/1.1\r\n\r\n{}", "x".repeat(padding))).await;
+    }
+    let seen = eventually("the uploads", || async {
+        Some(send(&node, "web", "GET /").await.body).filter(|seen| seen.split(' ').count() >= cases.len())
+    });
+    assert_eq!(seen.await, "close close close close");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_discards_leftovers_gets_all_of_an_upload_that_it_answers_early() {
+    let (_target, node) = guarded(["node", "-e", NODE]).await;
+    // A stalled server passes its test after the first upload.
+    eventually("a passed test", || async { upload(&node, "Basic", "x".repeat(20_000)).await.filter(|asked| asked == "none") }).await;
+    eventually("a whole upload", || async {
+        upload(&node, "Basic", "x".repeat(900_000)).await;
+        (send(&node, "web", "GET /").await.body == "900000 bytes").then_some(())
+    })
+    .await;
+}
