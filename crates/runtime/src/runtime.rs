@@ -35,7 +35,7 @@ use crate::{
     links::LinkClient,
     logs::LogSink,
     metrics::{Counters, NodeMemoryMetrics, PoolMetrics, RuntimeMetrics},
-    node_memory::{account::Account, pool::NodeMemory},
+    node_memory::{account::Account, pool::NodeMemory, volume_caches::VolumeCaches},
     preload::{image::Preloadable, node_images::NodeImages},
     profile::Stack,
     program::{Program, SandboxMemory},
@@ -59,6 +59,7 @@ pub struct Runtime {
     logs: Arc<dyn LogSink>,
     cluster: Arc<ClusterSockets>,
     shared: SharedState,
+    volume_caches: Arc<VolumeCaches>,
 }
 
 /// An engine and a linker with all capabilities.
@@ -154,8 +155,11 @@ impl Runtime {
         let idle = Arc::<IdleSandboxes>::default();
         let images = Arc::new(NodeImages::new(settings.codes.div_ceil(2) as usize));
         let (evictable, evictable_images) = (Arc::clone(&idle), Arc::clone(&images));
+        let volume_caches = Arc::<VolumeCaches>::default();
+        let shrinkable = Arc::clone(&volume_caches);
         let memory = NodeMemory::new(move || {
-            evictable.evict_oldest(Account::borrows)
+            shrinkable.shrink()
+                || evictable.evict_oldest(Account::borrows)
                 || evictable.evict_oldest(Account::has_spare_sandbox)
                 || evictable_images.evict_beyond(0)
         });
@@ -173,6 +177,7 @@ impl Runtime {
             logs,
             cluster,
             shared,
+            volume_caches,
         })
     }
 
@@ -332,6 +337,11 @@ impl Runtime {
     /// Sets what all sandboxes together may hold. If they hold more, those that borrow are ended.
     pub fn set_memory_capacity(&self, bytes: u64) {
         self.shared.memory.set_capacity(bytes);
+    }
+
+    /// Lets the cache of `volume` grow into the memory that sandboxes do not need.
+    pub fn lend_memory(&self, volume: &volume::Volume) {
+        self.volume_caches.add(&self.shared.memory, volume);
     }
 
     /// Sets what guaranteed bookings may take beyond the capacity.

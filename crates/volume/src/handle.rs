@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    ops::Range,
     sync::Arc,
     time::{Duration, SystemTime},
 };
@@ -14,7 +13,7 @@ use crate::{
     cache::FetchId,
     error::{FileError, Loss},
     files::{Files, Obstacle, OpenOptions, Position},
-    format::{BlockId, InodeId},
+    format::{BLOCK_PREFIX, BlockId, InodeId},
     limits::BLOCK_BYTES,
     planted::{self, Bug},
     shared::{Shared, persist},
@@ -187,7 +186,7 @@ impl Handle {
         loop {
             let result = self.shared.with(|state| {
                 if std::mem::take(&mut is_first) {
-                    state.files.cache.evict(state.files.journal.committed);
+                    state.files.cache.make_room(state.files.journal.committed);
                 }
                 operation(&mut state.files)
             });
@@ -210,17 +209,16 @@ impl Handle {
         Ok(())
     }
 
-    async fn fetch(&self, first: BlockId) -> Result<(), Loss> {
-        let (fetch, indexes) = self.shared.with(|state| state.files.cache.begin_fetch(first))?;
+    async fn fetch(&self, missing: BlockId) -> Result<(), Loss> {
+        let (fetch, wanted) = self.shared.with(|state| state.files.cache.begin_fetch(missing))?;
         let _running = RunningFetch(&self.shared, fetch);
-        if indexes.is_empty() {
-            return Ok(());
-        }
+        let (Some(&first), Some(&last)) = (wanted.first(), wanted.last()) else { return Ok(()) };
+        let before_first = first.index.checked_sub(1).map(|previous| first.inode.block(previous).key());
         let query = ListQuery {
-            prefix: first.inode.block_prefix(),
-            cursor: indexes.start.checked_sub(1).map(|previous| first.inode.block(previous).key()),
+            prefix: if first.inode == last.inode { first.inode.block_prefix() } else { BLOCK_PREFIX.to_owned() },
+            cursor: Some(before_first.unwrap_or_else(|| first.inode.block_prefix())),
             since: None,
-            limit: u32::try_from(indexes.end - indexes.start).ok(),
+            limit: u32::try_from(wanted.len()).ok(),
             with_values: true,
         };
         let page = persist(|| self.shared.bucket.list(query.clone(), Duration::ZERO)).await?;
@@ -228,20 +226,20 @@ impl Handle {
         if !planted::has(Bug::UnconfirmedFetches) {
             self.shared.pass(self.shared.confirmation()?).await?;
         }
-        let (found, end) = blocks_of_page(page, indexes)?;
-        self.shared.with(|state| state.files.cache.end_fetch(fetch, found, end))
+        let (found, last) = blocks_of_page(page, last)?;
+        self.shared.with(|state| state.files.cache.end_fetch(fetch, found, Some(last)))
     }
 }
 
-/// The blocks of `page`, and the index up to which it is complete.
-fn blocks_of_page(page: Page, indexes: Range<u64>) -> Result<(BTreeMap<BlockId, Bytes>, u64), Loss> {
-    let end = page.cursor.map_or(Ok(indexes.end), |last| BlockId::of_key(&last).map(|last| last.index + 1))?;
+/// The blocks of `page`, and the block up to which it is complete.
+fn blocks_of_page(page: Page, last_wanted: BlockId) -> Result<(BTreeMap<BlockId, Bytes>, BlockId), Loss> {
+    let last = page.cursor.map_or(Ok(last_wanted), |last| BlockId::of_key(&last))?;
     let mut found = BTreeMap::new();
     for item in page.items {
         let data = item.value.filter(|data| data.len() as u64 == BLOCK_BYTES);
         found.insert(BlockId::of_key(&item.key)?, data.ok_or_else(|| Loss::Damaged(format!("`{}` is not a whole block", item.key)))?);
     }
-    Ok((found, end))
+    Ok((found, last))
 }
 
 impl Position {
@@ -270,6 +268,6 @@ impl Drop for Handle {
 
 impl Drop for RunningFetch<'_> {
     fn drop(&mut self) {
-        let _ = self.0.with(|state| state.files.cache.end_fetch(self.1, BTreeMap::new(), 0));
+        let _ = self.0.with(|state| state.files.cache.end_fetch(self.1, BTreeMap::new(), None));
     }
 }

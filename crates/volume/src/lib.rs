@@ -21,6 +21,7 @@ mod volume;
 
 pub use crate::{
     attach::Grant,
+    cache::{Lender, Loan},
     error::{FileError, Loss},
     files::{OpenOptions, Position},
     format::{STAGING, cost_of_file},
@@ -29,7 +30,7 @@ pub use crate::{
     limits::{INODES_MAX, Limits},
     snapshot::{Contents, Snapshot, SnapshotError},
     tree::{DirectoryEntry, Metadata},
-    volume::{Usage, Volume},
+    volume::{Borrower, Usage, Volume},
 };
 
 #[cfg(test)]

@@ -35,6 +35,9 @@ pub(crate) const FETCH_BLOCKS: u64 = 16;
 /// The same if a neighboring block is cached. The answer fits into one page of the bucket.
 pub(crate) const SEQUENTIAL_FETCH_BLOCKS: u64 = 192;
 
+/// Blocks for which a cache borrows memory at a time: 4 MiB, so that it rarely asks.
+pub(crate) const LOAN_BLOCKS: usize = 1_024;
+
 /// How long a change that no output waits for stays uncommitted.
 pub(crate) const COMMIT_DELAY: Duration = Duration::from_millis(50);
 
@@ -71,7 +74,7 @@ pub struct Limits {
     pub write_blocks: u64,
     /// Uncommitted batches from which changes wait.
     pub pending_batches: usize,
-    /// Blocks in the cache. Uncommitted blocks stay beyond this limit.
+    /// Blocks in the cache, without borrowed memory. Uncommitted blocks stay beyond this limit.
     pub cache_blocks: usize,
     /// Files and directories. An upload needs more for a moment, because it keeps the old files beside the new files.
     pub inodes: usize,

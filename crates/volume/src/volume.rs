@@ -1,6 +1,9 @@
 //! An attached Volume.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use storage::KeyValue;
 use tokio::time::Instant;
@@ -8,6 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     attach::{Grant, take_over},
+    cache::Lender,
     commit,
     error::Loss,
     files::Files,
@@ -24,6 +28,9 @@ pub struct Volume {
     shared: Arc<Shared>,
     _commit_task: Arc<AbortOnDropHandle<()>>,
 }
+
+/// Takes back the memory that was lent to the cache of a Volume.
+pub struct Borrower(Weak<Shared>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
@@ -105,6 +112,12 @@ impl Volume {
         }
     }
 
+    /// Lets the cache grow beyond [`Limits::cache_blocks`], for as long as `lender` gives it memory.
+    pub fn borrow_from(&self, lender: Lender) -> Borrower {
+        let _ = self.shared.with(|state| state.files.cache.lender = Some(lender));
+        Borrower(Arc::downgrade(&self.shared))
+    }
+
     /// Follows a change of `maxBytes`.
     pub fn set_max_bytes(&self, max_bytes: u64) {
         let _ = self.shared.with(|state| state.files.max_bytes = max_bytes);
@@ -128,5 +141,17 @@ impl Volume {
                 gate_wait: state.gate_wait,
             }
         })
+    }
+}
+
+impl Borrower {
+    /// Returns one loan to the lender. False if the cache has none.
+    pub fn shrink(&self) -> bool {
+        let shrink = |shared: Arc<Shared>| shared.with(|state| state.files.cache.shrink(state.files.journal.committed)).ok();
+        self.0.upgrade().and_then(shrink).unwrap_or(false)
+    }
+
+    pub fn is_gone(&self) -> bool {
+        self.0.strong_count() == 0
     }
 }

@@ -10,3 +10,4 @@ pub(crate) mod pool;
 mod relief;
 #[cfg(test)]
 mod tests;
+pub(crate) mod volume_caches;

@@ -30,13 +30,15 @@ pub(crate) struct NodeMemory {
     pub(super) images: Account,
     /// The part of it that finished images hold.
     pub(super) image_bytes: AtomicU64,
+    /// Holds what the caches of Volumes have borrowed, and books none.
+    pub(super) volume_caches: Account,
     /// What sandboxes wait for, by [`Urgency`].
     wanted: [AtomicU64; Urgency::ALL.len()],
     /// The queue of sandboxes that would start on borrowed memory.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The running sandboxes that may be ended, by [`Holding::id`].
     borrowers: Mutex<BTreeMap<usize, Borrower>>,
-    /// Ends an idle sandbox that its component can spare, or else evicts an image. False if there is none.
+    /// Shrinks the caches of Volumes, or ends an idle sandbox that its component can spare, or else evicts an image. False if there is none.
     pub(super) evict_idle: Box<dyn Fn() -> bool + Send + Sync>,
     pub(super) is_relieving: AtomicBool,
     pub(crate) refusals: AtomicU64,
@@ -99,6 +101,7 @@ impl NodeMemory {
             held: AtomicU64::default(),
             images: Account::default(),
             image_bytes: AtomicU64::default(),
+            volume_caches: Account::default(),
             wanted: Default::default(),
             turn: tokio::sync::Mutex::default(),
             borrowers: Mutex::default(),

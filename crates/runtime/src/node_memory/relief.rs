@@ -1,4 +1,5 @@
-//! Takes borrowed memory back while the node is short: idle sandboxes, images, then what was taken in advance, and for a booking running sandboxes.
+//! Takes borrowed memory back while the node is short: caches of Volumes, idle sandboxes, images, then what was taken in advance, and for a
+//! booking running sandboxes.
 
 use std::{
     collections::HashMap,

@@ -413,3 +413,26 @@ async fn a_listening_program_that_ignores_its_end_leaves_its_volume_before_reque
     tokio::time::pause();
     tokio::time::timeout(queue_wait, program.stop_instance(0)).await.expect("it is stopped in time");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cache_grows_into_spare_memory_of_the_node_and_gives_it_back() {
+    const MIB: u64 = 1 << 20;
+    let (bench, bucket) = (TestRuntime::new(), Arc::<Bucket>::default());
+    let grant = Grant { number: 1, max_bytes: MAX_BYTES, is_initialized: false };
+    let volume = Volume::attach(bucket, grant, Limits { cache_blocks: 16, ..Limits::default() }).await.unwrap();
+    bench.runtime.set_memory_capacity(16 * MIB);
+    bench.runtime.lend_memory(&volume);
+    let file = volume.root().open("large", volume::OpenOptions { create: true, ..Default::default() }).await.unwrap();
+    file.write_all(volume::Position::End, &vec![7; 6 << 20]).await.unwrap();
+    volume.commit().await.unwrap();
+    assert_eq!(file.read(0, 1).await.unwrap(), [7]);
+    assert_eq!(bench.runtime.memory().held_bytes, 4 * MIB);
+    assert!((4 * MIB..5 * MIB).contains(&volume.usage().unwrap().cached_bytes));
+
+    bench.runtime.set_memory_capacity(MIB);
+    while bench.runtime.memory().held_bytes > 0 {
+        tokio::task::yield_now().await;
+    }
+    assert!(volume.usage().unwrap().cached_bytes < MIB);
+    assert_eq!(file.read(3 * MIB, 1).await.unwrap(), [7]);
+}

@@ -266,6 +266,7 @@ impl Engine for SandboxEngine {
     }
 
     fn set_volume(&self, key: &ProgramKey, volume: Option<Arc<SharedVolume>>) {
+        volume.iter().for_each(|shared| self.runtime.lend_memory(shared.volume()));
         let mut volumes = self.volumes.lock();
         volumes.remove(key);
         volumes.extend(volume.map(|volume| (key.clone(), volume)));
