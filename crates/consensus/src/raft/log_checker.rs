@@ -36,11 +36,14 @@ pub(super) struct Position {
 }
 
 pub(super) async fn position<R: AsyncRuntime>(raft: &RaftOf<R>) -> io::Result<Position> {
-    let read = raft.with_raft_state(|state| Position {
-        vote: from_raft_vote(state.vote_ref()),
-        last: state.log_ids.last().or(state.log_ids.purged()).map(from_raft_log_id),
+    // `with_raft_state` would log an error whenever the caller has left, as the peers of a stalled server do.
+    let (sender, answer) = tokio::sync::oneshot::channel();
+    let request = raft.external_request(|state| {
+        let last = state.log_ids.last().or(state.log_ids.purged()).map(from_raft_log_id);
+        let _ = sender.send(Position { vote: from_raft_vote(state.vote_ref()), last });
     });
-    read.await.map_err(raft_error)
+    request.await.map_err(raft_error)?;
+    answer.await.map_err(|_| io::Error::other("raft stopped"))
 }
 
 impl<R: AsyncRuntime> LogChecker<R> {
