@@ -21,6 +21,30 @@ export const dates = () => [
   new Intl.RelativeTimeFormat("de", { numeric: "auto" }).format(-1, "day"),
 ];
 
+export function manyNumbers() {
+  const values = Array.from({ length: 120 }, (_, at) => ((at * 7919) % 1000) * (-10) ** ((at % 9) - 4));
+  values.push(0, -0, 1.005, 999.9996, -0.0001, 0.5, 1e21, 1e-7, Number.NaN, 2 ** 53);
+  const settings: [string, Intl.NumberFormatOptions][] = [
+    ["en-US", {}],
+    ["en-IN", { maximumFractionDigits: 2, signDisplay: "exceptZero" }],
+    ["de-DE", { style: "currency", currency: "EUR" }],
+    ["fr-FR", { style: "percent", minimumFractionDigits: 1 }],
+    ["en-US", { style: "unit", unit: "meter", unitDisplay: "long" }],
+  ];
+  return settings.map(([locale, options]) => values.map(new Intl.NumberFormat(locale, options).format).join("|"));
+}
+
+export function manyDates() {
+  const times = Array.from({ length: 150 }, (_, at) => when.getTime() + (at - 75) * 200_000_017);
+  const settings: [string, Intl.DateTimeFormatOptions][] = [
+    ["en-US", { timeZone: "America/New_York" }],
+    ["de-DE", { timeZone: "Europe/Berlin", dateStyle: "full", timeStyle: "short" }],
+    ["en-GB", { timeZone: "Asia/Kolkata" }],
+    ["ja-JP", { timeZone: "UTC" }],
+  ];
+  return settings.map(([locale, options]) => times.map((time) => new Date(time).toLocaleString(locale, options)).join("|"));
+}
+
 export const text = () => [
   ["Zoe", "adam", "Ärger"].sort((left, right) => left.localeCompare(right)),
   ["a10", "Ä", "z", "a2"].sort(new Intl.Collator("da", { numeric: true }).compare),

@@ -4,6 +4,7 @@ import { host } from "../core/host.ts";
 import { type AnyFunction, define, refusing, unsupported } from "../core/support.ts";
 import { Collator } from "./collator.ts";
 import { partFor } from "./date-formats.ts";
+import { learnFormats } from "./learned-formats.ts";
 
 const DEFAULT_LOCALE = "en-US";
 const CACHED_MAX = 100;
@@ -116,6 +117,7 @@ function loadPart(name: string): Formatter {
   if (name === "DateTimeFormat") addTimeZones(intl[name]);
   if (!FORMATTERS.includes(name)) return intl[name];
   installMethods();
+  learnFormats(name, intl[name].prototype);
   const prepare = ([locales, options]: unknown[]): unknown[] => [
     loadLocale(name, locales, options),
     { ...Object(options), localeMatcher: "lookup" },
