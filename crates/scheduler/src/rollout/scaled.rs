@@ -108,8 +108,12 @@ impl<'a> AppPlanner<'a> {
 
     /// Whether `placement` needs no replacement.
     pub(super) fn stays(&self, placement: &Placement) -> bool {
+        self.suits_node(placement) && !self.unbooked.contains(&placement.id)
+    }
+
+    /// The same without regard to its memory.
+    pub(super) fn suits_node(&self, placement: &Placement) -> bool {
         self.observed.keeps_scaled(placement.node)
-            && !self.unbooked.contains(&placement.id)
             && !self.displaced.contains_key(&placement.id)
             && !self.evicted.contains_key(&placement.id)
     }

@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use model::id::{PlacementId, RevisionNumber};
+use model::id::{Name, PlacementId, RevisionNumber};
 use state::{
     Placement,
     command::{PlacementPhase, PlanStep, StopCause},
@@ -51,7 +51,9 @@ impl<'a> AppPlanner<'a> {
             let is_replaced = self.ready_count(revision, &component.name) >= size;
             let running = self.running_placements(revision, &component.name);
             let (staying, outgoing): (Vec<_>, Vec<_>) = running.into_iter().partition(|placement| self.stays(placement));
+            let relieved = self.relieved(revision, &component.name, &outgoing, size);
             for placement in outgoing {
+                let is_replaced = is_replaced || relieved.contains(&placement.id);
                 if let Some(why) = self.reason_to_stop(placement, is_replaced) {
                     self.stop(placement, if is_replaced { StopCause::Replaced } else { StopCause::Unwanted }, why);
                 }
@@ -65,6 +67,15 @@ impl<'a> AppPlanner<'a> {
                 }
             }
         }
+    }
+
+    /// The instances of `outgoing` that lack memory, and without which `size` instances remain ready. In a full cluster, only some of them
+    /// find a replacement.
+    fn relieved(&self, revision: RevisionNumber, component: &Name, outgoing: &[&Placement], size: usize) -> Vec<PlacementId> {
+        let serves = |placement: &&&Placement| self.suits_node(placement) && *self.observed.phase(placement) == PlacementPhase::Ready;
+        let is_settled = self.app.settled_revision() == Some(revision) && !self.state.is_job(self.app);
+        let serving: Vec<_> = outgoing.iter().filter(|_| is_settled).filter(serves).map(|placement| placement.id).collect();
+        serving.into_iter().skip(size.saturating_sub(self.ready_count(revision, component))).collect()
     }
 
     /// Why an instance that needs a replacement stops now, if it does.
