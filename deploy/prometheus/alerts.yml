@@ -81,10 +81,11 @@ groups:
             or increase(shoal_gateway_requests_failed_total[15m])
           )
 
+      # Clients without credentials or over a rate limit must not hide the failures of other clients.
       - alert: ShoalRequestsFail
         expr: >-
           sum by (namespace, app, component) (cause:shoal_gateway_requests_failed:increase15m)
-          > clamp_min(0.05 * sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m), 2.5)
+          > clamp_min(0.05 * sum by (namespace, app, component) (code:shoal_gateway_requests:increase15m{code!~"401|403|429"}), 2.5)
         for: 1m
         labels: {severity: critical}
         annotations:

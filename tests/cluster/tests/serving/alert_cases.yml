@@ -69,6 +69,16 @@ tests:
     promql_expr_test:
       - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: []}
 
+  - name: failures among many refused requests
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="a"}', values: 1x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="429"}', values: 0+1000x40}
+      - {series: 'shoal_gateway_requests_total{instance="a", app="shop", code="500"}', values: 0+10x40}
+      - {series: 'shoal_gateway_requests_failed_total{instance="a", app="shop", cause="trap"}', values: 0+10x40}
+    promql_expr_test:
+      - {eval_time: 22m, expr: 'count(ALERTS{alertname="ShoalRequestsFail", alertstate="firing"})', exp_samples: [{value: 1}]}
+
   - name: old failures after missed scrapes
     interval: 1m
     input_series:
