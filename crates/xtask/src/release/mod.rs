@@ -1,5 +1,6 @@
 //! `cargo xtask release`: the files that users download, and the record of the formats that they will store. Never tags or commits.
 
+mod edited_crates;
 mod formats;
 mod patches;
 pub mod publish;
@@ -12,7 +13,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::{
@@ -31,7 +32,8 @@ const USAGE: &str = "usage: cargo xtask release [--skip-advisories] [--no-profil
   --no-profile        pack the release build in place of the profile-guided one
   --binary            pack this program, which must be built from the same sources
 single steps:
-  release audit         fail for an advisory, a forbidden license, or a newer patch of wasmtime or of the C code in the engines
+  release audit         fail for an advisory, a forbidden license, a newer patch of wasmtime or of the C code in the engines,
+                        or a new release of a crate that the Rust build cannot edit
   release record FILE   record the formats with this program
   release check TAG     check the tag, the changelog, the recorded formats and the dependencies
   release collect       check that target/package has the files of all platforms, and add get-shoal.sh and SHA256SUMS
@@ -74,11 +76,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let collect = || publish::collect(root, &package::output_directory(root)?, VERSION);
     match Task::parse(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).context(USAGE)? {
         Task::All { skips_advisories, program } => release_here(root, &program, skips_advisories),
-        // Both checks run even if the first fails.
-        Task::Audit => match (patches::check(root), check_all_dependencies(root, false)) {
-            (Err(patches), Err(dependencies)) => bail!("{patches:#}\n{dependencies:#}"),
-            (patches, dependencies) => patches.and(dependencies),
-        },
+        Task::Audit => audit(root),
         Task::Record { binary } => {
             formats::check_tools(root, VERSION)?;
             formats::record(root, VERSION, &build_from_these_sources(root, &Program::Given(binary))?)
@@ -92,6 +90,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
         Task::Collect => collect().map(|files| print_paths(&files)),
         Task::Draft => publish::draft(root, VERSION, &collect()?),
     }
+}
+
+/// Runs every check, even if an earlier check fails.
+fn audit(root: &Path) -> Result<()> {
+    let results = [patches::check(root), check_all_dependencies(root, false), edited_crates::check(root)];
+    let errors: Vec<_> = results.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Ok(())
 }
 
 /// Prints the paths of the files for this machine. What can be refused is refused before the build.
