@@ -1,4 +1,4 @@
-//! What a cluster refuses while its nodes run different releases. See docs/design/mixed-versions.md.
+//! What a cluster refuses while its nodes run different releases. See docs/design/state-and-log.md.
 
 use model::{Code, frozen::Frozen, problem::Problem};
 use state::{

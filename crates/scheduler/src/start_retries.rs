@@ -1,4 +1,4 @@
-//! Decides whether a program that did not start is started again. See docs/design/start-checks.md.
+//! Decides whether a program that did not start is started again. See docs/design/lifecycle.md.
 
 use model::{id::Name, start::StartRetries};
 use state::{AppRecord, Placement, Revision, State};

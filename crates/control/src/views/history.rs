@@ -1,5 +1,5 @@
 //! Decides how a worker resumes. A server serves only workers whose position its state contains, so both compare indexes within one
-//! history. See docs/design/worker-resumption.md.
+//! history. See docs/design/state-and-log.md.
 
 use model::history::LogPosition;
 use state::State;

@@ -1,4 +1,4 @@
-//! Decides which programs must show that they start before their instances are ready. See docs/design/start-checks.md.
+//! Decides which programs must show that they start before their instances are ready. See docs/design/lifecycle.md.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Runs the top level of a program once, and starts its sandboxes copy-on-write from the resulting memory, the *image*.
-//! Without an image a program starts plainly. See docs/design/preloading.md.
+//! Without an image a program starts plainly. See docs/design/lifecycle.md.
 
 mod attempt;
 mod guest;

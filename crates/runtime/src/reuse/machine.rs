@@ -1,7 +1,7 @@
 //! Decides which request gets which sandbox of a program, when a sandbox starts or ends, and when a request is refused.
 //!
 //! The machine has no clock, lock or I/O. The caller reports an event, calls [`Machine::settle`], and carries out the actions. Requests
-//! and sandboxes leave the machine only by value, so none is lost or used twice. See docs/design/sandbox-pool.md.
+//! and sandboxes leave the machine only by value, so none is lost or used twice. See docs/design/runtime.md.
 
 mod queue;
 #[cfg(test)]

@@ -487,7 +487,7 @@ fn queue_endpoints() -> Vec<Endpoint> {
     ]
 }
 
-/// `role` is the lowest role that may call the endpoint. See docs/design/endpoint-policy.md.
+/// `role` is the lowest role that may call the endpoint. See docs/design/api-and-cli.md.
 fn endpoint<T: 'static>(
     method: Method,
     path: &'static str,

@@ -1,4 +1,4 @@
-//! Records which components have started. See docs/design/start-checks.md.
+//! Records which components have started. See docs/design/lifecycle.md.
 
 use std::collections::BTreeSet;
 
