@@ -14,7 +14,6 @@ use http::{
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Empty, StreamBody, combinators::BoxBody};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use model::upstream::Protocol;
 use tokio::{
     sync::{oneshot, watch},
@@ -24,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     headers,
-    limits::{LEFTOVER_FAILURE_LIFE, LEFTOVER_SUCCESS_LIFE, LEFTOVER_TEST_MAX, LEFTOVER_WAIT},
+    limits::{LEFTOVER_FAILURE_LIFE_MAX, LEFTOVER_RESULT_LIFE, LEFTOVER_TEST_MAX, LEFTOVER_WAIT},
     servers::{LeftoverTest, Server, Target},
 };
 
@@ -38,15 +37,16 @@ pub async fn are_discarded_by(server: &Server) -> bool {
 
 fn current_test(server: &Server) -> LeftoverTest {
     let (mut latest, now) = (server.leftover_test.lock(), Instant::now());
-    let has_failed = latest.as_ref().is_some_and(|test| !*test.has_passed.borrow());
-    let life = if has_failed { LEFTOVER_FAILURE_LIFE } else { LEFTOVER_SUCCESS_LIFE };
-    latest.take_if(|test| now >= test.started_at + life);
+    let failed_life = latest.as_ref().filter(|test| !*test.has_passed.borrow()).map(|test| test.life_if_failed);
+    latest.take_if(|test| now >= test.started_at + failed_life.unwrap_or(LEFTOVER_RESULT_LIFE));
     let start = || {
         let (result, has_passed) = watch::channel(false);
         let running = timeout(LEFTOVER_TEST_MAX, test(server.target.clone(), server.address));
         tokio::spawn(running.map(move |passed| result.send(passed == Ok(Some(())))));
         // A server that reads every body before it responds would otherwise delay an upload at each test.
-        LeftoverTest { started_at: now, awaited_until: if has_failed { now } else { now + LEFTOVER_WAIT }, has_passed }
+        let awaited_until = if failed_life.is_some() { now } else { now + LEFTOVER_WAIT };
+        let life_if_failed = failed_life.map_or(LEFTOVER_RESULT_LIFE, |life| (2 * life).min(LEFTOVER_FAILURE_LIFE_MAX));
+        LeftoverTest { started_at: now, awaited_until, life_if_failed, has_passed }
     };
     latest.get_or_insert_with(start).clone()
 }
@@ -57,7 +57,7 @@ async fn test(target: Arc<Target>, address: IpAddr) -> Option<()> {
     let connector = &target.context.connector;
     let tcp = connector.connect(&target.url, address).await.ok()?;
     let own_address = tcp.local_addr().ok()?.ip();
-    let io = TokioIo::new(connector.handshake(&target.url, tcp, Protocol::Http1).await.ok()?);
+    let io = connector.handshake(&target.url, tcp, Protocol::Http1).await.ok()?;
     let (mut sender, connection) = http1::Builder::new().title_case_headers(true).handshake(io).await.ok()?;
     let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
     let request = || Some(headers::check(&target, Method::OPTIONS, "/", own_address).ok()?.map(|_| empty_body()));

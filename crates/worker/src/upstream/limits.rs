@@ -107,11 +107,11 @@ pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;
 /// How long an upload waits for a test of what its server does with unread bodies. A server that passes takes three round trips.
 pub const LEFTOVER_WAIT: Duration = Duration::from_secs(1);
 
-/// Ends that test. A busy server may pass it after the wait.
-pub const LEFTOVER_TEST_MAX: Duration = Duration::from_secs(10);
+/// Ends that test, which occupies a process of a server that waits for the body.
+pub const LEFTOVER_TEST_MAX: Duration = Duration::from_secs(2);
 
-/// How long a passed test counts. Another program may take the address of the server.
-pub const LEFTOVER_SUCCESS_LIFE: Duration = Duration::from_secs(10);
+/// How long its result counts. Another program may take the address of the server, and a busy server may fail by chance.
+pub const LEFTOVER_RESULT_LIFE: Duration = Duration::from_secs(10);
 
-/// How long a failed test counts. It may occupy a process of the server for [`LEFTOVER_TEST_MAX`].
-pub const LEFTOVER_FAILURE_LIFE: Duration = Duration::from_secs(300);
+/// Each further failure counts twice as long, up to this time.
+pub const LEFTOVER_FAILURE_LIFE_MAX: Duration = Duration::from_secs(600);

@@ -101,6 +101,7 @@ pub struct LeftoverTest {
     pub started_at: Instant,
     /// Requests wait for the result until then.
     pub awaited_until: Instant,
+    pub life_if_failed: Duration,
     /// Closed when the test has ended.
     pub has_passed: watch::Receiver<bool>,
 }

@@ -75,9 +75,8 @@ const OTHER_PAGES: [(&str, &str); 22] = [
 ];
 
 /// A line with one of these needs other machines, root, a person, or another program. It is left out.
-const LEFT_OUT: [&str; 17] = [
+const LEFT_OUT: [&str; 16] = [
     "cargo ",
-    "get-shoal.sh",
     "sudo ",
     "systemctl ",
     "install -m",
