@@ -11,6 +11,7 @@ mod cores;
 pub mod drones;
 mod edge;
 mod frameworks;
+mod growth;
 mod headline;
 mod hollow;
 mod hostile;
@@ -64,6 +65,9 @@ Cost (most need wrk):
   frameworks  programs with the manifests that `shoal init` writes (needs npm, Python and Go)
               --only: flask, django, fastapi, express, nestjs (first request); burst, memory, burst-plain, leaving (Flask);
               go, hono (CPU time)
+  growth      many operations at a usual size and at ten times that size, beside a baseline, the worst first
+              (needs npm, Python, Go, curl and docker-registry)
+              --only: a name in its table, or an interface: cli, api, gateway, rust, go, javascript, python
 
 Load:
   edge        files, rate limits, --sockets (10000) WebSockets and upstreams (needs wrk and nginx)
@@ -144,6 +148,7 @@ const BENCHMARKS: &[(&str, Measure)] = &[
     ("rust", Single(|bench, options| rust::measure(bench, options.rounds, options.seconds))),
     ("servers", Single(|bench, options| servers::measure(bench, options.rounds, options.seconds))),
     ("frameworks", Single(|bench, options| frameworks::measure(bench, options.rounds, options.seconds, &options.only))),
+    ("growth", Single(growth::measure)),
     ("logs", Single(|bench, options| log_export::measure(bench, options.rounds, options.seconds))),
     ("balance", Single(|bench, options| balance::measure(bench, options.rounds, options.seconds))),
     ("cores", Single(|bench, options| cores::measure(bench, options.rounds, options.seconds))),
@@ -176,7 +181,7 @@ struct Options {
     workers: Option<usize>,
     apps: usize,
     hollow: hollow::Size,
-    /// The parts of `edge` and `volumes`, the rows of `calls` and `frameworks`, or the scenarios of `hollow`; empty for all.
+    /// The parts of `edge` and `volumes`, the rows of `calls`, `frameworks` and `growth`, or the scenarios of `hollow`; empty for all.
     only: Vec<String>,
     sockets: usize,
     binary: Option<PathBuf>,
@@ -191,7 +196,7 @@ struct Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let options = parse(arguments)?;
     // These build their own components.
-    if !["javascript", "python", "rust", "servers", "frameworks", "volumes"].contains(&options.selection.as_str()) {
+    if !["javascript", "python", "rust", "servers", "frameworks", "growth", "volumes"].contains(&options.selection.as_str()) {
         crate::guests::run(root)?;
     }
     let given = options.binary.clone().or_else(|| std::env::var_os("SHOAL_BINARY").map(PathBuf::from));
@@ -257,6 +262,7 @@ fn parse(arguments: &[String]) -> Result<Options> {
     let is_row = |only: &str| match options.selection.as_str() {
         "calls" => calls::has_row(only),
         "frameworks" => frameworks::has_row(only),
+        "growth" => growth::has_row(only),
         "volumes" => volumes::PARTS.contains(&only),
         _ => false,
     };

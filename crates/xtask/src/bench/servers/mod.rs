@@ -28,14 +28,14 @@ const SOCKETS: usize = 500;
 const GO_SETTINGS: [(&str, &str); 3] = [("GO111MODULE", "off"), ("GOPATH", "/usr/share/gocode"), ("CGO_ENABLED", "0")];
 
 /// One program and its node.
-struct Project<'a> {
+pub struct Project<'a> {
     bench: &'a Bench,
-    server: Server,
-    directory: PathBuf,
+    pub server: Server,
+    pub directory: PathBuf,
 }
 
 const NAME: &str = "service";
-const HOST: &str = "service.localhost";
+pub const HOST: &str = "service.localhost";
 
 pub fn measure(bench: &Bench, rounds: usize, seconds: u64) -> Result<Section> {
     let mut section = Section::new(
@@ -114,26 +114,35 @@ fn grpc(bench: &Bench, rounds: usize, seconds: u64) -> Result<[f64; 2]> {
 }
 
 impl<'a> Project<'a> {
-    fn new(bench: &'a Bench, files: &[(&str, &str)]) -> Result<Self> {
+    pub fn new(bench: &'a Bench, files: &[(&str, &str)]) -> Result<Self> {
         let server = bench.start()?;
         let directory = server.directory.path().join(NAME);
-        fs::create_dir(&directory)?;
-        files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text))?;
+        for (name, text) in files {
+            let path = directory.join(name);
+            fs::create_dir_all(path.parent().expect("it is in the project"))?;
+            fs::write(path, text)?;
+        }
         Ok(Self { bench, server, directory })
     }
 
     fn deploy(&self) -> Result<()> {
         for words in ["init", "apply -f app.yaml --build --accept-permissions"] {
-            process::output(self.bench.command(&self.server).args(words.split(' ')).envs(GO_SETTINGS).current_dir(&self.directory))?;
+            process::output(self.shoal().args(words.split(' ')).envs(GO_SETTINGS))?;
         }
         Ok(())
+    }
+
+    pub fn shoal(&self) -> Command {
+        let mut command = self.bench.command(&self.server);
+        command.current_dir(&self.directory);
+        command
     }
 
     fn run(&self, program: &str, words: &str) -> Result<String> {
         process::output(Command::new(program).args(words.split(' ')).envs(GO_SETTINGS).current_dir(&self.directory))
     }
 
-    fn start_native(&self, command: &mut Command) -> Result<Native> {
+    pub fn start_native(&self, command: &mut Command) -> Result<Native> {
         let address = free_address();
         let port = address.rsplit_once(':').context("an address has a port")?.1;
         command.envs([("PORT", port), ("UVICORN_PORT", port)]).current_dir(&self.directory).stderr(Stdio::null());
