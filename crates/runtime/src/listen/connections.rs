@@ -20,6 +20,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use http::{Request, Response};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::{
     body::{Bytes, Incoming},
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 use wasmtime_wasi_http::WasiBody;
 
 use super::{
+    joined_body::Joiner,
     limits::{CONNECTION_REUSE_MAX, SHARED_UPLOAD_BYTES_MAX, STREAM_WINDOW_BYTES, STREAMS_OF_CONNECTION_MAX},
     pipe::{HostEnd, Pipe},
     port::Port,
@@ -66,6 +68,7 @@ pub(crate) struct Peer {
 /// Counts a request on its connection until it is dropped.
 pub(crate) struct Stream {
     is_spoiled: Arc<AtomicBool>,
+    joiner: Option<Joiner>,
 }
 
 /// Tells whether the guest has begun to read a request.
@@ -86,7 +89,7 @@ struct Connection {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<WasiBody>),
+    Http1(http1::SendRequest<WasiBody>, Joiner),
     Http2(http2::SendRequest<WasiBody>, Weak<Http2Task>),
 }
 
@@ -110,7 +113,7 @@ impl Connections {
 
     pub(crate) fn find_way(&self, protocol: Protocol, peer: Peer) -> Option<Way> {
         let has_room = |connection: &Connection| match (&connection.sender, protocol) {
-            (Sender::Http1(sender), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
+            (Sender::Http1(sender, _), Protocol::Http1) => sender.is_ready() && connection.to_guest.is_wanted() && !connection.is_closed(),
             (Sender::Http2(sender, task), Protocol::Http2) => {
                 let streams_max = task.upgrade().map_or(0, |task| task.lock().current_max_send_streams());
                 let has_window = connection.uploaded_bytes.load(Relaxed) <= SHARED_UPLOAD_BYTES_MAX;
@@ -147,11 +150,12 @@ impl Connections {
         let connection = &mut self.open[index];
         connection.last_use = now;
         let response = match &mut connection.sender {
-            Sender::Http1(sender) => Either::Left(sender.send_request(request)),
+            Sender::Http1(sender, _) => Either::Left(sender.send_request(request)),
             Sender::Http2(sender, _) => Either::Right(sender.send_request(request.map(|body| counted(body, &connection.uploaded_bytes)))),
         };
         let receipt = Receipt { to_guest: connection.to_guest.clone(), read_bytes: connection.to_guest.read_bytes() };
-        (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled) }, receipt)
+        let joiner = if let Sender::Http1(_, joiner) = &connection.sender { Some(joiner.clone()) } else { None };
+        (response, Stream { is_spoiled: Arc::clone(&connection.is_spoiled), joiner }, receipt)
     }
 
     fn connect(&mut self, protocol: Protocol, peer: Peer, now: Instant) -> usize {
@@ -164,9 +168,18 @@ impl Connections {
                 // Small servers often compare names as browsers spell them.
                 builder.title_case_headers(true).max_buf_size(HEADER_BYTES_MAX).writev(false);
                 let (sender, connection) = builder.handshake(TokioIo::new(end)).now_or_never().and_then(Result::ok).expect(HANDSHAKE);
-                self.spawn(connection.with_upgrades().map(drop));
+                let (mut connection, joiner) = (Box::pin(connection.with_upgrades()), Joiner::default());
+                let sender = Sender::Http1(sender, joiner.clone());
+                self.spawn(poll_fn(move |context| {
+                    while connection.poll_unpin(context).is_pending() {
+                        if !joiner.read_ahead() {
+                            return Poll::Pending;
+                        }
+                    }
+                    Poll::Ready(())
+                }));
                 self.uploads.watch(to_guest.clone(), Arc::downgrade(&is_spoiled), now);
-                Sender::Http1(sender)
+                sender
             }
             Protocol::Http2 => {
                 let mut builder = http2::Builder::new(self.spawned.clone());
@@ -252,13 +265,21 @@ impl Connection {
 
     fn is_closed(&self) -> bool {
         match &self.sender {
-            Sender::Http1(sender) => sender.is_closed() || self.is_spoiled.load(Relaxed),
+            Sender::Http1(sender, _) => sender.is_closed() || self.is_spoiled.load(Relaxed),
             Sender::Http2(sender, _) => sender.is_closed(),
         }
     }
 }
 
 impl Stream {
+    /// Joins the small chunks of `body`, the response of this stream.
+    pub(crate) fn join_chunks(&self, body: WasiBody) -> WasiBody {
+        match &self.joiner {
+            Some(joiner) if body.size_hint().exact().is_none() => joiner.join(body),
+            _ => body,
+        }
+    }
+
     /// Keeps further requests of HTTP/1.1 off its connection.
     pub(crate) fn spoil_connection(&self) {
         self.is_spoiled.store(true, Relaxed);

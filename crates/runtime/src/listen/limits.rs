@@ -39,3 +39,6 @@ pub(crate) const CPU_REFILL_FACTOR: u32 = 12;
 
 /// Other ports that are remembered for a message.
 pub(crate) const OTHER_PORTS_MAX: usize = 4;
+
+/// Small chunks of a response that are sent together. Larger pieces save little more.
+pub(super) const JOINED_BYTES_MAX: usize = 16 << 10;

@@ -7,6 +7,7 @@ pub(crate) mod call;
 pub(crate) mod connections;
 pub(crate) mod grpc;
 pub(crate) mod head_timer;
+mod joined_body;
 pub(crate) mod limits;
 pub(crate) mod pipe;
 pub(crate) mod port;

@@ -135,6 +135,10 @@ impl Place {
     }
 
     fn hold_during(self, body: WasiBody) -> WasiBody {
+        let body = match &self.stream {
+            Some(stream) if !self.is_socket => stream.join_chunks(body),
+            _ => body,
+        };
         body.inspect_frame(move |_| self.mark_output()).boxed_unsync()
     }
 
