@@ -9,6 +9,9 @@ from wit_world.imports.poll import Pollable
 
 from .channels import PIECE_BYTES, Channel, drop
 
+# The limit of `blocking-write-and-flush` in WASI.
+BLOCKING_WRITE_BYTES_MAX = 4096
+
 # Makes the exception for a stream that has failed, or that is closed.
 type Explain = Callable[[Error | None], OSError]
 
@@ -59,6 +62,13 @@ class Output(Stream[streams.OutputStream]):
         raise self.explain(cause)
 
     def write_all(self, data: Buffer) -> None:
+        # One call to the host instead of three, for each row of a streamed response.
+        if isinstance(data, bytes) and 0 < len(data) <= BLOCKING_WRITE_BYTES_MAX:
+            try:
+                return self.stream.blocking_write_and_flush(data)
+            except Err as failed:
+                cause = cause_of(failed)
+            raise self.explain(cause)
         rest = memoryview(data)
         while rest := rest[self.write(rest) :]:
             self.pollables(for_writing=True)[0].block()
