@@ -2,6 +2,8 @@
 import { define } from "../core/support.ts";
 import { Blob } from "./forms.ts";
 
+type Fields = Record<string, unknown>;
+
 const ERRORS = [EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
 const REFUSED = [Function, Promise, Symbol, WeakMap, WeakRef, WeakSet];
 
@@ -28,25 +30,36 @@ export function structuredClone(root: unknown, options?: { transfer?: Iterable<u
   }
 
   function copy(value: unknown): unknown {
-    if (value === null || !["object", "function", "symbol"].includes(typeof value)) return value;
+    const type = typeof value;
+    if (value === null || (type !== "object" && type !== "function" && type !== "symbol")) return value;
     const object: object = Object(value);
-    if (REFUSED.some((kind) => object instanceof kind)) throw new DOMException(`${String(value)} could not be cloned.`, "DataCloneError");
-    if (isFixed(object) || object instanceof SharedArrayBuffer) return object;
-    if (!copies.has(object)) copies.set(object, shell(object));
-    return copies.get(object);
+    const known = copies.get(object);
+    if (known) return known;
+    const isPlain = type === "object" && Object.getPrototypeOf(object) === Object.prototype;
+    if (!isPlain && !Array.isArray(object)) {
+      if (REFUSED.some((kind) => object instanceof kind)) throw new DOMException(`${String(value)} could not be cloned.`, "DataCloneError");
+      if (isFixed(object) || object instanceof SharedArrayBuffer) return object;
+    }
+    const made = isPlain ? {} : shell(object);
+    copies.set(object, made);
+    return made;
   }
 
   const result = copy(root);
   // The loop also visits what `copy` adds meanwhile, so depth needs no stack.
-  for (const [from, to] of copies) {
+  copies.forEach((to, from) => {
     if (to instanceof Map) for (const [key, value] of from as typeof to) to.set(copy(key), copy(value));
     else if (to instanceof Set) for (const value of from as typeof to) to.add(copy(value));
     else if (to instanceof Error && "cause" in from) define(to, { cause: copy(from.cause) });
     else if (Array.isArray(to) || to.constructor === Object) {
-      for (const [key, value] of Object.entries(from))
-        Object.defineProperty(to, key, { value: copy(value), writable: true, enumerable: true, configurable: true });
+      for (const key of Object.keys(from)) {
+        const value = copy((from as Fields)[key]);
+        // An assignment is faster, but would call an inherited setter such as `__proto__`.
+        if (key in to) Object.defineProperty(to, key, { value, writable: true, enumerable: true, configurable: true });
+        else (to as Fields)[key] = value;
+      }
     }
-  }
+  });
   for (const moved of options?.transfer ?? []) if (moved instanceof ArrayBuffer) moved.transfer(0);
   return result;
 }
