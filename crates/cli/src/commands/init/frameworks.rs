@@ -82,7 +82,8 @@ fn astro_pages(directory: &Path) -> Vec<Source> {
 /// `FILE:LINE`.
 fn place_of(sources: &[Source], text: &str) -> Option<String> {
     let line_in = |source: &Source| code_lines(&source.text).find(|(line, _)| line.contains(text)).map(|(_, number)| number);
-    sources.iter().find_map(|source| Some(format!("{}:{}", source.path.escape_debug(), line_in(source)?)))
+    let mut candidates = sources.iter().filter(|source| source.text.contains(text));
+    candidates.find_map(|source| Some(format!("{}:{}", source.path.escape_debug(), line_in(source)?)))
 }
 
 fn start_script(package: &Value) -> &str {

@@ -15,7 +15,9 @@ pub const USUAL_PORT: u16 = 8080;
 /// The first port that follows one of `starts`, which are written without spaces.
 pub fn after(sources: &[Source], starts: &[impl AsRef<str>]) -> Option<u16> {
     let before_tests = |source| code_lines(source).map(|(line, _)| line).take_while(|line| line.trim() != "mod tests {");
-    sources.iter().flat_map(|source| before_tests(&source.text)).find_map(|line| {
+    let has_start = |text: String| starts.iter().any(|start| text.contains(start.as_ref()));
+    let candidates = sources.iter().filter(|source| has_start(source.text.replace(' ', "")));
+    candidates.flat_map(|source| before_tests(&source.text)).find_map(|line| {
         let line = line.replace(' ', "");
         let rests = starts.iter().flat_map(|start| line.match_indices(start.as_ref()).map(|(at, found)| &line[at + found.len()..]));
         rests.filter_map(|rest| rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()).find(|port| *port != 0)

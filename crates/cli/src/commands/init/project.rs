@@ -121,7 +121,7 @@ pub fn shell_word(text: &str) -> String {
 
 /// Whether a line of code contains `text`.
 pub fn mentions(sources: &[Source], text: &str) -> bool {
-    sources.iter().flat_map(|source| code_lines(&source.text)).any(|(line, _)| line.contains(text))
+    sources.iter().any(|source| source.text.contains(text) && code_lines(&source.text).any(|(line, _)| line.contains(text)))
 }
 
 /// Whether `line` imports the package `name`, or a part of it.

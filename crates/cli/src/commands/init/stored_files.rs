@@ -73,7 +73,10 @@ impl StoredFiles {
     fn of_sources(sources: &[Source], scope: Scope) -> Option<Self> {
         let (has_sqlite, has_local_uploads) = (has_sqlite(sources, scope), scope == Scope::All || !mentions(sources, &OBJECT_STORES));
         let (mut evidence, mut paths, mut has_django_database) = (None, Vec::new(), false);
-        for Source { path, text } in sources {
+        let has_any = |text: &str, signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
+        let may_store =
+            |text: &str| has_any(text, &UPLOAD_SIGNS) || has_sqlite && (has_any(text, &DATABASE_SUFFIXES) || text.contains(DJANGO_SQLITE));
+        for Source { path, text } in sources.iter().filter(|source| may_store(&source.text)) {
             for (line, number) in code_lines(text) {
                 let literals = || paths_in(line);
                 let is_temporary = literals().any(|literal| literal.starts_with("/tmp"))
@@ -81,7 +84,7 @@ impl StoredFiles {
                     || joined_to_tmp(line).is_some_and(|path| is_database(&path));
                 let is_django = has_sqlite && line.contains(DJANGO_SQLITE);
                 let database = literals().find(|literal| has_sqlite && is_database(literal));
-                let is_upload = has_local_uploads && UPLOAD_SIGNS.iter().any(|sign| line.contains(sign)) && !line.contains("multer()");
+                let is_upload = has_local_uploads && has_any(line, &UPLOAD_SIGNS) && !line.contains("multer()");
                 if is_temporary || !(is_django || database.is_some() || is_upload) {
                     continue;
                 }
@@ -101,12 +104,13 @@ impl StoredFiles {
 
     /// For a database whose path is computed.
     fn of_opening_call(sources: &[Source], scope: Scope) -> Option<Self> {
+        has_sqlite(sources, scope).then_some(())?;
         let lines = || sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
         let is_disposable =
             |line: &str| [":memory:", "TemporaryDirectory(", "TemporaryFile(", "mkdtemp"].iter().any(|sign| line.contains(sign));
         let has_known_place = lines().any(|(.., line)| is_disposable(line) || is_read_only(line) || paths_in(line).any(is_database));
         let opens = |line: &str| OPENING_CALLS.iter().any(|call| line.split_once(call).is_some_and(|(_, rest)| !rest.starts_with(')')));
-        let (file, number, _) = lines().find(|(.., line)| opens(line)).filter(|_| !has_known_place && has_sqlite(sources, scope))?;
+        let (file, number, _) = lines().find(|(.., line)| opens(line)).filter(|_| !has_known_place)?;
         Some(Self::in_project(format!("{}:{number} keeps a SQLite database in a file", file.escape_debug())))
     }
 
@@ -165,7 +169,8 @@ fn whole_path(line: &str, last: &str) -> String {
 /// Also returns hints for the user.
 pub fn read_only_databases(directory: &Path, language: Language) -> (Storage, Vec<String>) {
     let sources = sources(directory, language);
-    let lines = sources.iter().flat_map(|source| code_lines(&source.text)).filter(|(line, _)| is_read_only(line));
+    let with_databases = sources.iter().filter(|source| DATABASE_SUFFIXES.iter().any(|suffix| source.text.contains(suffix)));
+    let lines = with_databases.flat_map(|source| code_lines(&source.text)).filter(|(line, _)| is_read_only(line));
     let named: BTreeSet<&str> = lines.flat_map(|(line, _)| paths_in(line)).filter(|path| is_database(path)).collect();
     let (mut entries, mut hints) = (BTreeSet::new(), Vec::new());
     for path in named {
@@ -205,13 +210,13 @@ pub fn refuse_temporary_database(directory: &Path, language: Language, scope: Sc
 
 /// `FILE:LINE` and the path.
 fn temporary_database(sources: &[Source], scope: Scope) -> Option<(String, String)> {
+    has_sqlite(sources, scope).then_some(())?;
     let mut lines = sources.iter().flat_map(|source| code_lines(&source.text).map(|(line, number)| (&source.path, number, line)));
-    let found = lines.find_map(|(file, number, line)| {
+    lines.find_map(|(file, number, line)| {
         let mut paths = paths_in(line).map(str::to_owned).chain(joined_to_tmp(line));
         let path = paths.find(|path| is_database(path) && keeps_data_in_tmp("", path))?;
         Some((format!("{}:{number}", file.escape_debug()), path))
-    });
-    found.filter(|_| has_sqlite(sources, scope))
+    })
 }
 
 /// The path of `join(gettempdir(), "app.db")`. None if a part of it is computed.
@@ -230,8 +235,9 @@ fn has_sqlite(sources: &[Source], scope: Scope) -> bool {
 }
 
 fn mentions(sources: &[Source], words: &[&str]) -> bool {
-    let mut lines = sources.iter().flat_map(|source| code_lines(&source.text)).map(|(line, _)| line.to_lowercase());
-    lines.any(|line| words.iter().any(|word| line.contains(word)))
+    let has_word = |text: &str| words.iter().any(|word| text.contains(word));
+    let mut texts = sources.iter().map(|source| source.text.to_ascii_lowercase());
+    texts.any(|text| has_word(&text) && code_lines(&text).any(|(line, _)| has_word(line)))
 }
 
 /// The text literals of `line`, each as a path.
