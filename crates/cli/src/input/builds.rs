@@ -121,7 +121,7 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
     scans.iter_mut().for_each(OutputScan::observe);
     if let Some(name) = scans.iter().find_map(|scan| scan.doubtful().next()) {
         terminal.hint(format!("the ignored file {} has changed; building again to see whether the build writes it", sanitize_line(name)));
-        let _absent: Vec<_> = scans.iter_mut().map(OutputScan::restart).collect();
+        scans.iter_mut().for_each(OutputScan::restart);
         run_recorded(builds, Some(&records), terminal).await?;
         scans.iter_mut().for_each(OutputScan::observe);
     }

@@ -19,7 +19,6 @@ pub mod project_files;
 pub mod prompt_secret;
 mod read_values;
 pub mod remote;
-mod set_aside;
 mod site_cache;
 mod site_directory;
 pub mod sources;

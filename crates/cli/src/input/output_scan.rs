@@ -1,7 +1,7 @@
 //! Finds the ignored files that a build has written, and records them.
 //!
 //! The file system does not say who has written a file, and a user may save one while a build runs. A file therefore becomes an output
-//! only if two builds in a row write it. Incremental builds write a file once, so the second build runs without the new files of the first.
+//! only if it changes in two builds in a row. Incremental builds write a file once, so a new file counts at once where only builds put one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +14,11 @@ use super::{
     build_outputs::{Outputs, is_output_directory, record_path, recorded},
     private_files::PrivateFiles,
     project_files::{ProjectFiles, may_be_read},
-    set_aside::{self, SetAside},
     watch_list,
 };
 
-/// Bundlers give such files new names in each build. In a directory that has only outputs, they need no second build.
-const BUNDLE_EXTENSIONS: [&str; 3] = ["css", "js", "map"];
+/// Stylesheets, scripts, source maps and translations.
+const GENERATED_EXTENSIONS: [&str; 4] = ["css", "js", "map", "mo"];
 
 /// The ignored files of one project during its builds.
 pub(super) struct OutputScan {
@@ -30,8 +29,6 @@ pub(super) struct OutputScan {
     outputs: BTreeSet<String>,
     /// The files that have changed in one build.
     doubtful: BTreeSet<String>,
-    /// The doubtful files that did not exist before that build.
-    created: BTreeSet<String>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -45,40 +42,31 @@ struct Ignored {
 impl OutputScan {
     /// Call it before a build.
     pub(super) fn begin(directory: &Path, records: &Path) -> Self {
-        set_aside::restore(directory);
         let (before, outputs) = (ignored_files(directory), recorded(directory, records).unwrap_or_default());
-        Self {
-            directory: directory.to_owned(),
-            records: records.to_owned(),
-            before,
-            outputs,
-            doubtful: BTreeSet::new(),
-            created: BTreeSet::new(),
-        }
+        Self { directory: directory.to_owned(), records: records.to_owned(), before, outputs, doubtful: BTreeSet::new() }
     }
 
-    /// Call it before a second build, and drop the result after [`Self::observe`].
-    pub(super) fn restart(&mut self) -> SetAside {
-        let absent = SetAside::new(&self.directory, std::mem::take(&mut self.created));
+    /// Call it before a second build.
+    pub(super) fn restart(&mut self) {
         self.before = ignored_files(&self.directory);
-        absent
     }
 
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
         let others = self.before.iter().filter(|(path, _)| path.to_str().is_none_or(|name| !self.outputs.contains(name)));
-        let mut of_builds: BTreeSet<&PathBuf> = self.before.values().filter_map(|file| file.directory.as_ref()).collect();
-        others.filter_map(|(_, file)| file.directory.as_ref()).for_each(|shared| _ = of_builds.remove(shared));
+        let shared: BTreeSet<&PathBuf> = others.filter_map(|(_, file)| file.directory.as_ref()).collect();
         for (path, file) in ignored_files(&self.directory).into_iter().filter(|(path, file)| self.before.get(path) != Some(file)) {
-            let is_bundle = path.extension().is_some_and(|own| BUNDLE_EXTENSIONS.iter().any(|known| own == *known))
-                && file.directory.is_some_and(|directory| of_builds.contains(&directory));
+            let is_generated = match &file.directory {
+                Some(directory) => !shared.contains(directory),
+                None => path.extension().is_some_and(|own| GENERATED_EXTENSIONS.iter().any(|known| own == *known)),
+            };
+            let is_new_output = is_generated && !self.before.contains_key(&path);
             let whole = path.ancestors().skip(1).find(|above| is_output_directory(above));
             let Some(name) = whole.unwrap_or(&path).to_str() else { continue };
-            if whole.is_some() || is_bundle || self.outputs.contains(name) || self.doubtful.remove(name) {
+            if whole.is_some() || is_new_output || self.outputs.contains(name) || self.doubtful.remove(name) {
                 self.outputs.insert(name.to_owned());
             } else {
                 self.doubtful.insert(name.to_owned());
-                self.created.extend((!self.before.contains_key(&path)).then(|| name.to_owned()));
             }
         }
     }
@@ -121,32 +109,23 @@ mod tests {
         let write = |name: &str| {
             fs::create_dir_all(project.path().join(name).parent().unwrap()).unwrap();
             let mut file = fs::File::options().create(true).append(true).open(project.path().join(name)).unwrap();
-            file.write_all(b"dist\ndata\nprivate\nuploads\n*.css\nlocal.json\nsaved.json\n").unwrap();
+            file.write_all(b"dist\ndata\nuploads\n*.css\nlocal.json\nsaved.json\n").unwrap();
         };
-        // A name with `?` is written only if it is missing, as an incremental build does.
-        let build = |written: &str| {
-            let is_due = |name: &&str| name.strip_suffix('?').is_none_or(|name| !project.path().join(name).exists());
-            written.split_whitespace().filter(is_due).for_each(|name| write(name.trim_end_matches('?')));
-        };
-        let outputs_after = |built: &str, saved: &str| {
+        let outputs_after = |builds: &[&str]| {
             let mut scan = OutputScan::begin(project.path(), records.path());
-            [built, saved].into_iter().for_each(build);
-            scan.observe();
-            if scan.doubtful().next().is_some() {
-                let _absent = scan.restart();
-                build(built);
+            for written in builds {
+                scan.restart();
+                written.split_whitespace().for_each(write);
                 scan.observe();
             }
             scan.record().unwrap();
-            assert!(saved.split_whitespace().all(|name| project.path().join(name).is_file()), "{saved}");
             Vec::from_iter(recorded(project.path(), records.path()).unwrap()).join(" ")
         };
         [".gitignore", "dist/a.js", "old.css", "local.json", "uploads/a.png"].into_iter().for_each(write);
-        assert_eq!(outputs_after("", ""), "");
-        let built = "dist/a.js public/a.css? public/a.html data/app.db data/index.json? old.css";
-        let outputs = "data/index.json dist old.css public/a.css";
-        assert_eq!(outputs_after(built, "local.json saved.json saved.css uploads/b.js private/key.js"), outputs);
-        assert_eq!(outputs_after("old.css", "uploads/a.png"), outputs);
-        assert_eq!(outputs_after("data/b1.js?", "data/customers.csv"), format!("data/b1.js {outputs}"));
+        assert_eq!(outputs_after(&[""]), "");
+        let first = "dist/a.js public/a.css public/a.html data/app.db data/index.json old.css local.json saved.json uploads/b.png";
+        assert_eq!(outputs_after(&[first, "old.css"]), "data/index.json dist old.css public/a.css");
+        assert_eq!(outputs_after(&["old.css uploads/a.png", ""]), "data/index.json dist old.css public/a.css");
+        assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.css public/a.css");
     }
 }
