@@ -117,16 +117,17 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
     let Some(records) = build_record::directory() else { return run_recorded(builds, None, terminal).await };
     let projects: BTreeSet<&PathBuf> = builds.iter().filter_map(|(_, work)| work.project.as_ref()).collect();
     let mut scans: Vec<_> = projects.into_iter().map(|project| OutputScan::begin(project, &records)).collect();
-    run_recorded(builds, Some(&records), terminal).await?;
+    // A build that fails has outputs too, which an incremental build does not write again.
+    let mut built = run_recorded(builds, Some(&records), terminal).await;
     scans.iter_mut().for_each(OutputScan::observe);
-    if let Some(name) = scans.iter().find_map(|scan| scan.doubtful().next()) {
+    if let Some(name) = scans.iter().find_map(|scan| scan.doubtful().next()).filter(|_| built.is_ok()) {
         terminal.hint(format!("the ignored file {} has changed; building again to see whether the build writes it", sanitize_line(name)));
         scans.iter_mut().for_each(OutputScan::restart);
-        run_recorded(builds, Some(&records), terminal).await?;
+        built = run_recorded(builds, Some(&records), terminal).await;
         scans.iter_mut().for_each(OutputScan::observe);
     }
     for scan in scans {
-        for name in scan.doubtful() {
+        for name in scan.doubtful().filter(|_| built.is_ok()) {
             terminal.hint(format!("note: {} is left out; if the program needs it, give it an entry in `files`", sanitize_line(name)));
         }
         if let Err(error) = scan.record() {
@@ -134,7 +135,7 @@ pub async fn run_all(builds: &[(ComponentId, BuildCommand)], terminal: &Terminal
             terminal.hint(format!("cannot record the outputs of the build in {records}, so only `dist` and the like count: {error}"));
         }
     }
-    Ok(())
+    built
 }
 
 async fn run_recorded(builds: &[(ComponentId, BuildCommand)], records: Option<&Path>, terminal: &Terminal) -> Result<(), Failure> {

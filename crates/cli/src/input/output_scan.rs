@@ -61,7 +61,7 @@ impl OutputScan {
                 None => path.extension().is_some_and(|own| GENERATED_EXTENSIONS.iter().any(|known| own == *known)),
             };
             let is_new_output = is_generated && !self.before.contains_key(&path);
-            let whole = path.ancestors().skip(1).find(|above| is_output_directory(above));
+            let whole = file.directory.as_deref().filter(|ignored| is_output_directory(ignored));
             let Some(name) = whole.unwrap_or(&path).to_str() else { continue };
             if whole.is_some() || is_new_output || self.outputs.contains(name) || self.doubtful.remove(name) {
                 self.outputs.insert(name.to_owned());
@@ -87,7 +87,7 @@ impl OutputScan {
 fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
     let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();
     let mut files = BTreeMap::new();
-    for top in ignored.iter().map(PathBuf::from) {
+    for top in ignored.iter().map(PathBuf::from).filter(|top| directory.join(top).is_dir() || may_be_read(&directory.join(top))) {
         for (path, file) in watch_list::walk(vec![directory.join(&top)], may_be_read) {
             let Ok(path) = path.strip_prefix(directory) else { continue };
             let stamp = (file.ctime(), file.ctime_nsec(), file.len());
@@ -127,5 +127,6 @@ mod tests {
         assert_eq!(outputs_after(&[first, "old.css"]), "data/index.json dist old.css public/a.css");
         assert_eq!(outputs_after(&["old.css uploads/a.png", ""]), "data/index.json dist old.css public/a.css");
         assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.css public/a.css");
+        assert_eq!(outputs_after(&["uploads/out/b.csv", ""]), "data/index.json data/more.json dist old.css public/a.css");
     }
 }
