@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::TryFutureExt as _;
 use gateway::{ReplayBody, Transfer};
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
@@ -17,6 +18,7 @@ use super::{
     connection::{Connection, Delivery, SendError},
     headers,
     health::Availability,
+    leftovers,
     reuse::{Reuse, ReusePolicy, offers_handshake},
     servers::Server,
     spelling::Spelling,
@@ -103,22 +105,25 @@ impl Call {
     async fn send(&self, server: &Arc<Server>, slot: ConnectionSlot, mut request: Request<Upload>) -> Sent {
         let counters = &server.target.counters;
         counters.requests.fetch_add(1, Relaxed);
-        let mut connection = match slot {
-            ConnectionSlot::Idle(connection) => connection,
+        let is_sent_at_once = headers::is_sent_at_once(&request);
+        let fears_leftovers = self.has_guards && self.is_single_use() && !is_sent_at_once;
+        let (mut connection, discards_leftovers) = match slot {
+            ConnectionSlot::Idle(connection) => (connection, false),
             // Boxed, because the state of a TLS handshake is large.
-            ConnectionSlot::New { permit, is_last_choice } => match Box::pin(server.connect(self.protocol, is_last_choice)).await {
-                Ok(mut connection) => {
+            ConnectionSlot::New { permit, is_last_choice } => match Box::pin(self.connect(server, is_last_choice, fears_leftovers)).await {
+                Ok((mut connection, discards_leftovers)) => {
                     counters.connections.fetch_add(1, Relaxed);
                     if self.is_repeatable && self.protocol == Protocol::Http1 {
                         server.limit_lifetime(&mut connection);
                     }
-                    connection.with_permit(permit)
+                    (connection.with_permit(permit), discards_leftovers)
                 }
-                Err((_, error)) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
+                Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
         };
         if self.is_single_use() {
             connection.socket.set_single_use();
+            headers::set_closing(&mut request, is_sent_at_once || fears_leftovers && !discards_leftovers);
         }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request, self.spelling.clone()).await?;
@@ -131,6 +136,18 @@ impl Call {
             connection.expire();
         }
         Ok((response, connection))
+    }
+
+    /// Also returns whether the server has shown on this connection that it discards unread bodies.
+    async fn connect(&self, server: &Server, is_last_choice: bool, fears_leftovers: bool) -> Result<(Connection, bool), TargetError> {
+        let connect = || server.connect(self.protocol, is_last_choice).map_err(|(_, error)| error);
+        if fears_leftovers
+            && leftovers::is_worth_asking(server)
+            && let Some(connection) = leftovers::recognize(server, connect().await?).await
+        {
+            return Ok((connection, true));
+        }
+        Ok((connect().await?, false))
     }
 
     /// Completes when the server has neither read nor responded for the timeout. `idleTimeout` limits a slow client.

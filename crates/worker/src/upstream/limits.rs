@@ -104,14 +104,5 @@ pub const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The largest body of a request that asks its server to close the connection. With its head, it fits into TCP's initial window.
 pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;
 
-/// How long an upload waits for a test of what its server does with unread bodies. A server that passes takes three round trips.
-pub const LEFTOVER_WAIT: Duration = Duration::from_secs(1);
-
-/// Ends that test, which occupies a process of a server that waits for the body.
-pub const LEFTOVER_TEST_MAX: Duration = Duration::from_secs(2);
-
-/// How long its result counts. Another program may take the address of the server, and a busy server may fail by chance.
-pub const LEFTOVER_RESULT_LIFE: Duration = Duration::from_secs(10);
-
-/// Each further failure counts twice as long, up to this time.
-pub const LEFTOVER_FAILURE_LIFE_MAX: Duration = Duration::from_secs(600);
+/// How long a server that has not been recognized by `leftovers.rs` is not asked again. Its handler gets each question.
+pub const UNRECOGNIZED_FOR: Duration = Duration::from_secs(10);

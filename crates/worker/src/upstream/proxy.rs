@@ -27,7 +27,6 @@ use super::{
     connection::{Delivery, SendError},
     headers,
     health::Availability,
-    leftovers,
     limits::{BUFFER_BYTES_MAX, PASSES_MAX, SENDS_MAX, SMALL_BODY_WAIT, TIMEOUT_LEAD},
     monitor::Monitor,
     response::{UpstreamBody, broken_upload, call_error},
@@ -159,10 +158,6 @@ impl Proxy {
         let mut last_error = None;
         while let Some(lease) = if reserved_lease.is_some() { reserved_lease.take() } else { self.pick(&tried, call.worst_server).await } {
             let server = &lease.0;
-            if call.is_single_use() {
-                let closes = headers::is_sent_at_once(&request) || call.has_guards && !leftovers::are_discarded_by(server).await;
-                headers::set_closing(&mut request, closes);
-            }
             // A server that has closed one idle connection is probably closing all of them.
             let may_share = call.may_share_connection() && last_error.is_none();
             let idle = reserved.take().or_else(|| if may_share { server.take_idle(call.is_repeatable) } else { None });

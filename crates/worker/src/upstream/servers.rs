@@ -28,7 +28,7 @@ use model::{
 use runtime::{TargetConnector, TargetError};
 use tokio::{
     net::TcpStream,
-    sync::{Notify, watch},
+    sync::Notify,
     time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -92,18 +92,8 @@ pub struct Server {
     health: Mutex<ServerHealth>,
     /// Each with the end of its last response, the newest last.
     idle: Mutex<VecDeque<(Connection, Instant)>>,
-    pub leftover_test: Mutex<Option<LeftoverTest>>,
-}
-
-/// A test of what a server does with the unread part of a body; see `leftovers.rs`.
-#[derive(Clone)]
-pub struct LeftoverTest {
-    pub started_at: Instant,
-    /// Requests wait for the result until then.
-    pub awaited_until: Instant,
-    pub life_if_failed: Duration,
-    /// Closed when the test has ended.
-    pub has_passed: watch::Receiver<bool>,
+    /// When it has last failed to show that it discards unread bodies.
+    pub unrecognized_at: Mutex<Option<Instant>>,
 }
 
 /// The servers of all targets. Each has been checked at least once.
@@ -221,7 +211,7 @@ impl Server {
             connect_micros: AtomicU64::new(u64::MAX),
             health: Mutex::default(),
             idle: Mutex::default(),
-            leftover_test: Mutex::default(),
+            unrecognized_at: Mutex::default(),
         }
     }
 

@@ -11,10 +11,11 @@ use tokio::{
 
 use super::{send, until_served};
 
-/// Answers an upload at once, and reads it afterwards.
+/// Answers an upload at once, and reads it afterwards. It ends if its handler gets the question of the node.
 const NODE: &str = "
 let seen = 'nothing';
 const server = require('http').createServer((request, response) => {
+  if (request.method === 'OPTIONS') process.exit(1);
   let bytes = 0;
   request.on('data', (data) => { bytes += data.length; });
   request.on('end', () => { if (request.method === 'POST') seen = `${bytes} bytes`; });
@@ -81,11 +82,9 @@ async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_discards_leftovers_gets_all_of_an_upload_that_it_answers_early() {
     let (_target, node) = guarded(["node", "-e", NODE]).await;
-    // A stalled server passes its test after the first upload.
-    eventually("a passed test", || async { upload(&node, "Basic", "x".repeat(20_000)).await.filter(|asked| asked == "none") }).await;
-    eventually("a whole upload", || async {
-        upload(&node, "Basic", "x".repeat(900_000)).await;
-        (send(&node, "web", "GET /").await.body == "900000 bytes").then_some(())
-    })
-    .await;
+    for bytes in [900_000, 20_000] {
+        assert_eq!(upload(&node, "Basic", "x".repeat(bytes)).await.as_deref(), Some("none"));
+        eventually("the whole upload", || async { (send(&node, "web", "GET /").await.body == format!("{bytes} bytes")).then_some(()) })
+            .await;
+    }
 }
