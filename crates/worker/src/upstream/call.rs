@@ -138,16 +138,12 @@ impl Call {
         Ok((response, connection))
     }
 
-    /// Also returns whether the server has shown on this connection that it discards unread bodies.
+    /// Also returns whether the server has just shown that it discards unread bodies.
     async fn connect(&self, server: &Server, is_last_choice: bool, fears_leftovers: bool) -> Result<(Connection, bool), TargetError> {
         let connect = || server.connect(self.protocol, is_last_choice).map_err(|(_, error)| error);
-        if fears_leftovers
-            && leftovers::is_worth_asking(server)
-            && let Some(connection) = leftovers::recognize(server, connect().await?).await
-        {
-            return Ok((connection, true));
-        }
-        Ok((connect().await?, false))
+        let is_asked = fears_leftovers && leftovers::is_worth_asking(server);
+        let (is_known, open) = if is_asked { leftovers::recognize(server, connect().await?).await } else { (false, None) };
+        Ok((if let Some(open) = open { open } else { connect().await? }, is_known))
     }
 
     /// Completes when the server has neither read nor responded for the timeout. `idleTimeout` limits a slow client.

@@ -106,3 +106,6 @@ pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;
 
 /// How long a server that has not been recognized by `leftovers.rs` is not asked again. Its handler gets each question.
 pub const UNRECOGNIZED_FOR: Duration = Duration::from_secs(10);
+
+/// How long an upload waits for that answer. A known server gives it at once, and a slow handler must not use up the timeout.
+pub const RECOGNITION_WAIT: Duration = Duration::from_secs(1);

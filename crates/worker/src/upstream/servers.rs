@@ -219,6 +219,8 @@ impl Server {
     pub async fn connect(&self, protocol: Protocol, is_last_choice: bool) -> Result<Connection, (CheckFailure, TargetError)> {
         let failed = |error: TargetError| {
             self.update_health(|health| health.connect_failed(error.clone()));
+            // It may return as another program.
+            *self.unrecognized_at.lock() = None;
             (CheckFailure::NoConnection, error)
         };
         let tcp = self.connect_tcp().await.map_err(failed)?;

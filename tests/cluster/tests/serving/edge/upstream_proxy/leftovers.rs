@@ -83,7 +83,11 @@ async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close() {
 async fn a_server_that_discards_leftovers_gets_all_of_an_upload_that_it_answers_early() {
     let (_target, node) = guarded(["node", "-e", NODE]).await;
     for bytes in [900_000, 20_000] {
-        assert_eq!(upload(&node, "Basic", "x".repeat(bytes)).await.as_deref(), Some("none"));
+        // A stalled server is not recognized in time.
+        eventually("an upload without `close`", || async {
+            upload(&node, "Basic", "x".repeat(bytes)).await.filter(|asked| asked == "none")
+        })
+        .await;
         eventually("the whole upload", || async { (send(&node, "web", "GET /").await.body == format!("{bytes} bytes")).then_some(()) })
             .await;
     }
