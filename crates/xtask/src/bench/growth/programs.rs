@@ -39,7 +39,7 @@ pub enum Language {
     Python,
 }
 
-/// What a client does. A path stands for `GET /PATH?n=N`, whose answer must equal that of the native program.
+/// What a client does. A path stands for `GET /PATH?n=N`, whose answer must equal the native program's answer.
 #[derive(Clone, Copy)]
 pub enum Call {
     Get(&'static str),
