@@ -60,7 +60,7 @@ pub enum BodyError {
     #[error("the form may specify a method that requires authentication")]
     MethodOverride,
     /// An upstream could read it as another request.
-    #[error("the request body starts like an HTTP request")]
+    #[error("the request body contains an HTTP request")]
     HiddenRequest,
     /// The calling component aborted it.
     #[error("the calling component aborted the request body")]
@@ -173,6 +173,12 @@ impl RequestBody {
         Transfer(self.exchange.clone())
     }
 
+    /// Answers the client with 400, because an upstream could take a part of this body for a request.
+    pub fn refuse_hidden_request(&self) -> BodyError {
+        self.exchange.fail_body(BodyFault::HiddenRequest);
+        BodyError::HiddenRequest
+    }
+
     /// A shared handle to a body that the client sends after `100 Continue`.
     pub(crate) fn expect_continue(&self) -> Option<ExpectContinueBody> {
         if let BodySource::ExpectContinue(body) = &self.inner { Some(body.clone()) } else { None }
@@ -217,8 +223,7 @@ impl RequestBody {
             return Err(BodyError::MethodOverride);
         }
         if self.exchange.body_start.get().is_some_and(|start| !start.lock().admits(data)) {
-            self.exchange.fail_body(BodyFault::HiddenRequest);
-            return Err(BodyError::HiddenRequest);
+            return Err(self.refuse_hidden_request());
         }
         self.taken_bytes += data.len() as u64;
         if self.taken_bytes > self.max_bytes {

@@ -112,7 +112,7 @@ pub(crate) enum BodyFault {
     KeyWithdrawn = 5,
     /// It is a form that may name a method whose `auth` the request has not passed.
     MethodOverride = 6,
-    /// It starts like a request.
+    /// An upstream could take a part of it for a request.
     HiddenRequest = 7,
 }
 

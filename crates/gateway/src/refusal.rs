@@ -157,9 +157,11 @@ pub(crate) enum BadRequest {
     Unescaped(char),
     #[error("{0}")]
     Path(#[from] PathError),
-    #[error("the request can be read as a request for another route with `auth`; spell its method and path as that route does")]
+    #[error(
+        "the request can be read as a request for another route with `auth` or a middleware; spell its method and path as that route does"
+    )]
     AmbiguousPath,
-    #[error("the body starts like an HTTP request, which an upstream could execute without `auth`; send it as JSON or as a form")]
+    #[error("the body contains an HTTP request, which an upstream could execute without `auth`; encode it, for example as a form")]
     HiddenRequest,
     #[error("a chunk of the body is malformed")]
     Chunk,

@@ -18,7 +18,7 @@ use super::{
     connection::{Connection, Delivery, SendError},
     headers,
     health::Availability,
-    leftovers,
+    leftovers::{self, Leftovers},
     reuse::{Reuse, ReusePolicy, offers_handshake},
     servers::Server,
     spelling::Spelling,
@@ -33,7 +33,7 @@ pub struct Call {
     pub protocol: Protocol,
     pub is_tunnel: bool,
     pub is_head: bool,
-    /// A route of its app has `auth`.
+    /// Its app has `auth`, or it has passed a middleware.
     pub has_guards: bool,
     /// It is a GET, HEAD or OPTIONS request without a body.
     pub is_repeatable: bool,
@@ -106,24 +106,25 @@ impl Call {
         let counters = &server.target.counters;
         counters.requests.fetch_add(1, Relaxed);
         let is_sent_at_once = headers::is_sent_at_once(&request);
-        let fears_leftovers = self.has_guards && self.is_single_use() && !is_sent_at_once;
-        let (mut connection, discards_leftovers) = match slot {
-            ConnectionSlot::Idle(connection) => (connection, false),
+        let fears_leftovers = self.has_guards && self.is_single_use() && (!is_sent_at_once || request.body().has_peeked_request());
+        let (mut connection, leftovers) = match slot {
+            ConnectionSlot::Idle(connection) => (connection, None),
             // Boxed, because the state of a TLS handshake is large.
             ConnectionSlot::New { permit, is_last_choice } => match Box::pin(self.connect(server, is_last_choice, fears_leftovers)).await {
-                Ok((mut connection, discards_leftovers)) => {
+                Ok((mut connection, leftovers)) => {
                     counters.connections.fetch_add(1, Relaxed);
                     if self.is_repeatable && self.protocol == Protocol::Http1 {
                         server.limit_lifetime(&mut connection);
                     }
-                    (connection.with_permit(permit), discards_leftovers)
+                    (connection.with_permit(permit), leftovers)
                 }
                 Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
         };
         if self.is_single_use() {
             connection.socket.set_single_use();
-            headers::set_closing(&mut request, is_sent_at_once || fears_leftovers && !discards_leftovers);
+            headers::set_closing(&mut request, is_sent_at_once || fears_leftovers && leftovers != Some(Leftovers::Discarded));
+            request.body_mut().set_refusing_requests(leftovers == Some(Leftovers::MayRun));
         }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request, self.spelling.clone()).await?;
@@ -138,12 +139,11 @@ impl Call {
         Ok((response, connection))
     }
 
-    /// Also returns whether the server has just shown that it discards unread bodies.
-    async fn connect(&self, server: &Server, is_last_choice: bool, fears_leftovers: bool) -> Result<(Connection, bool), TargetError> {
+    /// With `asks`, it also returns what the server does with unread bodies.
+    async fn connect(&self, server: &Server, is_last_choice: bool, asks: bool) -> Result<(Connection, Option<Leftovers>), TargetError> {
         let connect = || server.connect(self.protocol, is_last_choice).map_err(|(_, error)| error);
-        let is_asked = fears_leftovers && leftovers::is_worth_asking(server);
-        let (is_known, open) = if is_asked { leftovers::recognize(server, connect().await?).await } else { (false, None) };
-        Ok((if let Some(open) = open { open } else { connect().await? }, is_known))
+        let (leftovers, open) = if asks { Some(leftovers::recognize(server, connect().await?).await) } else { None }.unzip();
+        Ok((if let Some(open) = open.flatten() { open } else { connect().await? }, leftovers))
     }
 
     /// Completes when the server has neither read nor responded for the timeout. `idleTimeout` limits a slow client.

@@ -13,6 +13,7 @@ mod limits;
 mod monitor;
 pub(crate) mod proxy;
 pub(crate) mod registry;
+mod request_scan;
 pub(crate) mod response;
 mod reuse;
 mod servers;

@@ -92,8 +92,6 @@ pub struct Server {
     health: Mutex<ServerHealth>,
     /// Each with the end of its last response, the newest last.
     idle: Mutex<VecDeque<(Connection, Instant)>>,
-    /// When it has last failed to show that it discards unread bodies.
-    pub unrecognized_at: Mutex<Option<Instant>>,
 }
 
 /// The servers of all targets. Each has been checked at least once.
@@ -211,7 +209,6 @@ impl Server {
             connect_micros: AtomicU64::new(u64::MAX),
             health: Mutex::default(),
             idle: Mutex::default(),
-            unrecognized_at: Mutex::default(),
         }
     }
 
@@ -219,8 +216,6 @@ impl Server {
     pub async fn connect(&self, protocol: Protocol, is_last_choice: bool) -> Result<Connection, (CheckFailure, TargetError)> {
         let failed = |error: TargetError| {
             self.update_health(|health| health.connect_failed(error.clone()));
-            // It may return as another program.
-            *self.unrecognized_at.lock() = None;
             (CheckFailure::NoConnection, error)
         };
         let tcp = self.connect_tcp().await.map_err(failed)?;

@@ -16,7 +16,7 @@ use http_body_util::BodyExt as _;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::{budget::Budget, buffer};
+use super::{budget::Budget, buffer, request_scan::RequestScan};
 
 /// Empty by default.
 #[derive(Default)]
@@ -27,6 +27,7 @@ struct Source {
     peeked: VecDeque<Result<Frame<Bytes>, BodyError>>,
     peeked_bytes: usize,
     progress: Progress,
+    scan: Option<RequestScan>,
 }
 
 #[derive(Clone)]
@@ -51,7 +52,7 @@ impl Upload {
             return Self::default();
         }
         let progress = Progress { state: Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))), ended: CancellationToken::new() };
-        Self(Some(Box::new(Source { body, peeked: VecDeque::new(), peeked_bytes: 0, progress })))
+        Self(Some(Box::new(Source { body, peeked: VecDeque::new(), peeked_bytes: 0, progress, scan: None })))
     }
 
     pub fn progress(&self) -> Option<Progress> {
@@ -82,6 +83,17 @@ impl Upload {
         source.peeked_bytes = source.peeked.iter().flatten().filter_map(Frame::data_ref).map(Bytes::len).sum();
         *source.progress.state.lock() = UploadState::AwaitsServer(Instant::now());
         Ok(buffered.is_complete.then_some(source.peeked_bytes))
+    }
+
+    /// Whether the bytes that were read ahead contain a request line.
+    pub fn has_peeked_request(&self) -> bool {
+        let mut scan = RequestScan::default();
+        self.0.iter().flat_map(|source| source.peeked.iter().flatten()).filter_map(Frame::data_ref).any(|data| scan.finds_request(data))
+    }
+
+    /// With `refuses`, the body fails in place of the frame that completes a request line.
+    pub fn set_refusing_requests(&mut self, refuses: bool) {
+        self.0.iter_mut().for_each(|source| source.scan = refuses.then(RequestScan::default));
     }
 
     /// The bytes that were read ahead.
@@ -124,10 +136,15 @@ impl Body for Upload {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(source) = &mut self.0 else { return Poll::Ready(None) };
-        let polled = match source.peeked.pop_front() {
+        let mut polled = match source.peeked.pop_front() {
             Some(frame) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut source.body).poll_frame(cx),
         };
+        if let (Some(scan), Poll::Ready(Some(Ok(frame)))) = (&mut source.scan, &polled)
+            && frame.data_ref().is_some_and(|data| scan.finds_request(data))
+        {
+            polled = Poll::Ready(Some(Err(source.body.refuse_hidden_request())));
+        }
         *source.progress.state.lock() = match &polled {
             Poll::Pending => UploadState::AwaitsClient,
             Poll::Ready(Some(Err(_))) => UploadState::Broken,

@@ -191,7 +191,7 @@ async fn check_forms(gateway: &str, path: &str) {
         }
     }
     let hidden = ("Content-Type: text/plain".to_owned(), format!("DELETE {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n"));
-    assert!(post(gateway, path, &hidden, "open").await.contains("the body starts like an HTTP request"));
+    assert!(post(gateway, path, &hidden, "open").await.contains("the body contains an HTTP request"));
     for name in ["X_HTTP_Method_Override", "X.HTTP.Method.Override"] {
         assert!(post(gateway, path, &(format!("{name}: DELETE"), String::new()), "open").await.contains("x-guard: open"), "{name}");
     }

@@ -22,7 +22,7 @@ const server = require('http').createServer((request, response) => {
   response.end(request.method === 'POST' ? request.headers.connection ?? 'none' : seen);
 }).listen(0, '127.0.0.1', () => console.log(server.address().port));";
 
-/// Reads only ten bytes of a body, and takes the rest for the next request.
+/// Reads only ten bytes of a body, and takes the rest for the next request. With `Basic keep`, it ignores `Connection: close`.
 const PYTHON: &str = "
 import http.server
 seen = []
@@ -31,6 +31,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def answer(self, text):
         self.send_response(200)
         self.send_header('Content-Length', str(len(text)))
+        if self.headers['Authorization'] == 'Basic keep':
+            self.send_header('Connection', 'keep-alive')
         self.end_headers()
         self.wfile.write(text.encode())
     def do_OPTIONS(self):
@@ -41,8 +43,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         seen.append(self.path)
         self.answer('')
     def do_POST(self):
-        self.rfile.read(10)
-        seen.append(self.headers.get('Connection', 'none'))
+        if self.rfile.read(10) == b'ordinary: ':
+            seen.append(self.headers.get('Connection', 'none'))
         self.answer('')
 server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), Handler)
 print(server.server_port, flush=True)
@@ -67,11 +69,15 @@ async fn upload(node: &Node, credentials: &str, body: String) -> Option<String> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close() {
+async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close_and_gets_no_hidden_request() {
     let (_target, node) = guarded(["python3", "-c", PYTHON]).await;
     let cases = [("Basic", 0), ("Basic", 20_000), ("Basic", 20_000), ("NTLM TlRMTVNTUAAB", 0)];
+    for (credentials, padding) in [("Basic keep", 0), ("Basic keep", 20_000)] {
+        let refusal = upload(&node, credentials, format!("0123456789DELETE /admin HTTP/1.1\r\n\r\n{}", "x".repeat(padding))).await;
+        assert!(padding > 0 || refusal.as_ref().is_some_and(|text| text.contains("contains an HTTP request")), "{refusal:?}");
+    }
     for (credentials, padding) in cases {
-        upload(&node, credentials, format!("0123456789DELETE /admin HTTP/1.1\r\n\r\n{}", "x".repeat(padding))).await;
+        upload(&node, credentials, format!("ordinary: {}", "x".repeat(padding))).await;
     }
     let seen = eventually("the uploads", || async {
         Some(send(&node, "web", "GET /").await.body).filter(|seen| seen.split(' ').count() >= cases.len())
