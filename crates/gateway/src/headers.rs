@@ -15,7 +15,7 @@ use crate::{
 /// Identifies one request in headers, logs and traces.
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// Tells the proxy of an upstream that a request has a body, and that `auth` guards some handlers of its targets.
+/// Tells the proxy of an upstream that a request has a body, and that `auth` or a middleware guards some handlers of its targets.
 pub const GUARDED_HEADER: HeaderName = HeaderName::from_static("x-shoal-guarded");
 
 /// RFC 9209.

@@ -74,7 +74,7 @@ pub struct RouteRule {
     pub privacy: Privacy,
     /// What the gateway does beside routing.
     pub policy: Option<Arc<Policy>>,
-    /// Set if the component may be a site, and its app has `auth`.
+    /// Set if the component may be a site, and its app has `auth` or a middleware.
     pub site: Option<SiteFacts>,
     /// The component is an upstream in this revision.
     pub is_upstream: bool,
@@ -189,6 +189,8 @@ pub(crate) struct AppTable {
     pub(crate) routes: Vec<Arc<Route>>,
     /// The routes with `auth`.
     pub(crate) guarded: Vec<Arc<Route>>,
+    /// The routes that lead to a middleware.
+    pub(crate) with_middleware: Vec<Arc<Route>>,
     links: Vec<Arc<Route>>,
     release: Option<ReleaseRule>,
     acme_hosts: Vec<String>,

@@ -510,7 +510,7 @@ fn routes_of(state: &State, record: &AppRecord, number: RevisionNumber, sources:
     let routes = app.spec.components.iter().flat_map(|(name, component)| {
         let id = record.id.component(name.clone());
         let program = app.behind(component);
-        let site = has_auth.then(|| site_facts(state, &record.id, program, sources)).flatten();
+        let site = (has_auth || revision.frozen.has_middleware()).then(|| site_facts(state, &record.id, program, sources)).flatten();
         // A middleware may read a path in more ways than its site does.
         let site = site.map(|facts| SiteFacts { is_packed: facts.is_packed && component.next.is_none(), ..facts });
         component.routes.iter().map(move |from| AssignedRoute {

@@ -4,6 +4,9 @@
 //! for each reading of the method and the path. If a guarded route wins a reading, its `auth` applies, and a request whose readings
 //! reach different guards is refused. Readings never change which route serves the request. For an upstream, the guards of other
 //! apps on the host compete too, because the server keeps the handlers of a path that has moved.
+//!
+//! A middleware may be a login, so the routes that lead to the program through one compete in a second contest. A request that would
+//! get past a middleware in this way is refused.
 
 use std::{borrow::Cow, collections::BTreeSet, ptr, sync::Arc};
 
@@ -37,8 +40,15 @@ pub(crate) struct Access<'a> {
     pub(crate) overrides: &'a [Method],
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum GuardKind {
+    Auth,
+    Middleware,
+}
+
 /// The routes of one revision, competing for a request that has taken the route `taken`.
 struct Contest<'a> {
+    kind: GuardKind,
     app: &'a AppTable,
     /// See [`guards_of_other_apps`].
     foreign: Vec<&'a Arc<Route>>,
@@ -86,19 +96,26 @@ enum Alias<'a> {
 /// The guard of a request that has taken `route`. During a release the other revision's guard applies if this revision has none.
 pub(crate) fn required<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
     check_dot_elements(route, access)?;
+    check_middleware(table, route, access)?;
     let found = contests(table, route, access).find_map(|contest| contest.verdict().transpose());
-    Ok(found.transpose()?.or(route.guard()))
+    Ok(found.transpose()?.unwrap_or(route).guard())
 }
 
 /// Whether the program behind `route` has any handler with a guard.
 pub(crate) fn has_guards(table: &RoutingTable, route: &Route, access: Access<'_>) -> bool {
-    contests(table, route, access).next().is_some()
+    route.rule.behind.is_some() || all_contests(table, route, access).next().is_some()
 }
 
 /// The guard in the revision of `route` alone.
 pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> Verdict<'a> {
     check_dot_elements(route, access)?;
-    contests(table, route, access).next().map_or(Ok(route.guard()), |contest| contest.verdict())
+    check_middleware(table, route, access)?;
+    contests(table, route, access).next().map_or(Ok(route.guard()), |contest| Ok(contest.verdict()?.and_then(Route::guard)))
+}
+
+fn check_middleware(table: &RoutingTable, route: &Route, access: Access<'_>) -> Result<(), BadRequest> {
+    let Some(contest) = middleware_contest(table, route, access) else { return Ok(()) };
+    contest.is_same(contest.verdict()?, contest.guarded(route)).then_some(()).ok_or(BadRequest::AmbiguousPath)
 }
 
 /// Also without `auth`, because `/public/..;/internal` would leave the paths that the routes publish.
@@ -108,7 +125,7 @@ fn check_dot_elements(route: &Route, access: Access<'_>) -> Result<(), PathError
 
 /// The methods for which a POST may have another guard: all that the competing routes name, and all that Rack accepts.
 pub(crate) fn override_candidates(table: &RoutingTable, route: &Route, access: Access<'_>) -> Vec<Method> {
-    let Some(Contest { app, foreign, .. }) = contests(table, route, access).next() else { return Vec::new() };
+    let Some(Contest { app, foreign, .. }) = all_contests(table, route, access).next() else { return Vec::new() };
     let mut methods: Vec<Method> = app.routes.iter().chain(foreign).flat_map(|route| route.methods.iter().cloned()).collect();
     if !methods.is_empty() {
         methods.extend("GET HEAD PUT PATCH DELETE OPTIONS TRACE LINK UNLINK".split(' ').filter_map(|name| name.parse::<Method>().ok()));
@@ -128,12 +145,16 @@ pub(crate) fn withheld_scope<'a>(
     file: &str,
 ) -> Option<&'a str> {
     let page = Reading { path: readings::page(file), method: access.query.method, comparison: Comparison::STRICT, alias: Alias::Page };
-    let (guard, contest) = contests(table, route, access).find_map(|contest| Some((contest.guards(page).pop()?, contest)))?;
-    if is_same(Some(guard), passed) {
-        return None;
-    }
+    let winner = |contest| Some((Contest::guards(&contest, page).pop()?, contest));
+    let of_auth = contests(table, route, access).find_map(winner).filter(|(guard, _)| !is_same(guard.guard(), passed));
+    let of_middleware = || {
+        middleware_contest(table, route, access)
+            .and_then(winner)
+            .filter(|(guard, contest)| !contest.is_same(Some(guard), contest.guarded(route)))
+    };
+    let (guard, contest) = of_auth.or_else(of_middleware)?;
     let enclosing = contest.claims_on(Reading { path: route.program_path(), ..page });
-    let is_exception = enclosing.iter().filter_map(|claim| claim.route.guard()).any(|outer| Arc::ptr_eq(outer, guard));
+    let is_exception = enclosing.iter().any(|claim| ptr::eq(claim.route, guard));
     Some(if is_exception { route.program_path() } else { "/" })
 }
 
@@ -167,16 +188,45 @@ fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -
                 RouteMatch::Route(found) if found.rule.component.app == *id => found,
                 _ => route,
             };
-            Contest { app, foreign: Vec::new(), revision, taken, is_upstream, access }
+            Contest { kind: GuardKind::Auth, app, foreign: Vec::new(), revision, taken, is_upstream, access }
         });
-        std::iter::once(Contest { app, foreign, revision: own, taken: route, is_upstream, access }).chain(others)
+        std::iter::once(Contest { kind: GuardKind::Auth, app, foreign, revision: own, taken: route, is_upstream, access }).chain(others)
     })
 }
 
+/// `None` if the app has no middleware.
+fn middleware_contest<'a>(table: &'a RoutingTable, taken: &'a Route, access: Access<'a>) -> Option<Contest<'a>> {
+    let app = table.apps.get(&taken.rule.component.app).filter(|app| !app.with_middleware.is_empty())?;
+    let (revision, is_upstream) = (taken.rule.revision, taken.rule.reaches_upstream());
+    Some(Contest { kind: GuardKind::Middleware, app, foreign: Vec::new(), revision, taken, is_upstream, access })
+}
+
+fn all_contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
+    contests(table, route, access).chain(middleware_contest(table, route, access))
+}
+
 impl<'a> Contest<'a> {
-    fn verdict(&self) -> Verdict<'a> {
-        let mut verdict = self.taken.guard();
-        let rivals = self.app.guarded.iter().filter(|route| !is_same(route.guard(), verdict)).chain(self.foreign.iter().copied());
+    /// `route`, if it has a guard of the kind of this contest. Below, such a route stands for its guard.
+    fn guarded(&self, route: &'a Route) -> Option<&'a Route> {
+        let is_guarded = match self.kind {
+            GuardKind::Auth => route.guard().is_some(),
+            GuardKind::Middleware => route.rule.behind.is_some() && self.is_same_program(route),
+        };
+        is_guarded.then_some(route)
+    }
+
+    fn is_same(&self, one: Option<&Route>, other: Option<&Route>) -> bool {
+        match self.kind {
+            GuardKind::Auth => is_same(one.and_then(Route::guard), other.and_then(Route::guard)),
+            GuardKind::Middleware => one.map(|route| &route.rule.component) == other.map(|route| &route.rule.component),
+        }
+    }
+
+    fn verdict(&self) -> Result<Option<&'a Route>, BadRequest> {
+        let mut verdict = self.guarded(self.taken);
+        let candidates = if self.kind == GuardKind::Auth { &self.app.guarded } else { &self.app.with_middleware };
+        let rivals = candidates.iter().filter(|route| self.guarded(route).is_some() && !self.is_same(Some(route), verdict));
+        let rivals = rivals.chain(self.foreign.iter().copied());
         let rivals: Vec<Claim<'a>> = rivals.flat_map(|route| self.claims(route)).flatten().collect();
         if rivals.is_empty() {
             return Ok(verdict);
@@ -193,13 +243,13 @@ impl<'a> Contest<'a> {
                 let stems = self.is_upstream.then(|| readings::stems(&path)).into_iter().flatten().map(|path| Reading { path, ..lenient });
                 let stems = stems.filter(is_contested).filter(|_| !self.names_suffix(lenient));
                 for guard in [lenient].into_iter().filter(is_contested).chain(stems).flat_map(|reading| self.guards_of_variants(reading)) {
-                    if !is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) || self.is_of_other_namespace(guard) {
+                    if !self.is_same(Some(*verdict.get_or_insert(guard)), Some(guard)) || self.is_of_other_namespace(guard) {
                         return Err(BadRequest::AmbiguousPath);
                     }
                 }
             }
         }
-        if verdict.is_some() && self.taken.guard().is_none() && self.hides_guard_by_escapes(&path) {
+        if verdict.is_some() && self.guarded(self.taken).is_none() && self.hides_guard_by_escapes(&path) {
             return Err(BadRequest::AmbiguousPath);
         }
         Ok(verdict)
@@ -231,9 +281,8 @@ impl<'a> Contest<'a> {
     }
 
     /// The keys of another namespace must not name a caller to this app.
-    fn is_of_other_namespace(&self, guard: &Arc<Policy>) -> bool {
-        let mut owners = self.foreign.iter().filter(|route| route.guard().is_some_and(|own| Arc::ptr_eq(own, guard)));
-        owners.any(|route| route.rule.component.app.namespace != self.taken.rule.component.app.namespace)
+    fn is_of_other_namespace(&self, guard: &Route) -> bool {
+        guard.rule.component.app.namespace != self.taken.rule.component.app.namespace
     }
 
     fn forms<'p>(&self, path: &'p str) -> Option<Vec<Cow<'p, str>>> {
@@ -254,7 +303,7 @@ impl<'a> Contest<'a> {
     }
 
     /// The guards that win the path of `reading` with any method and comparison.
-    fn guards_of_variants(&self, reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+    fn guards_of_variants(&self, reading: Reading<'_>) -> Vec<&'a Route> {
         let other_method = match self.access.is_socket {
             true => Some(Method::POST),
             false => reading.method.as_str().to_ascii_uppercase().parse().ok().filter(|upper: &Method| upper != reading.method),
@@ -268,12 +317,12 @@ impl<'a> Contest<'a> {
         variants.flat_map(|reading| self.winning_guards(&claims, reading)).collect()
     }
 
-    fn guards(&self, reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+    fn guards(&self, reading: Reading<'_>) -> Vec<&'a Route> {
         self.winning_guards(&self.claims_on(reading), reading)
     }
 
     /// A route whose header does not reach the program may add its guard, but displaces no other guard.
-    fn winning_guards(&self, claims: &[Claim<'a>], reading: Reading<'_>) -> Vec<&'a Arc<Policy>> {
+    fn winning_guards(&self, claims: &[Claim<'a>], reading: Reading<'_>) -> Vec<&'a Route> {
         let is_selected = |claim: &Claim<'_>| ptr::eq(claim.route, self.taken) || claim.route.matches_headers(self.access.query);
         let mut guards = self.highest_guards(claims.iter(), reading);
         if !claims.iter().all(is_selected) {
@@ -283,7 +332,7 @@ impl<'a> Contest<'a> {
     }
 
     /// An open route that only ties with a guard exempts nothing, unless the request has taken it and both name the same path.
-    fn highest_guards<'c>(&self, claims: impl Iterator<Item = &'c Claim<'a>>, reading: Reading<'_>) -> Vec<&'a Arc<Policy>>
+    fn highest_guards<'c>(&self, claims: impl Iterator<Item = &'c Claim<'a>>, reading: Reading<'_>) -> Vec<&'a Route>
     where
         'a: 'c,
     {
@@ -295,7 +344,7 @@ impl<'a> Contest<'a> {
             true => own == Some(&*claim.path),
             false => own.is_some_and(|own| own.trim_end_matches('/') == claim.path.trim_end_matches('/')),
         };
-        ranked.iter().filter_map(|(_, claim)| if is_own(claim) { self.taken.guard() } else { claim.route.guard() }).collect()
+        ranked.iter().filter_map(|(_, claim)| self.guarded(if is_own(claim) { self.taken } else { claim.route })).collect()
     }
 
     /// The precedence of the routing table, or `None` if the claim does not match.
@@ -329,12 +378,12 @@ impl<'a> Contest<'a> {
         {
             return [None, None];
         }
-        let claims_program_path = match route.guard() {
+        let claims_program_path = match self.guarded(route) {
             Some(_) => self.is_guard_of_alias(route),
             None => route.rule.policy.as_ref().is_none_or(|policy| policy.spec.redirect.is_none()),
         };
-        let requested = route
-            .guard()
+        let requested = self
+            .guarded(route)
             .and_then(|_| self.rewritten_path(route))
             .map(|path| Claim { covers_all_methods: true, ..Claim::new(route, path) });
         let received = match self.is_same_program(route) {
@@ -346,7 +395,7 @@ impl<'a> Contest<'a> {
 
     /// The path that the upstream would receive without the guarded `route` of another program, if a rewrite can also lead there.
     fn path_before_move(&self, route: &'a Route) -> Option<Cow<'a, str>> {
-        if !self.is_upstream || route.guard().is_none() {
+        if !self.is_upstream || self.guarded(route).is_none() {
             return None;
         }
         let path = route.rule.path.as_str();

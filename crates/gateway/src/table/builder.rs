@@ -84,6 +84,7 @@ impl TableBuilder {
         let route = Arc::new(Route { rule, target, methods, headers });
         let part = self.part(&route.rule.component.app);
         part.guarded.extend(route.guard().map(|_| route.clone()));
+        part.with_middleware.extend(route.rule.behind.as_ref().map(|_| route.clone()));
         part.routes.push(route);
         Ok(())
     }

@@ -11,7 +11,8 @@ use model::{
 use super::*;
 use crate::{Credentials, TableBuilder, table::tests::rule};
 
-/// Beside the words of the table tests, a route has `auth=SECRET`, `redirect=PATH`, `to=COMPONENT`, `site=NAME`, `kind=upstream` and `revision=2`.
+/// Beside the words of the table tests, a route has `auth=SECRET`, `redirect=PATH`, `to=COMPONENT`, `next=NAME`,
+/// `site=NAME`, `kind=upstream` and `revision=2`.
 fn table(routes: &[&str]) -> Arc<RoutingTable> {
     let mut builder = TableBuilder::new();
     for route in routes {
@@ -23,6 +24,7 @@ fn table(routes: &[&str]) -> Arc<RoutingTable> {
                 "redirect" => rule.policy = policy(serde_json::json!({"redirect": value})),
                 "kind" => (rule.is_upstream, rule.targets) = (true, vec![value]),
                 "to" => rule.component = value.parse().unwrap(),
+                "next" => rule.behind = Some(value.parse().unwrap()),
                 "site" => rule.site = Some(SiteFacts { digest: Digest::of(value.as_bytes()), is_packed: true, fallback: None }),
                 "revision" => {
                     let (old, new, gate, split) = (RevisionNumber(1), RevisionNumber(2), RolloutSpec::usual().gate, Split::Trial);
@@ -277,4 +279,21 @@ fn a_method_override_is_a_reading_only_for_an_upstream() {
     check(&["/notes kind=upstream auth=users", deletes], &[("400", "POST>DELETE:/notes/1"), ("users", "POST>PUT:/notes/1")]);
     let routes = ["/ kind=upstream auth=staff", "/users methods=POST kind=upstream"];
     check(&routes, &[("staff", "POST>GET:/users"), ("open", "POST:/users POST>POST:/users")]);
+}
+
+#[test]
+fn no_reading_gets_past_a_middleware() {
+    let login = "to=a/login next=web";
+    check(
+        &["/", &format!("/admin {login}"), "/admin/public", "/shop to=a/shop"],
+        &[("open", "/ /admin /admin/A//b%2Fc /admin/public/x /administrators /SHOP"), ("400", "/ADMIN /%41dmin //x/admin /admin/PUBLIC")],
+    );
+    check(&[&format!("/ {login}"), "/assets"], &[("open", "/ //a%2Fb /ASSETS /assets/a%20b.css")]);
+    check(&["/ to=a/other", &format!("/admin {login}")], &[("open", "/ADMIN")]);
+    check(&["/ to=a/compress next=web", &format!("/admin {login}")], &[("open", "/x /admin"), ("400", "/ADMIN")]);
+    check(&["/ kind=upstream", &format!("/ methods=DELETE {login}")], &[("open", "POST:/a DELETE:/a"), ("400", "POST>DELETE:/a")]);
+    let site = table(&[&format!("/ site=a {login}"), "/assets site=a"]);
+    for (request, expected) in [("/assets/missing", Some("/assets")), ("/missing", None)] {
+        judge(&site, request, |route, access| assert_eq!(withheld_scope(&site, route, access, None, "/index.html"), expected));
+    }
 }
