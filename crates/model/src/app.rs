@@ -102,10 +102,16 @@ impl App {
         self.routes().filter(move |(.., route)| opened.contains(route))
     }
 
-    /// The routes that get requests which pass more middleware in `other`, another revision. Any middleware may be a login.
+    /// The routes that get requests which pass another middleware in `other`, another revision. Any middleware may be a login.
     pub fn routes_bypassing_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Route> {
         let is_bypassing = move |(name, _, route): &(&Name, usize, &Route)| {
-            let earlier = other.routes().filter(|(own, _, earlier)| other.layers(own) > self.layers(name) && earlier.redirect.is_none());
+            let is_missing = |(old_name, old): (&Name, &Component)| {
+                let is_same_code = |new: &Component| {
+                    new.source.written() == old.source.written() || new.digest().is_some() && new.digest() == old.digest()
+                };
+                self.middleware(name).all(|(new_name, new)| new_name != old_name && !is_same_code(new))
+            };
+            let earlier = other.routes().filter(|(own, _, earlier)| other.middleware(own).any(is_missing) && earlier.redirect.is_none());
             let is_moved = |own: &Name, earlier: &Route| {
                 other.name_behind(&other.spec.components[own]) == Some(self.name_behind(&self.spec.components[*name]).unwrap_or(name))
                     && self.routes().all(|(.., kept)| kept.host != earlier.host)
@@ -117,9 +123,11 @@ impl App {
         self.routes().filter(is_bypassing).map(|(.., route)| route)
     }
 
-    /// How many middleware a request to the component `name` passes.
-    pub fn layers(&self, name: &Name) -> usize {
-        self.spec.components.get(name).map_or(0, |component| self.chain(component).count() - 1)
+    /// The middleware that a request to the component `name` passes.
+    pub fn middleware<'a>(&'a self, name: &Name) -> impl Iterator<Item = (&'a Name, &'a Component)> + use<'a> {
+        let components = &self.spec.components;
+        let chain = std::iter::successors(components.get_key_value(name), |(_, one)| components.get_key_value(one.next.as_ref()?));
+        chain.take(components.len()).filter(|(_, one)| one.next.is_some())
     }
 
     /// `App` or `Job`.

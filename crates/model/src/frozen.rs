@@ -208,12 +208,13 @@ impl Frozen {
             let routes = app.routes().filter(|(name, _, route)| leads_there(name) && route.redirect.is_none());
             let access = |(name, _, route): (&Name, usize, &Route)| {
                 let Route { host, path, exact, parameters, methods, headers, rewrite, .. } = route.clone();
-                (route.auth().cloned(), app.layers(name), (host, path, exact, parameters, methods, headers, rewrite))
+                let middleware: Vec<Name> = app.middleware(name).map(|(name, _)| name.clone()).collect();
+                (route.auth().cloned(), middleware, (host, path, exact, parameters, methods, headers, rewrite))
             };
             Some(routes.map(access).collect::<Vec<_>>())
         };
         let Some((own, others)) = entrances(self).zip(entrances(other)) else { return false };
-        let is_open = own.iter().all(|(auth, layers, _)| auth.is_none() && *layers == 0);
+        let is_open = own.iter().all(|(auth, middleware, _)| auth.is_none() && middleware.is_empty());
         !self.loses_auth_in(other) && (is_open || others.iter().all(|entrance| own.contains(entrance)))
     }
 

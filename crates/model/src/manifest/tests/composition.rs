@@ -28,7 +28,7 @@ fn chains_and_dependencies_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn a_route_is_bypassing_if_its_requests_pass_fewer_middleware_than_before() {
+fn a_route_is_bypassing_if_its_requests_no_longer_pass_a_middleware() {
     let app = |web: &str, others: &str| {
         let text = hello(&format!("{{source: ./a.wasm, routes: [{web}]}}\n    {others}"));
         let Document::App(app) = parse(&text, "", &vars(&[])).unwrap().remove(0) else { panic!("an app") };
@@ -39,6 +39,8 @@ fn a_route_is_bypassing_if_its_requests_pass_fewer_middleware_than_before() {
     for (web, others, expected) in [
         ("{host: open.test}", front("login"), ""),
         ("", front("renamed"), ""),
+        ("", front("login").replace("b.wasm", "newer.wasm"), ""),
+        ("", front("compress").replace("b.wasm", "other.wasm"), "a.test/"),
         ("{host: open.test}", String::new(), ""),
         ("{host: a.test}", String::new(), "a.test/"),
         ("{host: b.test}", String::new(), "b.test/"),
