@@ -1,11 +1,12 @@
 //! `shoal rollout refresh`: gives every app that follows a tag or URL a release with what it has now.
 
 mod decision;
+mod first_batch;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Context as _;
-use api::v1::{AppView, Direction, ObjectAnswer, ReleaseStage, RolloutPhase, TopKind, TopQuery};
+use api::v1::{AppView, Direction, ObjectAnswer, ReleaseStage, RolloutAction, RolloutPhase, TopKind, TopQuery};
 use clap::Args;
 use model::{
     app::App,
@@ -16,7 +17,7 @@ use model::{
 };
 
 use self::decision::{Action, Update};
-use super::{apply, plan, steer};
+use super::{apply, plan};
 use crate::{
     failure::{Exit, Failure, Outcome},
     input::{
@@ -26,7 +27,6 @@ use crate::{
         sources::LoadedPart,
     },
     output::{age::parse_span, plan_text, sanitize::sanitize_line, table::Table},
-    rollout_watch::{Deadline, ExpectedRollout, Goal},
     session::Session,
 };
 
@@ -47,6 +47,9 @@ pub struct RefreshArgs {
     /// How many apps are released at once. The first batch must also pass its watch stage.
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     batch: u16,
+    /// Continue after the first batch even if no request has tested the new version.
+    #[arg(long)]
+    untested: bool,
     /// Only list the apps and check the change. Exits with 2 if any app would change.
     #[arg(long)]
     dry_run: bool,
@@ -66,6 +69,8 @@ struct User {
     app: App,
     parts: Vec<String>,
     action: Action,
+    /// It serves the new version, and requests have tested that.
+    is_tested: bool,
 }
 
 pub async fn run(args: &RefreshArgs, session: &Session) -> Outcome {
@@ -134,7 +139,8 @@ async fn find_users(args: &RefreshArgs, update: &Update, session: &Session) -> R
             None => Some(false),
         };
         let Some(action) = uses.action(&app, unserved) else { continue };
-        users.push(User { app, parts: if action == Action::Pinned { uses.pinned } else { uses.following }, action });
+        let is_tested = action == Action::Current && view.status.release.as_ref().is_some_and(first_batch::is_tested);
+        users.push(User { app, parts: if action == Action::Pinned { uses.pinned } else { uses.following }, action, is_tested });
     }
     // The first batch tests the library, which takes requests and a gate.
     let namespace = (!args.all_namespaces).then(|| session.namespace());
@@ -162,18 +168,21 @@ async fn release(args: &RefreshArgs, users: &[User], desired: &mut DesiredObject
     let apps_with = |action| users.iter().filter(|user| user.action == action).map(|user| &user.app).collect::<Vec<_>>();
     let (begun, new) = (apps_with(Action::Finish), apps_with(Action::Release));
     let (total, mut released) = (begun.len() + new.len(), Vec::<ObjectAnswer>::new());
+    let mut needs_test = !args.untested && !users.iter().any(|user| user.is_tested);
     // No further app gets the library until the releases of an earlier run have passed.
     for batch in begun.chunks(args.batch.into()).chain(new.chunks(args.batch.into())) {
         desired.canonical = documents(batch);
         let answer = apply::write(desired, session).await?;
         let mut exit = apply::wait_and_print_results(&answer, args.timeout, session).await?;
-        // A defect may show only after the switch.
-        if released.len() <= begun.len() && released.len() + batch.len() < total {
-            for object in answer.objects.iter().filter(|object| !object.is_job) {
-                if exit == Exit::Done {
-                    let expected = ExpectedRollout::new(object.app.clone(), object.revision, answer.index, Goal::Stable);
-                    exit = steer::follow(&expected, &Deadline::after(args.timeout), session).await?.release_exit();
-                }
+        let (is_first, is_last) = (released.len() <= begun.len(), released.len() + batch.len() == total);
+        if exit == Exit::Done && !is_last && std::mem::take(&mut needs_test) {
+            exit = first_batch::wait_for_requests(&answer, batch, session).await?;
+        }
+        if exit == Exit::Done && is_first {
+            first_batch::steer_watches(&answer, RolloutAction::Resume, session).await?;
+            // A defect may show only after the switch.
+            if !is_last {
+                exit = first_batch::wait_until_stable(&answer, args.timeout, session).await?;
             }
         }
         released.extend(answer.objects);

@@ -181,3 +181,27 @@ async fn refresh_releases_the_apps_that_follow_a_tag_and_stops_at_a_failure() {
     eventually("the earlier library", || async { (get(&node, "b", "x").await.body == "<p>x</p>\n").then_some(()) }).await;
     assert_eq!(load.finish().await.failed(), 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refresh_goes_no_further_than_a_first_batch_without_requests() {
+    let (node, tag) = (Node::start().await, Tag::default());
+    let reference = tag.serve();
+    tag.push(&guest("parts-plain"));
+    let manifest = ["a", "b"].map(|name| app(name, &json!(reference)).to_string().replace("2s", "5s"));
+    node.apply(&manifest.join("\n---\n")).expect(0);
+    let refresh = format!("rollout refresh {reference} --batch 1");
+    let status = |name: &str| node.json(&format!("get app {name}"))["status"].take();
+
+    tag.push(&guest("parts-nosy"));
+    says(&node.run(&refresh).err, "no request has tested the new version");
+    assert_eq!((&status("a")["release"]["paused"], &status("b")["wanted"]), (&json!(true), &json!(1)));
+    eventually("the rollback", || async {
+        assert_eq!(get(&node, "a", "x").await.body, "x");
+        (status("a")["release"]["stage"] == "rolledBack").then_some(())
+    })
+    .await;
+
+    tag.push(&guest("wiki-markdown"));
+    says(&node.run(&format!("{refresh} --untested")).expect(0).out, "refreshed 2 apps");
+    assert_eq!(get(&node, "b", "x").await.body, "<p>x</p>\n");
+}
