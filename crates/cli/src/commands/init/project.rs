@@ -105,7 +105,9 @@ pub fn watch_list(project: &Path, patterns: &[&str], outputs: &[String]) -> serd
     let is_listed = |name: &str| patterns.iter().any(|pattern| glob::Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(name)));
     let is_data = |name: &String| !name.starts_with('.') && DATA_SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) && !is_listed(name);
     let listed = patterns.iter().chain(&["*/"]).map(|pattern| (*pattern).to_owned());
-    listed.chain(names_in(project).into_iter().filter(is_data)).chain(outputs.iter().map(|name| format!("!{name}"))).collect()
+    // A trial calls this again after the manifest is written.
+    let data = names_in(project).into_iter().filter(|name| is_data(name) && name != super::manifest_file::MANIFEST);
+    listed.chain(data).chain(outputs.iter().map(|name| format!("!{name}"))).collect()
 }
 
 /// The SQLite databases at any depth, as entries of `build.watch`. A local run of the program writes them.
