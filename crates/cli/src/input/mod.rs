@@ -13,7 +13,7 @@ mod files;
 mod foreign_settings;
 mod ignore_rules;
 pub mod manifests;
-mod output_scan;
+pub mod output_scan;
 pub mod private_files;
 pub mod project_files;
 pub mod prompt_secret;

@@ -83,6 +83,11 @@ impl OutputScan {
     }
 }
 
+/// The ignored files that a build may have written, relative to `directory`.
+pub fn ignored_names(directory: &Path) -> Vec<String> {
+    ignored_files(directory).into_keys().filter_map(|path| path.into_os_string().into_string().ok()).collect()
+}
+
 /// By their paths relative to `directory`.
 fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
     let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();

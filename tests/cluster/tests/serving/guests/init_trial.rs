@@ -32,6 +32,10 @@ fn main() {
         let answer = match head.first().and_then(|line| line.split(' ').nth(1)) {
             Some("/") if needs.contains("write") => fs::write("state/visit", "1").and_then(|()| fs::read_to_string("web/pages/home.txt")),
             Some("/later") => fs::write("/var/reports/today", "1").map(|()| String::new()),
+            Some("/app.css") if !fs::exists("web/app.css").unwrap() => {
+                let _ = write!(&stream, "HTTP/1.1 404 \r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+                continue;
+            }
             Some(path) => Ok(fs::read_to_string(&path[1..]).unwrap_or_default()),
             None => continue,
         };
@@ -41,15 +45,18 @@ fn main() {
 }
 "#;
 
+const HOME: &str = "<link rel=stylesheet href=/app.css>";
+
 fn check(needs: &str) -> (TempDir, CommandOutput, String) {
     let project = parity::directory_with(&[
         ("Cargo.toml", "package = {name = 'shop', edition = '2024'}\nfeatures.postgres = []"),
         ("src/main.rs", SERVER),
         ("needs.txt", needs),
-        ("web/pages/home.txt", "home"),
+        ("web/pages/home.txt", HOME),
+        ("web/app.css", "built earlier"),
         ("state/.gitkeep", ""),
         (".env", if needs.contains("secret") { "MAIL_PASSWORD=hunter2" } else { "" }),
-        (".gitignore", "draft.txt"),
+        (".gitignore", "draft.txt\n*.css"),
         ("draft.txt", "unpublished"),
     ]);
     let temporary = tempfile::tempdir().unwrap();
@@ -76,7 +83,8 @@ async fn the_manifest_follows_from_what_the_program_does() {
     assert!(plan.out.contains("+ /app/web/pages/home.txt\n") && plan.err.contains("leaves out draft.txt"), "{plan:?}");
     shoal(&node, project, "apply").expect(0);
     for (path, status, body) in [
-        ("/", 200, "home"),
+        ("/", 200, HOME),
+        ("/web/app.css", 200, "built earlier"),
         ("/state/visit", 200, "1"),
         ("/.env", 200, ""),
         ("/app.yaml", 200, ""),

@@ -4,13 +4,14 @@ use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use api::v1::{ApplyAnswer, ObjectAnswer};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Request, StatusCode, header};
+use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use model::{
     Code,
     id::{AppId, RevisionNumber},
 };
 use tokio::time::{Instant, sleep, timeout};
 
+use super::assets;
 use crate::{
     commands::{apply, http, job, steer},
     failure::{Exit, Failure, FailureMessage},
@@ -62,6 +63,8 @@ pub struct Observation {
     /// What has happened, as a clause.
     pub result: String,
     pub needs: BTreeSet<Need>,
+    /// The paths of the scripts and stylesheets of the first page that answer 404.
+    pub missing_assets: Vec<String>,
     /// The port of the program, if it gets no requests there.
     pub port: Option<u16>,
     /// The project exceeds the limits of `files`.
@@ -96,7 +99,11 @@ impl Attempt<'_> {
         objects.sort_by_key(|object| !object.is_job);
         let (mut reader, mut seen) = (NeedReader::default(), Observation { notes, ..Observation::default() });
         for object in objects {
-            let ended = if object.is_job { self.run_job(object, &answer).await? } else { self.serve(object, &answer).await? };
+            let ended = if object.is_job {
+                self.run_job(object, &answer).await?
+            } else {
+                self.serve(object, &answer, &mut seen.missing_assets).await?
+            };
             sleep(LOG_DELAY).await;
             let log = rollout_report::recent_log(&object.app, object.revision, self.node).await;
             reader.read(&log);
@@ -128,7 +135,12 @@ impl Attempt<'_> {
     }
 
     /// The inner result describes the answer of the program, or its failure.
-    async fn serve(&self, object: &ObjectAnswer, answer: &ApplyAnswer) -> Result<Result<String, String>, Failure> {
+    async fn serve(
+        &self,
+        object: &ObjectAnswer,
+        answer: &ApplyAnswer,
+        missing_assets: &mut Vec<String>,
+    ) -> Result<Result<String, String>, Failure> {
         let expected = ExpectedRollout::new(object.app.clone(), object.revision, answer.index, Goal::Switch);
         let mut end = Instant::now() + START_TIMEOUT;
         let app = loop {
@@ -150,7 +162,7 @@ impl Attempt<'_> {
             }
         };
         match app.and_then(|app| Url::parse(app.status.urls.first()?)).filter(|_| !self.is_grpc) {
-            Some(url) => first_page(&url).await,
+            Some(url) => first_page(&url, missing_assets).await,
             None => Ok(Ok("it starts, and answers a call".to_owned())),
         }
     }
@@ -172,12 +184,10 @@ fn refused(failure: Failure, node: &Session) -> Result<Observation, Failure> {
 }
 
 /// Follows redirects only within the app.
-async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
+async fn first_page(url: &Url, missing_assets: &mut Vec<String>) -> Result<Result<String, String>, Failure> {
     let (mut path, mut redirects, warm_at) = ("/".to_owned(), 0, Instant::now() + WARM_UP_TIMEOUT);
     loop {
-        let request = Request::get(&path).header(header::HOST, url.authority()).header(header::ACCEPT, "text/html, */*");
-        let request = request.header(header::USER_AGENT, "shoal-init").body(Full::default()).map_err(anyhow::Error::from)?;
-        let (head, body) = http::send(request, "127.0.0.1", url.port).await?.into_parts();
+        let (head, body) = get(url, &path).await?.into_parts();
         let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok()).filter(|_| head.status.is_redirection());
         if let Some(target) = location.and_then(|target| own_path(target, &path, &url.authority())).filter(|_| redirects < REDIRECTS_MAX) {
             (path, redirects) = (target, redirects + 1);
@@ -190,7 +200,17 @@ async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
         }
         let answered = format!("GET {path} answers {}", head.status);
         let body = timeout(BODY_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await;
-        let is_broken = body.is_ok_and(|body| body.is_err_and(|error| error.is::<hyper::Error>()));
+        let (is_broken, page) = match body {
+            Ok(Ok(page)) => (false, page.to_bytes()),
+            other => (other.is_ok_and(|body| body.is_err_and(|error| error.is::<hyper::Error>())), Default::default()),
+        };
+        for asset in
+            assets::named_in(&String::from_utf8_lossy(&page)).into_iter().filter_map(|name| own_path(name, &path, &url.authority()))
+        {
+            if get(url, &asset).await.is_ok_and(|answer| answer.status() == StatusCode::NOT_FOUND) {
+                missing_assets.push(asset);
+            }
+        }
         return Ok(match head.status {
             // A server that only takes other methods may answer so.
             status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => Err(answered),
@@ -200,7 +220,13 @@ async fn first_page(url: &Url) -> Result<Result<String, String>, Failure> {
     }
 }
 
-/// Where a redirect from `path` to `target` leads, unless that is another site.
+async fn get(url: &Url, path: &str) -> Result<Response<Incoming>, Failure> {
+    let request = Request::get(path).header(header::HOST, url.authority()).header(header::ACCEPT, "text/html, */*");
+    let request = request.header(header::USER_AGENT, "shoal-init").body(Full::default()).map_err(anyhow::Error::from)?;
+    http::send(request, "127.0.0.1", url.port).await
+}
+
+/// Where a redirect or a link from `path` to `target` leads, unless that is another site.
 fn own_path(target: &str, path: &str, authority: &str) -> Option<String> {
     let target = target.trim_start_matches(&format!("http://{authority}"));
     let is_foreign = target.starts_with("//") || target.split(['/', '?']).next().is_some_and(|first| first.contains(':'));
