@@ -28,6 +28,8 @@ import { withoutUndiciParser } from "./undici.ts";
 export interface Bundle {
   /** It calls `require` and `__builtin` for built-in modules, and gives the exports of the entry to `__exported`. */
   code: string;
+  /** The variables that must be declared for the code. */
+  globals: string[];
   files: string[];
   /** For each line of the code: the index of its file, and its line there. */
   lines: Uint32Array;

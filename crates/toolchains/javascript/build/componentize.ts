@@ -34,13 +34,14 @@ async function componentize({ entry, to, script, locales, include, preload }: Or
   warnOfUnsupported();
   install();
   if (script) run("npm", "run", "--loglevel=error", "--", script);
-  const { code, files, lines, ownSources, data, bundled, additions } = await bundle(entry, include);
+  const { code, globals, files, lines, ownSources, data, bundled, additions } = await bundle(entry, include);
   reportSubstitutions();
   if (additions.length > 0) console.error(`note: the program loads modules by computed names, so it includes ${additions.join(", ")}`);
   if (existsSync(".env") && files.some((file) => file.includes("node_modules/dotenv"))) {
     console.error("warning: .env is not part of the component; give its values as `env` and `secrets` in the manifest");
   }
   const engine = new Engine(readFileSync(BASE_IMAGE));
+  engine.declare(globals);
   const head = `__host.entry = ${JSON.stringify(inSandbox(entry))}; __host.program = async (require, __exported) => {`;
   const body = `${head} const __builtin = require; ${code}}`;
   try {

@@ -66,6 +66,11 @@ export class Engine {
     this.#call(this.#exports.shoal_evaluate, Engine.compile(scriptOf(body), file), data);
   }
 
+  /** Adds global `let` variables. */
+  declare(names: string[]): void {
+    if (names.length > 0) this.#call(this.#exports.shoal_evaluate, Engine.compile(`let ${names}; ${scriptOf("")}`, "node:internal"), "");
+  }
+
   addAsset(name: string, data: Uint8Array): void {
     this.run("node:internal", `__host.assets.set(${JSON.stringify(name)}, __data)`, data);
   }
