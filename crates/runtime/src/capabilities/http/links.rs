@@ -36,7 +36,7 @@ impl LinkTable {
     /// The linked component at `destination`.
     pub(super) fn find(&self, destination: &Destination) -> Option<&ComponentId> {
         let name = plain_link_name(destination)?;
-        let second = || self.0.get(model::spin::second_link_name(name).as_str()).filter(|_| destination.host.ends_with(".spin.internal"));
+        let second = || destination.host.ends_with(".spin.internal").then(|| self.0.get(model::spin::second_link_name(name).as_str()))?;
         self.0.get(name).or_else(|| second().filter(|linked| linked.component.as_str() == name))
     }
 

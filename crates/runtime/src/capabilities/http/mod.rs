@@ -116,11 +116,9 @@ impl EgressGrant {
         Some(format!("if it is a server, add a rule \"tcp://{host}:PORT\" to `egress.allow`; {advice}"))
     }
 
-    /// What answers `request` in this process.
-    fn data_link(&self, request: &Request<WasiBody>, component: &ComponentId) -> Option<DataLink> {
-        let suffix = request.uri().host()?.trim_end_matches('.').rsplit_once('.')?.1;
-        let destination = suffix.eq_ignore_ascii_case(LINK_DOMAIN).then(|| Destination::from_uri(request.uri()))??;
-        let name = links::plain_link_name(&destination).filter(|_| self.links.find(&destination).is_none())?;
+    /// What answers requests to `destination` in this process.
+    fn data_link(&self, destination: &Destination, component: &ComponentId) -> Option<DataLink> {
+        let name = links::plain_link_name(destination).filter(|_| self.links.find(destination).is_none())?;
         // A link or a rule of the manifest with this name goes first. A rule for a network or a wildcard does not.
         let has_rule = || self.rules().allow.iter().any(|rule| rule.to_string().split([':', '/']).any(|part| part == destination.host));
         let is_own = || name == OWN_APP_LINK && (!has_rule() || destination.decide(self.rules()) == Verdict::Denied);
@@ -288,7 +286,8 @@ impl OutboundHttp {
             *response.status_mut() = http::StatusCode::NOT_FOUND;
             return Box::new(async { Ok((response, Box::new(async { Ok(()) }) as SendCompletion)) });
         }
-        if let Some(link) = egress.data_link(&request, self.log.component()) {
+        let destination = Destination::from_uri(request.uri());
+        if let Some(link) = destination.as_ref().and_then(|destination| egress.data_link(destination, self.log.component())) {
             let trace = self.trace.as_ref().filter(|_| !link.is_span_export(&request));
             let span = trace.and_then(|trace| call_spans::join(trace, &mut request, &self.log));
             let queued = self.queued_requests.add(&mut request);
@@ -296,7 +295,7 @@ impl OutboundHttp {
             return call_spans::until_head(span, note_failure(self.log.clone(), data_links::call(link, request, permit, queued)));
         }
         egress.count_call();
-        let refused = match self.check_request(&request) {
+        let refused = match self.check_request(&request, destination) {
             Ok(target) => {
                 let span = self.trace.as_ref().and_then(|trace| call_spans::join(trace, &mut request, &self.log));
                 if let Some(id) = self.trace.as_ref().and_then(|trace| trace.request_id.as_ref()).filter(|_| target.link.is_some()) {
@@ -314,8 +313,8 @@ impl OutboundHttp {
     }
 
     /// Checks everything that is known before name resolution.
-    fn check_request(&mut self, request: &Request<WasiBody>) -> Result<CallTarget, Error> {
-        let destination = Destination::from_uri(request.uri()).ok_or(Error::HttpRequestUriInvalid)?;
+    fn check_request(&mut self, request: &Request<WasiBody>, destination: Option<Destination>) -> Result<CallTarget, Error> {
+        let destination = destination.ok_or(Error::HttpRequestUriInvalid)?;
         let link = self.egress.links.find(&destination).cloned();
         if link.is_none() && destination.decide(self.egress.client.egress()) == Verdict::Denied {
             let counts = Arc::clone(self.counts());
