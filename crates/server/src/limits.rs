@@ -247,6 +247,9 @@ pub const MISSING_ARTIFACTS_PAUSE: Duration = Duration::from_millis(250);
 /// Until another member leads: an election, with a margin for a busy machine.
 pub const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
+/// How long a command that moves votes waits for members that have not answered. It includes a new connection to another region.
+pub const MEMBERS_HEARD_WAIT: Duration = Duration::from_secs(3);
+
 /// Until another server has accepted a forwarded report; the next one follows in a few seconds.
 pub const REPORT_SENT_MAX: Duration = Duration::from_secs(3);
 

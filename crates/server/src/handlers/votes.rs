@@ -15,12 +15,13 @@ use consensus::{MembershipError, TransferError};
 use control::{
     admission::caller::Caller,
     membership::{
-        vote_spread::{Reach, better_voters, needs_successor, next_move, successor},
+        vote_spread::{Reach, Seat, better_voters, needs_successor, next_move, successor},
         voters::VoterChange,
     },
 };
 use model::{Code, id::NodeId, problem::chain};
 use state::command::ExternalAction;
+use tokio::time::{Instant, sleep};
 
 use super::members::{find_server, membership_error};
 use crate::{
@@ -29,7 +30,7 @@ use crate::{
     context::ServerContext,
     extract::{Json, JsonResponse},
     forward,
-    limits::{HANDLER_MAX, TRANSFER_MAX},
+    limits::{HANDLER_MAX, MEMBERS_HEARD_WAIT, TRANSFER_MAX},
     stores,
 };
 
@@ -59,12 +60,11 @@ pub(crate) async fn demote(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<JsonResponse<MemberAnswer>, ApiError> {
-    let state = context.state();
-    let node = find_server(&state, &name)?.id;
+    let node = find_server(&context.state(), &name)?.id;
     if !context.replica.consensus.membership().borrow().is_voter(node.0) {
         return Ok(JsonResponse(MemberAnswer { message: format!("{name} is already a non-voter"), node: name }));
     }
-    let seats = context.membership.seats(&state);
+    let seats = heard_seats(&context).await;
     let no_successor = || {
         let message = format!("{name} cannot give up its vote: no other server is ready to take it");
         ApiError::new(Code::E0413, message, "join another server first, and wait until `shoal member list` shows it")
@@ -97,8 +97,8 @@ pub(crate) async fn spread(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<JsonResponse<MemberAnswer>, ApiError> {
-    let (state, node) = (context.state(), context.peers.name(context.replica.node.0));
-    let mut seats = context.membership.seats(&state);
+    let node = context.peers.name(context.replica.node.0);
+    let mut seats = heard_seats(&context).await;
     let Some((wanted, reach)) = better_voters(&seats, context.membership.reach).or_else(|| better_voters(&seats, Reach::Regions)) else {
         let message = "no vote has moved: no other choice among the reachable servers tolerates more failures".to_owned();
         return Ok(JsonResponse(MemberAnswer { message, node }));
@@ -118,6 +118,18 @@ pub(crate) async fn spread(
     let voters: Vec<String> = wanted.iter().map(|id| context.peers.name(id.0)).collect();
     let cost = if reach == Reach::Regions { "; every write now waits for a second region" } else { "" };
     Ok(JsonResponse(MemberAnswer { message: format!("the voters are {}{cost}", voters.join(", ")), node }))
+}
+
+/// A new leader has not yet heard from all members, and must not take them for unreachable.
+async fn heard_seats(context: &ServerContext) -> Vec<Seat> {
+    let end = Instant::now() + MEMBERS_HEARD_WAIT;
+    loop {
+        let seats = context.membership.seats(&context.state());
+        if seats.iter().all(|seat| seat.is_ready) || Instant::now() >= end {
+            return seats;
+        }
+        sleep(MEMBERS_HEARD_WAIT / 50).await;
+    }
 }
 
 async fn record_choice(context: &ServerContext, change: VoterChange, voters: usize) -> Result<(), ApiError> {
