@@ -138,7 +138,9 @@ impl Events {
     /// An app books all processors by its load, and then one of a higher priority wants some.
     fn contend_for_processors(&mut self, world: &mut World) {
         let replicas = format!("scale: {{replicas: {}}}, placement: {{priority: 200}}", self.random.between(1, 3));
-        for (name, fields) in [("crunch", "scale: {min: 1, max: 20, target: {concurrency: 10}}"), ("vip", &replicas)] {
+        for (name, fields) in
+            [("crunch", "scale: {min: 1, max: 20, target: {concurrency: 10}, stabilize: {down: 30s}}"), ("vip", &replicas)]
+        {
             let web = format!("{{source: \"{}\", resources: {{cpu: 1500m, instanceMemory: 64Mi}}, {fields}}}", Digest::of(b"contender"));
             let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: {name}}}, spec: {{components: {{web: {web}}}}}}}");
             world.request(format!("apply {text}"), manifests::change(&text, &world.cluster.state));

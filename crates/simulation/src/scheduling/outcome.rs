@@ -138,7 +138,10 @@ impl<'a> Deployed<'a> {
         let could_grow = |one: &&Placement| {
             state.missing_booking(one).zip(state.node(one.node)).is_some_and(|(more, node)| can_move || self.free_memory(node) >= more)
         };
-        let is_short = used > self.booking() || self.running.iter().any(could_grow);
+        // A booking need not grow into the last sixth of a node, so its instances borrow there.
+        let is_nearly_full =
+            |node: &NodeRecord| self.count_on(node) > 0 && self.free_memory(node) < self.offered_memory(node) / 6 + (1 << 20);
+        let is_short = used > self.booking() && !self.nodes.iter().any(|node| is_nearly_full(node)) || self.running.iter().any(could_grow);
         is_short.then(|| format!("uses more than it books: {} uses {used} bytes", self.id))
     }
 
