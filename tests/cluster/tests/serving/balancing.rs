@@ -30,45 +30,45 @@ async fn forwarded_of(node: &Node, count: u64) -> u64 {
     metric(node, "requests_forwarded").await - before
 }
 
-/// Waits until the instances of all nodes together have `expected` requests.
-async fn until_in_flight(cluster: &Cluster, expected: u64) {
+/// The requests of each node, once they are `total` together.
+async fn until_in_flight(cluster: &Cluster, total: usize) -> Vec<usize> {
     eventually("the requests of all nodes", || async {
-        let mut total = 0;
+        let mut counts = Vec::new();
         for node in &cluster.nodes {
-            total += metric(node, "requests_in_flight").await;
+            counts.push(metric(node, "requests_in_flight").await as usize);
         }
-        (total == expected).then_some(())
-    })
-    .await;
-}
-
-/// Opens the four requests that a gateway keeps for one core, beside `others` on other nodes. They last until their connections are
-/// dropped. On a stalling machine, requests may look CPU-heavy for a moment. The gateway then keeps only one, so this starts again.
-async fn make_busy(cluster: &Cluster, node: &Node, others: u64) -> Vec<TcpStream> {
-    eventually("the route", || async { raw::get(&node.http, HOST, "/").await.ok().filter(|answer| answer.status == 200) }).await;
-    eventually("four local requests", || async {
-        until_in_flight(cluster, others).await;
-        eventually("a local instance", || async { (forwarded_of(node, 10).await == 0).then_some(()) }).await;
-        let mut connections = Vec::new();
-        for _ in 0..4 {
-            let mut connection = TcpStream::connect(&node.http).await.unwrap();
-            connection.write_all(format!("GET /sleep HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
-            connections.push(connection);
-        }
-        until_in_flight(cluster, others + 4).await;
-        (metric(node, "requests_in_flight").await == 4).then_some(connections)
+        (counts.iter().sum::<usize>() == total).then_some(counts)
     })
     .await
+}
+
+/// Gives each node the four requests that a gateway keeps for one core. They last until their connections are dropped. On a busy
+/// machine the requests of a debug build count as CPU-heavy and are forwarded earlier, so each belongs to the node that it has reached.
+async fn make_busy(cluster: &Cluster) -> Vec<Vec<TcpStream>> {
+    for node in &cluster.nodes {
+        eventually("the route", || async { raw::get(&node.http, HOST, "/").await.ok().filter(|answer| answer.status == 200) }).await;
+    }
+    let mut held: Vec<Vec<TcpStream>> = cluster.nodes.iter().map(|_| Vec::new()).collect();
+    while let Some(least) = (0..held.len()).min_by_key(|at| held[*at].len()).filter(|at| held[*at].len() < 4) {
+        // Their responses tell the gateway the load of the other nodes.
+        forwarded_of(&cluster.nodes[least], 3).await;
+        let total = held.iter().map(Vec::len).sum();
+        until_in_flight(cluster, total).await;
+        let mut connection = TcpStream::connect(&cluster.nodes[least].http).await.unwrap();
+        connection.write_all(format!("GET /sleep HTTP/1.1\r\nHost: {HOST}\r\n\r\n").as_bytes()).await.unwrap();
+        let counts = until_in_flight(cluster, total + 1).await;
+        if let Some((own, _)) = held.iter_mut().zip(counts).find(|(own, count)| own.len() < *count && *count <= 4) {
+            own.push(connection);
+        }
+    }
+    held
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_stay_while_all_nodes_are_busy_and_leave_when_others_are_idle() {
     let cluster = Cluster::start(1, 2).await;
     cluster.nodes[0].apply(&manifest()).expect(0);
-    let mut held = Vec::new();
-    for node in &cluster.nodes {
-        held.push(make_busy(&cluster, node, 4 * held.len() as u64).await);
-    }
+    let mut held = make_busy(&cluster).await;
     for node in &cluster.nodes {
         eventually("a first hop", || async { (forwarded_of(node, 10).await > 0).then_some(()) }).await;
         let forwarded = forwarded_of(node, 100).await;
