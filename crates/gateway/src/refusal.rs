@@ -158,10 +158,10 @@ pub(crate) enum BadRequest {
     #[error("{0}")]
     Path(#[from] PathError),
     #[error(
-        "the request can be read as a request for another route with `auth` or a middleware; spell its method and path as that route does"
+        "the request can be read as a request for another route with `auth` or a middleware; spell its method and path as that route does, or give it its own route"
     )]
     AmbiguousPath,
-    #[error("the body contains an HTTP request, which an upstream could execute without `auth`; encode it, for example as a form")]
+    #[error("the body contains an HTTP request, which an upstream could execute without `auth`; send it URL-encoded or in base64")]
     HiddenRequest,
     #[error("a chunk of the body is malformed")]
     Chunk,

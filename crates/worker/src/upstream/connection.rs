@@ -151,7 +151,7 @@ impl Connection {
                 if self.reuse != Reuse::Shared {
                     let _ = sender.ready().await;
                 }
-                self.socket.start_request(spelling);
+                self.socket.start_request(spelling, request.body().progress());
                 let sent = sender.try_send_request(request).await;
                 let received_bytes = self.socket.stop_counting();
                 sent.map_err(|mut failed| match failed.take_message() {

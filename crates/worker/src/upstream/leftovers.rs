@@ -9,6 +9,7 @@ use http::{
     header::{EXPECT, SERVER},
 };
 use http_body_util::{BodyExt as _, Limited};
+use hyper::ext::ReasonPhrase;
 use tokio::time::timeout;
 
 use super::{
@@ -49,8 +50,15 @@ async fn ask(server: &Server, connection: &mut Connection) -> Option<(Leftovers,
 /// Node.js, Go and gunicorn refuse an unknown expectation before they call a handler. A simple server that passes on the answer of
 /// another server adds its own name.
 fn of_answer<B>(response: &Response<B>) -> Leftovers {
-    // Werkzeug is built on `http.server`, but reads the rest of a body and closes the connection.
-    let is_simple = |name: &str| name.rsplit(' ').next().is_some_and(|last| last.starts_with("Python/")) && !name.starts_with("Werkzeug/");
+    let is_simple = |name: &str| match name.split('/').next() {
+        Some("BaseHTTP" | "SimpleHTTP") => true,
+        // It is built on `http.server`, but reads the rest of a body and closes the connection.
+        Some("Werkzeug") => false,
+        _ => name.rsplit(' ').next().is_some_and(|last| last.starts_with("Python/")),
+    };
+    if response.extensions().get::<ReasonPhrase>().is_some_and(|reason| reason.as_bytes().starts_with(b"Unsupported method (")) {
+        return Leftovers::MayRun;
+    }
     match response.headers().get_all(SERVER).iter().map(|name| name.to_str().unwrap_or_default()).collect::<Vec<_>>()[..] {
         [] if response.status() == StatusCode::EXPECTATION_FAILED => Leftovers::Discarded,
         ["uvicorn"] => Leftovers::Discarded,
@@ -72,7 +80,7 @@ mod tests {
             (417, &["Apache/2.4"], EndWithConnection),
             (417, &["Python/3.14 aiohttp/3.13"], EndWithConnection),
             (200, &["Werkzeug/3.1 Python/3.14"], EndWithConnection),
-            (417, &["BaseHTTP/0.6 Python/3.14"], MayRun),
+            (417, &["BaseHTTP/0.6"], MayRun),
             (405, &["Own Python/3.14", "uvicorn"], MayRun),
         ] {
             let response = names.iter().fold(Response::builder().status(status), |response, name| response.header(SERVER, *name));

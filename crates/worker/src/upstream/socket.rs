@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{
     limits::{BYTES_BEFORE_RESPONSE_MAX, TCP_KEEPALIVE},
     spelling::Spelling,
+    upload::Progress,
 };
 
 #[derive(Clone)]
@@ -37,6 +38,8 @@ struct SocketState {
     respelled: Vec<u8>,
     /// It carries only one request, and the server should close it first.
     is_single_use: bool,
+    /// The body of the last HTTP/1 request.
+    upload: Option<Progress>,
 }
 
 impl Socket {
@@ -50,6 +53,7 @@ impl Socket {
             spelling: None,
             respelled: Vec::new(),
             is_single_use: false,
+            upload: None,
         })))
     }
 
@@ -73,10 +77,11 @@ impl Socket {
     }
 
     /// Call it before each HTTP/1 request.
-    pub fn start_request(&self, spelling: Option<Spelling>) {
+    pub fn start_request(&self, spelling: Option<Spelling>, upload: Option<Progress>) {
         let mut state = self.0.lock();
         state.received_bytes = Some(0);
         state.spelling = spelling;
+        state.upload = upload;
     }
 
     /// Returns the bytes received since [`Self::start_request`].
@@ -127,6 +132,15 @@ impl SocketState {
         let written = ready!(stream.poll_write_vectored(cx, &slices))?;
         self.respelled.drain(..written.min(self.respelled.len()));
         Poll::Ready(Ok(written))
+    }
+}
+
+impl Drop for SocketState {
+    /// A simple server would take an orderly end of the connection for the end of a broken upload.
+    fn drop(&mut self) {
+        if self.upload.as_ref().is_some_and(Progress::is_broken) {
+            let _ = SockRef::from(self.stream.inner().tcp()).set_linger(Some(Duration::ZERO));
+        }
     }
 }
 

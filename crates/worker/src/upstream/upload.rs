@@ -85,10 +85,11 @@ impl Upload {
         Ok(buffered.is_complete.then_some(source.peeked_bytes))
     }
 
-    /// Whether the bytes that were read ahead contain a request line.
+    /// Whether the bytes that were read ahead contain a request line, or end with one.
     pub fn has_peeked_request(&self) -> bool {
         let mut scan = RequestScan::default();
-        self.0.iter().flat_map(|source| source.peeked.iter().flatten()).filter_map(Frame::data_ref).any(|data| scan.finds_request(data))
+        let mut frames = self.0.iter().flat_map(|source| source.peeked.iter().flatten()).filter_map(Frame::data_ref);
+        frames.any(|data| scan.finds_request(data)) || scan.finds_request(b"\n")
     }
 
     /// With `refuses`, the body fails in place of the frame that completes a request line.
@@ -140,8 +141,10 @@ impl Body for Upload {
             Some(frame) => Poll::Ready(Some(frame)),
             None => Pin::new(&mut source.body).poll_frame(cx),
         };
+        // The end of the connection would end the last line.
+        let is_last = source.peeked.is_empty() && source.body.is_end_stream();
         if let (Some(scan), Poll::Ready(Some(Ok(frame)))) = (&mut source.scan, &polled)
-            && frame.data_ref().is_some_and(|data| scan.finds_request(data))
+            && frame.data_ref().is_some_and(|data| scan.finds_request(data) || is_last && scan.finds_request(b"\n"))
         {
             polled = Poll::Ready(Some(Err(source.body.refuse_hidden_request())));
         }
