@@ -252,7 +252,7 @@ struct HostRoutes {
     patterns: Vec<Vec<Arc<Route>>>,
     /// The routes that match on headers.
     with_headers: Vec<Arc<Route>>,
-    /// The routes with `auth`.
+    /// The routes with `auth` or a middleware.
     guarded: Vec<Arc<Route>>,
     /// Path elements of the longest prefix that it has had: no lookup goes deeper.
     depth_max: usize,
@@ -344,7 +344,7 @@ impl RoutingTable {
         self.hosts(host).find(|routes| !routes.is_empty()).into_iter().flat_map(HostRoutes::routes)
     }
 
-    /// The routes with `auth` that have `host`, exactly or by a wildcard.
+    /// The routes with `auth` or a middleware that have `host`, exactly or by a wildcard.
     pub(crate) fn guarded_routes<'t, 'h>(&'t self, host: &'h str) -> impl Iterator<Item = &'t Arc<Route>> + use<'t, 'h> {
         self.hosts(host).flat_map(|routes| &routes.guarded)
     }

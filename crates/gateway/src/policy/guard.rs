@@ -5,7 +5,7 @@
 //! reach different guards is refused. Readings never change which route serves the request. For an upstream, the guards of other
 //! apps on the host compete too, because the server keeps the handlers of a path that has moved.
 //!
-//! A middleware may be a login, so the routes that lead to the program through one compete in a second contest. A request that would
+//! A middleware may be a login, so the routes that lead to one compete in a second contest. A request that would
 //! get past a middleware in this way is refused.
 
 use std::{borrow::Cow, collections::BTreeSet, ptr, sync::Arc};
@@ -44,6 +44,15 @@ pub(crate) struct Access<'a> {
 enum GuardKind {
     Auth,
     Middleware,
+}
+
+impl GuardKind {
+    fn guards(self, route: &Route) -> bool {
+        match self {
+            Self::Auth => route.guard().is_some(),
+            Self::Middleware => route.rule.behind.is_some(),
+        }
+    }
 }
 
 /// The routes of one revision, competing for a request that has taken the route `taken`.
@@ -103,7 +112,7 @@ pub(crate) fn required<'a>(table: &'a RoutingTable, route: &'a Route, access: Ac
 
 /// Whether the program behind `route` has any handler with a guard.
 pub(crate) fn has_guards(table: &RoutingTable, route: &Route, access: Access<'_>) -> bool {
-    route.rule.behind.is_some() || all_contests(table, route, access).next().is_some()
+    all_contests(table, route, access).next().is_some()
 }
 
 /// The guard in the revision of `route` alone.
@@ -165,20 +174,20 @@ pub(crate) fn is_same(one: Option<&Arc<Policy>>, other: Option<&Arc<Policy>>) ->
 
 /// The guarded routes that other apps have on `host`, if `route` leads to an upstream. As within an app, the guard of a revision that
 /// does not serve applies only where there is no other guard.
-fn guards_of_other_apps<'a>(table: &'a RoutingTable, route: &Route, host: &str) -> Vec<&'a Arc<Route>> {
+fn guards_of_other_apps<'a>(kind: GuardKind, table: &'a RoutingTable, route: &Route, host: &str) -> Vec<&'a Arc<Route>> {
     if !route.rule.reaches_upstream() {
         return Vec::new();
     }
-    let releases = table.releases.values().filter(|_| route.guard().is_none()).map(|release| &release.second);
+    let releases = table.releases.values().filter(|_| !kind.guards(route)).map(|release| &release.second);
     let guarded = releases.chain([table]).flat_map(|table| table.guarded_routes(host));
-    guarded.filter(|other| other.rule.component.app != route.rule.component.app).collect()
+    guarded.filter(|other| kind.guards(other) && other.rule.component.app != route.rule.component.app).collect()
 }
 
 /// First the revision of `route`, then each other revision that has guards. Empty if no guard competes.
 fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
     let (id, own) = (&route.rule.component.app, route.rule.revision);
     let is_upstream = route.rule.reaches_upstream();
-    let foreign = guards_of_other_apps(table, route, access.query.host);
+    let foreign = guards_of_other_apps(GuardKind::Auth, table, route, access.query.host);
     let app = table.apps.get(id).filter(|app| !app.guarded.is_empty() || !foreign.is_empty());
     app.map(|app| (app, foreign)).into_iter().flat_map(move |(app, foreign)| {
         let revisions = app.guarded.chunk_by(|one, next| one.rule.revision == next.rule.revision).map(|routes| routes[0].rule.revision);
@@ -194,11 +203,12 @@ fn contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -
     })
 }
 
-/// `None` if the app has no middleware.
+/// `None` if no middleware competes.
 fn middleware_contest<'a>(table: &'a RoutingTable, taken: &'a Route, access: Access<'a>) -> Option<Contest<'a>> {
-    let app = table.apps.get(&taken.rule.component.app).filter(|app| !app.with_middleware.is_empty())?;
+    let foreign = guards_of_other_apps(GuardKind::Middleware, table, taken, access.query.host);
+    let app = table.apps.get(&taken.rule.component.app).filter(|app| !app.with_middleware.is_empty() || !foreign.is_empty())?;
     let (revision, is_upstream) = (taken.rule.revision, taken.rule.reaches_upstream());
-    Some(Contest { kind: GuardKind::Middleware, app, foreign: Vec::new(), revision, taken, is_upstream, access })
+    Some(Contest { kind: GuardKind::Middleware, app, foreign, revision, taken, is_upstream, access })
 }
 
 fn all_contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a>) -> impl Iterator<Item = Contest<'a>> {
@@ -208,11 +218,7 @@ fn all_contests<'a>(table: &'a RoutingTable, route: &'a Route, access: Access<'a
 impl<'a> Contest<'a> {
     /// `route`, if it has a guard of the kind of this contest. Below, such a route stands for its guard.
     fn guarded(&self, route: &'a Route) -> Option<&'a Route> {
-        let is_guarded = match self.kind {
-            GuardKind::Auth => route.guard().is_some(),
-            GuardKind::Middleware => route.rule.behind.is_some() && self.is_same_program(route),
-        };
-        is_guarded.then_some(route)
+        self.kind.guards(route).then_some(route)
     }
 
     fn is_same(&self, one: Option<&Route>, other: Option<&Route>) -> bool {
@@ -225,7 +231,7 @@ impl<'a> Contest<'a> {
     fn verdict(&self) -> Result<Option<&'a Route>, BadRequest> {
         let mut verdict = self.guarded(self.taken);
         let candidates = if self.kind == GuardKind::Auth { &self.app.guarded } else { &self.app.with_middleware };
-        let rivals = candidates.iter().filter(|route| self.guarded(route).is_some() && !self.is_same(Some(route), verdict));
+        let rivals = candidates.iter().filter(|route| !self.is_same(Some(route), verdict));
         let rivals = rivals.chain(self.foreign.iter().copied());
         let rivals: Vec<Claim<'a>> = rivals.flat_map(|route| self.claims(route)).flatten().collect();
         if rivals.is_empty() {

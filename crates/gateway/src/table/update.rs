@@ -85,7 +85,7 @@ impl RoutingTable {
 
 impl HostRoutes {
     fn add(&mut self, route: &Arc<Route>) {
-        self.guarded.extend(route.guard().map(|_| route.clone()));
+        self.guarded.extend((route.guard().is_some() || route.rule.behind.is_some()).then(|| route.clone()));
         self.with_headers.extend((!route.headers.is_empty()).then(|| route.clone()));
         self.change_path(route, |routes| {
             let place = routes.partition_point(|known| known.rule.component.app <= route.rule.component.app);

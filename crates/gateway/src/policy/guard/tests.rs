@@ -289,7 +289,10 @@ fn no_reading_gets_past_a_middleware() {
         &[("open", "/ /admin /admin/A//b%2Fc /admin/public/x /administrators /SHOP"), ("400", "/ADMIN /%41dmin //x/admin /admin/PUBLIC")],
     );
     check(&[&format!("/ {login}"), "/assets"], &[("open", "/ //a%2Fb /ASSETS /assets/a%20b.css")]);
-    check(&["/ to=a/other", &format!("/admin {login}")], &[("open", "/ADMIN")]);
+    for place in ["to=a/login", "to=b/login"] {
+        let routes = ["/ kind=upstream", &format!("/admin {place} next=new"), "/admin.css kind=upstream"];
+        check(&routes, &[("open", "/ /admin /admin.css /administrators.json"), ("400", "/ADMIN /admin.json /admin;x")]);
+    }
     check(&["/ to=a/compress next=web", &format!("/admin {login}")], &[("open", "/x /admin"), ("400", "/ADMIN")]);
     check(&["/ kind=upstream", &format!("/ methods=DELETE {login}")], &[("open", "POST:/a DELETE:/a"), ("400", "POST>DELETE:/a")]);
     let site = table(&[&format!("/ site=a {login}"), "/assets site=a"]);
