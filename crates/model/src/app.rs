@@ -105,13 +105,8 @@ impl App {
     /// The routes that get requests which pass another middleware in `other`, another revision. Any middleware may be a login.
     pub fn routes_bypassing_since<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Route> {
         let is_bypassing = move |(name, _, route): &(&Name, usize, &Route)| {
-            let is_missing = |(old_name, old): (&Name, &Component)| {
-                let is_same_code = |new: &Component| {
-                    new.source.written() == old.source.written() || new.digest().is_some() && new.digest() == old.digest()
-                };
-                self.middleware(name).all(|(new_name, new)| new_name != old_name && !is_same_code(new))
-            };
-            let earlier = other.routes().filter(|(own, _, earlier)| other.middleware(own).any(is_missing) && earlier.redirect.is_none());
+            let earlier =
+                other.routes().filter(|(own, _, earlier)| self.lacks_middleware_of(name, other, own) && earlier.redirect.is_none());
             let is_moved = |own: &Name, earlier: &Route| {
                 other.name_behind(&other.spec.components[own]) == Some(self.name_behind(&self.spec.components[*name]).unwrap_or(name))
                     && self.routes().all(|(.., kept)| kept.host != earlier.host)
@@ -121,6 +116,20 @@ impl App {
                 && earlier.into_iter().any(|(own, _, earlier)| self.takes_over(route, other, earlier) || is_moved(own, earlier))
         };
         self.routes().filter(is_bypassing).map(|(.., route)| route)
+    }
+
+    /// Whether a request to its component `name` misses a middleware that a request to the component `own` of `other` passes.
+    pub fn lacks_middleware_of(&self, name: &Name, other: &Self, own: &Name) -> bool {
+        other.middleware(own).any(|(old_name, old)| {
+            // One program may be several logins.
+            let is_renamed = |new_name: &Name, new: &Component| {
+                let is_same_code = new.source.written() == old.source.written() || new.digest().is_some() && new.digest() == old.digest();
+                let has_same_settings = (&new.env, &new.config, &new.config_from, &new.secrets, &new.args)
+                    == (&old.env, &old.config, &old.config_from, &old.secrets, &old.args);
+                is_same_code && has_same_settings && !other.spec.components.contains_key(new_name)
+            };
+            self.middleware(name).all(|(new_name, new)| new_name != old_name && !is_renamed(new_name, new))
+        })
     }
 
     /// The middleware that a request to the component `name` passes.

@@ -192,7 +192,18 @@ fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effec
         routes.filter(|route| shared.contains(route.host.as_str())).collect::<Vec<_>>()
     });
     let lost = Protection::ALL.into_iter().flat_map(|one| protection::lost_among(one, &earlier, &later).map(move |route| (one, route)));
-    lost.map(|(protection, route)| removed(format!("the route {}{}", route.host, route.path), protection.field())).collect()
+    let mut lost: Vec<(&str, &Route)> = lost.map(|(protection, route)| (protection.field(), route)).collect();
+    for other in old.iter().chain(&neighbors) {
+        for (own, _, guarded) in other.routes().filter(|(own, _, route)| other.middleware(own).next().is_some() && route.redirect.is_none())
+        {
+            for app in new.iter().chain(&neighbors).filter(|app| app.id() != other.id()) {
+                let open = app.routes().filter(|(name, _, route)| route.redirect.is_none() && app.lacks_middleware_of(name, other, own));
+                let taking_over = open.filter(|(.., route)| protection::takes_over(&earlier, &later, route, guarded));
+                lost.extend(taking_over.map(|(.., route)| ("next", route)));
+            }
+        }
+    }
+    lost.into_iter().map(|(field, route)| removed(format!("the route {}{}", route.host, route.path), field)).collect()
 }
 
 /// The routes of `app` that may answer fewer clients once its exemption has ended.

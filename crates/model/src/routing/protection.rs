@@ -51,12 +51,13 @@ impl Protection {
 
 /// The routes in `after` that lack `protection`, and get requests which have it in `before`.
 pub fn lost_among<'a>(protection: Protection, before: &[&'a Route], after: &[&'a Route]) -> impl Iterator<Item = &'a Route> {
-    let takes_over = move |route: &Route, earlier: &Route| {
-        let moves = |probe: &Route| {
-            answering(after.iter().copied(), probe) == Some(route) && answering(before.iter().copied(), probe) == Some(earlier)
-        };
-        shared_requests(route, earlier).iter().any(moves)
-    };
     let unprotected = after.iter().copied().filter(move |route| protection.is_missing(route));
-    unprotected.filter(move |route| before.iter().any(|earlier| protection.is_set(earlier) && takes_over(route, earlier)))
+    unprotected.filter(move |route| before.iter().any(|earlier| protection.is_set(earlier) && takes_over(before, after, route, earlier)))
+}
+
+/// Whether `route` among `after` gets requests that `earlier` gets among `before`.
+pub fn takes_over(before: &[&Route], after: &[&Route], route: &Route, earlier: &Route) -> bool {
+    let moves =
+        |probe: &Route| answering(after.iter().copied(), probe) == Some(route) && answering(before.iter().copied(), probe) == Some(earlier);
+    shared_requests(route, earlier).iter().any(moves)
 }

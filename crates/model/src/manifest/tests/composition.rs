@@ -40,6 +40,7 @@ fn a_route_is_bypassing_if_its_requests_no_longer_pass_a_middleware() {
         ("{host: open.test}", front("login"), ""),
         ("", front("renamed"), ""),
         ("", front("login").replace("b.wasm", "newer.wasm"), ""),
+        ("", front("guests").replace("next:", "env: {USER: guest}, next:"), "a.test/"),
         ("", front("compress").replace("b.wasm", "other.wasm"), "a.test/"),
         ("{host: open.test}", String::new(), ""),
         ("{host: a.test}", String::new(), "a.test/"),
@@ -50,6 +51,8 @@ fn a_route_is_bypassing_if_its_requests_no_longer_pass_a_middleware() {
         let found: String = after.routes_bypassing_since(&before).map(|route| format!("{}{}", route.host, route.path)).collect();
         assert_eq!(found, expected, "{web} {others}");
     }
+    let two = app("", &format!("{}\n    admin: {{source: ./b.wasm, routes: [{{host: a.test, path: /admin}}], next: web}}", front("login")));
+    assert_eq!(app("", &front("login")).routes_bypassing_since(&two).count(), 1);
 }
 
 #[test]
