@@ -146,8 +146,7 @@ async fn find_users(args: &RefreshArgs, update: &Update, session: &Session) -> R
     let namespace = (!args.all_namespaces).then(|| session.namespace());
     let usage = session.client().await?.top(&TopQuery { kind: TopKind::Apps, namespace, app: None, node: None, all_nodes: false }).await?;
     let asked: BTreeSet<&AppId> = usage.components.iter().filter(|one| one.counts.requests > 0).map(|one| &one.component.app).collect();
-    let lacks_gate = |app: &App| app.spec.job.is_some() || !app.spec.rollout.auto_rollback;
-    users.sort_by_key(|user| (user.action, lacks_gate(&user.app), !asked.contains(&user.app.id()), user.app.id()));
+    users.sort_by_key(|user| (user.action, !first_batch::can_roll_back(&user.app), !asked.contains(&user.app.id()), user.app.id()));
     Ok(users)
 }
 
@@ -170,7 +169,14 @@ async fn release(args: &RefreshArgs, users: &[User], desired: &mut DesiredObject
     let (total, mut released) = (begun.len() + new.len(), Vec::<ObjectAnswer>::new());
     let mut needs_test = !args.untested && !users.iter().any(|user| user.is_tested);
     // No further app gets the library until the releases of an earlier run have passed.
-    for batch in begun.chunks(args.batch.into()).chain(new.chunks(args.batch.into())) {
+    let groups = [&begun, &new]
+        .into_iter()
+        .flat_map(|apps| apps.chunk_by(|one, next| first_batch::can_roll_back(one) == first_batch::can_roll_back(next)));
+    for batch in groups.flat_map(|apps| apps.chunks(args.batch.into())) {
+        if needs_test && released.len() + batch.len() < total && !first_batch::can_roll_back(batch[0]) {
+            let help = "try the new version in a few apps with -l, and then add --untested";
+            return Err(Failure::new(Exit::Conflict, "none of these apps can test the new version: they have no automatic rollback", help));
+        }
         desired.canonical = documents(batch);
         let answer = apply::write(desired, session).await?;
         let mut exit = apply::wait_and_print_results(&answer, args.timeout, session).await?;

@@ -187,7 +187,7 @@ async fn refresh_goes_no_further_than_a_first_batch_without_requests() {
     let (node, tag) = (Node::start().await, Tag::default());
     let reference = tag.serve();
     tag.push(&guest("parts-plain"));
-    let manifest = ["a", "b"].map(|name| app(name, &json!(reference)).to_string().replace("2s", "5s"));
+    let manifest = ["a", "b"].map(|name| app(name, &json!(reference)).to_string().replace("\"2s\"", "\"5s\""));
     node.apply(&manifest.join("\n---\n")).expect(0);
     let refresh = format!("rollout refresh {reference} --batch 1");
     let status = |name: &str| node.json(&format!("get app {name}"))["status"].take();
@@ -204,4 +204,9 @@ async fn refresh_goes_no_further_than_a_first_batch_without_requests() {
     tag.push(&guest("wiki-markdown"));
     says(&node.run(&format!("{refresh} --untested")).expect(0).out, "refreshed 2 apps");
     assert_eq!(get(&node, "b", "x").await.body, "<p>x</p>\n");
+
+    node.apply(&manifest.join("\n---\n").replace("\"5s\"", "\"0s\"")).expect(0);
+    tag.push(&guest("parts-nosy"));
+    says(&node.run(&refresh).err, "they have no automatic rollback");
+    assert_eq!(get(&node, "a", "x").await.body, "<p>x</p>\n");
 }

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use api::v1::{ApplyAnswer, DataCheck, ObjectAnswer, ReleaseStage, ReleaseView, RolloutAction, SteerRequest};
-use model::{Code, app::App};
+use model::{
+    Code,
+    app::{App, AppSpec},
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -16,6 +19,12 @@ use crate::{
 
 /// The counts of a release are not part of the replicated state, so no watch reports them.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Whether a release of `app` has a watch, in which failing requests undo it.
+pub fn can_roll_back(app: &App) -> bool {
+    let AppSpec { job, rollout, components } = &app.spec;
+    job.is_none() && rollout.auto_rollback && rollout.watch.0 > 0 && components.values().all(|component| component.volume.is_none())
+}
 
 /// Whether the new revision serves, and has answered requests well.
 pub fn is_tested(release: &ReleaseView) -> bool {
@@ -43,7 +52,8 @@ pub async fn wait_for_requests(answer: &ApplyAnswer, apps: &[&App], session: &Se
         }
         if Instant::now() >= end {
             session.terminal.eprint(
-                "no request has tested the new version; send requests to the first batch and run this command again, or add --untested",
+                "no request has tested the new version, so the watch of the first batch stays paused; \
+                 send it requests and run this command again, or add --untested",
             );
             return Ok(Exit::Conflict);
         }
