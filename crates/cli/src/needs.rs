@@ -93,6 +93,13 @@ fn needs_in(line: &str, previous: &str) -> Vec<Need> {
     words.filter(is_variable).map(|name| Need::Variable(name.to_owned())).collect()
 }
 
+impl Need {
+    /// None if `path` cannot be written into a manifest as it is.
+    pub fn file(path: &str) -> Option<Self> {
+        is_plain(path).then(|| Self::File(path.to_owned()))
+    }
+}
+
 /// The files of the project in `directory` that a program has not found, according to its `log`.
 pub fn missing_files(log: &str, directory: &Path) -> BTreeSet<Need> {
     let lines = log.lines().filter(|line| line.to_lowercase().contains("no such file"));

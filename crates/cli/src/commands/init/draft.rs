@@ -82,11 +82,6 @@ impl Draft {
         Ok(true)
     }
 
-    /// Gives the program `file` of the project. Returns whether the manifest has changed.
-    pub fn add_file(&mut self, file: &str) -> bool {
-        self.storage.files.insert(file.to_owned())
-    }
-
     /// Sends the requests to `port`. Returns whether the manifest has changed.
     pub fn set_port(&mut self, port: u16) -> bool {
         match &mut self.server.listen {

@@ -1,9 +1,6 @@
 //! What `init` has found out about a project, and the commented app.yaml that says it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 
 use model::{id::Name, listen::Listen, upstream::Protocol};
 use serde_json::{Value, json};
@@ -43,8 +40,8 @@ pub struct Resources {
 /// What the program needs for its files.
 #[derive(Debug, Default)]
 pub struct Storage {
-    /// What `from: .` leaves out, and the program reads: databases and ignored files.
-    pub files: BTreeSet<String>,
+    /// The databases of the project that the program only reads.
+    pub databases: Vec<String>,
     /// `volume.paths`. Without any, there is no Volume.
     pub mounts: BTreeMap<Name, String>,
     /// The absolute paths that the program writes. A directory may end with a slash.
@@ -135,7 +132,7 @@ impl Manifest<'_> {
     /// The `files` line, with its comment. The build of a Python project packs its files.
     fn files(&self) -> Vec<String> {
         let has_project = self.language != Language::Python;
-        let named = self.server.outputs.iter().copied().chain(self.storage.files.iter().map(String::as_str));
+        let named = self.server.outputs.iter().copied().chain(self.storage.databases.iter().map(String::as_str));
         let named = named.map(|path| format!("{{from: {}, to: {}}}", json!(format!("./{path}")), json!(format!("/app/{path}"))));
         let entries: Vec<_> = has_project.then(|| "{from: ., to: /app}".to_owned()).into_iter().chain(named).collect();
         let comment =

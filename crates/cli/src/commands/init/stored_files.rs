@@ -180,7 +180,7 @@ pub fn read_only_databases(directory: &Path, language: Language) -> (Storage, Ve
         }
         entries.extend(found);
     }
-    (Storage { files: entries.into_iter().collect(), ..Storage::default() }, hints)
+    (Storage { databases: Vec::from_iter(entries), ..Storage::default() }, hints)
 }
 
 /// In a URL of sqlx the path follows the scheme as it is, so three slashes start an absolute path.
@@ -333,7 +333,7 @@ mod tests {
         fs::write(project.path().join("places.db"), "").unwrap();
         let server = Server { command: "true".to_owned(), watch: ["app.py"].into(), ..Server::default() };
         let (storage, hints) = read_only_databases(project.path(), Language::Python);
-        assert_eq!(Vec::from_iter(&storage.files), ["places.db"]);
+        assert_eq!(storage.databases, ["places.db"]);
         assert_eq!(hints, ["the program reads the database `gone.db`; add it to `files`"]);
         assert_eq!(load(project.path(), Language::Python, &server, &storage)[0].files.len(), 1);
     }

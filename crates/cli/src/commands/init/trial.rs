@@ -25,7 +25,6 @@ use crate::{
     input::{
         builds::{self, BuildCommand},
         documents::{Documents, FileArgs},
-        output_scan,
     },
     needs::Need,
     output::{sanitize::sanitize_line, style::Style},
@@ -70,11 +69,7 @@ impl Trial {
             if !seen.has_answered && seen.lines.is_subset(&lines) {
                 self.optional.extend(earlier.0.difference(&stand_ins).cloned());
             }
-            let correction = match seen.has_answered {
-                _ if attempts == ATTEMPTS_MAX => None,
-                true => self.add_assets(&seen),
-                false => self.correct(&seen)?,
-            };
+            let correction = if seen.has_answered || attempts == ATTEMPTS_MAX { None } else { self.correct(&seen)? };
             let Some(correction) = correction else { break seen };
             terminal.hint(format!("{correction}; trying again"));
             self.file.replace(&self.draft.render())?;
@@ -123,14 +118,6 @@ impl Trial {
         let is_explained = self.built.is_empty() || seen.needs.iter().any(|need| matches!(need, Need::Connection(_)));
         let declared = if is_explained { Vec::new() } else { self.add_stand_ins(variables::declared(&self.draft.directory)) };
         Ok((!declared.is_empty()).then(|| format!("the program may need {}, so the trial makes up a value", declared.join(", "))))
-    }
-
-    fn add_assets(&mut self, seen: &Observation) -> Option<String> {
-        let ignored = if seen.missing_assets.is_empty() { Vec::new() } else { output_scan::ignored_names(&self.draft.directory) };
-        let files = seen.missing_assets.iter().filter_map(|path| assets::file_for(path, &ignored));
-        let added: Vec<&str> = files.filter(|file| self.draft.add_file(file)).map(String::as_str).collect();
-        (!added.is_empty())
-            .then(|| format!("the first page needs the ignored {}, so `files` gets an entry", sanitize_line(&added.join(", "))))
     }
 
     /// Returns the names that had no value.

@@ -77,6 +77,7 @@ async fn the_manifest_follows_from_what_the_program_does() {
     // The secret of `.env` does not reach the cluster by itself.
     assert_eq!((output.code, output.out.as_str()), (2, "needs settings: GET / answers 200 OK in the trial\n"), "{output:?}");
     assert!(manifest.contains("port: 4321") && manifest.contains("kind: Volume") && manifest.contains("# secrets: {MAIL_"), "{manifest}");
+    assert!(manifest.lines().any(|line| line.trim_start().starts_with('#') && line.contains(r#"from: "./web/app.css""#)), "{manifest}");
 
     let (project, node) = (project.path(), Node::start().await);
     let plan = shoal(&node, project, "plan").expect(2);
@@ -84,7 +85,7 @@ async fn the_manifest_follows_from_what_the_program_does() {
     shoal(&node, project, "apply").expect(0);
     for (path, status, body) in [
         ("/", 200, HOME),
-        ("/web/app.css", 200, "built earlier"),
+        ("/web/app.css", 200, ""),
         ("/state/visit", 200, "1"),
         ("/.env", 200, ""),
         ("/app.yaml", 200, ""),

@@ -1,6 +1,7 @@
 //! The scripts and stylesheets that the first page needs, and that the project's `files` leave out. Pure.
 //!
-//! An incremental build does not write such a file again, so only the program can show that it belongs to the project.
+//! An incremental build does not write such a file again, so only the program can show that it needs the file. The user decides
+//! whether it is public.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -9,7 +10,8 @@ const ASSETS_MAX: usize = 32;
 
 /// The addresses in `page` as they are written, without their queries.
 pub fn named_in(page: &str) -> BTreeSet<&str> {
-    let words = page.split(|letter: char| letter.is_whitespace() || "\"'=<>?#".contains(letter));
+    let values = ["src=", "href="].into_iter().flat_map(|name| page.split(name).skip(1)).map(|rest| rest.trim_start_matches(['"', '\'']));
+    let words = values.filter_map(|value| value.split(|letter: char| letter.is_whitespace() || "\"'>?#".contains(letter)).next());
     words.filter(|word| [".js", ".mjs", ".css"].iter().any(|suffix| word.ends_with(suffix))).take(ASSETS_MAX).collect()
 }
 
@@ -28,7 +30,7 @@ mod tests {
 
     #[test]
     fn a_request_stands_for_the_ignored_file_with_the_same_end() {
-        let page = r#"<link href=/a.css?v=1><script src="js/b.js"></script><a href='/c.json'>"#;
+        let page = r#"<link href=/a.css?v=1><script src="js/b.js"></script><a href='/c.json'>edit d.js"#;
         assert_eq!(Vec::from_iter(named_in(page)), ["/a.css", "js/b.js"]);
         let ignored = ["public/a.css", "public/js/b.js", "tools/b.js"].map(str::to_owned);
         for (path, expected) in

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use api::v1::{ApplyAnswer, ObjectAnswer};
+use futures_util::future::join_all;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response, StatusCode, body::Incoming, header};
 use model::{
@@ -15,7 +16,7 @@ use super::assets;
 use crate::{
     commands::{apply, http, job, steer},
     failure::{Exit, Failure, FailureMessage},
-    input::{desired_objects::DesiredObjects, documents::Documents},
+    input::{desired_objects::DesiredObjects, documents::Documents, output_scan},
     needs::{self, Need, NeedReader},
     output::{sanitize::sanitize_line, urls::Url},
     rollout_report::{self, LOG_DELAY},
@@ -56,15 +57,13 @@ pub struct Attempt<'a> {
 pub struct Observation {
     /// The program has started, and has answered without a server error.
     pub has_answered: bool,
-    /// Its answer was not a client error either.
+    /// Its answer was not a client error either, and the page lacks no file of the project.
     pub has_page: bool,
     /// The lines of the log without their numbers, which show whether two attempts have failed alike.
     pub lines: BTreeSet<String>,
     /// What has happened, as a clause.
     pub result: String,
     pub needs: BTreeSet<Need>,
-    /// The paths of the scripts and stylesheets of the first page that answer 404.
-    pub missing_assets: Vec<String>,
     /// The port of the program, if it gets no requests there.
     pub port: Option<u16>,
     /// The project exceeds the limits of `files`.
@@ -99,18 +98,19 @@ impl Attempt<'_> {
         objects.sort_by_key(|object| !object.is_job);
         let (mut reader, mut seen) = (NeedReader::default(), Observation { notes, ..Observation::default() });
         for object in objects {
-            let ended = if object.is_job {
-                self.run_job(object, &answer).await?
-            } else {
-                self.serve(object, &answer, &mut seen.missing_assets).await?
-            };
+            let mut missing = Vec::new();
+            let ended =
+                if object.is_job { self.run_job(object, &answer).await? } else { self.serve(object, &answer, &mut missing).await? };
             sleep(LOG_DELAY).await;
             let log = rollout_report::recent_log(&object.app, object.revision, self.node).await;
             reader.read(&log);
             reader.found.extend(needs::missing_files(&log, Path::new(".")));
+            let ignored = if missing.is_empty() { Vec::new() } else { output_scan::ignored_names(Path::new(".")) };
+            let assets: Vec<Need> = missing.iter().filter_map(|path| Need::file(assets::file_for(path, &ignored)?)).collect();
             seen.has_answered = ended.is_ok();
             seen.result = ended.unwrap_or_else(|failure| failure);
-            seen.has_page = seen.has_answered && !seen.result.contains(" answers 4");
+            seen.has_page = seen.has_answered && !seen.result.contains(" answers 4") && assets.is_empty();
+            reader.found.extend(assets);
             seen.lines.extend(log.lines().map(|line| line.replace(|letter: char| letter.is_ascii_digit(), "")));
             if !seen.has_answered {
                 seen.port = other_port(&seen.result).or_else(|| other_port(&log));
@@ -204,13 +204,12 @@ async fn first_page(url: &Url, missing_assets: &mut Vec<String>) -> Result<Resul
             Ok(Ok(page)) => (false, page.to_bytes()),
             other => (other.is_ok_and(|body| body.is_err_and(|error| error.is::<hyper::Error>())), Default::default()),
         };
-        for asset in
-            assets::named_in(&String::from_utf8_lossy(&page)).into_iter().filter_map(|name| own_path(name, &path, &url.authority()))
-        {
-            if get(url, &asset).await.is_ok_and(|answer| answer.status() == StatusCode::NOT_FOUND) {
-                missing_assets.push(asset);
-            }
-        }
+        let page = String::from_utf8_lossy(&page);
+        let checks = assets::named_in(&page).into_iter().filter_map(|name| own_path(name, &path, &url.authority())).map(async |asset| {
+            let answer = timeout(BODY_TIMEOUT, get(url, &asset)).await.ok()?.ok()?;
+            (answer.status() == StatusCode::NOT_FOUND).then_some(asset)
+        });
+        missing_assets.extend(join_all(checks).await.into_iter().flatten());
         return Ok(match head.status {
             // A server that only takes other methods may answer so.
             status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => Err(answered),
