@@ -1,58 +1,74 @@
 /**
- * A function of the engine has at most 65,534 variables, and the ES modules of a program share one function. The names of a larger program
- * therefore become global `let` variables, which have no limit and are not properties of `globalThis`, but are slower.
+ * A function of the engine has at most 65,534 variables, and the ES modules of a program share one function. The excess becomes global `let`
+ * variables, which have no limit and are not properties of `globalThis`. They are slower, and `new Function` sees them.
  */
-import { parse } from "acorn";
+import { type FunctionDeclaration, parse, type VariableDeclaration } from "acorn";
 
 /** The code of one file. `origins` has two numbers for each line. */
 export type Piece = { text: string; origins: Uint32Array };
 
+type Declaration = FunctionDeclaration | VariableDeclaration;
+
 /** Leaves room for the variables of blocks. */
-const LOCALS_MAX = 50_000;
+const LOCALS_MAX = 64_000;
 
-const DECLARATION = /^(var|function|async function)\b/gm;
+/** esbuild declares one name in each line, except for the variables of a module that is loaded later. */
+const DECLARATION = /^(?:var [^=\n]*|function|async function)/gm;
 
-/** The pieces with assignments in place of declarations, if they have too many. `names` must then be declared before they run. */
+const ASSIGNMENT = /[\w$]+(?= (?:\|\||&&|\?\?)?= )/g;
+
+/** The pieces with assignments in place of the declarations that are too many. `names` must be declared before they run. */
 export function withGlobalNames(pieces: Piece[]): { pieces: Piece[]; names: string[] } {
-  const count = pieces.reduce((sum, { text }) => sum + (text.match(DECLARATION)?.length ?? 0), 0);
-  if (count <= LOCALS_MAX) return { pieces, names: [] };
-  const names = new Set<string>();
-  const parts = pieces.map((piece) => assigned(piece, names));
+  const excess = pieces.flatMap(({ text }) => text.match(DECLARATION) ?? []).flatMap((line) => line.split(",")).length - LOCALS_MAX;
+  if (excess <= 0) return { pieces, names: [] };
+  const declarations = pieces.map(({ text }) =>
+    parse(text, { ecmaVersion: "latest", allowAwaitOutsideFunction: true }).body.filter(
+      (node) => node.type === "FunctionDeclaration" || node.type === "VariableDeclaration",
+    ),
+  );
+  const names = new Set(movable(declarations.flat(), pieces).slice(0, excess));
+  const parts = pieces.map((piece, at) => assigned(piece, declarations[at], names));
   return { pieces: [...parts.flatMap(({ hoisted }) => hoisted), ...parts.flatMap(({ rest }) => rest)], names: [...names] };
 }
 
-/** esbuild gives each top-level statement its own lines. A name that the runtime may use stays local. */
-function assigned({ text, origins }: Piece, names: Set<string>): { hoisted: Piece[]; rest: Piece[] } {
-  const [lines, hoisted, rest]: [string[], Piece[], Piece[]] = [text.split(/(?<=\n)/), [], []];
-  const isFree = (name: unknown): name is string => typeof name === "string" && !(name in globalThis);
-  let line = 0;
-  const take = (end: number): Piece => {
-    const start = line;
-    line = end;
-    return { text: lines.slice(start, end).join(""), origins: origins.subarray(2 * start, 2 * end) };
+/** Functions come first, because they hold no secret. Long names are the least likely to occur in other code. */
+function movable(declarations: Declaration[], pieces: Piece[]): string[] {
+  // Inside a function expression, its name is a constant.
+  const targets = new Set(pieces.flatMap(({ text }) => text.match(ASSIGNMENT) ?? []));
+  const functions = declarations.flatMap((node) => (node.type === "FunctionDeclaration" && !targets.has(node.id.name) ? node.id.name : []));
+  const lists = declarations.flatMap((node) => (node.type === "VariableDeclaration" && node.kind === "var" ? [node.declarations] : []));
+  const variables = lists.filter((list) => list.length === 1 || list.every(({ init }) => !init)).flat();
+  return [functions, variables.flatMap(({ id }) => (id.type === "Identifier" ? id.name : []))].flatMap((names) =>
+    names.filter((name) => !(name in globalThis)).sort((left, right) => right.length - left.length),
+  );
+}
+
+/** The statement that takes the place of `node`, if that declares one of `names`. */
+function replacement(node: Declaration, text: string, names: Set<string>): string | undefined {
+  if (node.type === "FunctionDeclaration")
+    return names.has(node.id.name) ? `${node.id.name} = ${text.slice(node.start, node.end)};` : undefined;
+  const declared: string[] = node.declarations.map(({ id }) => Object(id).name);
+  const kept = declared.filter((name) => !names.has(name));
+  if (kept.length === declared.length) return undefined;
+  if (declared.length === 1) return text.slice(node.start + "var".length, node.end);
+  return kept.length > 0 ? `var ${kept};` : "";
+}
+
+/** esbuild gives each top-level statement its own lines. */
+function assigned({ text, origins }: Piece, declarations: Declaration[], names: Set<string>): { hoisted: Piece[]; rest: Piece[] } {
+  const [hoisted, rest]: Piece[][] = [[], []];
+  let [position, line] = [0, 0];
+  const takeUntil = (end: number): Piece => {
+    const [taken, first] = [text.slice(position, end), line];
+    [position, line] = [end, line + taken.split("\n").length - 1];
+    return { text: taken, origins: origins.subarray(2 * first, 2 * line) };
   };
-  let [offset, lineAtOffset] = [0, 0];
-  const lineOf = (position: number): number => {
-    while (offset + lines[lineAtOffset].length <= position) offset += lines[lineAtOffset++].length;
-    return lineAtOffset;
-  };
-  for (const node of parse(text, { ecmaVersion: "latest", allowAwaitOutsideFunction: true }).body) {
-    const isFunction = node.type === "FunctionDeclaration";
-    const patterns = isFunction
-      ? [node.id]
-      : node.type === "VariableDeclaration" && node.kind === "var"
-        ? node.declarations.map(({ id }) => id)
-        : [];
-    const declared = patterns.map((pattern) => Object(pattern).name);
-    if (declared.length === 0 || !declared.every(isFree)) continue;
-    for (const name of declared) names.add(name);
-    rest.push(take(lineOf(node.start)));
-    const [start, whole] = [offset, take(lineOf(node.end - 1) + 1)];
-    // A function expression with a name could not assign to that name.
-    const statement = isFunction
-      ? `${node.id.name} = ${text.slice(node.start, node.id.start)}${text.slice(node.id.end, node.end)};`
-      : text.slice(node.start + "var".length, node.end);
-    (isFunction ? hoisted : rest).push({ ...whole, text: text.slice(start, node.start) + statement + whole.text.slice(node.end - start) });
+  for (const node of declarations) {
+    const statement = replacement(node, text, names);
+    if (statement === undefined) continue;
+    rest.push(takeUntil(node.start));
+    const whole = takeUntil(text.indexOf("\n", node.end) + 1);
+    (node.type === "FunctionDeclaration" ? hoisted : rest).push({ ...whole, text: statement + whole.text.slice(node.end - node.start) });
   }
-  return { hoisted, rest: [...rest, take(lines.length)] };
+  return { hoisted, rest: [...rest, takeUntil(text.length)] };
 }

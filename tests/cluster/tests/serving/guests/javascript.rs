@@ -339,18 +339,19 @@ async fn each_module_keeps_its_mode_and_javascript_loads_no_typescript_by_a_shor
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_may_have_more_top_level_names_than_a_function_has_variables() {
     let many: String = (0..70_000).map(|number| format!("export function f{number}() {{ return {number} }}\n")).collect();
+    let late: String = (0..2_000).map(|number| format!("export const c{number} = [{number}];\n")).collect();
     let main = "import * as many from './many.mjs';
         const early = once(), { length } = Object.values(many);
         function once() { once = () => 'again'; return new Error().stack.match(/main.mjs:\\d+/)[0] }
-        console.log('names', length, many.f69999(), many.f7.name, early, once(), typeof globalThis.once);";
-    let Some(project) = project_with(&[("many.mjs", &many), ("main.mjs", main)]) else { return };
+        console.log('names', length, many.f69999(), (await import('./late.mjs')).c7[0], early, once(), String(many.f10000).slice(0, 15));";
+    let Some(project) = project_with(&[("many.mjs", &many), ("late.mjs", &late), ("main.mjs", main)]) else { return };
     let node = parity::node_with_code("javascript").await;
     shoal(project.path(), "componentize main.mjs").expect(0);
     let spec =
         format!("{{source: {}, suspend: true, retries: 0, resources: {{memory: 128Mi}}}}", project.path().join("app.wasm").display());
     node.apply(&format!("{{apiVersion: shoal.dev/v1, kind: Job, metadata: {{name: names}}, spec: {spec}}}")).expect(0);
     let ran = node.run("job run names").expect(0);
-    assert!(ran.out.contains("names 70000 69999 f7 main.mjs:3 again undefined"), "{ran:?}");
+    assert!(ran.out.contains("names 70000 69999 7 main.mjs:3 again function f10000"), "{ran:?}");
 }
 
 #[test]
