@@ -32,6 +32,7 @@ pub(crate) trait AnyMember: Send + Sync {
     fn response_timeout(&self) -> Duration;
     fn has_recent_stall(&self) -> bool;
     fn acknowledgments(&self) -> Acknowledgments;
+    fn is_comparing_log(&self) -> bool;
     fn initialize(&self, first: Peer) -> BoxFuture<'_, Result<(), InitializeError>>;
     fn handle_message(&self, from: u64, message: Bytes) -> BoxFuture<'_, io::Result<Bytes>>;
     fn write(&self, commands: Vec<EncodedCommand>, under: Option<Leadership>) -> BoxFuture<'_, Result<Responses, ProposeError>>;
@@ -95,6 +96,10 @@ impl<R: AsyncRuntime> AnyMember for Member<R> {
 
     fn acknowledgments(&self) -> Acknowledgments {
         self.observations.guard().record().clone()
+    }
+
+    fn is_comparing_log(&self) -> bool {
+        self.observations.guard().is_comparing()
     }
 
     fn initialize(&self, first: Peer) -> BoxFuture<'_, Result<(), InitializeError>> {

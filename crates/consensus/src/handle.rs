@@ -225,6 +225,11 @@ impl<M: StateMachine> Consensus<M> {
         self.member.acknowledgments()
     }
 
+    /// Whether this member cannot vote yet, because it still compares its log with the records of the other members.
+    pub fn is_comparing_log(&self) -> bool {
+        self.member.is_comparing_log()
+    }
+
     /// The cause of a failure after which this member must not be started again.
     pub fn log_fault(&self) -> Option<LogFault> {
         self.member.status().fault()

@@ -69,6 +69,8 @@ struct Exchange {
     is_compared: bool,
     delivered: Option<Acknowledgments>,
     is_running: bool,
+    /// An exchange has succeeded or failed since the start.
+    has_ended: bool,
     next_at: Duration,
 }
 
@@ -136,6 +138,11 @@ impl LogGuard {
         is_checked && candidate_last >= self.record.0.values().max().copied()
     }
 
+    /// Whether the first exchanges go on. The loss of a member during them would delay an election by [`RECORD_WAIT_MS`].
+    pub(crate) fn is_comparing(&self) -> bool {
+        !self.is_verified && self.peers.values().any(|peer| !peer.is_compared && !peer.has_ended)
+    }
+
     /// The members that need the record now. Each exchange must end with [`Self::finish_exchange`].
     pub(crate) fn start_exchanges(&mut self, now: Duration) -> Vec<u64> {
         let mut due = Vec::new();
@@ -151,7 +158,7 @@ impl LogGuard {
 
     pub(crate) fn finish_exchange(&mut self, id: u64, outcome: ExchangeOutcome) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        peer.is_running = false;
+        (peer.is_running, peer.has_ended) = (false, true);
         match outcome {
             ExchangeOutcome::Delivered(record) => peer.delivered = Some(record),
             ExchangeOutcome::Failed => {}
@@ -227,6 +234,15 @@ mod tests {
         guard.merge(3, &LogReport { record: Acknowledgments::default(), last: None }, LATER);
         assert!(guard.may_vote_for(at(2, 9), LATER));
         assert!(!guard.may_vote_for(at(2, 8), LATER), "the candidate lacks a committed entry");
+    }
+
+    #[test]
+    fn comparison_lasts_until_each_member_has_answered_or_failed() {
+        let mut guard = guard();
+        guard.merge(2, &LogReport { record: Acknowledgments::default(), last: None }, START);
+        assert!(guard.is_comparing());
+        guard.finish_exchange(3, ExchangeOutcome::Failed);
+        assert!(!guard.is_comparing() && !guard.may_vote_for(at(2, 9), START));
     }
 
     #[test]

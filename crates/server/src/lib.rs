@@ -77,7 +77,7 @@ use crate::{
     context::{ServerContext, Sources},
     credentials::ServerCredentials,
     leader::LeaderLoop,
-    limits::{CONNECT_MAX, DRAIN_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WATERMARK_LAST_WRITE_MAX, WRITES_WAITING_MAX},
+    limits::{CONNECT_MAX, DRAIN_MAX, LOG_COMPARISON_WAIT_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WATERMARK_LAST_WRITE_MAX, WRITES_WAITING_MAX},
     listener::{allowed_hosts::AllowedHosts, token_slots::TokenSlots},
     load::LoadForwarder,
     metrics::Metrics,
@@ -325,7 +325,18 @@ async fn start(
         context.replica.consensus.shutdown().await;
         return Err(error);
     }
+    wait_for_log_comparison(&context.replica).await;
     Ok((context, waiting))
+}
+
+/// A server that is ready can vote, so that the next server may be stopped at once.
+async fn wait_for_log_comparison(replica: &Replica) {
+    let compared = async {
+        while replica.consensus.is_comparing_log() {
+            tokio::time::sleep(LOG_COMPARISON_WAIT_MAX / 100).await;
+        }
+    };
+    let _ = timeout(LOG_COMPARISON_WAIT_MAX, compared).await;
 }
 
 fn open_artifacts(settings: &Settings) -> Result<ArtifactStore, RunError> {

@@ -393,6 +393,9 @@ pub const LARGE_PLANS_MAX: usize = 1;
 /// soon.
 pub const START_ERROR_SERVED_FOR: Duration = Duration::from_secs(2);
 
+/// How long a server that hangs may delay the start of another one.
+pub const LOG_COMPARISON_WAIT_MAX: Duration = Duration::from_millis(500);
+
 /// Free bytes of the disk below which Stores refuse writes and write no snapshot, so that their data never stops the control plane.
 pub const STORAGE_FREE_BYTES_MIN: u64 = 256 << 20;
 

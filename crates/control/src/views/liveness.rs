@@ -215,7 +215,7 @@ impl Liveness {
             // An unsupported worker cannot run every revision, so its instances must move as if it were silent.
             let heard = self.nodes.get(&node.id).filter(|_| node.schema >= oldest_schema);
             let since = |at: fn(&LastHeard) -> Duration| self.own.listened - heard.map_or(Duration::ZERO, at);
-            let is_quiet = heard.is_some_and(|heard| self.is_quiet(node, heard));
+            let is_quiet = heard.map_or_else(|| self.is_missed_since_start(state, node), |heard| self.is_quiet(node, heard));
             let pace = heard.map_or(Pace::Normal, |heard| heard.pace);
             let is_silent = since(|heard| heard.reported_at) > pace.silent_after() || is_quiet && since(|heard| heard.at) > SILENT_AFTER;
             states.silent.extend(is_silent.then_some(node.id));
@@ -245,6 +245,12 @@ impl Liveness {
         let was_missed = way.interruptions == heard.way.interruptions && way.listened.saturating_sub(heard.way.listened) > quiet_after;
         // The worker of a server reaches another one at once, so it was lost with its machine.
         heard.was_quiet || missing > heard.pace.quiet_after_lost_server() || was_missed || node.is_server()
+    }
+
+    /// A server that was lost during the start of this one has never been heard. Its worker would have reached this server at once.
+    fn is_missed_since_start(&self, state: &State, node: &NodeRecord) -> bool {
+        let is_other_server = node.is_server() && node.id != self.node;
+        is_other_server && !self.nodes.contains_key(&node.id) && self.own.listened > 2 * pace_of(state).quiet_after()
     }
 
     /// Whether `node` would confirm a new assignment. The worker of a server reports only to its own control plane, and sends

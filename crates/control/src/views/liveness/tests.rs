@@ -101,6 +101,16 @@ fn workers_of_a_lost_server_get_time_but_not_the_one_on_its_machine() {
 }
 
 #[test]
+fn server_that_was_never_heard_becomes_quiet_before_requests_stop_waiting() {
+    let mut cluster = Cluster::new();
+    cluster.liveness = Liveness::new(NodeId(1), Timestamp(cluster.now));
+    cluster.run(2_000, &["two"]);
+    cluster.check("one new, two unheard, near new, lone new, far unheard");
+    cluster.run(100, &["two"]);
+    cluster.check("one new, two quiet, near new, lone new, far unheard");
+}
+
+#[test]
 fn late_heartbeat_from_a_stalled_server_leaves_a_worker_the_time_for_its_lost_one() {
     let mut cluster = Cluster::new();
     cluster.run(2_000, &["two"]);
