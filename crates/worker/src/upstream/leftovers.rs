@@ -6,7 +6,7 @@
 
 use http::{
     HeaderValue, Method, Response, StatusCode,
-    header::{EXPECT, SERVER},
+    header::{DATE, EXPECT, SERVER},
 };
 use http_body_util::{BodyExt as _, Limited};
 use hyper::ext::ReasonPhrase;
@@ -18,6 +18,9 @@ use super::{
     limits::{BUFFER_BYTES_MAX, RECOGNITION_WAIT},
     servers::Server,
 };
+
+/// These servers start a response as `http.server` does, and obey `Connection: close`.
+const LOOK_ALIKES: [&str; 5] = ["nginx", "openresty", "gunicorn", "Werkzeug", "Jetty"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leftovers {
@@ -47,22 +50,17 @@ async fn ask(server: &Server, connection: &mut Connection) -> Option<(Leftovers,
     Some((leftovers, leftovers == Leftovers::Discarded && is_read && connection.wait_until_ready().await))
 }
 
-/// Node.js, Go and gunicorn refuse an unknown expectation before they call a handler. A simple server that passes on the answer of
-/// another server adds its own name.
+/// Node.js, Go and gunicorn refuse an unknown expectation before they call a handler. A program may rename `http.server`, which is
+/// therefore known by its first two headers, or by its answer to a method without a handler.
 fn of_answer<B>(response: &Response<B>) -> Leftovers {
-    let is_simple = |name: &str| match name.split('/').next() {
-        Some("BaseHTTP" | "SimpleHTTP") => true,
-        // It is built on `http.server`, but reads the rest of a body and closes the connection.
-        Some("Werkzeug") => false,
-        _ => name.rsplit(' ').next().is_some_and(|last| last.starts_with("Python/")),
-    };
-    if response.extensions().get::<ReasonPhrase>().is_some_and(|reason| reason.as_bytes().starts_with(b"Unsupported method (")) {
-        return Leftovers::MayRun;
-    }
-    match response.headers().get_all(SERVER).iter().map(|name| name.to_str().unwrap_or_default()).collect::<Vec<_>>()[..] {
+    let names: Vec<&str> = response.headers().get_all(SERVER).iter().map(|name| name.to_str().unwrap_or_default()).collect();
+    let starts_alike = response.headers().keys().take(2).eq([&SERVER, &DATE]);
+    let is_look_alike = names.first().is_some_and(|name| LOOK_ALIKES.iter().any(|known| name.starts_with(known)));
+    let reason = response.extensions().get::<ReasonPhrase>().map(ReasonPhrase::as_bytes).unwrap_or_default();
+    match names[..] {
         [] if response.status() == StatusCode::EXPECTATION_FAILED => Leftovers::Discarded,
         ["uvicorn"] => Leftovers::Discarded,
-        [first, ..] if is_simple(first) => Leftovers::MayRun,
+        _ if starts_alike && !is_look_alike || reason.starts_with(b"Unsupported method (") => Leftovers::MayRun,
         _ => Leftovers::EndWithConnection,
     }
 }
@@ -73,18 +71,19 @@ mod tests {
 
     #[test]
     fn a_server_is_known_only_by_its_own_answer() {
-        for (status, names, expected) in [
-            (417, &[][..], Discarded),
-            (405, &["uvicorn"], Discarded),
-            (200, &[], EndWithConnection),
-            (417, &["Apache/2.4"], EndWithConnection),
-            (417, &["Python/3.14 aiohttp/3.13"], EndWithConnection),
-            (200, &["Werkzeug/3.1 Python/3.14"], EndWithConnection),
-            (417, &["BaseHTTP/0.6"], MayRun),
-            (405, &["Own Python/3.14", "uvicorn"], MayRun),
+        for (status, headers, expected) in [
+            (417, "date:1", Discarded),
+            (405, "date:1 server:uvicorn", Discarded),
+            (200, "date:1", EndWithConnection),
+            (417, "date:1 server:Apache/2.4", EndWithConnection),
+            (405, "server:nginx/1.28 date:1", EndWithConnection),
+            (417, "server:BaseHTTP/0.6 date:1", MayRun),
+            (200, "server: date:1 connection:keep-alive", MayRun),
+            (405, "server:Own date:1 server:uvicorn", MayRun),
         ] {
-            let response = names.iter().fold(Response::builder().status(status), |response, name| response.header(SERVER, *name));
-            assert_eq!(of_answer(&response.body(()).unwrap()), expected, "{status} {names:?}");
+            let pairs = headers.split(' ').filter_map(|header| header.split_once(':'));
+            let response = pairs.fold(Response::builder().status(status), |response, (name, value)| response.header(name, value));
+            assert_eq!(of_answer(&response.body(()).unwrap()), expected, "{status} {headers}");
         }
     }
 }

@@ -27,7 +27,7 @@ const PYTHON: &str = "
 import http.server
 seen = []
 class Handler(http.server.BaseHTTPRequestHandler):
-    protocol_version = 'HTTP/1.1'
+    protocol_version, server_version, sys_version = 'HTTP/1.1', 'shop', ''
     def answer(self, text):
         self.send_response(200)
         self.send_header('Content-Length', str(len(text)))
