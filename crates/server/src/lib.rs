@@ -77,7 +77,10 @@ use crate::{
     context::{ServerContext, Sources},
     credentials::ServerCredentials,
     leader::LeaderLoop,
-    limits::{CONNECT_MAX, DRAIN_MAX, LOG_COMPARISON_WAIT_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WATERMARK_LAST_WRITE_MAX, WRITES_WAITING_MAX},
+    limits::{
+        CONNECT_MAX, DRAIN_MAX, LOG_COMPARISON_WAIT_MAX, START_ERROR_SERVED_FOR, TASKS_WAIT_MAX, TRANSFER_MAX, WATERMARK_LAST_WRITE_MAX,
+        WRITES_WAITING_MAX,
+    },
     listener::{allowed_hosts::AllowedHosts, token_slots::TokenSlots},
     load::LoadForwarder,
     metrics::Metrics,

@@ -1,7 +1,7 @@
 //! Finds the ignored files that a build has written, and records them.
 //!
-//! The file system does not say who has written a file, and a user may save one while a build runs. A file therefore becomes an output
-//! only if it changes in two builds in a row. Incremental builds write a file once, so a new file counts at once where only builds put one.
+//! The file system does not say who has written a file, and a user may save one while a build runs. A file that may hold a secret therefore
+//! becomes an output only if two builds in a row write it with the same contents, or if it is in a directory that has only outputs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use model::id::Digest;
+
 use super::{
     build_outputs::{Outputs, is_output_directory, record_path, recorded},
     private_files::PrivateFiles,
@@ -17,8 +19,8 @@ use super::{
     watch_list,
 };
 
-/// Stylesheets, scripts, source maps and translations.
-const GENERATED_EXTENSIONS: [&str; 4] = ["css", "js", "map", "mo"];
+/// Stylesheets and translations hold no secret, and an incremental build writes them only once.
+const PUBLIC_EXTENSIONS: [&str; 2] = ["css", "mo"];
 
 /// The ignored files of one project during its builds.
 pub(super) struct OutputScan {
@@ -27,8 +29,8 @@ pub(super) struct OutputScan {
     before: BTreeMap<PathBuf, Ignored>,
     /// Earlier outputs remain, because an incremental build may not touch them.
     outputs: BTreeSet<String>,
-    /// The files that have changed in one build.
-    doubtful: BTreeSet<String>,
+    /// The files that have changed in one build, with their contents.
+    doubtful: BTreeMap<String, Option<Digest>>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -43,7 +45,7 @@ impl OutputScan {
     /// Call it before a build.
     pub(super) fn begin(directory: &Path, records: &Path) -> Self {
         let (before, outputs) = (ignored_files(directory), recorded(directory, records).unwrap_or_default());
-        Self { directory: directory.to_owned(), records: records.to_owned(), before, outputs, doubtful: BTreeSet::new() }
+        Self { directory: directory.to_owned(), records: records.to_owned(), before, outputs, doubtful: BTreeMap::new() }
     }
 
     /// Call it before a second build.
@@ -53,27 +55,30 @@ impl OutputScan {
 
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
-        let others = self.before.iter().filter(|(path, _)| path.to_str().is_none_or(|name| !self.outputs.contains(name)));
-        let shared: BTreeSet<&PathBuf> = others.filter_map(|(_, file)| file.directory.as_ref()).collect();
+        let mut has_only_outputs: BTreeMap<&PathBuf, bool> = BTreeMap::new();
+        for (path, directory) in self.before.iter().filter_map(|(path, file)| Some((path, file.directory.as_ref()?))) {
+            *has_only_outputs.entry(directory).or_insert(true) &= path.to_str().is_some_and(|name| self.outputs.contains(name));
+        }
         for (path, file) in ignored_files(&self.directory).into_iter().filter(|(path, file)| self.before.get(path) != Some(file)) {
-            let is_generated = match &file.directory {
-                Some(directory) => !shared.contains(directory),
-                None => path.extension().is_some_and(|own| GENERATED_EXTENSIONS.iter().any(|known| own == *known)),
-            };
-            let is_new_output = is_generated && !self.before.contains_key(&path);
             let whole = file.directory.as_deref().filter(|ignored| is_output_directory(ignored));
             let Some(name) = whole.unwrap_or(&path).to_str() else { continue };
-            if whole.is_some() || is_new_output || self.outputs.contains(name) || self.doubtful.remove(name) {
-                self.outputs.insert(name.to_owned());
-            } else {
-                self.doubtful.insert(name.to_owned());
+            let is_among_outputs = file.directory.as_ref().is_some_and(|directory| has_only_outputs.get(directory) == Some(&true));
+            let is_public = path.extension().is_some_and(|own| PUBLIC_EXTENSIONS.iter().any(|known| own == *known));
+            if whole.is_none() && !is_among_outputs && !is_public && !self.outputs.contains(name) {
+                let contents = fs::read(self.directory.join(name)).ok().map(|bytes| Digest::of(&bytes));
+                if self.doubtful.insert(name.to_owned(), contents) != Some(contents) {
+                    continue;
+                }
             }
+            self.doubtful.remove(name);
+            self.outputs.insert(name.to_owned());
         }
+        self.doubtful.retain(|name, _| self.directory.join(name).exists());
     }
 
     /// The files that either the build or somebody else has changed.
     pub(super) fn doubtful(&self) -> impl Iterator<Item = &str> {
-        self.doubtful.iter().map(String::as_str)
+        self.doubtful.keys().map(String::as_str)
     }
 
     pub(super) fn record(mut self) -> io::Result<()> {
@@ -104,17 +109,23 @@ fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
 
     #[test]
     fn an_output_is_what_a_build_has_written() {
         let (project, records) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let write = |name: &str| {
-            fs::create_dir_all(project.path().join(name).parent().unwrap()).unwrap();
-            let mut file = fs::File::options().create(true).append(true).open(project.path().join(name)).unwrap();
-            file.write_all(b"dist\ndata\nuploads\n*.css\nlocal.json\nsaved.json\n").unwrap();
+        // A person saves the names that end with `!`, with other contents each time.
+        let write = |word: &str| {
+            let path = project.path().join(word.trim_end_matches('!'));
+            let earlier = if word.ends_with('!') { fs::read_to_string(&path).unwrap_or_default() } else { String::new() };
+            let (stamp, contents) =
+                (|| fs::metadata(&path).ok().map(|file| (file.ctime(), file.ctime_nsec())), earlier + "dist\ndata\nuploads\n*.css\n*.js\n");
+            let before = stamp();
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            // The clock of a file system is coarse.
+            while stamp() == before {
+                fs::write(&path, &contents).unwrap();
+            }
         };
         let outputs_after = |builds: &[&str]| {
             let mut scan = OutputScan::begin(project.path(), records.path());
@@ -126,12 +137,12 @@ mod tests {
             scan.record().unwrap();
             Vec::from_iter(recorded(project.path(), records.path()).unwrap()).join(" ")
         };
-        [".gitignore", "dist/a.js", "old.css", "local.json", "uploads/a.png"].into_iter().for_each(write);
+        [".gitignore", "dist/a.js", "old.js", "local.js", "uploads/a.png"].into_iter().for_each(write);
         assert_eq!(outputs_after(&[""]), "");
-        let first = "dist/a.js public/a.css public/a.html data/app.db data/index.json old.css local.json saved.json uploads/b.png";
-        assert_eq!(outputs_after(&[first, "old.css"]), "data/index.json dist old.css public/a.css");
-        assert_eq!(outputs_after(&["old.css uploads/a.png", ""]), "data/index.json dist old.css public/a.css");
-        assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.css public/a.css");
-        assert_eq!(outputs_after(&["uploads/out/b.csv", ""]), "data/index.json data/more.json dist old.css public/a.css");
+        let first = "dist/a.js public/a.css data/app.db data/index.json old.js local.js! saved.js! uploads/b.png!";
+        assert_eq!(outputs_after(&[first, "data/index.json old.js local.js!"]), "data/index.json dist old.js public/a.css");
+        assert_eq!(outputs_after(&["old.js uploads/a.png", ""]), "data/index.json dist old.js public/a.css");
+        assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.js public/a.css");
+        assert_eq!(outputs_after(&["uploads/out/b.csv", ""]), "data/index.json data/more.json dist old.js public/a.css");
     }
 }
