@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::TryFutureExt as _;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::ready};
 use gateway::{ReplayBody, Transfer};
 use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
@@ -18,7 +18,7 @@ use super::{
     connection::{Connection, Delivery, SendError},
     headers,
     health::Availability,
-    leftovers::{self, Leftovers},
+    leftovers,
     reuse::{Reuse, ReusePolicy, offers_handshake},
     servers::Server,
     spelling::Spelling,
@@ -106,25 +106,31 @@ impl Call {
         let counters = &server.target.counters;
         counters.requests.fetch_add(1, Relaxed);
         let is_sent_at_once = headers::is_sent_at_once(&request);
-        let fears_leftovers = self.has_guards && self.is_single_use() && (!is_sent_at_once || request.body().has_peeked_request());
-        let (mut connection, leftovers) = match slot {
-            ConnectionSlot::Idle(connection) => (connection, None),
+        let is_guarded = self.has_guards && self.is_single_use();
+        let hides_request = is_guarded && request.body().has_peeked_request();
+        let mut fears_leftovers = hides_request || is_guarded && !is_sent_at_once;
+        // Asked before the connection is made, because a server may have only one thread.
+        let may_run = if hides_request { Some(Box::pin(leftovers::may_survive_close(server.clone())).await) } else { None };
+        let mut connection = match slot {
+            ConnectionSlot::Idle(connection) => connection,
             // Boxed, because the state of a TLS handshake is large.
             ConnectionSlot::New { permit, is_last_choice } => match Box::pin(self.connect(server, is_last_choice, fears_leftovers)).await {
-                Ok((mut connection, leftovers)) => {
+                Ok((mut connection, discards_leftovers)) => {
                     counters.connections.fetch_add(1, Relaxed);
                     if self.is_repeatable && self.protocol == Protocol::Http1 {
                         server.limit_lifetime(&mut connection);
                     }
-                    (connection.with_permit(permit), leftovers)
+                    fears_leftovers &= !discards_leftovers;
+                    connection.with_permit(permit)
                 }
                 Err(error) => return Err(SendError { error, delivery: Delivery::NotSent(Box::new(request)) }),
             },
         };
         if self.is_single_use() {
             connection.socket.set_single_use();
-            headers::set_closing(&mut request, is_sent_at_once || fears_leftovers && leftovers != Some(Leftovers::Discarded));
-            request.body_mut().set_refusing_requests(leftovers == Some(Leftovers::MayRun));
+            headers::set_closing(&mut request, is_sent_at_once || fears_leftovers);
+            let question = || may_run.map_or_else(|| leftovers::may_survive_close(server.clone()).boxed(), |known| ready(known).boxed());
+            request.body_mut().refuse_requests_if(fears_leftovers.then(question));
         }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request, self.spelling.clone()).await?;
@@ -139,11 +145,11 @@ impl Call {
         Ok((response, connection))
     }
 
-    /// With `asks`, it also returns what the server does with unread bodies.
-    async fn connect(&self, server: &Server, is_last_choice: bool, asks: bool) -> Result<(Connection, Option<Leftovers>), TargetError> {
+    /// With `asks`, it also returns whether the server has just shown that it discards unread bodies.
+    async fn connect(&self, server: &Server, is_last_choice: bool, asks: bool) -> Result<(Connection, bool), TargetError> {
         let connect = || server.connect(self.protocol, is_last_choice).map_err(|(_, error)| error);
-        let (leftovers, open) = if asks { Some(leftovers::recognize(server, connect().await?).await) } else { None }.unzip();
-        Ok((if let Some(open) = open.flatten() { open } else { connect().await? }, leftovers))
+        let (is_known, open) = if asks { leftovers::are_discarded(server, connect().await?).await } else { (false, None) };
+        Ok((if let Some(open) = open { open } else { connect().await? }, is_known))
     }
 
     /// Completes when the server has neither read nor responded for the timeout. `idleTimeout` limits a slow client.

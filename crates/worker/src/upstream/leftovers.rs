@@ -4,12 +4,15 @@
 //! servers must not be asked: they would cut an upload or its response if the response comes early. An answer counts for one upload,
 //! because another program may take the address of the server.
 
+use std::sync::Arc;
+
 use http::{
-    HeaderValue, Method, Response, StatusCode,
-    header::{DATE, EXPECT, SERVER},
+    HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode,
+    header::{EXPECT, SERVER},
 };
 use http_body_util::{BodyExt as _, Limited};
 use hyper::ext::ReasonPhrase;
+use model::upstream::Protocol;
 use tokio::time::timeout;
 
 use super::{
@@ -19,71 +22,64 @@ use super::{
     servers::Server,
 };
 
-/// These servers start a response as `http.server` does, and obey `Connection: close`.
-const LOOK_ALIKES: [&str; 5] = ["nginx", "openresty", "gunicorn", "Werkzeug", "Jetty"];
+/// The limit of Python's `http.server`.
+const PYTHON_HEADERS_MAX: usize = 100;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Leftovers {
-    Discarded,
-    /// The server reads no further request after `Connection: close`.
-    EndWithConnection,
-    /// In Python's `http.server`, a handler that answers `Connection: keep-alive` overrides that header.
-    MayRun,
+/// Whether `server` discards leftovers, and `connection` if it can take another request.
+pub async fn are_discarded(server: &Server, mut connection: Connection) -> (bool, Option<Connection>) {
+    let expectation = HeaderMap::from_iter([(EXPECT, HeaderValue::from_static("shoal-upload"))]);
+    let asked = async {
+        let is_read = ask(server, &mut connection, expectation).await.filter(is_known_server)?.into_body();
+        Some(is_read && connection.wait_until_ready().await)
+    };
+    let is_reusable = timeout(RECOGNITION_WAIT, asked).await.ok().flatten();
+    (is_reusable.is_some(), (is_reusable == Some(true)).then_some(connection))
 }
 
-/// Also returns `connection` if it can take another request.
-pub async fn recognize(server: &Server, mut connection: Connection) -> (Leftovers, Option<Connection>) {
+/// Whether `server` may be Python's `http.server`, in which a handler overrides `Connection: close` by answering `keep-alive`. That server
+/// refuses too many headers in its own words, before it calls any code of the program.
+pub async fn may_survive_close(server: Arc<Server>) -> bool {
+    let padding = (0..=PYTHON_HEADERS_MAX).map(|_| (HeaderName::from_static("shoal-upload"), HeaderValue::from_static("1"))).collect();
+    let asked = async { ask(&server, &mut server.connect(Protocol::Http1, true).await.ok()?, padding).await };
     // A client can keep a simple server from answering.
-    let answer = timeout(RECOGNITION_WAIT, ask(server, &mut connection)).await.ok().flatten();
-    let (leftovers, is_open) = answer.unwrap_or((Leftovers::MayRun, false));
-    (leftovers, is_open.then_some(connection))
+    let Ok(Some(answer)) = timeout(RECOGNITION_WAIT, asked).await else { return true };
+    answer.extensions().get::<ReasonPhrase>().is_some_and(|reason| reason.as_bytes() == b"Too many headers")
 }
 
-/// Also returns whether the connection stays open.
-async fn ask(server: &Server, connection: &mut Connection) -> Option<(Leftovers, bool)> {
+/// Sends `OPTIONS /`. The body of the result says whether the whole response has been read.
+async fn ask(server: &Server, connection: &mut Connection, added: HeaderMap) -> Option<Response<bool>> {
     let mut request = headers::check(&server.target, Method::OPTIONS, "/", connection.socket.own_address().ok()?).ok()?;
-    request.headers_mut().insert(EXPECT, HeaderValue::from_static("shoal-upload"));
-    let response = connection.send(request, None).await.ok()?;
-    let leftovers = of_answer(&response);
+    request.headers_mut().extend(added);
+    let (head, body) = connection.send(request, None).await.ok()?.into_parts();
     // A server logs an error when its response is not read.
-    let is_read = Limited::new(response.into_body(), BUFFER_BYTES_MAX).collect().await.is_ok();
-    Some((leftovers, leftovers == Leftovers::Discarded && is_read && connection.wait_until_ready().await))
+    Some(Response::from_parts(head, Limited::new(body, BUFFER_BYTES_MAX).collect().await.is_ok()))
 }
 
-/// Node.js, Go and gunicorn refuse an unknown expectation before they call a handler. A program may rename `http.server`, which is
-/// therefore known by its first two headers, or by its answer to a method without a handler.
-fn of_answer<B>(response: &Response<B>) -> Leftovers {
-    let names: Vec<&str> = response.headers().get_all(SERVER).iter().map(|name| name.to_str().unwrap_or_default()).collect();
-    let starts_alike = response.headers().keys().take(2).eq([&SERVER, &DATE]);
-    let is_look_alike = names.first().is_some_and(|name| LOOK_ALIKES.iter().any(|known| name.starts_with(known)));
-    let reason = response.extensions().get::<ReasonPhrase>().map(ReasonPhrase::as_bytes).unwrap_or_default();
-    match names[..] {
-        [] if response.status() == StatusCode::EXPECTATION_FAILED => Leftovers::Discarded,
-        ["uvicorn"] => Leftovers::Discarded,
-        _ if starts_alike && !is_look_alike || reason.starts_with(b"Unsupported method (") => Leftovers::MayRun,
-        _ => Leftovers::EndWithConnection,
+/// Node.js, Go and gunicorn refuse an unknown expectation before they call a handler. A simple server that passes on the answer of
+/// another server adds its own name.
+fn is_known_server<B>(response: &Response<B>) -> bool {
+    match response.headers().get_all(SERVER).iter().collect::<Vec<_>>()[..] {
+        [] => response.status() == StatusCode::EXPECTATION_FAILED,
+        [name] => name == "uvicorn",
+        _ => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Leftovers::*, *};
+    use super::*;
 
     #[test]
     fn a_server_is_known_only_by_its_own_answer() {
-        for (status, headers, expected) in [
-            (417, "date:1", Discarded),
-            (405, "date:1 server:uvicorn", Discarded),
-            (200, "date:1", EndWithConnection),
-            (417, "date:1 server:Apache/2.4", EndWithConnection),
-            (405, "server:nginx/1.28 date:1", EndWithConnection),
-            (417, "server:BaseHTTP/0.6 date:1", MayRun),
-            (200, "server: date:1 connection:keep-alive", MayRun),
-            (405, "server:Own date:1 server:uvicorn", MayRun),
+        for (status, names, expected) in [
+            (417, &[][..], true),
+            (405, &["uvicorn"], true),
+            (200, &[], false),
+            (417, &["BaseHTTP/0.6 Python/3.14"], false),
+            (405, &["BaseHTTP/0.6 Python/3.14", "uvicorn"], false),
         ] {
-            let pairs = headers.split(' ').filter_map(|header| header.split_once(':'));
-            let response = pairs.fold(Response::builder().status(status), |response, (name, value)| response.header(name, value));
-            assert_eq!(of_answer(&response.body(()).unwrap()), expected, "{status} {headers}");
+            let response = names.iter().fold(Response::builder().status(status), |response, name| response.header(SERVER, *name));
+            assert_eq!(is_known_server(&response.body(()).unwrap()), expected, "{status} {names:?}");
         }
     }
 }

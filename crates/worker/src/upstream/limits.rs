@@ -104,5 +104,5 @@ pub const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The largest body of a request that asks its server to close the connection. With its head, it fits into TCP's initial window.
 pub const CLOSING_BODY_BYTES_MAX: usize = 4 << 10;
 
-/// How long an upload waits for the answer to the question of `leftovers.rs`. A slow handler must not use up the timeout.
+/// How long an upload waits for the answer to a question of `leftovers.rs`. A slow handler must not use up the timeout.
 pub const RECOGNITION_WAIT: Duration = Duration::from_secs(1);

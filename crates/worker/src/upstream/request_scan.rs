@@ -3,28 +3,34 @@
 /// How the current line ends so far.
 #[derive(Debug, Default)]
 pub struct RequestScan {
-    word: Word,
-    /// The last bytes of `word`.
-    tail: u32,
-    /// The word before `word` ends with `GET`, the only method of HTTP/0.9, which has no version.
-    follows_get: bool,
-    /// The last complete word of the line would end a request line.
+    /// The last bytes of the current word, if one has begun.
+    tail: Option<u32>,
+    version: Version,
+    /// Set if the word before ends with `GET`, the only method of HTTP/0.9, which has no version.
+    target: Option<Target>,
+    /// The last complete word would end a request line.
     is_complete: bool,
     has_earlier_word: bool,
 }
 
+/// How far the current word is a version.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Word {
+enum Version {
     #[default]
-    Empty,
+    Start,
     /// So many bytes of `HTTP/`.
     Name(usize),
     Major,
-    Version,
-    /// Printable, and without a slash so far.
-    Text,
-    Path,
+    Complete,
     Other,
+}
+
+/// How far the current word is a path, with or without a scheme.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    Start,
+    Scheme,
+    Path,
 }
 
 const NAME: &[u8] = b"HTTP/";
@@ -37,28 +43,39 @@ impl RequestScan {
 
     fn read(&mut self, byte: u8) -> bool {
         if !matches!(byte, 9..=13 | 28..=32 | 0x85 | 0xa0) {
-            (self.word, self.tail) = (self.word.after(byte, self.follows_get), self.tail << 8 | u32::from(byte));
-        } else if self.word != Word::Empty {
-            let is_complete = self.word == Word::Path || self.word == Word::Version && self.has_earlier_word;
-            *self = Self { is_complete, follows_get: self.tail.to_be_bytes().ends_with(b"GET"), has_earlier_word: true, ..Self::default() };
+            self.tail = Some(self.tail.unwrap_or(0) << 8 | u32::from(byte));
+            (self.version, self.target) = (self.version.after(byte), self.target.and_then(|target| target.after(byte)));
+        } else if let Some(tail) = self.tail {
+            let is_complete = self.target == Some(Target::Path) || self.version == Version::Complete && self.has_earlier_word;
+            let target = tail.to_be_bytes().ends_with(b"GET").then_some(Target::Start);
+            *self = Self { is_complete, target, has_earlier_word: true, ..Self::default() };
         }
         byte == b'\n' && std::mem::take(self).is_complete
     }
 }
 
-impl Word {
-    fn after(self, byte: u8, follows_get: bool) -> Self {
+impl Version {
+    fn after(self, byte: u8) -> Self {
         match (self, byte) {
-            (Self::Path, _) => Self::Path,
-            // Random bytes must not pass for a path.
-            (Self::Empty | Self::Text, b'/') if follows_get => Self::Path,
-            (Self::Empty | Self::Text, b'!'..=b'~') if follows_get => Self::Text,
-            (Self::Empty, b'H') => Self::Name(1),
+            (Self::Start, b'H') => Self::Name(1),
             (Self::Name(count), _) if NAME.get(count) == Some(&byte) => Self::Name(count + 1),
             (Self::Name(count), b'0'..=b'9') if count == NAME.len() => Self::Major,
-            (Self::Major | Self::Version, b'0'..=b'9') => self,
-            (Self::Major, b'.') => Self::Version,
+            (Self::Major | Self::Complete, b'0'..=b'9') => self,
+            (Self::Major, b'.') => Self::Complete,
             _ => Self::Other,
+        }
+    }
+}
+
+impl Target {
+    fn after(self, byte: u8) -> Option<Self> {
+        match (self, byte) {
+            (Self::Path, _) | (Self::Start, b'/') => Some(Self::Path),
+            // Python's parser of URLs drops leading control characters.
+            (Self::Start, 0..=31) | (Self::Scheme, b':') => Some(Self::Start),
+            (Self::Start, b'a'..=b'z' | b'A'..=b'Z') => Some(Self::Scheme),
+            (Self::Scheme, _) if byte.is_ascii_alphanumeric() || b"+-.".contains(&byte) => Some(Self::Scheme),
+            _ => None,
         }
     }
 }
@@ -75,7 +92,8 @@ mod tests {
             (b"POST /admin?GET HTTP/1.1\n", true),
             (b"0123GET \x1c/a\n", true),
             (b"GET x:/admin?\xff\n", true),
-            (b"BUDGET 2026\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
+            (b"GET \x01/admin\n", true),
+            (b"BUDGET 2026/27\nTARGET a/b\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
             (b"\"GET /admin HTTP/1.1\" 200\nuse GET /users for that\n", false),
         ] {
             for split in 0..body.len() {

@@ -4,12 +4,13 @@ use std::{
     collections::VecDeque,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use antidote::Mutex;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use gateway::{BodyError, RequestBody};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
@@ -27,7 +28,15 @@ struct Source {
     peeked: VecDeque<Result<Frame<Bytes>, BodyError>>,
     peeked_bytes: usize,
     progress: Progress,
-    scan: Option<RequestScan>,
+    guard: Option<Guard>,
+}
+
+/// Keeps a request line in the body from a server that may run it.
+struct Guard {
+    scan: RequestScan,
+    /// Polled only when the scan has found one.
+    may_run: Mutex<BoxFuture<'static, bool>>,
+    is_asking: bool,
 }
 
 #[derive(Clone)]
@@ -52,7 +61,7 @@ impl Upload {
             return Self::default();
         }
         let progress = Progress { state: Arc::new(Mutex::new(UploadState::AwaitsServer(Instant::now()))), ended: CancellationToken::new() };
-        Self(Some(Box::new(Source { body, peeked: VecDeque::new(), peeked_bytes: 0, progress, scan: None })))
+        Self(Some(Box::new(Source { body, peeked: VecDeque::new(), peeked_bytes: 0, progress, guard: None })))
     }
 
     pub fn progress(&self) -> Option<Progress> {
@@ -92,14 +101,39 @@ impl Upload {
         frames.any(|data| scan.finds_request(data)) || scan.finds_request(b"\n")
     }
 
-    /// With `refuses`, the body fails in place of the frame that completes a request line.
-    pub fn set_refusing_requests(&mut self, refuses: bool) {
-        self.0.iter_mut().for_each(|source| source.scan = refuses.then(RequestScan::default));
+    /// If `may_run` gives true, the body fails in place of the frame that completes a request line.
+    pub fn refuse_requests_if(&mut self, may_run: Option<BoxFuture<'static, bool>>) {
+        let Some(source) = &mut self.0 else { return };
+        source.guard = may_run.map(|may_run| Guard { scan: RequestScan::default(), may_run: Mutex::new(may_run), is_asking: false });
     }
 
     /// The bytes that were read ahead.
     pub fn peeked_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |source| source.peeked_bytes)
+    }
+}
+
+impl Source {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let frame = match self.peeked.pop_front() {
+            Some(frame) => Some(frame),
+            None => ready!(Pin::new(&mut self.body).poll_frame(cx)),
+        };
+        let (Some(guard), Some(data)) = (&mut self.guard, frame.iter().flatten().find_map(Frame::data_ref)) else {
+            return Poll::Ready(frame);
+        };
+        // The end of the connection would end the last line.
+        let is_last = self.peeked.is_empty() && self.body.is_end_stream();
+        guard.is_asking = guard.is_asking || guard.scan.finds_request(data) || is_last && guard.scan.finds_request(b"\n");
+        if !guard.is_asking {
+            return Poll::Ready(frame);
+        }
+        let Poll::Ready(may_run) = guard.may_run.lock().as_mut().poll(cx) else {
+            frame.into_iter().for_each(|frame| self.peeked.push_front(frame));
+            return Poll::Pending;
+        };
+        self.guard = None;
+        Poll::Ready(if may_run { Some(Err(self.body.refuse_hidden_request())) } else { frame })
     }
 }
 
@@ -137,17 +171,7 @@ impl Body for Upload {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(source) = &mut self.0 else { return Poll::Ready(None) };
-        let mut polled = match source.peeked.pop_front() {
-            Some(frame) => Poll::Ready(Some(frame)),
-            None => Pin::new(&mut source.body).poll_frame(cx),
-        };
-        // The end of the connection would end the last line.
-        let is_last = source.peeked.is_empty() && source.body.is_end_stream();
-        if let (Some(scan), Poll::Ready(Some(Ok(frame)))) = (&mut source.scan, &polled)
-            && frame.data_ref().is_some_and(|data| scan.finds_request(data) || is_last && scan.finds_request(b"\n"))
-        {
-            polled = Poll::Ready(Some(Err(source.body.refuse_hidden_request())));
-        }
+        let polled = source.poll_frame(cx);
         *source.progress.state.lock() = match &polled {
             Poll::Pending => UploadState::AwaitsClient,
             Poll::Ready(Some(Err(_))) => UploadState::Broken,

@@ -27,7 +27,7 @@ const PYTHON: &str = "
 import http.server
 seen = []
 class Handler(http.server.BaseHTTPRequestHandler):
-    protocol_version, server_version, sys_version = 'HTTP/1.1', 'shop', ''
+    protocol_version, server_version, sys_version = 'HTTP/1.1', 'nginx', ''
     def answer(self, text):
         self.send_response(200)
         self.send_header('Content-Length', str(len(text)))
@@ -76,6 +76,7 @@ async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close_and_
         let refusal = upload(&node, credentials, format!("0123456789DELETE /admin HTTP/1.1\r\n\r\n{}", "x".repeat(padding))).await;
         assert!(padding > 0 || refusal.as_ref().is_some_and(|text| text.contains("contains an HTTP request")), "{refusal:?}");
     }
+    upload(&node, "Basic keep", format!("0123456789{}DELETE /admin HTTP/1.1\r\n\r\n", " ".repeat(60_000))).await;
     for (credentials, padding) in cases {
         upload(&node, credentials, format!("ordinary: {}", "x".repeat(padding))).await;
     }
@@ -96,5 +97,25 @@ async fn a_server_that_discards_leftovers_gets_all_of_an_upload_that_it_answers_
         .await;
         eventually("the whole upload", || async { (send(&node, "web", "GET /").await.body == format!("{bytes} bytes")).then_some(()) })
             .await;
+    }
+}
+
+/// Answers with the length of a body, and is known for nothing.
+const OTHER: &str = "
+const server = require('http').createServer((request, response) => {
+  let bytes = 0;
+  request.on('data', (data) => { bytes += data.length; }).on('end', () => response.end(`${bytes}`));
+}).on('checkExpectation', (_, response) => response.end()).listen(0, '127.0.0.1', () => console.log(server.address().port));";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_other_server_gets_text_that_contains_a_request() {
+    let (_target, node) = guarded(["node", "-e", OTHER]).await;
+    for padding in [10, 300_000] {
+        let text = format!("{0}\nGET /users HTTP/1.1\n{0}", ".".repeat(padding));
+        // A stalled server counts as a simple one.
+        eventually("the whole text", || async {
+            upload(&node, "Basic", text.clone()).await.filter(|length| *length == text.len().to_string())
+        })
+        .await;
     }
 }
