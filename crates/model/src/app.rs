@@ -120,15 +120,16 @@ impl App {
 
     /// Whether a request to its component `name` misses a middleware that a request to the component `own` of `other` passes.
     pub fn lacks_middleware_of(&self, name: &Name, other: &Self, own: &Name) -> bool {
+        let is_same_app = self.id() == other.id();
         other.middleware(own).any(|(old_name, old)| {
             // One program may be several logins.
             let is_renamed = |new_name: &Name, new: &Component| {
                 let is_same_code = new.source.written() == old.source.written() || new.digest().is_some() && new.digest() == old.digest();
                 let has_same_settings = (&new.env, &new.config, &new.config_from, &new.secrets, &new.args)
                     == (&old.env, &old.config, &old.config_from, &old.secrets, &old.args);
-                is_same_code && has_same_settings && !other.spec.components.contains_key(new_name)
+                is_same_code && has_same_settings && !(is_same_app && other.spec.components.contains_key(new_name))
             };
-            self.middleware(name).all(|(new_name, new)| new_name != old_name && !is_renamed(new_name, new))
+            self.middleware(name).all(|(new_name, new)| !(is_same_app && new_name == old_name) && !is_renamed(new_name, new))
         })
     }
 

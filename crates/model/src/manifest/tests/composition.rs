@@ -53,6 +53,11 @@ fn a_route_is_bypassing_if_its_requests_no_longer_pass_a_middleware() {
     }
     let two = app("", &format!("{}\n    admin: {{source: ./b.wasm, routes: [{{host: a.test, path: /admin}}], next: web}}", front("login")));
     assert_eq!(app("", &front("login")).routes_bypassing_since(&two).count(), 1);
+    for (login, expected) in [(front("login"), 0), (front("login").replace("next:", "env: {USER: guest}, next:"), 1)] {
+        let mut other = app("", &login);
+        other.metadata.name = "other".parse().unwrap();
+        assert_eq!(other.routes_bypassing_since(&before).count(), expected, "{login}");
+    }
 }
 
 #[test]
