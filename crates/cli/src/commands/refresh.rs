@@ -167,21 +167,21 @@ async fn release(args: &RefreshArgs, users: &[User], desired: &mut DesiredObject
     let apps_with = |action| users.iter().filter(|user| user.action == action).map(|user| &user.app).collect::<Vec<_>>();
     let (begun, new) = (apps_with(Action::Finish), apps_with(Action::Release));
     let (total, mut released) = (begun.len() + new.len(), Vec::<ObjectAnswer>::new());
-    let mut needs_test = !args.untested && !users.iter().any(|user| user.is_tested);
+    let mut needs_test = !args.untested && total > 1 && !users.iter().any(|user| user.is_tested);
     // No further app gets the library until the releases of an earlier run have passed.
     let groups = [&begun, &new]
         .into_iter()
         .flat_map(|apps| apps.chunk_by(|one, next| first_batch::can_roll_back(one) == first_batch::can_roll_back(next)));
     for batch in groups.flat_map(|apps| apps.chunks(args.batch.into())) {
-        if needs_test && released.len() + batch.len() < total && !first_batch::can_roll_back(batch[0]) {
-            let help = "try the new version in a few apps with -l, and then add --untested";
+        if needs_test && !first_batch::can_roll_back(batch[0]) {
+            let help = "try the new version in one app with -l, and then add --untested";
             return Err(Failure::new(Exit::Conflict, "none of these apps can test the new version: they have no automatic rollback", help));
         }
         desired.canonical = documents(batch);
         let answer = apply::write(desired, session).await?;
         let mut exit = apply::wait_and_print_results(&answer, args.timeout, session).await?;
         let (is_first, is_last) = (released.len() <= begun.len(), released.len() + batch.len() == total);
-        if exit == Exit::Done && !is_last && std::mem::take(&mut needs_test) {
+        if exit == Exit::Done && std::mem::take(&mut needs_test) {
             exit = first_batch::wait_for_requests(&answer, batch, session).await?;
         }
         if exit == Exit::Done && is_first {

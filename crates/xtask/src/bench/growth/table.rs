@@ -94,7 +94,7 @@ const COMMANDS: &[(&str, &str, u32, Script)] = &[
     }),
     ("refresh", "`rollout refresh` of a dependency in N apps", 5, Script {
         prepare: "push_library a; apps \"$(wiki $LIBRARY)\" | deploy; push_library b",
-        work: "shoal rollout refresh $LIBRARY --yes --batch $N",
+        work: "shoal rollout refresh $LIBRARY --yes --untested --batch $N",
         check: "printed 1 \"refreshed $N app\"",
         baseline: ("`apply`", "push_library c; shoal apply --no-gate"),
     }),
