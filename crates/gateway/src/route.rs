@@ -149,12 +149,16 @@ pub(crate) fn find_for_socket<B>(
     routes.filter(|route| serves(route) && route.rule.component.app == *app).min_by_key(|route| is_split && !admits(route))
 }
 
-/// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it.
+/// The destination of a waiting request in a newer table: in the revision that a release chose, while the table has it. The
+/// standby keeps a request only if it can serve.
 pub(crate) fn find_again(live: &LiveTable, routed: &RoutedRequest) -> Result<Destination, Refusal> {
     let release = routed
         .pinned
         .and_then(|pinned| live.table.releases.get(&routed.route.rule.component.app).filter(|one| one.second_revision() == pinned));
-    let pinned = release.and_then(|release| choice::find_in(live, release, &routed.address, &routed.request));
+    let pinned = release.and_then(|release| {
+        let found = choice::find_in(live, release, &routed.address, &routed.request)?;
+        (release.rule.split != Split::Watch || found.backend.endpoints.can_serve()).then_some(found)
+    });
     pinned.map_or_else(|| find_route(live, &routed.address, &routed.request), Ok)
 }
 

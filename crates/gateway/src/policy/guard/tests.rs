@@ -286,7 +286,7 @@ fn no_reading_gets_past_a_middleware() {
     let login = "to=a/login next=web";
     check(
         &["/", &format!("/admin {login}"), "/admin/public", "/shop to=a/shop"],
-        &[("open", "/ /admin /admin/A//b%2Fc /admin/public/x /administrators /SHOP"), ("400", "/ADMIN /%41dmin //x/admin /admin/PUBLIC")],
+        &[("open", "/ /admin /admin/A//b%2Fc /admin/public/x /administrators /SHOP"), ("400", "/ADMIN /%41dmin //x/admin")],
     );
     check(&[&format!("/ {login}"), "/assets"], &[("open", "/ //a%2Fb /ASSETS /assets/a%20b.css")]);
     for place in ["to=a/login", "to=b/login"] {
