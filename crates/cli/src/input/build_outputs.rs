@@ -1,7 +1,7 @@
 //! Remembers which of a project's ignored files its builds have produced. They belong to the project's `files`.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
@@ -12,6 +12,9 @@ use model::{app::Component, id::Digest};
 /// Such a directory has only outputs, and an incremental build does not write all of them. Any other ignored directory may also have
 /// data or secrets.
 const OUTPUT_DIRECTORIES: [&str; 4] = ["dist", "build", "out", "_site"];
+
+/// Stylesheets and translations hold no secret, and an incremental build writes them only once.
+const PUBLIC_EXTENSIONS: [&str; 2] = ["css", "mo"];
 
 #[derive(Debug)]
 pub(super) enum Outputs {
@@ -47,10 +50,28 @@ pub(super) fn is_output_directory(path: &Path) -> bool {
     OUTPUT_DIRECTORIES.iter().any(|name| path.ends_with(name))
 }
 
-pub(super) fn recorded(directory: &Path, records: &Path) -> Option<BTreeSet<String>> {
-    serde_json::from_slice(&fs::read(record_path(directory, records).ok()?).ok()?).ok()
+pub(super) fn is_public(path: &Path) -> bool {
+    path.extension().is_some_and(|own| PUBLIC_EXTENSIONS.iter().any(|known| own == *known))
 }
 
-pub(super) fn record_path(directory: &Path, records: &Path) -> io::Result<PathBuf> {
+/// None for a directory.
+pub(super) fn digest_of(path: &Path) -> Option<Digest> {
+    fs::read(path).ok().map(|bytes| Digest::of(&bytes))
+}
+
+pub(super) fn record(directory: &Path, records: &Path, outputs: &BTreeSet<String>) -> io::Result<()> {
+    let digests: BTreeMap<_, _> = outputs.iter().map(|name| (name, digest_of(&directory.join(name)))).collect();
+    fs::create_dir_all(records)?;
+    atomic_file::write(&record_path(directory, records)?, &serde_json::to_vec(&digests)?)
+}
+
+/// Without the files that somebody has changed since the build, and that may now hold a secret.
+pub(super) fn recorded(directory: &Path, records: &Path) -> Option<BTreeSet<String>> {
+    let digests: BTreeMap<String, Option<Digest>> = serde_json::from_slice(&fs::read(record_path(directory, records).ok()?).ok()?).ok()?;
+    let is_kept = |name: &String, digest| is_public(Path::new(name)) || digest_of(&directory.join(name)) == digest;
+    Some(digests.into_iter().filter(|(name, digest)| is_kept(name, *digest)).map(|(name, _)| name).collect())
+}
+
+fn record_path(directory: &Path, records: &Path) -> io::Result<PathBuf> {
     Ok(records.join(format!("{}.outputs", Digest::of(directory.canonicalize()?.as_os_str().as_bytes()).hex())))
 }

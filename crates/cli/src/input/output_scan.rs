@@ -1,11 +1,11 @@
 //! Finds the ignored files that a build has written, and records them.
 //!
 //! The file system does not say who has written a file, and a user may save one while a build runs. A file that may hold a secret therefore
-//! becomes an output only if two builds in a row write it with the same contents, or if it is in a directory that has only outputs.
+//! becomes an output only if two builds in a row write it with the same contents.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
@@ -13,14 +13,11 @@ use std::{
 use model::id::Digest;
 
 use super::{
-    build_outputs::{Outputs, is_output_directory, record_path, recorded},
+    build_outputs::{Outputs, digest_of, is_output_directory, is_public, record, recorded},
     private_files::PrivateFiles,
     project_files::{ProjectFiles, may_be_read},
     watch_list,
 };
-
-/// Stylesheets and translations hold no secret, and an incremental build writes them only once.
-const PUBLIC_EXTENSIONS: [&str; 2] = ["css", "mo"];
 
 /// The ignored files of one project during its builds.
 pub(super) struct OutputScan {
@@ -55,25 +52,23 @@ impl OutputScan {
 
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
-        let mut has_only_outputs: BTreeMap<&PathBuf, bool> = BTreeMap::new();
-        for (path, directory) in self.before.iter().filter_map(|(path, file)| Some((path, file.directory.as_ref()?))) {
-            *has_only_outputs.entry(directory).or_insert(true) &= path.to_str().is_some_and(|name| self.outputs.contains(name));
-        }
-        for (path, file) in ignored_files(&self.directory).into_iter().filter(|(path, file)| self.before.get(path) != Some(file)) {
-            let whole = file.directory.as_deref().filter(|ignored| is_output_directory(ignored));
-            let Some(name) = whole.unwrap_or(&path).to_str() else { continue };
-            let is_among_outputs = file.directory.as_ref().is_some_and(|directory| has_only_outputs.get(directory) == Some(&true));
-            let is_public = path.extension().is_some_and(|own| PUBLIC_EXTENSIONS.iter().any(|known| own == *known));
-            if whole.is_none() && !is_among_outputs && !is_public && !self.outputs.contains(name) {
-                let contents = fs::read(self.directory.join(name)).ok().map(|bytes| Digest::of(&bytes));
-                if self.doubtful.insert(name.to_owned(), contents) != Some(contents) {
+        let is_earlier = |path: &PathBuf, file: &Ignored| self.before.get(path) == Some(file);
+        let (earlier, written): (Vec<_>, Vec<_>) =
+            ignored_files(&self.directory).into_iter().partition(|(path, file)| is_earlier(path, file));
+        let shared: BTreeSet<&PathBuf> = earlier.iter().filter_map(|(_, file)| file.directory.as_ref()).collect();
+        for (path, file) in &written {
+            let whole = file.directory.as_ref().filter(|ignored| is_output_directory(ignored));
+            let Some((own, name)) = path.to_str().zip(whole.unwrap_or(path).to_str()) else { continue };
+            if !self.outputs.contains(name) && !whole.map_or_else(|| is_public(path), |whole| !shared.contains(whole)) {
+                let contents = digest_of(&self.directory.join(own));
+                if self.doubtful.insert(own.to_owned(), contents) != Some(contents) {
                     continue;
                 }
             }
-            self.doubtful.remove(name);
             self.outputs.insert(name.to_owned());
         }
-        self.doubtful.retain(|name, _| self.directory.join(name).exists());
+        let is_output = |name: &String| Path::new(name).ancestors().filter_map(Path::to_str).any(|above| self.outputs.contains(above));
+        self.doubtful.retain(|name, _| !is_output(name) && self.directory.join(name).exists());
     }
 
     /// The files that either the build or somebody else has changed.
@@ -83,8 +78,7 @@ impl OutputScan {
 
     pub(super) fn record(mut self) -> io::Result<()> {
         self.outputs.retain(|name| self.directory.join(name).exists());
-        fs::create_dir_all(&self.records)?;
-        atomic_file::write(&record_path(&self.directory, &self.records)?, &serde_json::to_vec(&self.outputs)?)
+        record(&self.directory, &self.records, &self.outputs)
     }
 }
 
@@ -109,6 +103,8 @@ fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
@@ -118,8 +114,10 @@ mod tests {
         let write = |word: &str| {
             let path = project.path().join(word.trim_end_matches('!'));
             let earlier = if word.ends_with('!') { fs::read_to_string(&path).unwrap_or_default() } else { String::new() };
-            let (stamp, contents) =
-                (|| fs::metadata(&path).ok().map(|file| (file.ctime(), file.ctime_nsec())), earlier + "dist\ndata\nuploads\n*.css\n*.js\n");
+            let (stamp, contents) = (
+                || fs::metadata(&path).ok().map(|file| (file.ctime(), file.ctime_nsec())),
+                earlier + "dist\nout\ndata\nuploads\n*.css\n*.js\n",
+            );
             let before = stamp();
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             // The clock of a file system is coarse.
@@ -142,7 +140,9 @@ mod tests {
         let first = "dist/a.js public/a.css data/app.db data/index.json old.js local.js! saved.js! uploads/b.png!";
         assert_eq!(outputs_after(&[first, "data/index.json old.js local.js!"]), "data/index.json dist old.js public/a.css");
         assert_eq!(outputs_after(&["old.js uploads/a.png", ""]), "data/index.json dist old.js public/a.css");
-        assert_eq!(outputs_after(&["data/more.json"]), "data/index.json data/more.json dist old.js public/a.css");
-        assert_eq!(outputs_after(&["uploads/out/b.csv", ""]), "data/index.json data/more.json dist old.js public/a.css");
+        write("out/customers.csv");
+        assert_eq!(outputs_after(&["data/keys.json! out/notes.txt! uploads/out/b.csv", ""]), "data/index.json dist old.js public/a.css");
+        ["old.js!", "public/a.css!"].into_iter().for_each(write);
+        assert_eq!(outputs_after(&["out/a.js", "out/a.js"]), "data/index.json dist out public/a.css");
     }
 }
