@@ -25,11 +25,14 @@ enum Version {
     Other,
 }
 
-/// How far the current word is a path, with or without a scheme.
+/// How far the current word is a path. A handler may ignore a scheme, and whether the path starts with a slash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     Start,
-    Scheme,
+    /// The first element has no letter so far, as in `BUDGET 2026`.
+    Number,
+    /// A scheme, or the first element.
+    Name,
     Path,
 }
 
@@ -46,7 +49,8 @@ impl RequestScan {
             self.tail = Some(self.tail.unwrap_or(0) << 8 | u32::from(byte));
             (self.version, self.target) = (self.version.after(byte), self.target.and_then(|target| target.after(byte)));
         } else if let Some(tail) = self.tail {
-            let is_complete = self.target == Some(Target::Path) || self.version == Version::Complete && self.has_earlier_word;
+            let is_complete =
+                matches!(self.target, Some(Target::Name | Target::Path)) || self.version == Version::Complete && self.has_earlier_word;
             let target = tail.to_be_bytes().ends_with(b"GET").then_some(Target::Start);
             *self = Self { is_complete, target, has_earlier_word: true, ..Self::default() };
         }
@@ -70,11 +74,11 @@ impl Version {
 impl Target {
     fn after(self, byte: u8) -> Option<Self> {
         match (self, byte) {
-            (Self::Path, _) | (Self::Start, b'/') => Some(Self::Path),
+            (Self::Path, _) | (Self::Start, b'/') | (Self::Name, b'/' | b'?' | b'#' | b';') => Some(Self::Path),
             // Python's parser of URLs drops leading control characters.
-            (Self::Start, 0..=31) | (Self::Scheme, b':') => Some(Self::Start),
-            (Self::Start, b'a'..=b'z' | b'A'..=b'Z') => Some(Self::Scheme),
-            (Self::Scheme, _) if byte.is_ascii_alphanumeric() || b"+-.".contains(&byte) => Some(Self::Scheme),
+            (Self::Start, 0..=31) | (Self::Name, b':') | (Self::Number, b'/') => Some(Self::Start),
+            (_, b'a'..=b'z' | b'A'..=b'Z' | b'%') => Some(Self::Name),
+            (_, b'0'..=b'9' | b'+' | b'-' | b'.' | b'_' | b'~') => Some(if self == Self::Name { self } else { Self::Number }),
             _ => None,
         }
     }
@@ -93,7 +97,10 @@ mod tests {
             (b"0123GET \x1c/a\n", true),
             (b"GET x:/admin?\xff\n", true),
             (b"GET \x01/admin\n", true),
-            (b"BUDGET 2026/27\nTARGET a/b\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
+            (b"0123GET admin\r\n", true),
+            (b"GET ./2fa?\"\n", true),
+            (b"filename=\"BUDGET 2026.xlsx\"\r\n{\"title\": \"TARGET x86\"}\n", false),
+            (b"BUDGET 2026/27\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
             (b"\"GET /admin HTTP/1.1\" 200\nuse GET /users for that\n", false),
         ] {
             for split in 0..body.len() {
