@@ -215,7 +215,7 @@ impl Tunnel {
         let standby = release.filter(|release| release.rule.split == Split::Watch).map(|release| release.second_revision());
         let serves = |route: &Route| match self.revision {
             Some(revision) => route.rule.revision == revision && standby != Some(revision),
-            None => route.rule.targets.iter().any(|listed| listed == target),
+            None => route.rule.is_upstream && route.rule.targets.iter().any(|listed| listed == target),
         };
         let admits = |route: &Route| route.guard().is_none_or(|guard| guard.caller(&self.head).is_ok());
         let route = route::find_for_socket(&live, &self.component.app, &self.address, &self.head, serves, admits);

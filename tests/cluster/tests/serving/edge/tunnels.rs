@@ -247,6 +247,22 @@ async fn a_tunnel_outlives_instances_and_ends_with_its_key_its_target_or_its_nod
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tunnel_ends_when_its_path_gets_a_middleware() {
+    let ((target, _), node) = (start_target().await, Node::start().await);
+    let apply = |others: &str| {
+        let components = format!("old: {{upstream: {{targets: ['{target}']}}, routes: [{{host: {HOST}}}]}}, {others}");
+        let spec = format!("rollout: {{watch: 0s}}, components: {{{components}}}");
+        node.apply_with_permissions(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\nspec: {{{spec}}}\n"))
+            .expect(0);
+    };
+    apply("");
+    let (guarded, mut public) = ([open(&node, "/admin/events").await], [open(&node, "/events").await]);
+    apply(&format!("login: {{source: {}, next: old, routes: [{{host: {HOST}, path: /admin}}]}}", guest("parts-forger").display()));
+    expect_closed(guarded, 1001).await;
+    expect_open(&mut public).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_canary_that_would_refuse_the_sockets_of_an_upstream_is_rolled_back() {
     let ((target, _), node) = (start_target().await, Node::start().await);
     for fields in [format!("upstream: {{targets: ['{target}']}}"), format!("source: {}", guest("hello").display())] {
