@@ -1,5 +1,7 @@
 //! A request goes on only while the route that it would take now has its key, or needs none. A download outlasts the expiry of its token. Pure.
 
+use std::sync::Arc;
+
 use http::Method;
 use model::rollout::Split;
 
@@ -28,11 +30,8 @@ pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, sent_path, met
     let found = tables.filter_map(|table| if let RouteMatch::Route(route) = table.find(query) { Some(route) } else { None });
     // Another app may have taken the route with the same keys. Otherwise its routes say nothing about this request.
     let (own, foreign): (Vec<_>, Vec<_>) = found.partition(|route| route.rule.component.app == *app);
-    let has_key = |route: &&std::sync::Arc<Route>| match guard::in_revision(
-        table,
-        route,
-        Access { query, sent_path, is_socket: false, overrides: &[] },
-    ) {
+    let access = Access { query, sent_path, is_socket: false, overrides: &[] };
+    let has_key = |route: &&Arc<Route>| match guard::in_revision(table, guard::through_middleware(table, route, access), access) {
         Ok(guard) => guard?.auth.as_ref().map(|auth| key.is_some_and(|key| !auth.lacks(key))),
         Err(_) => Some(false),
     };

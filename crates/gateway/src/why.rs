@@ -97,8 +97,13 @@ fn walk(live: &LiveTable, tls: TlsInfo<'_>, method: &Method, url: &str, answer: 
     answer.step("host", Code::E0501, known)?;
     let headers = HeaderMap::new();
     let query = RouteQuery { host: &host, path: &path, method, headers: &headers, hidden: None };
+    let access =
+        guard::Access { query, sent_path: uri.path(), is_socket: url.starts_with("ws://") || url.starts_with("wss://"), overrides: &[] };
     let found = match live.table.find(query) {
-        RouteMatch::Route(route) => Ok((describe(route), route)),
+        RouteMatch::Route(route) => {
+            let route = guard::through_middleware(&live.table, route, access);
+            Ok((describe(route), route))
+        }
         RouteMatch::MethodNotAllowed(methods) => {
             answer.note("route", false, format!("`{path}` is routed, but not for {method}: {methods:?} only"));
             return Err(Code::E0502);
@@ -117,8 +122,8 @@ fn walk(live: &LiveTable, tls: TlsInfo<'_>, method: &Method, url: &str, answer: 
         answer.note("redirect", true, format!("the gateway redirects it to {} (308)", route.redirected(target, &uri)));
         return Ok(());
     }
-    let is_socket = !route.tunnels_sockets() && (url.starts_with("ws://") || url.starts_with("wss://"));
-    check_auth(live, route, guard::Access { query, sent_path: uri.path(), is_socket, overrides: &[] }, answer)?;
+    let is_socket = !route.tunnels_sockets() && access.is_socket;
+    check_auth(live, route, guard::Access { is_socket, ..access }, answer)?;
     route.rule.policy.iter().for_each(|policy| explain_policy(policy, answer));
     if is_socket && !route.takes_sockets() {
         answer.note("policies", false, "it does not accept WebSockets: the route needs `websocket: true`".to_owned());

@@ -2,11 +2,11 @@
 //!
 //! The rule: a request that the program would hand to a guarded handler is authenticated or refused. The routes of the app compete
 //! for each reading of the method and the path. If a guarded route wins a reading, its `auth` applies, and a request whose readings
-//! reach different guards is refused. Readings never change which route serves the request. For an upstream, the guards of other
+//! reach different guards is refused. Readings never change which program serves the request. For an upstream, the guards of other
 //! apps on the host compete too, because the server keeps the handlers of a path that has moved.
 //!
-//! A middleware may be a login, so the routes that lead to one compete in a second contest. A request that would
-//! get past a middleware in this way is refused.
+//! A middleware may be a login, so the routes that lead to one compete in a second contest. A path that only adds
+//! a suffix to that of a middleware takes its route. Any other request that would get past a middleware is refused.
 
 use std::{borrow::Cow, collections::BTreeSet, ptr, sync::Arc};
 
@@ -120,6 +120,24 @@ pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access:
     check_dot_elements(route, access)?;
     check_middleware(table, route, access)?;
     contests(table, route, access).next().map_or(Ok(route.guard()), |contest| Ok(contest.verdict()?.and_then(Route::guard)))
+}
+
+/// `route`, or the route of a middleware before the same program, if the request only adds a suffix to its path. The middleware receives
+/// the path unchanged, and may not recognize any other spelling.
+pub(crate) fn through_middleware<'a>(table: &'a RoutingTable, route: &'a Arc<Route>, access: Access<'_>) -> &'a Arc<Route> {
+    let (rule, query) = (&route.rule, access.query);
+    if rule.behind.is_some() || rule.rewrite.is_some() || access.is_socket || !query.path.contains('.') {
+        return route;
+    }
+    let Some(winner) = middleware_contest(table, route, access).and_then(|contest| contest.verdict().ok()?) else { return route };
+    let pattern = Pattern { path: &winner.rule.path, exact: winner.rule.exact, parameters: winner.rule.parameters };
+    let takes_request = winner.rule.program() == rule.program()
+        && winner.rule.rewrite.is_none()
+        && winner.matches_method(query.method)
+        && winner.matches_headers(query)
+        && readings::stems(query.path).chain([readings::page(query.path)]).any(|stem| pattern.matches(stem, Comparison::STRICT));
+    let mut candidates = table.apps.get(&rule.component.app).into_iter().flat_map(|app| &app.with_middleware);
+    candidates.find(|own| takes_request && ptr::eq(own.as_ref(), winner)).unwrap_or(route)
 }
 
 fn check_middleware(table: &RoutingTable, route: &Route, access: Access<'_>) -> Result<(), BadRequest> {

@@ -124,6 +124,24 @@ async fn a_guard_covers_every_path_of_a_page_behind_a_middleware() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn its_path_with_a_suffix_passes_a_middleware() {
+    let node = Node::start().await;
+    fs::create_dir(node.data().with_file_name("site")).expect("made");
+    node.write("site/index.html", "public");
+    node.write("site/admin.html", "private");
+    for (mut web, path, expected) in [(json!({"source": "./site"}), "/admin.html", "private"), (mirror(), "/admin.css", "GET /admin.css ")]
+    {
+        let mut front = login("web");
+        (front["routes"][0]["path"], web["routes"]) = (json!("/admin"), json!([{"host": HOST}]));
+        node.apply(&app(&json!({"login": front, "web": web}))).expect(0);
+        assert_eq!((get(&node, "/", &[]).await.status, get(&node, path, &[]).await.status), (200, 401), "{path}");
+        let page = get(&node, path, &[LOGIN]).await;
+        assert!(page.body.starts_with(expected), "{path}: {}", page.body);
+        node.run("delete app shop --yes").expect(0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bodies_stream_and_open_streams_do_not_block_other_requests() {
     let node = Node::start().await;
     let mut front = login("web");

@@ -60,7 +60,8 @@ fn judge<T>(table: &RoutingTable, request: &str, decide: impl FnOnce(&Route, Acc
     let method = if is_socket { Method::GET } else { method.parse().unwrap() };
     let query = RouteQuery { host: "h.test", path: &path, method: &method, headers: &headers, hidden: None };
     let RouteMatch::Route(route) = table.find(query) else { panic!("{request} has no route") };
-    decide(route, Access { query, sent_path, is_socket, overrides: &overrides })
+    let access = Access { query, sent_path, is_socket, overrides: &[] };
+    decide(through_middleware(table, route, access), Access { overrides: &overrides, ..access })
 }
 
 #[track_caller]
@@ -70,6 +71,7 @@ fn check(routes: &[&str], expected: &[(&str, &str)]) {
         for request in requests.split(' ') {
             let found = judge(&table, request, |route, access| match required(&table, route, access) {
                 Ok(Some(guard)) => guard.spec.auth.clone().unwrap().api_keys.unwrap().secret.to_string(),
+                Ok(None) if route.rule.behind.is_some() => route.rule.component.component.to_string(),
                 Ok(None) => "open".to_owned(),
                 Err(_) => "400".to_owned(),
             });
@@ -286,15 +288,29 @@ fn no_reading_gets_past_a_middleware() {
     let login = "to=a/login next=web";
     check(
         &["/", &format!("/admin {login}"), "/admin/public", "/shop to=a/shop"],
-        &[("open", "/ /admin /admin/A//b%2Fc /admin/public/x /administrators /SHOP"), ("400", "/ADMIN /%41dmin //x/admin")],
+        &[
+            ("open", "/ /admin/public/x /administrators /admin.css /SHOP"),
+            ("login", "/admin /admin/A//b%2Fc"),
+            ("400", "/ADMIN /%41dmin //x/admin"),
+        ],
     );
-    check(&[&format!("/ {login}"), "/assets"], &[("open", "/ //a%2Fb /ASSETS /assets/a%20b.css")]);
+    check(&[&format!("/ {login}"), "/assets"], &[("login", "/ //a%2Fb /ASSETS"), ("open", "/assets/a%20b.css")]);
+    for program in ["kind=upstream", "site=a"] {
+        let routes = [format!("/ {program}"), format!("/admin {program} {login}")];
+        check(&[&routes[0], &routes[1]], &[("open", "/ /administrators.html"), ("login", "/admin.html")]);
+    }
+    let routes = ["/ kind=upstream auth=staff", &format!("/admin kind=upstream {login}")];
+    check(&routes, &[("staff", "/ /admin.css"), ("login", "/admin"), ("400", "/ADMIN.css SOCKET:/admin.css")]);
     for place in ["to=a/login", "to=b/login"] {
         let routes = ["/ kind=upstream", &format!("/admin {place} next=new"), "/admin.css kind=upstream"];
-        check(&routes, &[("open", "/ /admin /admin.css /administrators.json"), ("400", "/ADMIN /admin.json /admin;x")]);
+        check(&routes, &[("open", "/ /admin.css /administrators.json"), ("login", "/admin"), ("400", "/ADMIN /admin.json /admin;x")]);
     }
-    check(&["/ to=a/compress next=web", &format!("/admin {login}")], &[("open", "/x /admin"), ("400", "/ADMIN")]);
-    check(&["/ kind=upstream", &format!("/ methods=DELETE {login}")], &[("open", "POST:/a DELETE:/a"), ("400", "POST>DELETE:/a")]);
+    check(&["/ to=a/compress next=web", &format!("/admin {login}")], &[("compress", "/x"), ("login", "/admin"), ("400", "/ADMIN")]);
+    let deletes = ["/ kind=upstream", &format!("/ methods=DELETE {login}")];
+    check(&deletes, &[("open", "POST:/a"), ("login", "DELETE:/a"), ("400", "POST>DELETE:/a")]);
+    // The events of a socket reach the program as POST requests.
+    let writes = ["/", &format!("/ methods=POST {login}"), "/notes methods=GET", &format!("/notes/a methods=POST {login}")];
+    check(&writes, &[("open", "SOCKET:/chat SOCKET:/notes/b")]);
     let site = table(&[&format!("/ site=a {login}"), "/assets site=a"]);
     for (request, expected) in [("/assets/missing", Some("/assets")), ("/missing", None)] {
         judge(&site, request, |route, access| assert_eq!(withheld_scope(&site, route, access, None, "/index.html"), expected));
