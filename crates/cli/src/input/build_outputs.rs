@@ -9,12 +9,15 @@ use std::{
 
 use model::{app::Component, id::Digest};
 
-/// Such a directory has only outputs, and an incremental build does not write all of them. Any other ignored directory may also have
-/// data or secrets.
+/// Such a directory counts as a whole, because an incremental build does not write all of its files. Any other ignored directory may
+/// also have data or secrets.
 const OUTPUT_DIRECTORIES: [&str; 4] = ["dist", "build", "out", "_site"];
 
 /// Stylesheets and translations hold no secret, and an incremental build writes them only once.
 const PUBLIC_EXTENSIONS: [&str; 2] = ["css", "mo"];
+
+/// What bundlers and compilers for the web emit. In an output directory, such a file comes from a build.
+const CODE_EXTENSIONS: [&str; 9] = ["js", "mjs", "cjs", "ts", "tsbuildinfo", "map", "wasm", "css", "html"];
 
 #[derive(Debug)]
 pub(super) enum Outputs {
@@ -51,7 +54,15 @@ pub(super) fn is_output_directory(path: &Path) -> bool {
 }
 
 pub(super) fn is_public(path: &Path) -> bool {
-    path.extension().is_some_and(|own| PUBLIC_EXTENSIONS.iter().any(|known| own == *known))
+    has_extension(path, &PUBLIC_EXTENSIONS)
+}
+
+pub(super) fn is_code(path: &Path) -> bool {
+    has_extension(path, &CODE_EXTENSIONS)
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|own| extensions.iter().any(|known| own == *known))
 }
 
 /// None for a directory.

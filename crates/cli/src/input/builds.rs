@@ -18,9 +18,10 @@ use model::{
 use tokio::process::Command;
 
 use super::{
+    build_outputs::Outputs,
     build_record::{self, Difference, Product, Runs},
     documents::Documents,
-    output_scan::OutputScan,
+    output_scan::{self, OutputScan},
     project_files,
     watch_list::{WatchList, mistake},
 };
@@ -225,6 +226,35 @@ pub fn refuse_outdated(documents: &Documents) -> Result<(), Failure> {
         let help = "run `shoal build`, or apply with --build; to deploy the component as it is, add --prebuilt; \
                     if a file is not a source, add \"!PATH\" to `build.watch`";
         problems.push(problem.help(help));
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Failure::from_problems(problems.into_iter().collect(), Default::default())) }
+}
+
+/// An output directory enters `files` as a whole, so each of its files must come from a build or have an entry.
+///
+/// # Errors
+/// E0216 for each component with other files there.
+pub fn refuse_unexplained_outputs(documents: &Documents, builds: Builds) -> Result<(), Failure> {
+    let mut problems = Vec::new();
+    for loaded in documents.apps.iter().filter(|_| builds != Builds::Trust) {
+        for (name, component) in loaded.app.spec.components.iter().filter(|(_, component)| project_files::is_used_by(component)) {
+            let outputs = Outputs::of(component, &loaded.directory, build_record::directory().as_deref());
+            // The build has just reported that it cannot keep a record.
+            if builds == Builds::Run && matches!(outputs, Outputs::Conventional) {
+                continue;
+            }
+            let entries = component.files.iter().map(|file| file.source.written()).filter(|from| !project_files::is_project(from));
+            let entries: Vec<PathBuf> = entries.map(|from| loaded.directory.join(from)).collect();
+            let mut files = output_scan::unexplained(&loaded.directory, &outputs);
+            files.retain(|file| !entries.iter().any(|entry| loaded.directory.join(file).starts_with(entry)));
+            let Some(first) = files.first() else { continue };
+            let others = if files.len() > 1 { format!(" and {} more", files.len() - 1) } else { String::new() };
+            let id = loaded.app.id().component(name.clone());
+            let message = format!("{id} would get `{first}`{others} from an output directory, but no `shoal build` has left that there");
+            let help = "move your own files elsewhere, delete earlier outputs, and run `shoal build`; \
+                        to deploy the directory as it is, give it an entry in `files`, or add --prebuilt";
+            problems.push(Problem::new(Code::E0216, message).help(help));
+        }
     }
     if problems.is_empty() { Ok(()) } else { Err(Failure::from_problems(problems.into_iter().collect(), Default::default())) }
 }

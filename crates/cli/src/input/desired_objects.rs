@@ -87,6 +87,7 @@ impl DesiredObjects {
         if builds == Builds::RefuseOutdated {
             builds::refuse_outdated(&documents)?;
         }
+        builds::refuse_unexplained_outputs(&documents, builds)?;
         for (object, warning) in documents.plaintext_secrets() {
             terminal.hint(plan_text::warning(&object, &warning, terminal.err_color));
         }

@@ -1,7 +1,8 @@
 //! Finds the ignored files that a build has written, and records them.
 //!
 //! The file system does not say who has written a file, and a user may save one while a build runs. A file that may hold a secret therefore
-//! becomes an output only if two builds in a row write it with the same contents.
+//! becomes an output only if two builds in a row write it with the same contents. In an output directory, it suffices that a build
+//! writes code there too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +14,7 @@ use std::{
 use model::id::Digest;
 
 use super::{
-    build_outputs::{Outputs, digest_of, is_output_directory, is_public, record, recorded},
+    build_outputs::{Outputs, digest_of, is_code, is_output_directory, is_public, record, recorded},
     private_files::PrivateFiles,
     project_files::{ProjectFiles, may_be_read},
     watch_list,
@@ -34,8 +35,8 @@ pub(super) struct OutputScan {
 struct Ignored {
     /// The last change of the inode, and the size. A copy may keep the modification time of its original.
     stamp: (i64, i64, u64),
-    /// The ignored directory that contains it.
-    directory: Option<PathBuf>,
+    /// The ignored directory that contains it, if that has the name of an output directory.
+    output_directory: Option<String>,
 }
 
 impl OutputScan {
@@ -52,23 +53,22 @@ impl OutputScan {
 
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
-        let is_earlier = |path: &PathBuf, file: &Ignored| self.before.get(path) == Some(file);
-        let (earlier, written): (Vec<_>, Vec<_>) =
-            ignored_files(&self.directory).into_iter().partition(|(path, file)| is_earlier(path, file));
-        let shared: BTreeSet<&PathBuf> = earlier.iter().filter_map(|(_, file)| file.directory.as_ref()).collect();
+        let mut written = ignored_files(&self.directory);
+        written.retain(|path, file| self.before.get(path) != Some(file));
+        let with_code = written.iter().filter(|(path, _)| is_code(path));
+        self.outputs.extend(with_code.filter_map(|(_, file)| file.output_directory.clone()));
         for (path, file) in &written {
-            let whole = file.directory.as_ref().filter(|ignored| is_output_directory(ignored));
-            let Some((own, name)) = path.to_str().zip(whole.unwrap_or(path).to_str()) else { continue };
-            if !self.outputs.contains(name) && !whole.map_or_else(|| is_public(path), |whole| !shared.contains(whole)) {
-                let contents = digest_of(&self.directory.join(own));
-                if self.doubtful.insert(own.to_owned(), contents) != Some(contents) {
+            let Some(name) = path.to_str() else { continue };
+            let is_expected = self.outputs.contains(file.output_directory.as_deref().unwrap_or(name));
+            if !is_expected && !is_public(path) {
+                let contents = digest_of(&self.directory.join(name));
+                if self.doubtful.insert(name.to_owned(), contents) != Some(contents) {
                     continue;
                 }
             }
-            self.outputs.insert(name.to_owned());
+            self.outputs.extend(file.output_directory.iter().cloned().chain([name.to_owned()]));
         }
-        let is_output = |name: &String| Path::new(name).ancestors().filter_map(Path::to_str).any(|above| self.outputs.contains(above));
-        self.doubtful.retain(|name, _| !is_output(name) && self.directory.join(name).exists());
+        self.doubtful.retain(|name, _| !self.outputs.contains(name) && self.directory.join(name).exists());
     }
 
     /// The files that either the build or somebody else has changed.
@@ -82,20 +82,35 @@ impl OutputScan {
     }
 }
 
+/// The files in the output directories that no recorded build has left there. Somebody may have saved them, or has built by hand.
+pub(super) fn unexplained(directory: &Path, outputs: &Outputs) -> Vec<String> {
+    let is_in_output =
+        |top: &Path| top.ancestors().filter_map(Path::to_str).any(|name| outputs.contains(name, directory.join(name).is_dir()));
+    let files = ignored_files_below(directory, is_in_output).into_keys().filter(|path| !is_code(path));
+    files.filter_map(|path| path.into_os_string().into_string().ok()).filter(|name| !outputs.contains(name, false)).collect()
+}
+
 /// The ignored files that a build may have written, relative to `directory`.
 pub fn ignored_names(directory: &Path) -> Vec<String> {
     ignored_files(directory).into_keys().filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
-/// By their paths relative to `directory`.
 fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
+    ignored_files_below(directory, |_| true)
+}
+
+/// By their paths relative to `directory`. `is_wanted` selects among the topmost ignored paths.
+fn ignored_files_below(directory: &Path, is_wanted: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Ignored> {
     let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();
     let mut files = BTreeMap::new();
-    for top in ignored.iter().map(PathBuf::from).filter(|top| directory.join(top).is_dir() || may_be_read(&directory.join(top))) {
-        for (path, file) in watch_list::walk(vec![directory.join(&top)], may_be_read) {
+    for name in ignored.into_iter().filter(|name| is_wanted(Path::new(name))) {
+        let top = directory.join(&name);
+        let output_directory = (top.is_dir() && is_output_directory(&top)).then_some(name);
+        let is_followed = |path: &Path| may_be_read(path, output_directory.is_some());
+        for (path, file) in watch_list::walk(Vec::from_iter(is_followed(&top).then_some(top)), is_followed) {
             let Ok(path) = path.strip_prefix(directory) else { continue };
             let stamp = (file.ctime(), file.ctime_nsec(), file.len());
-            files.insert(path.to_owned(), Ignored { stamp, directory: (path != top).then(|| top.clone()) });
+            files.insert(path.to_owned(), Ignored { stamp, output_directory: output_directory.clone() });
         }
     }
     files
@@ -135,14 +150,19 @@ mod tests {
             scan.record().unwrap();
             Vec::from_iter(recorded(project.path(), records.path()).unwrap()).join(" ")
         };
-        [".gitignore", "dist/a.js", "old.js", "local.js", "uploads/a.png"].into_iter().for_each(write);
+        let unexplained_now = || unexplained(project.path(), &Outputs::Recorded(recorded(project.path(), records.path()).unwrap()));
+        [".gitignore", "dist/a.js", "dist/old.js", "old.js", "local.js", "uploads/a.png"].into_iter().for_each(write);
         assert_eq!(outputs_after(&[""]), "");
-        let first = "dist/a.js public/a.css data/app.db data/index.json old.js local.js! saved.js! uploads/b.png!";
-        assert_eq!(outputs_after(&[first, "data/index.json old.js local.js!"]), "data/index.json dist old.js public/a.css");
-        assert_eq!(outputs_after(&["old.js uploads/a.png", ""]), "data/index.json dist old.js public/a.css");
-        write("out/customers.csv");
-        assert_eq!(outputs_after(&["data/keys.json! out/notes.txt! uploads/out/b.csv", ""]), "data/index.json dist old.js public/a.css");
-        ["old.js!", "public/a.css!"].into_iter().for_each(write);
-        assert_eq!(outputs_after(&["out/a.js", "out/a.js"]), "data/index.json dist out public/a.css");
+        let first = "dist/a.js dist/a.png public/a.css data/app.db data/index.json old.js local.js! saved.js! uploads/b.png!";
+        let built = "data/index.json dist dist/a.js dist/a.png old.js public/a.css";
+        assert_eq!(outputs_after(&[first, "data/index.json old.js local.js!"]), built);
+        assert_eq!(outputs_after(&["old.js uploads/a.png", ""]), built);
+        assert_eq!(outputs_after(&["data/keys.json! out/notes.txt! uploads/out/b.js", ""]), built);
+        assert_eq!(unexplained_now(), [""; 0]);
+
+        ["old.js!", "public/a.css!", "dist/a.js!", "dist/a.png!", "dist/backup.tar"].into_iter().for_each(write);
+        assert_eq!(outputs_after(&["dist/b.png out/a.js"]), "data/index.json dist dist/b.png out out/a.js public/a.css");
+        assert_eq!(unexplained_now(), ["dist/a.png", "dist/backup.tar", "out/notes.txt"]);
+        assert_eq!(unexplained(project.path(), &Outputs::Conventional), ["dist/a.png", "dist/b.png", "dist/backup.tar", "out/notes.txt"]);
     }
 }

@@ -201,8 +201,8 @@ fn is_of_project(path: &Path) -> bool {
 }
 
 /// Whether a build may have produced `path` for the program. A build may also run the program, which then writes its data.
-pub(super) fn may_be_read(path: &Path) -> bool {
-    is_of_project(path) && (path.is_dir() || matches!(kind_of(path, false), Kind::Wanted))
+pub(super) fn may_be_read(path: &Path, is_in_output: bool) -> bool {
+    is_of_project(path) && (path.is_dir() || matches!(kind_of(path, is_in_output), Kind::Wanted))
 }
 
 /// `is_intended` if Git tracks the file, or if it is the output of a build.

@@ -118,6 +118,28 @@ async fn apply_builds_and_prints_json() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_was_saved_among_the_outputs_is_not_deployed_unasked() {
+    let user = User::with_logins(Path::new("none")).await;
+    fs::create_dir_all(user.path("shop/dist")).expect("made");
+    let command = format!("touch dist/main.js dist/logo.png; cp {} web.wasm", guest("hello").display());
+    let write = |entry: &str| {
+        let fields = format!("build: {{command: \"{command}\", watch: []}}, files: [{{from: ., to: /app}}, {entry}]");
+        user.node.write("shop/app.yaml", &app("./web.wasm", &fields));
+    };
+    write("");
+    user.node.write("shop/.gitignore", "dist");
+    user.run("apply -f shop --build").expect(0);
+
+    user.node.write("shop/dist/customers.csv", "ana");
+    for line in ["plan -f shop", "apply -f shop", "apply -f shop --build"] {
+        says(&user.run(line).expect(1).err, "would get `dist/customers.csv` from an output directory");
+    }
+    user.run("plan -f shop --prebuilt").expect(2);
+    write("{from: dist, to: /app/dist}");
+    user.run("plan -f shop").expect(2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn pushes_and_pulls_and_undoes_without_the_registry() {
     cluster_tests::shared_code::disable();
     let Some(registry) = Registry::start().await.filter(|_| registry::is_installed("skopeo")) else { return };
