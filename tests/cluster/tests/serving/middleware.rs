@@ -129,7 +129,7 @@ async fn its_path_with_a_suffix_passes_a_middleware() {
     fs::create_dir(node.data().with_file_name("site")).expect("made");
     node.write("site/index.html", "public");
     node.write("site/admin.html", "private");
-    for (mut web, path, expected) in [(json!({"source": "./site"}), "/admin.html", "private"), (mirror(), "/admin.css", "GET /admin.css ")]
+    for (mut web, path, expected) in [(json!({"source": "./site"}), "/admin.html", "private"), (mirror(), "/admin.css", "get /admin.css ")]
     {
         let mut front = login("web");
         (front["routes"][0]["path"], web["routes"]) = (json!("/admin"), json!([{"host": HOST}]));

@@ -309,8 +309,7 @@ fn no_reading_gets_past_a_middleware() {
     let deletes = ["/ kind=upstream", &format!("/ methods=DELETE {login}")];
     check(&deletes, &[("open", "POST:/a"), ("login", "DELETE:/a"), ("400", "POST>DELETE:/a")]);
     // The events of a socket reach the program as POST requests.
-    let writes = ["/", &format!("/ methods=POST {login}"), "/notes methods=GET", &format!("/notes/a methods=POST {login}")];
-    check(&writes, &[("open", "SOCKET:/chat SOCKET:/notes/b")]);
+    check(&["/", &format!("/ methods=POST {login}"), "/chat"], &[("open", "SOCKET:/chat"), ("400", "SOCKET:/notes")]);
     let site = table(&[&format!("/ site=a {login}"), "/assets site=a"]);
     for (request, expected) in [("/assets/missing", Some("/assets")), ("/missing", None)] {
         judge(&site, request, |route, access| assert_eq!(withheld_scope(&site, route, access, None, "/index.html"), expected));
