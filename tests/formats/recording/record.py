@@ -1,4 +1,4 @@
-"""Records what a release stores and sends: record.py SHOAL GUESTS OUT. See tests/formats/README.md."""
+"""Records what a release stores and sends: record.py SHOAL OUT GUEST.... See tests/formats/README.md."""
 
 import contextlib
 import glob
@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-SHOAL, GUESTS, OUT = (Path(argument).resolve() for argument in sys.argv[1:])
+SHOAL, OUT, *GUESTS = (Path(argument).resolve() for argument in sys.argv[1:])
 POSTGRES = Path(glob.glob("/usr/lib/postgresql/*/bin")[0])
 NAMES = ["embedded", "external"]
 DEFAULT = "/v1/namespaces/default"
@@ -26,22 +26,21 @@ ready: dict[str, Any] = {}
 def main() -> None:
     shutil.copytree(Path(__file__).parent, OUT)
     os.chdir(OUT)
-    for guest in ["settings", "orders", "task", "notes", "files"]:
-        shutil.copy(GUESTS / f"{guest}.wasm", ".")
+    for guest in GUESTS:
+        shutil.copy(guest, guest.name.replace("_", "-"))
     os.mkdir("trace")
     with database():
         with server("first"):
             before_the_snapshots()
             shoal("snapshot save first.backup --with-artifacts --with-keys")
         # Both logs of a restored cluster begin with a snapshot. Otherwise that takes 20,000 and 100,000 entries.
-        run(SHOAL, "snapshot", "restore", "first.backup", "--data-dir", "data")
+        run(SHOAL, "snapshot", "restore", "first.backup", "--data-dir", "data", "--credentials", "keep")
         with server("data"):
             after_the_snapshots()
             read_views()
             dump()
-            # With a password that is no text, no server that opens these files connects to the recorded port.
-            Path("no-text").write_bytes(b"\xff")
-            shoal("secret set db --from-file password=no-text")
+            # With a password that is no text, no server that opens these files connects to the recorded port. The CLI refuses it.
+            request("api", "PATCH", f"{DEFAULT}/secrets/db", body=json.dumps({"data": {"password": "/w=="}}))
             until(lambda: "has no text" in shoal("describe store external"))
             shoal("snapshot save all.backup --with-artifacts --with-keys")
         run("gzip", "-9n", "all.backup")
@@ -75,9 +74,13 @@ def before_the_snapshots() -> None:
         change_file(name, "PUT", "/log", "early")
         change_file(name, "PUT", "/replaced", "early" * 1000)
         change_file(name, "PUT", "/removed", "early")
+        apply("failures.yaml", name=name, provider=provider)
+        apply("failing.yaml", name=name)
+        fail_message(name, "early")
     apply("cluster.yaml")
     apply("options.yaml")
     apply("services.yaml")
+    apply("composed.yaml")
     shoal("job run report", code=8)
     apply("settings.yaml", edition="first")
     shoal("trigger settings")
@@ -86,6 +89,11 @@ def before_the_snapshots() -> None:
 def change_file(name: str, method: str, path: str, body: str | None = None) -> None:
     until(lambda: request("http", "GET", "/", f"files-{name}") == 200)
     assert request("http", method, path, f"files-{name}", body) == 200, path
+
+
+def fail_message(name: str, word: str) -> None:
+    shoal(f"queue publish failures-{name}/orders", f"{word} 0 400")
+    until(lambda: f"{word} 0 400" in shoal(f"queue peek failures-{name}/orders --failed -o json"))
 
 
 def stop_consumer(name: str) -> None:
@@ -113,6 +121,9 @@ def after_the_snapshots() -> None:
         Path("größe").write_text("uploaded")
         shoal(f"volume cp größe files-{name}:/data")
         change_file(name, "PUT", "/empty", "")
+        fail_message(name, "late")
+        shoal(f"scale failures-{name}/consumer=0")
+    shoal("scale composed/login=0 composed/wiki=0 composed/server=0")
     for host in ["site", "settings", "partners"]:
         request("http", "GET", "/", host)
 
@@ -123,6 +134,8 @@ def read_views() -> None:
         request("api", "GET", f"/v1/{path}")
     for path in ["apps/settings/revisions", "stores/embedded/buckets/notes/keys?values=true", "queues/embedded/topics/dead/messages"]:
         request("api", "GET", f"{DEFAULT}/{path}")
+    shoal("logs settings --access")
+    shoal("job logs migrate")
     shoal("why site")
     shoal("top nodes")
     shoal("top apps")
@@ -157,6 +170,8 @@ def further_messages() -> None:
     request("http", "GET", "/orders", "orders")
     shoal("scale embedded/consumer=1")
     shoal("queue retry embedded/dead")
+    shoal("queue retry failures-embedded/orders")
+    shoal("queue purge failures-embedded/orders --failed --yes")
     shoal("rollout promote app/settings")
     for _ in range(30):
         request("http", "GET", "/", "settings")
@@ -222,7 +237,7 @@ def run(*command: str | Path, code: int = 0, text: str | None = None, user: str 
 
 def request(port: str, method: str, path: str, host: str | None = None, body: str | None = None) -> int:
     with contextlib.closing(http.client.HTTPConnection(ready[port].removeprefix("http://"), timeout=60)) as connection:
-        connection.request(method, path, body, {"host": f"{host}.localhost"} if host else {})
+        connection.request(method, path, body, {"host": f"{host}.localhost"} if host else {"content-type": "application/json"})
         response = connection.getresponse()
         answer = response.read()
         assert host or response.status < 300, (path, answer)

@@ -18,7 +18,7 @@ use test_support::{
 use crate::{plausible_commands::Generator, support};
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["CommandV1::Named", "JobStep::Postpone"];
+const UNRELEASED: &[&str] = &[];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -138,7 +138,12 @@ fn every_command_does_at_schema_17_what_release_0_4_did() {
 
 #[test]
 fn every_command_does_at_schema_18_what_release_0_5_did() {
-    assert_eq!(check(include_str!("past/schema-18.hex"), 18).missing(), UNRELEASED);
+    check(include_str!("past/schema-18.hex"), 18);
+}
+
+#[test]
+fn every_command_does_at_schema_19_what_release_0_6_did() {
+    assert_eq!(check(include_str!("past/schema-19.hex"), 19).missing(), UNRELEASED);
 }
 
 fn check(log: &'static str, schema: u32) -> Coverage {

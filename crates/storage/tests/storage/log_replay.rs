@@ -16,7 +16,7 @@ use test_support::{
 };
 
 /// Variants that no release has written yet, in alphabetical order.
-const UNRELEASED: &[&str] = &["Operation::PurgeFailed", "Operation::RedriveTo", "Operation::SettleOrKeep", "Operation::WarnFailed"];
+const UNRELEASED: &[&str] = &[];
 
 /// Commands between two restarts from a snapshot.
 const SNAPSHOT_INTERVAL: usize = 30;
@@ -175,7 +175,12 @@ fn every_command_does_what_release_0_4_did() {
 
 #[test]
 fn every_command_does_what_release_0_5_did() {
-    assert_eq!(check(include_str!("past/schema-18.hex")).missing(), UNRELEASED);
+    check(include_str!("past/schema-18.hex"));
+}
+
+#[test]
+fn every_command_does_what_release_0_6_did() {
+    assert_eq!(check(include_str!("past/schema-19.hex")).missing(), UNRELEASED);
 }
 
 fn check(log: &'static str) -> Coverage {

@@ -12,7 +12,7 @@ use harness::postgres;
 
 use crate::{guests, process};
 
-const GUESTS: [&str; 5] = ["settings", "orders", "task", "notes", "files"];
+const GUESTS: [&str; 9] = ["settings", "orders", "task", "notes", "files", "listener", "wiki-login", "wiki-web", "wiki-markdown"];
 const STORED: [&str; 3] = ["data.tar.gz", "all.backup.gz", "postgres.sql"];
 const LOG_DIRECTORIES: [&str; 2] = ["crates/state/tests/state/past", "crates/storage/tests/storage/past"];
 
@@ -61,13 +61,13 @@ fn schema(root: &Path) -> Result<u32> {
 
 fn record_cluster(root: &Path, version: &str, binary: &Path) -> Result<()> {
     let guests = guests::build_named(root, &GUESTS)?;
-    let guests = guests.first().and_then(|guest| guest.parent()).context("a guest that was built has a file")?;
     let directory = tempfile::tempdir()?;
     // PostgreSQL and the worker run as other users.
     fs::set_permissions(&directory, fs::Permissions::from_mode(0o755))?;
     let recorded = directory.path().join("recorded");
     let python = |script: &str, paths: &[&Path]| process::run(Command::new("python3").arg("-B").arg(root.join(script)).args(paths));
-    python("tests/formats/recording/record.py", &[binary, guests, &recorded])?;
+    let paths: Vec<&Path> = [binary, &recorded].into_iter().chain(guests.iter().map(PathBuf::as_path)).collect();
+    python("tests/formats/recording/record.py", &paths)?;
     python("tests/wire/extract.py", &[&recorded.join("trace"), &root.join("tests/wire").join(version)])?;
     let stored = stored(root, version);
     fs::create_dir(&stored)?;

@@ -20,7 +20,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// When the recorded keys with a ttl have expired. The clock of a machine may be behind that of the recording.
-const EXPIRED_AT_SECONDS: u64 = 1_798_822_800;
+const EXPIRED_AT_SECONDS: u64 = 1_799_531_100;
+
+/// In their revisions, the path of a trigger is public.
+const EXPOSING_RELEASES: [&str; 4] = ["cac12f50", "0.3.0", "0.4.0", "0.5.0"];
 
 /// The same tests for the directory of each release.
 macro_rules! releases {
@@ -54,13 +57,14 @@ releases! {
     release_0_3: "0.3.0",
     release_0_4: "0.4.0",
     release_0_5: "0.5.0",
+    release_0_6: "0.6.0",
 }
 
 async fn check_data_directory(release: &str) {
     let node = Node::start_in(unpack(&format!("{release}/data.tar.gz"), "data"), &["--name", "node-a"]).await;
     until_printed(&node, "job logs migrate --run 2", "migrated").await;
     check_unchanged_apply(&node).await;
-    check_cluster(&node).await;
+    check_cluster(&node, release).await;
 
     // Both logs now have entries of two releases.
     let node = Node::start_in(node.cut_power(), &["--name", "node-a"]).await;
@@ -77,7 +81,7 @@ async fn check_unchanged_apply(node: &Node) {
 }
 
 async fn check_backup(release: &str) {
-    check_cluster(&Node::start_in(restore(&format!("{release}/all.backup.gz")), &[]).await).await;
+    check_cluster(&Node::start_in(restore(&format!("{release}/all.backup.gz")), &[]).await, release).await;
 }
 
 async fn check_database(release: &str) {
@@ -140,6 +144,32 @@ async fn a_database_of_0_5_has_the_files_of_its_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_6_has_its_middleware_its_dependency_and_its_server() {
+    let node = Node::start_in(restore("0.6.0/all.backup.gz"), &[]).await;
+    for component in ["wiki", "login", "server"] {
+        shoal(&node, &format!("scale composed/{component}=1")).await;
+    }
+    until_served(&node, "wiki", &[("authorization", "Basic YW5hOnNlY3JldA==")], "<em>ana</em>").await;
+    until_served(&node, "server", &[("x-api-key", "acme-0123456789abcdef0123456789abcdef")], "recorded-").await;
+    assert_eq!([get(&node, "wiki", &[]).await.status, get(&node, "server", &[]).await.status], [401, 401]);
+    assert_eq!(raw::get(&node.http, "server.localhost", "/open").await.expect("an answer").status, 200);
+    check_failed_messages(&node, "failures-embedded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_data_directory_of_0_6_has_its_volume_and_its_failed_messages() {
+    let node = Node::start_in(unpack("0.6.0/data.tar.gz", "data"), &["--name", "node-a"]).await;
+    check_volume(&node, "files-embedded").await;
+    check_failed_messages(&node, "failures-embedded").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_of_0_6_has_its_failed_messages() {
+    let Some(postgres) = Postgres::start().await else { return };
+    check_failed_messages(&start_with_database("0.6.0", &postgres, "failures.yaml").await, "failures-external").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_data_directory_of_eef0521_has_its_apps_and_values() {
     let node = Node::start_in(unpack("eef0521/data.tar.gz", "d"), &["--name", "vm"]).await;
     let hello = view(&node, "get app hello").await;
@@ -161,14 +191,18 @@ async fn a_data_directory_of_eef0521_has_its_apps_and_values() {
     assert!(values.starts_with("config TOKEN=abc123\nconfig greeting=Grüße\nconfig mode=on\n"), "{values}");
 }
 
-async fn check_cluster(node: &Node) {
+async fn check_cluster(node: &Node, release: &str) {
     check_site_and_api_keys(node).await;
     check_store(node, "embedded").await;
     check_queue(node, "embedded").await;
     check_release(node).await;
     check_timer(node).await;
     check_job(node).await;
-    check_exposed_timer(node).await;
+    if EXPOSING_RELEASES.contains(&release) {
+        check_exposed_timer(node).await;
+    } else {
+        assert_eq!(raw::get(&node.http, "settings.localhost", "/cleanup").await.expect("an answer").status, 404);
+    }
 }
 
 /// Every revision is readable. The path of the timer stays public until its app is applied again.
@@ -228,6 +262,14 @@ async fn check_queue(node: &Node, name: &str) {
     assert_eq!(keys(node, &format!("{name}/done")).await, json!(["early", "handled", "late"]));
     assert_eq!(shoal(node, &format!("store get {name}/done handled")).await, "1", "a handled message does not come again");
     assert_eq!(column(&messages("dead").await, "body"), json!(["bad 0 400"]));
+}
+
+async fn check_failed_messages(node: &Node, queue: &str) {
+    let bodies = async |flags: &str| column(&view(node, &format!("queue peek {queue}/orders{flags}")).await["items"], "body");
+    let recorded = json!(["early 0 400", "late 0 400"]);
+    assert_eq!(bodies(" --failed").await, recorded);
+    shoal(node, &format!("queue retry {queue}/orders")).await;
+    assert_eq!([bodies("").await, bodies(" --failed").await], [recorded, json!([])]);
 }
 
 /// The Volume, its app and the app's host have the same name.

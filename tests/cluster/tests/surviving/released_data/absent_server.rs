@@ -24,7 +24,7 @@ pub(super) async fn check(release: &str) {
     until_served(&node, "settings", &[], "env PASSWORD=hunter2").await;
     assert_eq!(shoal(&node, "store get embedded/notes changed").await, "late");
     check_pause(&node, "scale site/web=2", schema < OLDEST_PEER_SCHEMA).await;
-    check_cluster(&node).await;
+    check_cluster(&node, release).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
