@@ -1,7 +1,7 @@
 //! Finds a request line at any position of a body, as Python's `http.server` would accept it. Pure.
 
 /// How the current line ends so far.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct RequestScan {
     /// The last bytes of the current word, if one has begun.
     tail: Option<u32>,
@@ -29,10 +29,10 @@ enum Version {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Target {
     Start,
-    /// The first element has no letter so far, as in `BUDGET 2026`.
-    Number,
     /// A scheme, or the first element.
     Name,
+    /// No route has such an element, but `..` may still remove it.
+    Other,
     Path,
 }
 
@@ -44,10 +44,16 @@ impl RequestScan {
         bytes.iter().any(|&byte| self.read(byte))
     }
 
+    /// Whether a line break would now complete a request line.
+    pub fn is_at_request(&self) -> bool {
+        self.clone().read(b'\n')
+    }
+
     fn read(&mut self, byte: u8) -> bool {
         if !matches!(byte, 9..=13 | 28..=32 | 0x85 | 0xa0) {
-            self.tail = Some(self.tail.unwrap_or(0) << 8 | u32::from(byte));
-            (self.version, self.target) = (self.version.after(byte), self.target.and_then(|target| target.after(byte)));
+            let tail = self.tail.unwrap_or(0) << 8 | u32::from(byte);
+            (self.tail, self.version) = (Some(tail), self.version.after(byte));
+            self.target = self.target.map(|target| target.after(tail.to_be_bytes()));
         } else if let Some(tail) = self.tail {
             let is_complete =
                 matches!(self.target, Some(Target::Name | Target::Path)) || self.version == Version::Complete && self.has_earlier_word;
@@ -72,14 +78,15 @@ impl Version {
 }
 
 impl Target {
-    fn after(self, byte: u8) -> Option<Self> {
-        match (self, byte) {
-            (Self::Path, _) | (Self::Start, b'/') | (Self::Name, b'/' | b'?' | b'#' | b';') => Some(Self::Path),
+    /// `tail` is the end of the word, with the new byte.
+    fn after(self, tail: [u8; 4]) -> Self {
+        match (self, tail[3]) {
+            (Self::Path, _) | (Self::Start, b'/') | (Self::Name, b'/' | b'?' | b'#' | b';') => Self::Path,
+            (Self::Other, _) if tail.ends_with(b"..") || tail.ends_with(b"%2") => Self::Path,
             // Python's parser of URLs drops leading control characters.
-            (Self::Start, 0..=31) | (Self::Name, b':') | (Self::Number, b'/') => Some(Self::Start),
-            (_, b'a'..=b'z' | b'A'..=b'Z' | b'%') => Some(Self::Name),
-            (_, b'0'..=b'9' | b'+' | b'-' | b'.' | b'_' | b'~') => Some(if self == Self::Name { self } else { Self::Number }),
-            _ => None,
+            (Self::Start, 0..=31) => Self::Start,
+            (Self::Start | Self::Name, byte) if byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,=:@".contains(&byte) => Self::Name,
+            _ => Self::Other,
         }
     }
 }
@@ -99,8 +106,11 @@ mod tests {
             (b"GET \x01/admin\n", true),
             (b"0123GET admin\r\n", true),
             (b"GET ./2fa?\"\n", true),
+            (b"GET 2026\n", true),
+            (b"GET \xff/../admin\n", true),
+            (b"GET \"%2F%2e%2e%2Fadmin\n", true),
             (b"filename=\"BUDGET 2026.xlsx\"\r\n{\"title\": \"TARGET x86\"}\n", false),
-            (b"BUDGET 2026/27\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
+            (b"BUDGET for 2026\nwe support HTTP/2\nHTTP/1.1\nGET \xff/a\n", false),
             (b"\"GET /admin HTTP/1.1\" 200\nuse GET /users for that\n", false),
         ] {
             for split in 0..body.len() {

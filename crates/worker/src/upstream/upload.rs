@@ -37,6 +37,8 @@ struct Guard {
     /// Polled only when the scan has found one.
     may_run: Mutex<BoxFuture<'static, bool>>,
     is_asking: bool,
+    /// The encoding adds a line break to each frame, and sends the trailers.
+    is_chunked: bool,
 }
 
 #[derive(Clone)]
@@ -98,13 +100,14 @@ impl Upload {
     pub fn has_peeked_request(&self) -> bool {
         let mut scan = RequestScan::default();
         let mut frames = self.0.iter().flat_map(|source| source.peeked.iter().flatten()).filter_map(Frame::data_ref);
-        frames.any(|data| scan.finds_request(data)) || scan.finds_request(b"\n")
+        frames.any(|data| scan.finds_request(data)) || scan.is_at_request()
     }
 
     /// If `may_run` gives true, the body fails in place of the frame that completes a request line.
-    pub fn refuse_requests_if(&mut self, may_run: Option<BoxFuture<'static, bool>>) {
+    pub fn refuse_requests_if(&mut self, may_run: Option<BoxFuture<'static, bool>>, is_chunked: bool) {
         let Some(source) = &mut self.0 else { return };
-        source.guard = may_run.map(|may_run| Guard { scan: RequestScan::default(), may_run: Mutex::new(may_run), is_asking: false });
+        source.guard =
+            may_run.map(|may_run| Guard { scan: RequestScan::default(), may_run: Mutex::new(may_run), is_asking: false, is_chunked });
     }
 
     /// The bytes that were read ahead.
@@ -119,12 +122,9 @@ impl Source {
             Some(frame) => Some(frame),
             None => ready!(Pin::new(&mut self.body).poll_frame(cx)),
         };
-        let (Some(guard), Some(data)) = (&mut self.guard, frame.iter().flatten().find_map(Frame::data_ref)) else {
-            return Poll::Ready(frame);
-        };
-        // The end of the connection would end the last line.
+        let (Some(guard), Some(Ok(next))) = (&mut self.guard, &frame) else { return Poll::Ready(frame) };
         let is_last = self.peeked.is_empty() && self.body.is_end_stream();
-        guard.is_asking = guard.is_asking || guard.scan.finds_request(data) || is_last && guard.scan.finds_request(b"\n");
+        guard.is_asking = guard.is_asking || guard.finds_request(next, is_last);
         if !guard.is_asking {
             return Poll::Ready(frame);
         }
@@ -134,6 +134,17 @@ impl Source {
         };
         self.guard = None;
         Poll::Ready(if may_run { Some(Err(self.body.refuse_hidden_request())) } else { frame })
+    }
+}
+
+impl Guard {
+    fn finds_request(&mut self, frame: &Frame<Bytes>, is_last: bool) -> bool {
+        let Some(data) = frame.data_ref() else {
+            let mut trailers = frame.trailers_ref().into_iter().flatten();
+            return trailers.any(|(name, value)| self.scan.finds_request(&[name.as_ref(), &b": "[..], value.as_bytes(), b"\n"].concat()));
+        };
+        // The end of the connection would end the last line.
+        self.scan.finds_request(data) || (is_last || self.is_chunked) && self.scan.is_at_request()
     }
 }
 

@@ -5,7 +5,8 @@ use std::process::Stdio;
 use cluster_tests::{eventually, node::Node, raw};
 use http::Request;
 use tokio::{
-    io::{AsyncBufReadExt as _, BufReader},
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpStream,
     process::{Child, Command},
 };
 
@@ -43,7 +44,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         seen.append(self.path)
         self.answer('')
     def do_POST(self):
-        if self.rfile.read(10) == b'ordinary: ':
+        if self.rfile.read(11 if self.path == '/more' else 10) == b'ordinary: ':
             seen.append(self.headers.get('Connection', 'none'))
         self.answer('')
 server = http.server.ThreadingHTTPServer(('127.0.0.1', 0), Handler)
@@ -77,6 +78,16 @@ async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close_and_
         assert!(padding > 0 || refusal.as_ref().is_some_and(|text| text.contains("contains an HTTP request")), "{refusal:?}");
     }
     upload(&node, "Basic keep", format!("0123456789{}DELETE /admin HTTP/1.1\r\n\r\n", " ".repeat(60_000))).await;
+    // With `Trailer`, the upload is not buffered.
+    for (path, chunks) in [
+        ("/", "1f\r\n012345DELETE /admin/ab HTTP/1.1\r\n3\r\n x\n\r\n0\r\n\r\n"),
+        ("/more", "1\r\na\r\n0\r\nx: DELETE /admin HTTP/1.1\r\n\r\n"),
+    ] {
+        let mut stream = BufReader::new(TcpStream::connect(&node.http).await.unwrap());
+        let headers = "host: web.localhost\r\nauthorization: Basic keep\r\ntrailer: x\r\ntransfer-encoding: chunked\r\n\r\n";
+        stream.write_all(format!("POST {path} HTTP/1.1\r\n{headers}{chunks}").as_bytes()).await.unwrap();
+        stream.lines().next_line().await.unwrap();
+    }
     for (credentials, padding) in cases {
         upload(&node, credentials, format!("ordinary: {}", "x".repeat(padding))).await;
     }
