@@ -48,6 +48,7 @@ mod route;
 mod route_limits;
 mod stack;
 mod state;
+mod suffix_route;
 pub mod table;
 mod target;
 mod telemetry;

@@ -14,8 +14,12 @@ use crate::{
 /// The route of the request that a preflight announces, if the gateway answers for it.
 pub(crate) fn find<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Option<(Destination, Option<Box<Choice>>)> {
     let method = cors::preflight_method(request).filter(|_| request.extensions().get::<Link>().is_none())?;
-    let find_in = |table: &RoutingTable| match table.find_announced(RouteQuery { method: &method, ..address.query(request) }) {
-        RouteMatch::Route(route) => Some(Destination { route: route.clone(), backend: live.backend(route).clone() }),
+    let announced = guard::Access { query: RouteQuery { method: &method, ..address.query(request) }, ..address.access(request) };
+    let find_in = |table: &RoutingTable| match table.find_announced(announced.query) {
+        RouteMatch::Route(route) => {
+            let route = guard::through_middleware(&live.table, route, announced);
+            Some(Destination { route: route.clone(), backend: live.backend(route).clone() })
+        }
         RouteMatch::MethodNotAllowed(_) | RouteMatch::NotFound => None,
     };
     let (serving, allows) = (find_in(&live.table), |found: &Destination| found.route.allows_origin(request.headers()));

@@ -19,12 +19,11 @@ use crate::{
     exchange::Exchange,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize,
-    policy::guard::{self, Access},
-    preflight, privacy, readiness,
+    normalize, preflight, privacy, readiness,
     refusal::Refusal,
     release::choice::{self, Chosen},
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
+    suffix_route,
     table::{Route, RouteMatch, RoutingTable},
 };
 
@@ -169,23 +168,12 @@ fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) 
     let route = match request.extensions().get::<Link>() {
         Some(link) => live.table.find_link(&link.to).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?,
         None => match live.table.find(address.query(request)) {
-            RouteMatch::Route(route) => effective(&live.table, route, address, request),
+            RouteMatch::Route(route) => suffix_route::of(&live.table, route, address, request),
             RouteMatch::MethodNotAllowed(methods) => return Err(Refusal::MethodNotAllowed(methods)),
             RouteMatch::NotFound => return Err(Refusal::NoRoute),
         },
     };
     Ok(Destination { route: route.clone(), backend: live.backend(route).clone() })
-}
-
-/// The route of a client's request that matches `route`. A WebSocket cannot pass a middleware.
-pub(crate) fn effective<'a, B>(
-    table: &'a RoutingTable,
-    route: &'a Arc<Route>,
-    address: &HostAndPath,
-    request: &Request<B>,
-) -> &'a Arc<Route> {
-    let is_socket = address.is_socket || normalize::is_websocket(request);
-    guard::through_middleware(table, route, Access { is_socket, ..address.access(request) })
 }
 
 /// Someone who opens `localhost` on this machine learns the names under it. Nobody else learns any host.

@@ -134,7 +134,7 @@ pub(crate) fn through_middleware<'a>(table: &'a RoutingTable, route: &'a Arc<Rou
     let takes_request = winner.rule.program() == rule.program()
         && winner.rule.rewrite.is_none()
         && winner.matches_method(query.method)
-        && winner.matches_headers(query)
+        && winner.headers.is_empty()
         && readings::stems(query.path).chain([readings::page(query.path)]).any(|stem| pattern.matches(stem, Comparison::STRICT));
     let mut candidates = table.apps.get(&rule.component.app).into_iter().flat_map(|app| &app.with_middleware);
     candidates.find(|own| takes_request && ptr::eq(own.as_ref(), winner)).unwrap_or(route)

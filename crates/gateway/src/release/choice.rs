@@ -22,7 +22,7 @@ use crate::{
         stall::PathKeys,
     },
     request::{Choice, DeliveryAttempt, Destination, HostAndPath, Link, LocalOnly, MessageBody, SocketDraw},
-    route,
+    suffix_route,
     table::{RouteMatch, RouteQuery, TableRelease},
 };
 
@@ -97,7 +97,7 @@ pub(crate) fn find_in<B>(live: &LiveTable, release: &TableRelease, address: &Hos
     let route = match request.extensions().get::<Link>() {
         Some(link) => release.second.find_link(&link.to)?,
         None => match release.second.find(address.query(request)) {
-            RouteMatch::Route(found) => route::effective(&live.table, found, address, request),
+            RouteMatch::Route(found) => suffix_route::of(&live.table, found, address, request),
             RouteMatch::MethodNotAllowed(_) | RouteMatch::NotFound => return None,
         },
     };

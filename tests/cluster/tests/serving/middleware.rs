@@ -16,6 +16,7 @@ use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use crate::{guests::parity, sources::respond};
 
 const HOST: &str = "shop.localhost";
+const PARTNER: &str = "https://partner.example";
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
 /// `ana:secret`.
@@ -132,11 +133,17 @@ async fn its_path_with_a_suffix_passes_a_middleware() {
     for (mut web, path, expected) in [(json!({"source": "./site"}), "/admin.html", "private"), (mirror(), "/admin.css", "get /admin.css ")]
     {
         let mut front = login("web");
-        (front["routes"][0]["path"], web["routes"]) = (json!("/admin"), json!([{"host": HOST}]));
+        (front["routes"][0]["path"], web["routes"]) = (json!("/admin"), json!([{"host": HOST, "cors": {"origins": [PARTNER]}}]));
         node.apply(&app(&json!({"login": front, "web": web}))).expect(0);
         assert_eq!((get(&node, "/", &[]).await.status, get(&node, path, &[]).await.status), (200, 401), "{path}");
         let page = get(&node, path, &[LOGIN]).await;
         assert!(page.body.starts_with(expected), "{path}: {}", page.body);
+        for (path, allowed) in [("/page.html", PARTNER), (path, "")] {
+            let preflight = Request::options(path).header("host", HOST).header("origin", PARTNER);
+            let preflight = preflight.header("access-control-request-method", "GET").body(Full::<Bytes>::default());
+            let answer = raw::send(&node.http, preflight.expect("a valid request")).await.expect("an answer");
+            assert_eq!(answer.header("access-control-allow-origin"), allowed, "{path}");
+        }
         node.run("delete app shop --yes").expect(0);
     }
 }
