@@ -22,6 +22,7 @@ use super::{
     build_record::{self, Difference, Product, Runs},
     documents::Documents,
     output_scan::{self, OutputScan},
+    private_files::PrivateFiles,
     project_files,
     watch_list::{WatchList, mistake},
 };
@@ -245,7 +246,7 @@ pub fn refuse_unexplained_outputs(documents: &Documents, builds: Builds) -> Resu
             }
             let entries = component.files.iter().map(|file| file.source.written()).filter(|from| !project_files::is_project(from));
             let entries: Vec<PathBuf> = entries.map(|from| loaded.directory.join(from)).collect();
-            let mut files = output_scan::unexplained(&loaded.directory, &outputs);
+            let mut files = output_scan::unexplained(&loaded.directory, &outputs, &PrivateFiles::new(&documents.inputs).with_own_output());
             files.retain(|file| !entries.iter().any(|entry| loaded.directory.join(file).starts_with(entry)));
             let Some(first) = files.first() else { continue };
             let others = if files.len() > 1 { format!(" and {} more", files.len() - 1) } else { String::new() };

@@ -9,6 +9,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
+    time::SystemTime,
 };
 
 use model::id::Digest;
@@ -31,12 +32,21 @@ pub(super) struct OutputScan {
     doubtful: BTreeMap<String, Option<Digest>>,
 }
 
-#[derive(PartialEq, Eq)]
 struct Ignored {
-    /// The last change of the inode, and the size. A copy may keep the modification time of its original.
-    stamp: (i64, i64, u64),
+    stamp: Stamp,
+    /// The last change of the inode. It follows a copy that keeps the time of its original, but also `chmod`.
+    touched_at: (i64, i64),
     /// The ignored directory that contains it, if that has the name of an output directory.
     output_directory: Option<String>,
+}
+
+/// What changes when a file is written or replaced.
+#[derive(PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    bytes: u64,
+    created_at: Option<SystemTime>,
+    modified_at: Option<SystemTime>,
 }
 
 impl OutputScan {
@@ -54,7 +64,10 @@ impl OutputScan {
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
         let mut written = ignored_files(&self.directory);
-        written.retain(|path, file| self.before.get(path) != Some(file));
+        written.retain(|path, file| {
+            let is_doubtful = path.to_str().is_some_and(|name| self.doubtful.contains_key(name));
+            self.before.get(path).is_none_or(|before| before.stamp != file.stamp || is_doubtful && before.touched_at != file.touched_at)
+        });
         let with_code = written.iter().filter(|(path, _)| is_code(path));
         self.outputs.extend(with_code.filter_map(|(_, file)| file.output_directory.clone()));
         for (path, file) in &written {
@@ -82,12 +95,16 @@ impl OutputScan {
     }
 }
 
-/// The files in the output directories that no recorded build has left there. Somebody may have saved them, or has built by hand.
-pub(super) fn unexplained(directory: &Path, outputs: &Outputs) -> Vec<String> {
-    let is_in_output =
-        |top: &Path| top.ancestors().filter_map(Path::to_str).any(|name| outputs.contains(name, directory.join(name).is_dir()));
-    let files = ignored_files_below(directory, is_in_output).into_keys().filter(|path| !is_code(path));
-    files.filter_map(|path| path.into_os_string().into_string().ok()).filter(|name| !outputs.contains(name, false)).collect()
+/// The files that the project gets only because they are in an output directory, although no recorded build has left them there.
+/// Somebody may have saved them, or has built by hand.
+pub(super) fn unexplained(directory: &Path, outputs: &Outputs, private: &PrivateFiles) -> Vec<String> {
+    let root = directory.canonicalize().unwrap_or_default();
+    let targets = |outputs: &Outputs| -> BTreeSet<String> {
+        let files = ProjectFiles::list(directory, outputs, private).map(|found| found.files).unwrap_or_default();
+        files.iter().filter_map(|(_, path)| Some(path.canonicalize().ok()?.strip_prefix(&root).ok()?.to_str()?.to_owned())).collect()
+    };
+    let added = &targets(outputs) - &targets(&Outputs::NONE);
+    added.into_iter().filter(|name| !is_code(Path::new(name)) && !outputs.contains(name, false)).collect()
 }
 
 /// The ignored files that a build may have written, relative to `directory`.
@@ -95,22 +112,21 @@ pub fn ignored_names(directory: &Path) -> Vec<String> {
     ignored_files(directory).into_keys().filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
+/// By their paths relative to `directory`.
 fn ignored_files(directory: &Path) -> BTreeMap<PathBuf, Ignored> {
-    ignored_files_below(directory, |_| true)
-}
-
-/// By their paths relative to `directory`. `is_wanted` selects among the topmost ignored paths.
-fn ignored_files_below(directory: &Path, is_wanted: impl Fn(&Path) -> bool) -> BTreeMap<PathBuf, Ignored> {
     let ignored = ProjectFiles::list(directory, &Outputs::NONE, &PrivateFiles::default()).map(|found| found.ignored).unwrap_or_default();
     let mut files = BTreeMap::new();
-    for name in ignored.into_iter().filter(|name| is_wanted(Path::new(name))) {
+    for name in ignored {
         let top = directory.join(&name);
         let output_directory = (top.is_dir() && is_output_directory(&top)).then_some(name);
         let is_followed = |path: &Path| may_be_read(path, output_directory.is_some());
         for (path, file) in watch_list::walk(Vec::from_iter(is_followed(&top).then_some(top)), is_followed) {
             let Ok(path) = path.strip_prefix(directory) else { continue };
-            let stamp = (file.ctime(), file.ctime_nsec(), file.len());
-            files.insert(path.to_owned(), Ignored { stamp, output_directory: output_directory.clone() });
+            let stamp = Stamp { inode: file.ino(), bytes: file.len(), created_at: file.created().ok(), modified_at: file.modified().ok() };
+            files.insert(
+                path.to_owned(),
+                Ignored { stamp, touched_at: (file.ctime(), file.ctime_nsec()), output_directory: output_directory.clone() },
+            );
         }
     }
     files
@@ -150,7 +166,8 @@ mod tests {
             scan.record().unwrap();
             Vec::from_iter(recorded(project.path(), records.path()).unwrap()).join(" ")
         };
-        let unexplained_now = || unexplained(project.path(), &Outputs::Recorded(recorded(project.path(), records.path()).unwrap()));
+        let unexplained_now =
+            || unexplained(project.path(), &Outputs::Recorded(recorded(project.path(), records.path()).unwrap()), &PrivateFiles::default());
         [".gitignore", "dist/a.js", "dist/old.js", "old.js", "local.js", "uploads/a.png"].into_iter().for_each(write);
         assert_eq!(outputs_after(&[""]), "");
         let first = "dist/a.js dist/a.png public/a.css data/app.db data/index.json old.js local.js! saved.js! uploads/b.png!";
@@ -160,9 +177,17 @@ mod tests {
         assert_eq!(outputs_after(&["data/keys.json! out/notes.txt! uploads/out/b.js", ""]), built);
         assert_eq!(unexplained_now(), [""; 0]);
 
-        ["old.js!", "public/a.css!", "dist/a.js!", "dist/a.png!", "dist/backup.tar"].into_iter().for_each(write);
+        ["old.js!", "public/a.css!", "dist/a.js!", "dist/a.png!", "dist/backup.tar", "dist/secrets.json"].into_iter().for_each(write);
+        std::os::unix::fs::symlink("../data/index.json", project.path().join("dist/index.json")).unwrap();
         assert_eq!(outputs_after(&["dist/b.png out/a.js"]), "data/index.json dist dist/b.png out out/a.js public/a.css");
+        let mut scan = OutputScan::begin(project.path(), records.path());
+        fs::set_permissions(project.path().join("dist/a.png"), std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+        scan.observe();
+        scan.record().unwrap();
         assert_eq!(unexplained_now(), ["dist/a.png", "dist/backup.tar", "out/notes.txt"]);
-        assert_eq!(unexplained(project.path(), &Outputs::Conventional), ["dist/a.png", "dist/b.png", "dist/backup.tar", "out/notes.txt"]);
+        assert_eq!(
+            unexplained(project.path(), &Outputs::Conventional, &PrivateFiles::default()),
+            ["dist/a.png", "dist/b.png", "dist/backup.tar", "out/notes.txt"]
+        );
     }
 }
