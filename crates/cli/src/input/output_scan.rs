@@ -21,6 +21,9 @@ use super::{
     watch_list,
 };
 
+/// The output directory of a JavaScript package, by a convention that its other names lack.
+const BUNDLE_DIRECTORY: &str = "dist";
+
 /// The ignored files of one project during its builds.
 pub(super) struct OutputScan {
     directory: PathBuf,
@@ -64,6 +67,11 @@ impl OutputScan {
     /// Call it after each build.
     pub(super) fn observe(&mut self) {
         let mut written = ignored_files(&self.directory);
+        // A bundler writes nothing if a build by hand has left its outputs up to date.
+        let is_bundle = |(path, file): (&PathBuf, &Ignored)| is_code(path) && file.output_directory.as_deref() == Some(BUNDLE_DIRECTORY);
+        if self.directory.join("package.json").is_file() && written.iter().any(is_bundle) {
+            self.outputs.insert(BUNDLE_DIRECTORY.to_owned());
+        }
         written.retain(|path, file| {
             let is_doubtful = path.to_str().is_some_and(|name| self.doubtful.contains_key(name));
             self.before.get(path).is_none_or(|before| before.stamp != file.stamp || is_doubtful && before.touched_at != file.touched_at)
@@ -189,5 +197,9 @@ mod tests {
             unexplained(project.path(), &Outputs::Conventional, &PrivateFiles::default()),
             ["dist/a.png", "dist/b.png", "dist/backup.tar", "out/notes.txt"]
         );
+
+        fs::remove_dir_all(records.path()).unwrap();
+        write("package.json");
+        assert_eq!(outputs_after(&[""]), "dist");
     }
 }
