@@ -6,7 +6,7 @@
 //! apps on the host compete too, because the server keeps the handlers of a path that has moved.
 //!
 //! A middleware may be a login, so the routes that lead to one compete in a second contest. A path that only adds
-//! a suffix to that of a middleware takes its route. Any other request that would get past a middleware is refused.
+//! a suffix to the path of a middleware takes the middleware's route. Any other request that would get past a middleware is refused.
 
 use std::{borrow::Cow, collections::BTreeSet, ptr, sync::Arc};
 
