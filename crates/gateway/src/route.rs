@@ -143,10 +143,13 @@ pub(crate) fn find_for_socket<B>(
     serves: impl Fn(&Route) -> bool,
     admits: impl Fn(&Route) -> bool,
 ) -> Option<Arc<Route>> {
-    let second = live.table.releases.get(app).and_then(|release| choice::find_in(live, release, address, head));
-    let routes = find_route(live, address, head).ok().into_iter().chain(second).map(|found| found.route);
+    let release = live.table.releases.get(app);
     // Before the switch it may be a socket that only the new revision admits.
-    let is_split = live.table.releases.get(app).is_some_and(|release| release.rule.split != Split::Watch);
+    let is_split = release.is_some_and(|release| release.rule.split != Split::Watch);
+    let serving = find_route(live, address, head).ok().map(|found| found.route);
+    // After the switch, the old revision is no way around a new middleware or a new `auth`.
+    let usable = release.filter(|release| is_split || !release.rule.serves_alone && serving.as_deref().is_none_or(&admits));
+    let routes = serving.into_iter().chain(usable.and_then(|release| Some(choice::find_in(live, release, address, head)?.route)));
     routes.filter(|route| serves(route) && route.rule.component.app == *app).min_by_key(|route| is_split && !admits(route))
 }
 

@@ -140,6 +140,12 @@ fn deploy(node: &Node, target: &str, version: u32) {
     node.run("wait app/shop --for stable").expect(0);
 }
 
+/// The old revision stands by for longer than a test takes.
+fn deploy_watched(node: &Node, components: &str) {
+    let spec = format!("rollout: {{watch: 10m}}, components: {{{components}}}");
+    node.apply_with_permissions(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\nspec: {{{spec}}}\n")).expect(0);
+}
+
 fn set_key(node: &Node, key: &str) {
     node.write("key", key);
     node.run("secret set keys --type apiKeys --from-file ada=key").expect(0);
@@ -249,16 +255,32 @@ async fn a_tunnel_outlives_instances_and_ends_with_its_key_its_target_or_its_nod
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tunnel_ends_when_its_path_gets_a_middleware() {
     let ((target, _), node) = (start_target().await, Node::start().await);
-    let apply = |others: &str| {
-        let components = format!("old: {{upstream: {{targets: ['{target}']}}, routes: [{{host: {HOST}}}]}}, {others}");
-        let spec = format!("rollout: {{watch: 0s}}, components: {{{components}}}");
-        node.apply_with_permissions(&format!("apiVersion: shoal.dev/v1\nkind: App\nmetadata: {{name: shop}}\nspec: {{{spec}}}\n"))
-            .expect(0);
+    let old = format!("old: {{upstream: {{targets: ['{target}']}}, routes: [{{host: {HOST}}}]}}");
+    deploy_watched(&node, &old);
+    let guarded = [open(&node, "/admin/events").await, open(&node, "/ADMIN/events").await, open(&node, "/admin.ws").await];
+    let mut public = [open(&node, "/events").await];
+    let login = format!("login: {{source: {}, next: old, routes: [{{host: {HOST}, path: /admin}}]}}", guest("parts-forger").display());
+    deploy_watched(&node, &format!("{old}, {login}"));
+    let [exact, capitals, suffix] = guarded;
+    expect_closed([exact], 1001).await;
+    expect_closed([capitals, suffix], 1008).await;
+    expect_open(&mut public).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tunnel_of_the_standby_ends_with_a_new_auth() {
+    let ((first, _), (second, _), node) = (start_target().await, start_target().await, Node::start().await);
+    set_key(&node, KEY);
+    node.write("other", &KEY.to_uppercase());
+    node.run("secret set others --type apiKeys --from-file ada=other").expect(0);
+    let old = |target: &str, secret: &str| {
+        let private = format!("{{host: {HOST}, path: /private, auth: {{apiKeys: {{secret: {secret}}}}}}}");
+        format!("old: {{upstream: {{targets: ['{target}']}}, routes: [{{host: {HOST}}}, {private}]}}")
     };
-    apply("");
-    let (guarded, mut public) = ([open(&node, "/admin/events").await], [open(&node, "/events").await]);
-    apply(&format!("login: {{source: {}, next: old, routes: [{{host: {HOST}, path: /admin}}]}}", guest("parts-forger").display()));
-    expect_closed(guarded, 1001).await;
+    deploy_watched(&node, &old(&first, "keys"));
+    let (private, mut public) = ([open(&node, "/private").await], [open(&node, "/").await]);
+    deploy_watched(&node, &old(&second, "others"));
+    expect_closed(private, 1001).await;
     expect_open(&mut public).await;
 }
 
