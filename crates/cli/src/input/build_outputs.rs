@@ -16,7 +16,7 @@ const OUTPUT_DIRECTORIES: [&str; 4] = ["dist", "build", "out", "_site"];
 /// Stylesheets and translations hold no secret, and an incremental build writes them only once.
 const PUBLIC_EXTENSIONS: [&str; 2] = ["css", "mo"];
 
-/// What bundlers and compilers for the web emit. In an output directory, such a file comes from a build.
+/// What bundlers and compilers for the web emit.
 const CODE_EXTENSIONS: [&str; 9] = ["js", "mjs", "cjs", "ts", "tsbuildinfo", "map", "wasm", "css", "html"];
 
 #[derive(Debug)]

@@ -112,7 +112,7 @@ pub(super) fn unexplained(directory: &Path, outputs: &Outputs, private: &Private
         files.iter().filter_map(|(_, path)| Some(path.canonicalize().ok()?.strip_prefix(&root).ok()?.to_str()?.to_owned())).collect()
     };
     let added = &targets(outputs) - &targets(&Outputs::NONE);
-    added.into_iter().filter(|name| !is_code(Path::new(name)) && !outputs.contains(name, false)).collect()
+    added.into_iter().filter(|name| !is_public(Path::new(name)) && !outputs.contains(name, false)).collect()
 }
 
 /// The ignored files that a build may have written, relative to `directory`.
@@ -183,6 +183,8 @@ mod tests {
         assert_eq!(outputs_after(&[first, "data/index.json old.js local.js!"]), built);
         assert_eq!(outputs_after(&["old.js uploads/a.png", ""]), built);
         assert_eq!(outputs_after(&["data/keys.json! out/notes.txt! uploads/out/b.js", ""]), built);
+        assert_eq!(unexplained_now(), ["dist/old.js"]);
+        fs::remove_file(project.path().join("dist/old.js")).unwrap();
         assert_eq!(unexplained_now(), [""; 0]);
 
         ["old.js!", "public/a.css!", "dist/a.js!", "dist/a.png!", "dist/backup.tar", "dist/secrets.json"].into_iter().for_each(write);
@@ -192,10 +194,10 @@ mod tests {
         fs::set_permissions(project.path().join("dist/a.png"), std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
         scan.observe();
         scan.record().unwrap();
-        assert_eq!(unexplained_now(), ["dist/a.png", "dist/backup.tar", "out/notes.txt"]);
+        assert_eq!(unexplained_now(), ["dist/a.js", "dist/a.png", "dist/backup.tar", "out/notes.txt"]);
         assert_eq!(
             unexplained(project.path(), &Outputs::Conventional, &PrivateFiles::default()),
-            ["dist/a.png", "dist/b.png", "dist/backup.tar", "out/notes.txt"]
+            ["dist/a.js", "dist/a.png", "dist/b.png", "dist/backup.tar", "out/a.js", "out/notes.txt"]
         );
 
         fs::remove_dir_all(records.path()).unwrap();

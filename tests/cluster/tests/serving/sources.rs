@@ -131,8 +131,9 @@ async fn a_file_that_was_saved_among_the_outputs_is_not_deployed_unasked() {
     user.run("apply -f shop --build").expect(0);
 
     user.node.write("shop/dist/customers.csv", "ana");
+    user.node.write("shop/dist/report.html", "ana");
     for line in ["plan -f shop", "apply -f shop", "apply -f shop --build"] {
-        says(&user.run(line).expect(1).err, "would get `dist/customers.csv` from an output directory");
+        says(&user.run(line).expect(1).err, "would get `dist/customers.csv` and 1 more from an output directory");
     }
     user.run("plan -f shop --prebuilt").expect(2);
     write("{from: dist, to: /app/dist}");
