@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::{
     body::{ResponseContext, SandboxBody},
@@ -98,7 +98,7 @@ fn poll_guest(
         return Poll::Ready(ended.map(|()| DriveOutcome::after_exit(answer)));
     }
     if !answer.is_terminated()
-        && let Ok(answer) = ready!(Pin::new(&mut *answer).poll(context))
+        && let Some(answer) = ready!(poll_answer(guest, answer, context))
     {
         return Poll::Ready(Ok(DriveOutcome { answer: Some(answer), ended: false }));
     }
@@ -107,6 +107,17 @@ fn poll_guest(
         Poll::Ready(ended) => Poll::Ready(ended.map(|()| DriveOutcome::after_exit(answer))),
         Poll::Pending if guest.is_in_background() => Poll::Pending,
         Poll::Pending => Poll::Ready(Ok(DriveOutcome { answer: None, ended: false })),
+    }
+}
+
+/// An inline guest answers only during its turn in this task. With a registered waker it would make the task run once more.
+fn poll_answer(guest: &GuestTask, answer: &mut oneshot::Receiver<GuestResponse>, context: &mut Context<'_>) -> Poll<Option<GuestResponse>> {
+    if guest.is_in_background() {
+        return Pin::new(answer).poll(context).map(Result::ok);
+    }
+    match answer.try_recv() {
+        Err(TryRecvError::Empty) => Poll::Pending,
+        received => Poll::Ready(received.ok()),
     }
 }
 

@@ -8,17 +8,18 @@ use wasmtime::{
 use wasmtime_wasi::TrappableError;
 use wasmtime_wasi_http::{
     WasiHttp, WasiHttpCtxView,
-    p2::{
-        bindings::http::{outgoing_handler, types as wasi02},
-        types::{HostFutureIncomingResponse, HostOutgoingRequest},
-    },
+    p2::{bindings::http::types as wasi02, types::HostOutgoingRequest},
     p3::{
         self,
         bindings::http::{client, types::ErrorCode},
     },
 };
 
-use super::{Http, spin::SELF_HOST};
+use super::{
+    Http,
+    outgoing_call::{self, OutgoingCall},
+    spin::SELF_HOST,
+};
 use crate::capabilities::host_state::HostState;
 
 /// The WASI 0.2 interface name that wasmtime links. A test verifies it.
@@ -54,18 +55,14 @@ impl client::HostWithStore<HostState> for Http {
 }
 
 type HandleParams02 = (Resource<HostOutgoingRequest>, Option<Resource<wasi02::RequestOptions>>);
-type HandleResult02 = (Result<Resource<HostFutureIncomingResponse>, wasi02::ErrorCode>,);
+type HandleResult02 = (Result<Resource<OutgoingCall>, wasi02::ErrorCode>,);
 
 fn handle(mut store: StoreContextMut<'_, HostState>, (request, options): HandleParams02) -> wasmtime::Result<HandleResult02> {
     set_caller_trace(store.data_mut());
     if let Some(request) = to_complete(store.data_mut(), &request) {
         request.authority = request.authority.take().filter(|host| !host.is_empty()).or_else(|| Some(SELF_HOST.to_owned()));
     }
-    let mut view = store.data_mut().http_for_guest();
-    match outgoing_handler::Host::handle(&mut view, request, options) {
-        Ok(response) => Ok((Ok(response),)),
-        Err(error) => Ok((Err(wasi02::Host::convert_error_code(&mut view, error)?),)),
-    }
+    Ok((outgoing_call::start(store.data_mut().http_for_guest(), request, options)?,))
 }
 
 /// Sets the trace of the request that the calling task belongs to; none when that request has ended.

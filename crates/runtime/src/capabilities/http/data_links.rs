@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::{Error, WasiBody};
 
+use super::{SendCompletion, completed};
 use crate::{
     capabilities::retained_memory::QueuedBytes,
     links::{BroadcastError, LinkClient},
@@ -49,7 +50,7 @@ pub(super) fn is_client_watch(request: &Request<WasiBody>) -> bool {
 /// Answers 410 with the milliseconds until the deadline when the client has left, or 404 at once if the caller has no client.
 pub(super) async fn watch_client(
     watched: Option<(CancellationToken, Option<tokio::time::Instant>)>,
-) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
+) -> Result<(Response<WasiBody>, SendCompletion), Error> {
     let mut response = Response::new(WasiBody::default());
     *response.status_mut() = StatusCode::NOT_FOUND;
     if let Some((client_left, deadline)) = watched {
@@ -58,7 +59,7 @@ pub(super) async fn watch_client(
         let left = deadline.map(|deadline| deadline.saturating_duration_since(tokio::time::Instant::now()).as_millis() as u64);
         response.headers_mut().extend(left.map(|millis| (http::HeaderName::from_static("millis-left"), http::HeaderValue::from(millis))));
     }
-    Ok((response, Box::new(async { Ok(()) })))
+    Ok((response, completed()))
 }
 
 /// `permit` limits the requests of the sandbox, and with them the values that the host holds for it.
@@ -67,7 +68,7 @@ pub(super) async fn call(
     request: Request<WasiBody>,
     permit: impl Future<Output = [OwnedSemaphorePermit; 2]>,
     queued: [QueuedBytes; 2],
-) -> Result<(Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error> {
+) -> Result<(Response<WasiBody>, SendCompletion), Error> {
     let permit = permit.await;
     drop(queued);
     let (head, mut body) = request.into_parts();
@@ -103,7 +104,7 @@ pub(super) async fn call(
         let _ = &permit;
         match never {}
     };
-    Ok((response.map(|body| Full::new(body).map_err(hold_permit).boxed_unsync()), Box::new(async { Ok(()) })))
+    Ok((response.map(|body| Full::new(body).map_err(hold_permit).boxed_unsync()), completed()))
 }
 
 fn own_app(component: &ComponentId, links: Option<&dyn LinkClient>, request: DataRequest<'_>) -> Response<Bytes> {

@@ -6,12 +6,11 @@ use wasmtime_wasi_http::{
     p2::{
         bindings::http::{outgoing_handler, types},
         body::HostFutureTrailers,
-        types::HostFutureIncomingResponse,
     },
     p3::bindings::http as wasi03,
 };
 
-use super::{Http, caller_trace, leniency, next, progress_hooks};
+use super::{Http, caller_trace, leniency, next, outgoing_call, progress_hooks};
 use crate::capabilities::{host_state::HostState, io::drop_resource::delete_resource};
 
 /// The WASI 0.2 interface name that wasmtime links. A test verifies it.
@@ -26,9 +25,7 @@ pub(crate) fn link_wasi_02(linker: &mut Linker<HostState>) -> wasmtime::Result<(
     instance.resource("future-trailers", ResourceType::host::<HostFutureTrailers>(), |mut store, dropped| {
         delete_resource::<HostFutureTrailers>(store.data_mut().table(), dropped).map(drop)
     })?;
-    instance.resource("future-incoming-response", ResourceType::host::<HostFutureIncomingResponse>(), |mut store, dropped| {
-        delete_resource::<HostFutureIncomingResponse>(store.data_mut().table(), dropped).map(drop)
-    })?;
+    outgoing_call::link_wasi_02(&mut instance)?;
     progress_hooks::link_wasi_02(&mut instance)?;
     leniency::link_wasi_02(&mut instance)?;
     linker.allow_shadowing(false);

@@ -17,6 +17,7 @@ mod link_server;
 pub(super) mod linker;
 mod links;
 mod next;
+mod outgoing_call;
 mod progress_hooks;
 pub(super) mod resolver;
 pub(super) mod response_progress;
@@ -212,6 +213,11 @@ impl HttpState {
 pub(super) type OutboundResponse = Box<dyn Future<Output = Result<(Response<WasiBody>, SendCompletion), Error>> + Send>;
 pub(super) type SendCompletion = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
+/// A connection runs in its own task, so there is nothing to wait for. This future has no size, and needs no allocation.
+fn completed() -> SendCompletion {
+    Box::new(futures_util::future::always_ready(|| Ok(())))
+}
+
 /// Records whether `call` fails in a way that may be temporary.
 fn note_failure(
     log: SandboxLog,
@@ -284,7 +290,7 @@ impl OutboundHttp {
             egress.client.drain_in_background(RequestBody::new(request.into_body()));
             let mut response = Response::new(WasiBody::default());
             *response.status_mut() = http::StatusCode::NOT_FOUND;
-            return Box::new(async { Ok((response, Box::new(async { Ok(()) }) as SendCompletion)) });
+            return Box::new(async { Ok((response, completed())) });
         }
         let destination = Destination::from_uri(request.uri());
         if let Some(link) = destination.as_ref().and_then(|destination| egress.data_link(destination, self.log.component())) {
@@ -363,8 +369,7 @@ async fn send(
         None => Either::Right(Arc::clone(&counts).permit(log.clone())),
     };
     match egress.client.send((request, link), options, permit, waiting, || counts.report_wait(&log, cause)).await {
-        // The connection runs in its own task, so there is nothing to wait for.
-        Ok(response) => Ok((response, Box::new(async { Ok(()) }))),
+        Ok(response) => Ok((response, completed())),
         Err(EgressFailure::Denied(denied)) => {
             record_denial(&egress, &counts, &log, &destination, &denied);
             Err(Error::HttpRequestDenied)
