@@ -241,7 +241,11 @@ impl<'a> Deployed<'a> {
         let cluster = self.cluster;
         self.scale()?;
         cluster.state.revision(&self.app.id, self.revision).filter(|revision| revision.frozen.rebalances(&self.spec.name))?;
-        let domains = Some(self.rules().domains()).filter(|domains| !domains.is_empty())?;
+        // A region that is cut off keeps its instances for longer than a world settles, and their component does not move meanwhile.
+        let is_cut_off = |node: &NodeRecord| cluster.state.workers_in(&node.locality.region).all(|other| !is_alive(cluster, other.id));
+        let mut own = cluster.state.placements_of(&self.app.id).filter(|one| one.should_run() && one.instance.component == self.id);
+        let is_kept = own.any(|one| one.revision == self.revision && cluster.state.node(one.node).is_some_and(is_cut_off));
+        let domains = Some(self.rules().domains()).filter(|domains| !domains.is_empty() && !is_kept)?;
         let in_domain = |domain: Domain, node: &NodeRecord| {
             self.nodes.iter().filter(|other| shares(domain, node, other)).map(|other| self.count_on(other)).sum::<usize>()
         };

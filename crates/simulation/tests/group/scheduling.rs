@@ -14,8 +14,8 @@ const PLANTED_WORLDS_MAX: u64 = 300;
 #[test]
 fn guarantees_hold_in_random_clusters() {
     let (mut placements, mut moves, mut rollbacks, mut preemptions) = (0, 0, 0, 0);
-    // In the last two worlds, a full cluster can replace only some of the instances that have outgrown their nodes.
-    for seed in (0..WORLDS).chain([112, 384]) {
+    // In worlds 112 and 384, a full cluster can replace only some of the instances that have outgrown their nodes. World 185 loses a region.
+    for seed in (0..WORLDS).chain([112, 185, 384]) {
         let outcome = run(seed, None);
         assert!(outcome.violations.is_empty(), "cargo xtask simulate scheduling --rounds 1 --seed {seed}: {:#?}", outcome.violations);
         (placements, moves, rollbacks) = (placements + outcome.placements, moves + outcome.moves, rollbacks + outcome.rollbacks);
