@@ -169,9 +169,10 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         same_triggers: new_app.spec.components.iter().filter(is_same).map(|(name, _)| name.clone()).collect(),
         same_volumes: new.frozen.volumes().iter().filter(has_same_volume).map(|(name, _)| name.clone()).collect(),
     };
-    // The serving revision decides the certificate of its hosts. A new host needs one for the preview.
+    // The serving revision decides the certificate of a host if it has one. Otherwise the new revision redirects clients, and needs its own.
+    let is_decided = |host: &str| serving.iter().any(|known| known.host == host && known.certificate.is_some());
     let mut routes = routes_of(state, record, second, sources);
-    for route in routes.iter_mut().filter(|route| split == Split::Watch || serving.iter().any(|known| known.host == route.host)) {
+    for route in routes.iter_mut().filter(|route| split == Split::Watch || is_decided(&route.host)) {
         route.certificate = None;
     }
     Some(AssignedRelease { rule, routes })
