@@ -264,8 +264,11 @@ fn check_tls(tls: TlsInfo<'_>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer
     }
     let missing = format!("no certificate on this node covers `{host}`");
     let shown = match certificates.certificate_for(Some(host)) {
-        Some(certificate) if has_expired(certificate.info().not_after) => {
+        Some(certificate) if has_passed(certificate.info().not_after) => {
             Err(format!("the certificate `{}` has expired", certificate.name()))
+        }
+        Some(certificate) if !has_passed(certificate.info().not_before.saturating_sub(1)) => {
+            Err(format!("the certificate `{}` is not valid yet", certificate.name()))
         }
         Some(certificate) => Ok((format!("the certificate `{}` is used for `{host}`", certificate.name()), ())),
         None if is_proxied => Ok((format!("{missing}: the proxy in front must have a certificate"), ())),
@@ -274,8 +277,8 @@ fn check_tls(tls: TlsInfo<'_>, (uri, host): (&Uri, &str), answer: &mut WhyAnswer
     answer.step("certificate", Code::E0513, shown)
 }
 
-fn has_expired(not_after: i64) -> bool {
-    std::time::UNIX_EPOCH.elapsed().is_ok_and(|now| u64::try_from(not_after).unwrap_or(0) < now.as_secs())
+fn has_passed(seconds: i64) -> bool {
+    std::time::UNIX_EPOCH.elapsed().is_ok_and(|now| u64::try_from(seconds).unwrap_or(0) < now.as_secs())
 }
 
 fn parse_url(url: &str) -> Result<(String, ParsedUrl), String> {

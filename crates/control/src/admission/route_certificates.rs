@@ -26,6 +26,9 @@ use crate::admission::{
     secret_values::{self, EncodedValues},
 };
 
+/// A certificate that has just been issued may start by a clock that is ahead of this server's.
+const ISSUER_CLOCK_AHEAD_SECONDS_MAX: i64 = 300;
+
 pub struct CertificateChecker<'a> {
     pub state: &'a State,
     pub parsed: &'a dyn Fn(&Revision) -> Option<Arc<App>>,
@@ -46,7 +49,8 @@ struct RequestedSecret {
 enum CertificateProblem {
     WrongType(SecretKind),
     HostNotCovered(CertificateInfo),
-    Expired(i64),
+    /// Completes a sentence about the certificate.
+    Invalid(String),
 }
 
 impl<'a> CertificateChecker<'a> {
@@ -97,7 +101,7 @@ impl<'a> CertificateChecker<'a> {
     /// Checks a single Secret.
     ///
     /// # Errors
-    /// The new certificate has expired or would break a route.
+    /// The new certificate is not valid now, or would break a route.
     pub fn check_secret(&self, id: &ObjectId, kind: SecretKind, data: &EncodedValues) -> Result<(), ErrorDetail> {
         let requested = self.requested_secret(id, kind, decode_chain(data));
         self.secret_problem(id, &requested, |_| false).map_or(Ok(()), |problem| Err(ErrorDetail::problems(vec![(0, problem)])))
@@ -117,10 +121,10 @@ impl<'a> CertificateChecker<'a> {
     /// The problem of `requested` with the routes of all apps except those that the same request replaces, which are checked on
     /// their own.
     fn secret_problem(&self, id: &ObjectId, requested: &RequestedSecret, is_asked: impl Fn(&AppRecord) -> bool) -> Option<Problem> {
-        if let Some(CertificateProblem::Expired(at)) =
-            requested.facts.as_ref().filter(|_| requested.is_changed).and_then(|facts| self.expiry_problem(facts))
+        if let Some(CertificateProblem::Invalid(why)) =
+            requested.facts.as_ref().filter(|_| requested.is_changed).and_then(|facts| self.validity_problem(facts))
         {
-            let problem = Problem::new(Code::E0513, format!("the certificate of the Secret `{id}` expired at {}", date(at)));
+            let problem = Problem::new(Code::E0513, format!("the certificate of the Secret `{id}` {why}"));
             return Some(problem.at("spec.data").help("provide a valid certificate"));
         }
         let facts = requested.facts.as_ref().filter(|_| requested.is_changed)?;
@@ -183,9 +187,9 @@ impl<'a> CertificateChecker<'a> {
                 Problem::new(Code::E0513, message).help("use a Secret whose certificate covers this host")
             }
             // Reported for the Secret in the same request.
-            CertificateProblem::Expired(_) if requested.is_changed => return None,
-            CertificateProblem::Expired(at) => {
-                let message = format!("the certificate of the Secret `{id}` expired at {}", date(at));
+            CertificateProblem::Invalid(_) if requested.is_changed => return None,
+            CertificateProblem::Invalid(why) => {
+                let message = format!("the certificate of the Secret `{id}` {why}");
                 let typed = format!("{}{}", id.name, id.namespace.within());
                 Problem::new(Code::E0513, message).help(format!("renew it: shoal secret set {typed} --cert FILE --key FILE"))
             }
@@ -193,17 +197,20 @@ impl<'a> CertificateChecker<'a> {
         Some(problem.at(at))
     }
 
-    /// Host and expiry are checked only if `is_news`.
+    /// Host and validity are checked only if `is_news`.
     fn certificate_problem(&self, secret: &RequestedSecret, route: &Route, is_news: bool) -> Option<CertificateProblem> {
         if secret.kind != SecretKind::Tls {
             return Some(CertificateProblem::WrongType(secret.kind));
         }
         let facts = secret.facts.as_ref().filter(|_| is_news)?;
-        if facts.covers(&route.host) { self.expiry_problem(facts) } else { Some(CertificateProblem::HostNotCovered(facts.clone())) }
+        if facts.covers(&route.host) { self.validity_problem(facts) } else { Some(CertificateProblem::HostNotCovered(facts.clone())) }
     }
 
-    fn expiry_problem(&self, facts: &CertificateInfo) -> Option<CertificateProblem> {
-        (facts.not_after <= i64::try_from(self.now.0 / 1_000).unwrap_or(i64::MAX)).then_some(CertificateProblem::Expired(facts.not_after))
+    fn validity_problem(&self, facts: &CertificateInfo) -> Option<CertificateProblem> {
+        let now = i64::try_from(self.now.0 / 1_000).unwrap_or(i64::MAX);
+        let expired = (facts.not_after <= now).then(|| format!("expired at {}", date(facts.not_after)));
+        let is_early = facts.not_before.saturating_sub(ISSUER_CLOCK_AHEAD_SECONDS_MAX) > now;
+        expired.or_else(|| is_early.then(|| format!("is not valid before {}", date(facts.not_before)))).map(CertificateProblem::Invalid)
     }
 
     fn desired_app(&self, record: &AppRecord) -> Option<Arc<App>> {

@@ -229,6 +229,17 @@ fn refuses_expired_certificate_for_new_routes_only() {
 }
 
 #[test]
+fn refuses_a_certificate_before_its_start() {
+    const STARTS: u64 = 157_766_400_000;
+    let mut world = Fixture::new();
+    let early = "0 E0513 spec.data the certificate of the Secret `web` is not valid before 1975-01-01T00:00:00.000Z";
+    for (millis_ahead, expected) in [(301_000, &[early][..]), (299_000, &[]), (0, &[])] {
+        world.now = Timestamp(STARTS - millis_ahead);
+        assert_eq!(world.problems(&[&secret("web", &["shop.test"])]), expected);
+    }
+}
+
+#[test]
 fn reads_hosts_and_expiry_of_tls_secrets() {
     let mut world = Fixture::new();
     world.write(&[&secret("web", &["shop.test"]), &opaque("text")]);
