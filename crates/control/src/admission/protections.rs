@@ -193,6 +193,14 @@ fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effec
     });
     let lost = Protection::ALL.into_iter().flat_map(|one| protection::lost_among(one, &earlier, &later).map(move |route| (one, route)));
     let mut lost: Vec<(&str, &Route)> = lost.map(|(protection, route)| (protection.field(), route)).collect();
+    // A certificate serves every route of its host.
+    let [had, has] = [&old, &new].map(|apps| {
+        let routes = apps.iter().chain(&neighbors).flat_map(App::routes).filter(|(.., route)| route.tls.is_some());
+        routes.map(|(.., route)| &route.host).collect::<BTreeSet<_>>()
+    });
+    let remaining = new.iter().chain(&neighbors).flat_map(App::routes).map(|(.., route)| route);
+    let uncovered = remaining.filter(|route| had.contains(&route.host) && !has.contains(&route.host));
+    lost.extend(uncovered.map(|route| (Protection::Tls.field(), route)));
     for other in old.iter().chain(&neighbors) {
         for (own, _, guarded) in other.routes().filter(|(own, _, route)| other.middleware(own).next().is_some() && route.redirect.is_none())
         {

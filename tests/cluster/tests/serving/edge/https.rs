@@ -116,6 +116,25 @@ async fn serves_certificates_of_secrets_and_redirects_http() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_host_has_its_certificate_from_the_start_of_a_release_until_a_confirmed_removal() {
+    let (authority, node) = (Authority::new(), server().await);
+    run(&node, "apply", &format!("{}---\n{}", app("{host: shop.test}"), secret("web", &authority.issue(&["shop.test"], 2100)))).expect(0);
+    let secured = app("{host: shop.test, tls: {secret: web}, https: both}");
+    let canary = node.write("canary.yaml", &format!("{secured}  rollout: {{steps: [{{weight: 50}}]}}\n"));
+    node.run(&format!("apply --detach -f {}", canary.display())).expect(0);
+    eventually("the certificate", || async { connect(&node.https, "shop.test", &authority.client(&[])).await.ok().map(drop) }).await;
+
+    run(&node, "apply", &secured).expect(0);
+    let other = app("{host: shop.test, path: /api}").replace("name: hello", "name: api");
+    run(&node, "apply", &other).expect(0);
+    let refused = run(&node, "apply", &app("{host: moved.test}"));
+    assert!(
+        refused.code != 0 && refused.err.contains("shop.test/api loses the protection") && refused.err.contains("--yes"),
+        "{refused:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn redirects_to_the_advertised_https_port() {
     let authority = Authority::new();
     let manifest = format!(
