@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use http::{Method, Request, header};
+use http::{HeaderMap, Method, Request, header};
 use model::app::Https;
 
 use crate::{
@@ -18,10 +18,14 @@ use crate::{
 
 /// Whether `route` does not exist for the client of `request`. The events of a socket have passed with its handshake.
 pub(crate) fn hides<B>(route: &Route, address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> bool {
-    // A proxy on another machine may name its own loopback as the client.
-    let is_local = || [exchange.client, exchange.connection.peer.ip()].iter().all(|address| address.to_canonical().is_loopback());
-    let is_foreign = route.rule.privacy.is_local && !is_local();
+    let is_foreign = route.rule.privacy.is_local && !is_local(request.headers(), exchange);
     !address.is_socket && (is_foreign || is_for_trigger(route, request.method(), request.uri().path()))
+}
+
+/// Whether the client is on this machine. Any proxy is believed if it names a remote client, because it may be on this machine itself.
+pub(crate) fn is_local(headers: &HeaderMap, exchange: &Exchange) -> bool {
+    let mut addresses = [exchange.connection.peer.ip()].into_iter().chain(forwarded_headers::named_clients(headers));
+    addresses.all(|address| address.to_canonical().is_loopback())
 }
 
 /// Whether the component may take the request for a trigger whose path `route` does not name.

@@ -71,7 +71,7 @@ where
         let (Destination { route, backend }, mut choice) = match found {
             Ok(found) => found,
             Err(Refusal::NoRoute) => {
-                let refusal = answer_readiness(&address, &request, &exchange).unwrap_or_else(|| no_route(&address, &exchange));
+                let refusal = answer_readiness(&address, &request, &exchange).unwrap_or_else(|| no_route(&address, &request, &exchange));
                 return Either::Left(ready(Err(refusal)));
             }
             Err(refusal) => return Either::Left(ready(Err(refusal))),
@@ -180,8 +180,8 @@ fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) 
 }
 
 /// Someone who opens `localhost` on this machine learns the names under it. Nobody else learns any host.
-fn no_route(address: &HostAndPath, exchange: &Exchange) -> Refusal {
-    let is_local = exchange.client.is_loopback() && ["localhost", "127.0.0.1", "[::1]"].contains(&&*address.host);
+fn no_route<B>(address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> Refusal {
+    let is_local = privacy::is_local(request.headers(), exchange) && ["localhost", "127.0.0.1", "[::1]"].contains(&&*address.host);
     if !is_local {
         return Refusal::NoRoute;
     }

@@ -3,12 +3,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::{HeaderMap, HeaderName, HeaderValue, uri::Scheme};
+use http::{HeaderMap, HeaderName, HeaderValue, header::FORWARDED, uri::Scheme};
 
 use crate::limits::FORWARDED_HOPS_MAX;
 
 pub(crate) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 
@@ -27,6 +28,13 @@ pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl
         address = before;
     }
     address
+}
+
+/// Every address that any proxy has given for its client.
+pub(crate) fn named_clients(headers: &HeaderMap) -> impl Iterator<Item = IpAddr> {
+    let pairs = elements(headers, &FORWARDED).flat_map(|element| element.split(';')).filter_map(|pair| pair.split_once('='));
+    let standard = pairs.filter(|(name, _)| name.trim().eq_ignore_ascii_case("for")).map(|(_, value)| value.trim_matches('"'));
+    elements(headers, &X_FORWARDED_FOR).chain(elements(headers, &X_REAL_IP)).chain(standard).filter_map(parse)
 }
 
 /// An address; some proxies append a port.

@@ -65,11 +65,14 @@ async fn the_path_of_a_trigger_is_public_only_if_a_route_names_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_localhost_route_answers_only_local_clients() {
-    for (flag, remote) in [(None, 404), (Some("--public-localhost"), 200)] {
-        let node = start(&["--trusted-proxies", "127.0.0.1/32"].into_iter().chain(flag).collect::<Vec<_>>()).await;
+    for (flags, remote) in [(&[][..], 404), (&["--trusted-proxies", "127.0.0.1/32"], 404), (&["--public-localhost"], 200)] {
+        let node = start(flags).await;
         node.apply(&app("admin", "routes: [{host: admin.localhost}, {host: admin.test}]")).expect(0);
         assert_eq!(status(&node, "GET admin.localhost/", &[]).await, 200);
-        assert_eq!(status(&node, "GET admin.localhost/", &[REMOTE]).await, remote);
+        assert_eq!(status(&node, "GET admin.localhost/", &[("x-forwarded-for", "::1, 127.0.0.1")]).await, 200);
+        for named in [REMOTE, ("x-real-ip", "203.0.113.7"), ("forwarded", "proto=http;For=\"[2001:db8::7]:4711\"")] {
+            assert_eq!(status(&node, "GET admin.localhost/", &[named]).await, remote, "{flags:?} {named:?}");
+        }
         assert_eq!(status(&node, "GET admin.test/", &[REMOTE]).await, 200);
     }
 }

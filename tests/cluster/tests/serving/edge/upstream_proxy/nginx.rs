@@ -17,7 +17,7 @@ const CHUNKED: &str = "Transfer-Encoding: chunked\r\n";
 
 const EQUAL: [Exchange; 23] = [
     ("GET /a%20b/c;d?x=%2F&y", "Cookie: a=1; b=2\r\nAccept: a/b\r\nAccept: c/d\r\nAuthorization: Basic eDp5\r\n", ""),
-    ("GET /", "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: other.example\r\n", ""),
+    ("GET /", "X-Forwarded-For: 127.0.0.9\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: other.example\r\n", ""),
     ("GET /", "X_Forwarded_For: 192.0.2.1\r\nKeep-Alive: timeout=5\r\n", ""),
     ("GET /", "Content-Length: 5\r\n", "query"),
     ("POST /", "Content-Length: 0\r\n", ""),
