@@ -1,4 +1,4 @@
-//! The default of `https`: a route that says nothing about TLS redirects if another route of its app for the same host has `tls`.
+//! The default of `https`: a route that says nothing about TLS redirects if another route of its app requires HTTPS for its host.
 
 use std::collections::BTreeSet;
 
@@ -37,9 +37,12 @@ pub fn plain_routes_of_secured_hosts(app: &App) -> impl Iterator<Item = &Route> 
 }
 
 fn secured_hosts(app: &App) -> BTreeSet<String> {
-    app.routes().filter(|(.., route)| route.tls.is_some() && route.is_tls_only()).map(|(.., route)| route.host.clone()).collect()
+    app.routes().filter(|(.., route)| route.is_tls_only()).map(|(.., route)| route.host.clone()).collect()
 }
 
 fn is_exception(route: &Route, secured: &BTreeSet<String>) -> bool {
-    route.tls.is_none() && route.https.is_none() && !route.path.starts_with(ACME_CHALLENGE_PATH) && secured.contains(&route.host)
+    // A wildcard certificate covers one label.
+    let is_below_wildcard = || route.host.split_once('.').is_some_and(|(_, parent)| secured.contains(&format!("*.{parent}")));
+    let is_secured = secured.contains(&route.host) || is_below_wildcard();
+    route.tls.is_none() && route.https.is_none() && !route.path.starts_with(ACME_CHALLENGE_PATH) && is_secured
 }
